@@ -14,8 +14,8 @@ use crate::input::json_text::{MARK, Scan, has_content, is_one_value, scan, strin
 /// The maximum number of lists of member names to remember, of records and of nested objects.
 const SHAPES_MAX: usize = 1 << 16;
 
-/// The parser notices a record in a torn one within this number of bytes, apart from white space. It needs the most
-/// after `\u`.
+/// If a new record begins inside a torn one, the parser fails within this number of bytes, not counting white
+/// space. It reads furthest if the torn record ends with `\u`.
 const NOTICED_WITHIN: usize = 5;
 
 /// A part of a damaged line.
@@ -63,14 +63,31 @@ pub(crate) enum After {
     Anything,
 }
 
+/// The type of the value in a line.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum ValueType {
+    /// An empty object or array. Those are common in messages.
+    Empty,
+    Object,
+    Array,
+    String,
+    Other,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct LineKind {
+    value_type: ValueType,
+    is_indented: bool,
+}
+
 /// Finds records, and remembers what the records of an input look like.
 #[derive(Default)]
 pub(crate) struct Salvager {
     /// The hashes of the member names of records, and of the objects in them.
     records: HashSet<u64>,
     nested: HashSet<u64>,
-    /// The kinds of whole lines, by [`kind`].
-    kinds: HashSet<(u8, bool)>,
+    /// The kinds of the whole lines so far.
+    kinds: HashSet<LineKind>,
     follows_damage: bool,
 }
 
@@ -84,7 +101,8 @@ impl Salvager {
                 nested.insert(inner);
             }
         });
-        // Once nested objects are forgotten, new names prove nothing.
+        // Once `nested` is full, a new shape may also be that of a nested object, so it cannot identify
+        // records.
         if nested.len() < SHAPES_MAX && records.len() < SHAPES_MAX {
             records.extend(own);
         }
@@ -98,21 +116,26 @@ impl Salvager {
         let is_padded = line.contains(&0);
         let is_whole = is_one_value(value) && std::str::from_utf8(value).is_ok();
         if !is_whole || is_padded && value.starts_with(b"{") {
-            // An indented line among others that are not is a part of a message.
-            let begins_line = !kind(line).1 || self.records.is_empty() || self.kinds.contains(&(b'{', true));
+            // If the records so far were not indented, an indented line is a part of a message.
+            let indented_object = LineKind { value_type: ValueType::Object, is_indented: true };
+            let begins_line =
+                !kind(line).is_indented || self.records.is_empty() || self.kinds.contains(&indented_object);
             let after = if begins_line { After::Boundary } else { After::Anything };
             let spans = self.search(line, Surroundings { after, is_in_array: false });
             self.follows_damage = spans.last().is_none_or(|last| !last.is_record);
             return spans;
         }
-        let (first, is_indented) = kind(line);
+
+        let LineKind { value_type, is_indented } = kind(line);
         let is_record = if is_padded {
-            matches!(first, b'[' | b'"') && self.kinds.contains(&(first, false))
+            matches!(value_type, ValueType::Array | ValueType::String)
+                && self.kinds.contains(&LineKind { value_type, is_indented: false })
         } else {
             // The lines of a message can be valid JSON too.
-            let is_usual = self.kinds.contains(&(first, is_indented));
-            let is_new = !is_indented && (first == b'{' || self.kinds.is_empty());
-            !self.follows_damage || first != b'0' && (is_usual || is_new) || self.is_known(value)
+            let is_usual = self.kinds.contains(&LineKind { value_type, is_indented });
+            let is_new = !is_indented && (value_type == ValueType::Object || self.kinds.is_empty());
+            let is_plausible = value_type != ValueType::Empty && (is_usual || is_new);
+            !self.follows_damage || is_plausible || self.is_known(value)
         };
         if is_record {
             self.learn(if is_padded { value } else { line });
@@ -129,17 +152,23 @@ impl Salvager {
             start += first;
             let end = memchr::memchr(0, &text[start..]).map_or(text.len(), |len| start + len);
             let after = if start == 0 { around.after } else { After::Tear };
-            self.search_between_zeros(&text[..end], start, (after, around.is_in_array), &mut records);
+            self.search_between_zeros(&text[..end], start, Surroundings { after, ..around }, &mut records);
             start = end;
         }
-        let (mut spans, mut unread) = (Vec::new(), 0);
-        for record in records.into_iter().map(Some).chain([None]) {
-            let range = trimmed(text, unread..record.as_ref().map_or(text.len(), |record| record.start));
+
+        let unreadable = |between| {
+            let range = trimmed(text, between);
             let is_separator = around.is_in_array && matches!(text[range.clone()], [b',' | b']']);
-            spans.extend((!range.is_empty() && !is_separator).then_some(Span { range, is_record: false }));
-            unread = record.as_ref().map_or(text.len(), |record| record.end);
-            spans.extend(record.map(|range| Span { range, is_record: true }));
+            if range.is_empty() || is_separator { None } else { Some(Span { range, is_record: false }) }
+        };
+        let mut spans = Vec::new();
+        let mut unread = 0;
+        for record in records {
+            spans.extend(unreadable(unread..record.start));
+            unread = record.end;
+            spans.push(Span { range: record, is_record: true });
         }
+        spans.extend(unreadable(unread..text.len()));
         spans
     }
 
@@ -147,24 +176,31 @@ impl Salvager {
         &mut self,
         text: &[u8],
         mut at: usize,
-        (mut after, is_in_array): (After, bool),
+        around: Surroundings,
         records: &mut Vec<Range<usize>>,
     ) {
+        let Surroundings { mut after, is_in_array } = around;
         while let Some(skipped) = memchr::memchr(b'{', &text[at..]) {
             let start = at + skipped;
             let between = &text[trimmed(text, at..start)];
             if !(between.is_empty() || is_in_array && between == b",") {
                 after = After::Anything;
             }
+
             let scanned = scan(&text[start..]);
             if let Scan::Whole(len) = scanned {
                 at = start + len;
                 let is_quoted = after == After::Anything && is_after_words(&text[..start]);
                 let is_record = !is_quoted && self.take(&text[start..at], after, &text[at..], is_in_array);
-                records.extend(is_record.then_some(start..at));
-                after = if is_record { After::Boundary } else { After::Anything };
+                if is_record {
+                    records.push(start..at);
+                    after = After::Boundary;
+                } else {
+                    after = After::Anything;
+                }
                 continue;
             }
+
             let stop = if let Scan::Invalid(stop, _) = scanned { Some(start + stop) } else { None };
             let next = stop.and_then(|stop| stopping_brace(text, start + 1..stop + 1));
             let end = next.or(stop).unwrap_or(text.len()).max(start + 1);
@@ -174,7 +210,8 @@ impl Salvager {
             {
                 records.push(last);
             }
-            (at, after) = (end, if next.is_some() { After::Tear } else { After::Anything });
+            at = end;
+            after = if next.is_some() { After::Tear } else { After::Anything };
         }
     }
 
@@ -195,6 +232,7 @@ impl Salvager {
         };
         let is_member =
             matches!(next.strip_prefix(b",").unwrap_or(next).trim_ascii_start(), [b'"' | b'}', ..]);
+
         let is_record = has_content(object)
             && std::str::from_utf8(object).is_ok()
             && match after {
@@ -220,21 +258,23 @@ impl Salvager {
     }
 }
 
-/// Returns a byte that stands for the type of the value in a line, and whether the line is indented. Empty objects
-/// and arrays are `0`, because they are common in messages.
-fn kind(line: &[u8]) -> (u8, bool) {
+fn kind(line: &[u8]) -> LineKind {
     let value = &line[trimmed(line, 0..line.len())];
-    let first = match value.first() {
-        Some(b'{' | b'[') if !has_content(value) => b'0',
-        Some(first @ (b'{' | b'[' | b'"')) => *first,
-        _ => b'1',
+    let value_type = match value.first() {
+        Some(b'{' | b'[') if !has_content(value) => ValueType::Empty,
+        Some(b'{') => ValueType::Object,
+        Some(b'[') => ValueType::Array,
+        Some(b'"') => ValueType::String,
+        _ => ValueType::Other,
     };
-    (first, line.first().is_some_and(u8::is_ascii_whitespace))
+    LineKind { value_type, is_indented: line.first().is_some_and(u8::is_ascii_whitespace) }
 }
 
 /// Returns the hash of the member names if a valid value is an object. Passes those of its objects to `nested`.
 fn shape(value: &[u8], mut nested: impl FnMut(u64)) -> Option<u64> {
-    let (mut open, mut name, mut at) = (Vec::<u64>::new(), 0..0, 0);
+    let mut open = Vec::<u64>::new();
+    let mut name = 0..0;
+    let mut at = 0;
     let is_object = value.trim_ascii_start().starts_with(b"{");
     while let Some(byte) = value.get(at) {
         at += 1;
@@ -244,7 +284,8 @@ fn shape(value: &[u8], mut nested: impl FnMut(u64)) -> Option<u64> {
                 at = name.end;
             }
             b':' => {
-                let (names, mut hasher) = (open.last_mut()?, DefaultHasher::new());
+                let names = open.last_mut()?;
+                let mut hasher = DefaultHasher::new();
                 (*names, &value[name.clone()]).hash(&mut hasher);
                 *names = hasher.finish();
             }
@@ -292,8 +333,13 @@ fn stopping_brace(text: &[u8], range: Range<usize>) -> Option<usize> {
 fn last_object(text: &[u8], range: Range<usize>) -> Option<Range<usize>> {
     let part = text[range.clone()].trim_ascii_end();
     let part = part.strip_suffix(b",").unwrap_or(part).trim_ascii_end();
-    let (mut depth, mut is_in_string) = (0_usize, false);
-    for (at, byte) in part.iter().enumerate().rev().take_while(|_| part.ends_with(b"}")) {
+    if !part.ends_with(b"}") {
+        return None;
+    }
+
+    let mut depth = 0_usize;
+    let mut is_in_string = false;
+    for (at, byte) in part.iter().enumerate().rev() {
         let is_escaped = || part[..at].iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1;
         match byte {
             b'"' if !is_escaped() => is_in_string = !is_in_string,

@@ -99,8 +99,11 @@ impl<'a> EventLine<'a> {
 
     /// Returns the event with its tags, if it is a CloudEvent that states some, as a server would store it.
     pub(crate) fn tagged(&self) -> Result<Option<OwnedDraft>, Bad> {
-        let tags = self.cloud_event.as_ref().map(CloudEvent::tags).transpose().map_err(Bad::new)?;
-        let Some(tags) = tags.filter(|tags| !tags.is_empty()) else { return Ok(None) };
+        let Some(cloud_event) = &self.cloud_event else { return Ok(None) };
+        let tags = cloud_event.tags().map_err(Bad::new)?;
+        if tags.is_empty() {
+            return Ok(None);
+        }
         let event = OwnedDraft::from(self.draft()).tagged(tags);
         event.check().map_err(Bad::new)?;
         Ok(Some(event))

@@ -62,7 +62,7 @@ impl<'a> ExportedEvent<'a> {
         });
         // Escaped control characters would take more space than Base64.
         let is_plain = |text: &&str| !text.contains(|c: char| c.is_control() && !c.is_ascii_whitespace());
-        let text = text.filter(is_plain).filter(|_| data.is_none());
+        let text = if data.is_none() { text.filter(is_plain) } else { None };
         let is_binary = data.is_none() && text.is_none();
         Self {
             sequence: event.seq.get(),

@@ -110,11 +110,11 @@ impl TimeFlags {
 
     pub(crate) fn check(&self) -> Result<Times, Failure> {
         let time = |flag, text: &Option<String>| {
-            let read = |text| {
-                let invalid = |error| Failure::cannot_run(anyhow::anyhow!("{flag} {text}: {error}"));
-                self.zone.time(flag, text).map_err(invalid)
-            };
-            text.as_deref().map(read).transpose()
+            let Some(text) = text else { return Ok(None) };
+            match self.zone.time(flag, text) {
+                Ok(time) => Ok(Some(time)),
+                Err(error) => Err(Failure::cannot_run(anyhow::anyhow!("{flag} {text}: {error}"))),
+            }
         };
         Ok(Times { since: time("--since", &self.since)?, until: time("--until", &self.until)? })
     }

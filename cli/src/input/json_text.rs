@@ -23,7 +23,8 @@ pub(crate) fn scan(text: &[u8]) -> Scan {
         Some(Err(error)) if !error.is_eof() => {
             let feed =
                 error.line().checked_sub(2).and_then(|earlier| memchr::memchr_iter(b'\n', text).nth(earlier));
-            let at = (feed.map_or(0, |feed| feed + 1) + error.column()).saturating_sub(1);
+            let line_start = feed.map_or(0, |feed| feed + 1);
+            let at = (line_start + error.column()).saturating_sub(1);
             // The parser calls a number that ends with its sign, point or exponent invalid.
             let is_cut = at + 1 >= text.len() && text.last().is_some_and(|last| b"+-.eE".contains(last));
             if is_cut { Scan::Unfinished } else { Scan::Invalid(at, cause(&error)) }
@@ -36,7 +37,9 @@ pub(crate) fn scan(text: &[u8]) -> Scan {
 /// a wrong escape, or a comma before a closing bracket. It does not accept a torn value.
 pub(crate) fn outline(text: &[u8]) -> Scan {
     let is_in_word = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+-._".contains(byte);
-    let (mut closers, mut last, mut at) = (Vec::new(), b':', 0);
+    let mut closers = Vec::new();
+    let mut last = b':';
+    let mut at = 0;
     while let Some(&byte) = text.get(at) {
         let needs_value = b"{[,:".contains(&last);
         let end = match byte {
@@ -53,25 +56,36 @@ pub(crate) fn outline(text: &[u8]) -> Scan {
             b',' | b':' => (!needs_value).then_some(at + 1),
             _ if !needs_value => None,
             b'"' => {
-                Some(string_end(text, at)).filter(|end| memchr::memchr2(b'\n', 0, &text[at..*end]).is_none())
+                let end = string_end(text, at);
+                let is_torn = memchr::memchr2(b'\n', 0, &text[at..end]).is_some();
+                if is_torn { None } else { Some(end) }
             }
-            _ => Some(at + text[at..].iter().take_while(is_in_word).count()).filter(|end| *end > at),
+            _ => {
+                let word_len = text[at..].iter().take_while(is_in_word).count();
+                if word_len == 0 { None } else { Some(at + word_len) }
+            }
         };
         let Some(end) = end else { return Scan::Invalid(at, String::new()) };
         if closers.is_empty() && (end < text.len() || b"}]".contains(&byte)) {
             return Scan::Whole(end);
         }
-        (last, at) = (byte, end);
+        last = byte;
+        at = end;
     }
     Scan::Unfinished
 }
 
 /// Returns the offset of the first token after the array or object in which a part of valid JSON begins.
 pub(crate) fn after_container(part: &[u8]) -> Option<usize> {
-    let (mut depth, mut at) = (1_usize, 0);
+    let mut depth = 1_usize;
+    let mut at = 0;
     while depth > 0 {
         let byte = *part.get(at)?;
-        depth = depth + usize::from(b"{[".contains(&byte)) - usize::from(b"}]".contains(&byte));
+        match byte {
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth -= 1,
+            _ => {}
+        }
         at = if byte == b'"' { string_end(part, at) } else { at + 1 };
     }
     part[at..].iter().position(|byte| !byte.is_ascii_whitespace()).map(|spaces| at + spaces)
@@ -107,15 +121,18 @@ pub(crate) fn string_end(json: &[u8], quote: usize) -> usize {
 
 /// Removes the white space between the tokens of valid JSON. Returns the new length.
 pub(crate) fn compact(json: &mut [u8]) -> usize {
-    let (mut at, mut len) = (0, 0);
+    let mut at = 0;
+    let mut len = 0;
     while let Some(&byte) = json.get(at) {
         if byte == b'"' {
             let end = string_end(json, at);
             json.copy_within(at..end, len);
-            (len, at) = (len + end - at, end);
+            len += end - at;
+            at = end;
         } else {
             json[len] = byte;
-            (len, at) = (len + usize::from(!byte.is_ascii_whitespace()), at + 1);
+            len += usize::from(!byte.is_ascii_whitespace());
+            at += 1;
         }
     }
     len

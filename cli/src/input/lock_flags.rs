@@ -24,11 +24,10 @@ impl LockFlags {
         } else {
             "wait for it with --wait 10s"
         };
-        Directory::open_waiting(path, Duration::from_millis(self.wait.unwrap_or(0))).map_err(|error| {
-            match error {
-                DirectoryError::Locked { .. } => Failure::cannot_run(anyhow::anyhow!("{error}, or {advice}")),
-                error => error.into(),
-            }
+        let wait = Duration::from_millis(self.wait.unwrap_or(0));
+        Directory::open_waiting(path, wait).map_err(|error| match error {
+            DirectoryError::Locked { .. } => Failure::cannot_run(anyhow::anyhow!("{error}, or {advice}")),
+            error => error.into(),
         })
     }
 }

@@ -30,14 +30,16 @@ impl NatsFlags {
     /// Returns the options for a node, which must soon leave a stalled server for the next one.
     pub(crate) fn node_login(&self, servers: &str) -> Result<ConnectOptions, Failure> {
         let warnings = Arc::new(Warnings::default());
-        let options = self.check_tls().and_then(|()| self.authenticate(servers, Arc::clone(&warnings)));
-        let mut options = connect_options_from(options.map_err(Failure::cannot_run)?);
+        self.check_tls().map_err(Failure::cannot_run)?;
+        let options = self.authenticate(servers, Arc::clone(&warnings)).map_err(Failure::cannot_run)?;
+        let mut options = connect_options_from(options);
         if let Some(path) = &self.tls_ca {
             options = options.add_root_certificates(path.clone()).require_tls(true);
         }
         if let (Some(cert), Some(key)) = (&self.tls_cert, &self.tls_key) {
             options = options.add_client_certificate(cert.clone(), key.clone());
         }
+
         let flags = self.clone();
         Ok(options.event_callback(move |event| {
             match event {
@@ -63,16 +65,18 @@ impl NatsFlags {
             (.., Some(path)) => ("--nats-token-file".into(), path.clone()),
             _ => return Ok(ConnectOptions::new()),
         };
-        let newest = match (self.read_secret(&place, &path)?, servers.contains('@')) {
-            (secret, false) => Mutex::new(secret),
+        let address_has_login = servers.contains('@');
+        let newest = match self.read_secret(&place, &path)? {
+            secret if !address_has_login => Mutex::new(secret),
             // An auth callout can need both logins, and the callback would replace that of the address.
-            ((Auth { jwt: Some(jwt), .. }, Some(key)), true) => {
+            (Auth { jwt: Some(jwt), .. }, Some(key)) => {
                 return Ok(ConnectOptions::with_jwt(jwt, move |nonce| {
                     ready(key.sign(&nonce).map_err(AuthError::new))
                 }));
             }
             _ => bail!("{place}: the addresses of the servers also have credentials; remove them there"),
         };
+
         let flags = self.clone();
         Ok(ConnectOptions::with_auth_callback(move |nonce| {
             let mut newest = newest.lock().unwrap_or_else(PoisonError::into_inner);
@@ -92,24 +96,31 @@ impl NatsFlags {
     /// Returns the login in a file, and the key that signs the server's challenge.
     fn read_secret(&self, place: &str, path: &Path) -> Result<(Auth, Option<KeyPair>)> {
         let text = fs::read_to_string(path).map_err(|error| unreadable(place, &error))?;
-        let (text, mut auth) =
-            (text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']), Auth::new());
+        let text = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+        let mut auth = Auth::new();
         if self.creds.is_some() {
             // Each of the two values is between two lines with dashes.
             let lines: Vec<_> = text.lines().map(str::trim).collect();
             let is_rule = |line: &str| line.starts_with("---") && line.ends_with("---");
-            let mut values = lines.windows(3).filter(|it| is_rule(it[0]) && is_rule(it[2])).map(|it| it[1]);
+            let mut values = lines.windows(3).filter_map(|three| match *three {
+                [above, value, below] if is_rule(above) && is_rule(below) => Some(value),
+                _ => None,
+            });
             auth.jwt = values.next().map(Into::into);
             let Some(key) = values.find_map(|seed| KeyPair::from_seed(seed).ok()) else {
                 bail!("{place}: the file lacks a JWT or its seed; create it with `nsc generate creds`");
             };
             return Ok((auth, Some(key)));
         }
+
         if text.is_empty() || text.contains('\n') {
             bail!("{place}: the file does not have exactly one line; write only the secret into it");
         }
         match &self.nats_user {
-            Some(user) => (auth.username, auth.password) = (Some(user.clone()), Some(text.into())),
+            Some(user) => {
+                auth.username = Some(user.clone());
+                auth.password = Some(text.into());
+            }
             None => auth.token = Some(text.into()),
         }
         Ok((auth, None))
@@ -121,7 +132,8 @@ impl NatsFlags {
         read_pem::<CertificateDer<'_>>("--tls-ca", self.tls_ca.as_ref(), "certificate")?;
         let chain = read_pem::<CertificateDer<'_>>("--tls-cert", self.tls_cert.as_ref(), "certificate")?;
         let keys = read_pem::<PrivateKeyDer<'_>>("--tls-key", self.tls_key.as_ref(), "unencrypted key")?;
-        if let Some(key) = keys.into_iter().next().filter(|_| !chain.is_empty())
+        if let Some(key) = keys.into_iter().next()
+            && !chain.is_empty()
             && let Err(error) = CertifiedKey::from_der(chain, key, &ring::default_provider())
         {
             bail!("--tls-cert and --tls-key: {error}; name a certificate and its own key");

@@ -30,7 +30,8 @@ pub(crate) fn open_to_maintain(directory: &Directory) -> Result<strandline::bus:
     settings.events.preallocate_bytes = 0;
     match strandline::bus::EventBus::open_limited(directory, settings, LimitsFrom::Maintenance) {
         Err(BusOpenError::Journal(OpenError::Incomplete(fault))) => Err(refusal(&fault)),
-        opened => Ok(opened?.0),
+        Err(error) => Err(error.into()),
+        Ok((bus, _report)) => Ok(bus),
     }
 }
 
@@ -85,7 +86,8 @@ impl OfflineBus {
 
     /// Reads the bus of a directory, and warns about its faults.
     pub(crate) fn read(directory: &Path) -> Result<Self, Failure> {
-        let (bus, mut faults) = (Self::read_unjudged(directory)?, faults_in(directory)?);
+        let bus = Self::read_unjudged(directory)?;
+        let mut faults = faults_in(directory)?;
         // The gaps of these subscribers show this fault.
         faults.retain(|fault| !matches!(fault.kind, FaultKind::SubscribersAhead(_)));
         Ok(bus.warn_about(&faults))
@@ -109,22 +111,22 @@ impl OfflineBus {
     /// Reads the bus of a directory, without looking for lost files.
     pub(crate) fn read_unjudged(directory: &Path) -> Result<Self, Failure> {
         let (events, records) = Self::sources(directory)?;
-        let mut before = Records::read(records.as_ref())?;
+        let mut before = StoredSubscriptions::read(records.as_ref())?;
         for _ in 1..TRIES {
-            let view = Events::read(&events)?;
-            let after = Records::read(records.as_ref())?;
+            let view = StoredEvents::read(&events)?;
+            let after = StoredSubscriptions::read(records.as_ref())?;
             if before.end == after.end {
                 return Self::new(view, after, &events, records.as_ref());
             }
             before = after;
         }
-        let view = Events::read(&events)?;
+        let view = StoredEvents::read(&events)?;
         Self::new(view, before, &events, records.as_ref())
     }
 
     fn new(
-        Events { mut view, torn_tail }: Events,
-        mut subscriptions: Records,
+        StoredEvents { mut view, torn_tail }: StoredEvents,
+        mut subscriptions: StoredSubscriptions,
         events: &Source,
         records: Option<&Source>,
     ) -> Result<Self, Failure> {
@@ -140,9 +142,11 @@ impl OfflineBus {
             view.note_side_file(segment, kind, len);
             bytes += len;
         }
+
         if let Some(manifest) = events.manifest() {
             subscriptions.restore.set_history(manifest.history, manifest.reused_from);
         }
+
         let mut outcome = Outcome::Sound;
         for torn_tail in [torn_tail, subscriptions.torn_tail].into_iter().flatten() {
             warn(torn_tail);
@@ -190,12 +194,12 @@ impl StartedBus {
     }
 }
 
-struct Events {
+struct StoredEvents {
     view: View<EventFraming>,
     torn_tail: Option<String>,
 }
 
-impl Events {
+impl StoredEvents {
     fn read(source: &Source) -> Result<Self, Failure> {
         let inspection = source.inspect_indexed()?;
         let torn_tail = describe_torn_tail(source, &inspection)?;
@@ -204,13 +208,13 @@ impl Events {
 }
 
 /// The recorded state of all subscriptions.
-struct Records {
+struct StoredSubscriptions {
     restore: Restore,
     end: Seq,
     torn_tail: Option<String>,
 }
 
-impl Records {
+impl StoredSubscriptions {
     fn read(source: Option<&Source>) -> Result<Self, Failure> {
         let Some(source) = source else {
             return Ok(Self { restore: Restore::new(), end: Seq::ZERO, torn_tail: None });
@@ -218,7 +222,8 @@ impl Records {
         // A running bus replaces these segments often, so one can be gone between the scan and the read.
         reread(source.disk(), || {
             let inspection = source.inspect::<RecordFraming>(RecoveryPolicy::Standard)?;
-            let (end, torn_tail) = (inspection.report.end, describe_torn_tail(source, &inspection)?);
+            let end = inspection.report.end;
+            let torn_tail = describe_torn_tail(source, &inspection)?;
             let restore = read_subscriptions(inspection.reader(inspection.view.first(), ReadUpTo::Written))
                 .map_err(|error| Failure::problem(error).context(source.name().to_string()))?;
             Ok::<_, Failure>(restore.map(|restore| Self { restore, end, torn_tail }))

@@ -35,7 +35,7 @@ const MEMBERS: [&str; 13] = [
 pub(crate) enum OwnLine {
     /// `export`, or `cat`, `tail` or `replay` for an event that is not a CloudEvent.
     Export,
-    /// One of these three for a CloudEvent.
+    /// `cat`, `tail` or `replay` for a CloudEvent.
     Cat,
     /// Probably `export` or `cat`, but some members are missing.
     Edited,
@@ -50,7 +50,12 @@ impl OwnLine {
 
     /// Examines a line that is not a CloudEvent itself.
     pub(crate) fn of(line: &[u8]) -> Option<Self> {
-        let members = Members::parse(Self::is_possible(line).then(|| str::from_utf8(line).ok())??).ok()?;
+        if !Self::is_possible(line) {
+            return None;
+        }
+        let text = str::from_utf8(line).ok()?;
+        let members = Members::parse(text).ok()?;
+
         let is_number = |name| members.get(name).is_some_and(|it| it.get().parse::<f64>().is_ok());
         let has = |name| members.get(name).is_some();
         let has_labels = is_number("domain") && has("type") && has("source");
@@ -69,7 +74,10 @@ impl OwnLine {
     /// Warns once if such a line becomes a payload. Programs may rely on that, so it is not an error.
     pub(crate) fn warn_of_payload(line: &[u8]) {
         static WARNED: Once = Once::new();
-        let (commands, way) = match (!WARNED.is_completed()).then(|| Self::of(line)).flatten() {
+        if WARNED.is_completed() {
+            return;
+        }
+        let (commands, way) = match Self::of(line) {
             Some(Self::Sub) => ("`sub`", "pass the unchanged lines through `jq -c .event`"),
             Some(Self::Edited) => (
                 "`export` or `cat` with members removed",

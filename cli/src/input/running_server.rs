@@ -36,6 +36,13 @@ struct Contents {
     token_file: Option<PathBuf>,
 }
 
+/// The state of [`FILE`] when a command has read it.
+struct Announcement {
+    contents: Contents,
+    /// Whether the server still holds the file.
+    is_held: bool,
+}
+
 /// The file with the address of this server. Dropping this value removes the file.
 pub(crate) struct ServerFile {
     disk: Arc<dyn Disk>,
@@ -57,13 +64,18 @@ impl ServerFile {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
+
         let file = disk.create(FILE)?;
         let proof = OwnerProof::new(directory, file.get(), &text)?;
         let written = Self { disk: Arc::clone(disk), _proof: proof };
         let mut rest = &*text;
         while !rest.is_empty() {
-            let n = written.disk.write_at(&file, (text.len() - rest.len()) as u64, rest)?;
-            rest = rest.get(n..).filter(|_| n > 0).ok_or(io::ErrorKind::WriteZero)?;
+            let offset = (text.len() - rest.len()) as u64;
+            let len = written.disk.write_at(&file, offset, rest)?;
+            if len == 0 || len > rest.len() {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            rest = &rest[len..];
         }
         Ok(written)
     }
@@ -89,7 +101,8 @@ pub(crate) fn tcp_address(listening: SocketAddr) -> String {
 /// Returns the address of a server that listens on a Unix socket. If the socket is in the directory of the
 /// bus, its path is relative. So the address stays correct if the directory is moved.
 pub(crate) fn unix_address(socket: &Path, directory: &Path) -> io::Result<String> {
-    let (socket, directory) = (std::path::absolute(socket)?, std::path::absolute(directory)?);
+    let socket = std::path::absolute(socket)?;
+    let directory = std::path::absolute(directory)?;
     Ok(format!("unix:{}", socket.strip_prefix(&directory).unwrap_or(&socket).display()))
 }
 
@@ -115,7 +128,7 @@ impl BusAccess {
         match Directory::open(directory) {
             Ok(opened) => Ok(Self::Files(opened)),
             Err(locked @ DirectoryError::Locked { .. }) => match read(directory) {
-                Some(contents) => RunningServer::new(directory, contents, locked).map(Self::Server),
+                Some(announcement) => RunningServer::new(directory, announcement, locked).map(Self::Server),
                 None => Err(locked.into()),
             },
             Err(error) => Err(error.into()),
@@ -124,11 +137,11 @@ impl BusAccess {
 }
 
 /// Reads the file with the server's address. Returns `None` if there is no valid file. Ignores a file of
-/// another user, because it could make this command send a token to any address. Also returns whether the server
-/// still holds the file.
-fn read(directory: &Path) -> Option<(Contents, bool)> {
+/// another user, because it could make this command send a token to any address.
+fn read(directory: &Path) -> Option<Announcement> {
     let (text, is_held) = read_own(directory, FILE, FILE_BYTES_MAX)?;
-    Some((serde_json::from_slice(&text).ok()?, is_held))
+    let contents = serde_json::from_slice(&text).ok()?;
+    Some(Announcement { contents, is_held })
 }
 
 /// If the error shows that no server of this directory has answered, returns the reason. Returns `None` if
@@ -152,7 +165,7 @@ impl RunningServer {
             return Ok(None);
         }
         let locked = DirectoryError::Locked { path: directory.to_path_buf() };
-        let server = read(directory).and_then(|contents| Self::new(directory, contents, locked).ok());
+        let server = read(directory).and_then(|announcement| Self::new(directory, announcement, locked).ok());
         let Some(Self { client, address, .. }) = server else { return Ok(None) };
         match runtime()?.block_on(request(client)) {
             Ok(answer) => Ok(Some(answer)),
@@ -161,17 +174,14 @@ impl RunningServer {
         }
     }
 
-    fn new(
-        directory: &Path,
-        (contents, is_held): (Contents, bool),
-        locked: DirectoryError,
-    ) -> Result<Self, Failure> {
-        let Contents { address, token_file } = contents;
-        if token_file.is_some() && !is_held {
+    fn new(directory: &Path, announcement: Announcement, locked: DirectoryError) -> Result<Self, Failure> {
+        let Contents { address, token_file } = announcement.contents;
+        if token_file.is_some() && !announcement.is_held {
             let reason =
                 format!("the server at {address} has ended, or is of an earlier release and needs a restart");
             return Err(Failure::from(locked).context(reason));
         }
+
         let client = match address.strip_prefix("unix:") {
             Some(socket) => Client::unix(directory.join(socket)),
             None => Client::new(&address).map_err(Failure::cannot_run)?,

@@ -64,9 +64,10 @@ impl ServerFlags {
 
 /// Fails with this remedy on a system without Unix sockets.
 pub(crate) fn check_unix_sockets(remedy: &str) -> Result<(), Failure> {
-    let refusal =
-        || Failure::cannot_run(anyhow::anyhow!("Unix sockets are not supported on this system; {remedy}"));
-    HAS_UNIX_SOCKETS.then_some(()).ok_or_else(refusal)
+    if HAS_UNIX_SOCKETS {
+        return Ok(());
+    }
+    Err(Failure::cannot_run(anyhow::anyhow!("Unix sockets are not supported on this system; {remedy}")))
 }
 
 /// The minimum length of a token, in bytes.
@@ -96,7 +97,8 @@ pub(crate) fn read_token(path: &Path) -> Result<Box<str>, Failure> {
     let is_valid = token.len() >= TOKEN_BYTES_MIN && token.bytes().all(|byte| byte.is_ascii_graphic());
     if is_valid {
         if is_public {
-            let (shown, word) = (path.display(), shell_word(path));
+            let shown = path.display();
+            let word = shell_word(path);
             warn(format_args!(
                 "{shown}: every user of this machine can read the token; run `chmod o-r {word}`"
             ));

@@ -36,7 +36,7 @@ pub(crate) struct Source {
 }
 
 /// The kind of file at a path. A directory comes with the names of its journals.
-enum Place {
+enum PathKind {
     Directory(Vec<JournalName>),
     File,
 }
@@ -47,10 +47,11 @@ impl Source {
     pub(crate) fn one(path: &Path, journal: Option<&str>) -> Result<Self, Failure> {
         let mut sources = Self::all(path, journal)?;
         if journal.is_none() && path.is_dir() {
-            // The only remaining journal must not pass for one that has lost all its segments.
+            // If a journal has lost all its segments, the user could mistake the remaining journal for it.
             let known = known_journals(&*open_to_read(path)?).map_err(|error| at(path, error.into()))?;
-            if let Some(lost) = known.iter().find(|name| sources.iter().all(|it| it.name() != name.as_str()))
-                && sources.iter().all(|it| it.name() != EVENT_JOURNAL)
+            if let Some(lost) =
+                known.iter().find(|name| sources.iter().all(|source| source.name() != name.as_str()))
+                && sources.iter().all(|source| source.name() != EVENT_JOURNAL)
             {
                 return Err(Failure::problem(anyhow::anyhow!(
                     "{}: the journal {lost} has lost all its segments; run `strandline doctor`, or choose another with --journal",
@@ -58,35 +59,36 @@ impl Source {
                 )));
             }
         }
+
         if sources.iter().map(Self::name).eq([EVENT_JOURNAL, SUBSCRIPTIONS]) {
             sources.truncate(1);
         }
-        match (sources.pop(), sources.is_empty()) {
-            (Some(source), true) => Ok(source),
-            (last, _) => {
-                let names: Vec<_> = sources.iter().chain(&last).map(Self::name).collect();
-                Err(Failure::cannot_run(anyhow::anyhow!(
-                    "{} holds several journals: {}; choose one with --journal",
-                    path.display(),
-                    names.join(", ")
-                )))
-            }
+        if sources.len() == 1 {
+            return Ok(sources.remove(0));
         }
+        let names: Vec<_> = sources.iter().map(Self::name).collect();
+        Err(Failure::cannot_run(anyhow::anyhow!(
+            "{} holds several journals: {}; choose one with --journal",
+            path.display(),
+            names.join(", ")
+        )))
     }
 
     /// Returns the file at `path`. For a directory, returns the journal that `journal` names, or else all
     /// journals.
     pub(crate) fn all(path: &Path, journal: Option<&str>) -> Result<Vec<Self>, Failure> {
         let names = match (classify_path(path)?, journal) {
-            (Place::File, None) => return Ok(vec![Self::file(path)?]),
-            (Place::File, Some(_)) => {
+            (PathKind::File, None) => return Ok(vec![Self::file(path)?]),
+            (PathKind::File, Some(_)) => {
                 return Err(Failure::cannot_run(anyhow::anyhow!(
                     "{} is a file; --journal needs a directory",
                     path.display()
                 )));
             }
-            (Place::Directory(_), Some(name)) => vec![JournalName::parse(name).map_err(Failure::cannot_run)?],
-            (Place::Directory(names), None) => names,
+            (PathKind::Directory(_), Some(name)) => {
+                vec![JournalName::parse(name).map_err(Failure::cannot_run)?]
+            }
+            (PathKind::Directory(names), None) => names,
         };
         if names.is_empty() {
             return Err(Failure::cannot_run(anyhow::anyhow!(
@@ -109,6 +111,7 @@ impl Source {
             Err(error) => return sources.and(Err(at(path, error))),
         };
         faults.retain(|fault| journal.is_none_or(|name| name == fault.journal.as_str()));
+
         let mut sources = if faults.is_empty() { sources? } else { sources.unwrap_or_default() };
         for source in &mut sources {
             source.faults =
@@ -126,10 +129,11 @@ impl Source {
 
     /// Returns the two journals of a bus: its events and its subscriptions. A missing journal is `None`.
     pub(crate) fn bus(directory: &Path) -> Result<(Option<Self>, Option<Self>), Failure> {
-        let [events, records] = [EVENT_JOURNAL, SUBSCRIPTIONS].map(JournalName::parse);
-        let (events, records) = (events.map_err(Failure::cannot_run)?, records.map_err(Failure::cannot_run)?);
-        let events = Self::of_bus(directory, events, FramingKind::Event)?;
-        Ok((events, Self::of_bus(directory, records, FramingKind::Record)?))
+        let events_name = JournalName::parse(EVENT_JOURNAL).map_err(Failure::cannot_run)?;
+        let records_name = JournalName::parse(SUBSCRIPTIONS).map_err(Failure::cannot_run)?;
+        let events = Self::of_bus(directory, events_name, FramingKind::Event)?;
+        let records = Self::of_bus(directory, records_name, FramingKind::Record)?;
+        Ok((events, records))
     }
 
     fn of_bus(directory: &Path, name: JournalName, kind: FramingKind) -> Result<Option<Self>, Failure> {
@@ -182,7 +186,8 @@ impl Source {
             Target::Journal(_) => open_to_read(directory)?,
             Target::File(_) => Arc::new(StdDisk::open(directory).map_err(unreadable)?),
         };
-        let (path, disk) = (path.to_path_buf(), Arc::new(WatchedDisk::new(disk)));
+        let path = path.to_path_buf();
+        let disk = Arc::new(WatchedDisk::new(disk));
         Ok(Self {
             path,
             disk,
@@ -240,15 +245,13 @@ impl Source {
                 let (listing, warnings) = list(&*self.disk, &self.target).map_err(|error| {
                     // The error of the library has only the name of the file.
                     let path = self.path.clone();
-                    at(
-                        &self.path,
-                        match error {
-                            InspectError::Listing(ListingError::Io(failure)) => {
-                                InspectError::Io { path, failure }
-                            }
-                            _ => InspectError::NotAFile { path },
-                        },
-                    )
+                    let error = match error {
+                        InspectError::Listing(ListingError::Io(failure)) => {
+                            InspectError::Io { path, failure }
+                        }
+                        _ => InspectError::NotAFile { path },
+                    };
+                    at(&self.path, error)
                 })?;
                 JournalFiles { listing, warnings, other_bytes: 0, torn_bytes: 0, has_unnumbered: false }
             }
@@ -328,8 +331,8 @@ impl Source {
         for pause_ms in [0, 60, 240, 700] {
             std::thread::sleep(Duration::from_millis(pause_ms));
             let report = self.inspect_end::<F>()?.report;
-            unproven =
-                report.proven_end.max(self.manifest().unwrap_or_default().end)..unproven.end.min(report.end);
+            let proven_end = report.proven_end.max(self.manifest().unwrap_or_default().end);
+            unproven = proven_end..unproven.end.min(report.end);
             if unproven.is_empty() {
                 break;
             }
@@ -339,18 +342,20 @@ impl Source {
 
     /// Reports the lost files that the manifest has on record among these numbers.
     pub(crate) fn lost_files(&self, range: &Range<Seq>) -> Outcome {
-        self.manifest().unwrap_or_default().check_files(range).map_or_else(
-            |lost| {
-                warn(format_args!("{}: {lost}", self.name()));
-                Outcome::Problem
-            },
-            |()| Outcome::Sound,
-        )
+        let manifest = self.manifest().unwrap_or_default();
+        if let Err(lost) = manifest.check_files(range) {
+            warn(format_args!("{}: {lost}", self.name()));
+            return Outcome::Problem;
+        }
+        Outcome::Sound
     }
 
     /// Reports the records before which a command has stopped, because they are not proven durable.
     pub(crate) fn left_out(&self, records: Range<Seq>) -> Outcome {
-        Outcome::lacking(None, (!records.is_empty()).then(|| Missing::Unproven(self.name().into(), records)))
+        if records.is_empty() {
+            return Outcome::Sound;
+        }
+        Outcome::lacking(None, [Missing::Unproven(self.name().into(), records)])
     }
 
     /// Like [`read`](Self::read), but the reader also builds an index of the events that it reads.
@@ -436,7 +441,7 @@ fn is_removal(error: &ReadError) -> bool {
     matches!(error, ReadError::Failed { failure, .. } if failure.cause == IoCause::NotFound)
 }
 
-fn classify_path(path: &Path) -> Result<Place, Failure> {
+fn classify_path(path: &Path) -> Result<PathKind, Failure> {
     let unreadable = |operation: IoOperation| {
         move |error: io::Error| {
             let failure = io_failure(operation, &error);
@@ -448,10 +453,10 @@ fn classify_path(path: &Path) -> Result<Place, Failure> {
     }
     let metadata = std::fs::metadata(path).map_err(unreadable(IoOperation::Open))?;
     if !metadata.is_dir() {
-        return Ok(Place::File);
+        return Ok(PathKind::File);
     }
     let names = journals(&*open_to_read(path)?).map_err(|error| at(path, error.into()))?;
-    Ok(Place::Directory(names))
+    Ok(PathKind::Directory(names))
 }
 
 fn at(path: &Path, error: InspectError) -> Failure {

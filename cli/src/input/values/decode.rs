@@ -41,7 +41,8 @@ const OTHERS: &[(usize, &[u8], &str, &str)] = &[
 /// Returns the input as UTF-8, and the names of the layers that it had. An input in another form is
 /// [`ErrorKind::InvalidData`].
 pub(super) fn decode(input: Bytes) -> io::Result<(Bytes, Vec<&'static str>)> {
-    let (mut layers, (mut head, mut input)) = (Vec::new(), peek(input));
+    let mut layers = Vec::new();
+    let (mut head, mut input) = peek(input);
     if head.starts_with(GZIP) {
         layers.push("gzip");
         let compressed = BufReader::with_capacity(BUFFER_BYTES, input);
@@ -55,7 +56,8 @@ pub(super) fn decode(input: Bytes) -> io::Result<(Bytes, Vec<&'static str>)> {
     }
     if let Some(encoding) = utf16(&head) {
         layers.push("UTF-16");
-        let (text, decoder) = (BufReader::with_capacity(BUFFER_BYTES, input), encoding.new_decoder());
+        let text = BufReader::with_capacity(BUFFER_BYTES, input);
+        let decoder = encoding.new_decoder();
         input = Box::new(Utf16 { text, decoder, has_met_invalid: false, has_ended: false });
     }
     Ok((input, layers))
@@ -63,7 +65,9 @@ pub(super) fn decode(input: Bytes) -> io::Result<(Bytes, Vec<&'static str>)> {
 
 /// Returns the first bytes, and the whole input. Does not wait for more if a slow writer has sent enough.
 fn peek(mut input: Bytes) -> (Vec<u8>, Bytes) {
-    let (mut head, mut buffer, mut failure) = (Vec::new(), vec![0; BUFFER_BYTES], None);
+    let mut head = Vec::new();
+    let mut buffer = vec![0; BUFFER_BYTES];
+    let mut failure = None;
     while head.len() < HEAD_BYTES && failure.is_none() {
         match input.read(&mut buffer) {
             Ok(0) => break,
@@ -92,7 +96,10 @@ pub(super) fn other_form(head: &[u8]) -> Option<(&'static str, &'static str)> {
     let found = OTHERS.iter().find(|(at, magic, ..)| has(*at, magic));
     // Valid text can have the bytes of bzip2.
     let found = found.filter(|(at, ..)| *at != 4 || head.starts_with(b"BZh"));
-    found.map(|(.., name, remedy)| (*name, *remedy)).or(match head {
+    if let Some(&(.., name, remedy)) = found {
+        return Some((name, remedy));
+    }
+    match head {
         [1..=127, 0, 0, 0, 1..=127, 0, 0, 0, ..] => {
             Some(("UTF-32", "pipe it through `iconv -f UTF-32LE -t UTF-8`"))
         }
@@ -100,7 +107,7 @@ pub(super) fn other_form(head: &[u8]) -> Option<(&'static str, &'static str)> {
             Some(("UTF-32", "pipe it through `iconv -f UTF-32BE -t UTF-8`"))
         }
         _ => None,
-    })
+    }
 }
 
 /// Recognises UTF-16 by its byte order mark, or by two ASCII characters.
@@ -115,7 +122,8 @@ fn utf16(head: &[u8]) -> Option<&'static Encoding> {
 /// Decompresses all members of a gzip file, and explains the errors.
 struct Gzip {
     member: GzDecoder<BufReader<Bytes>>,
-    /// Whether zeros have followed the member. Before another member, they could be one that a crash has erased.
+    /// Whether zeros have followed the member. If another member follows them, they may be one that a crash
+    /// has erased.
     is_padded: bool,
 }
 

@@ -49,11 +49,12 @@ impl Bad {
 
     pub(super) fn too_long(bytes_max: usize, is_array: bool) -> Self {
         let message = format!("longer than {bytes_max} bytes ({} MiB)", bytes_max >> 20);
-        let bad = match is_array {
-            true => Self::with_remedy(format!(
+        let bad = if is_array {
+            Self::with_remedy(format!(
                 "an array that is {message}; make its elements events with --split-arrays"
-            )),
-            false => Self::new(message),
+            ))
+        } else {
+            Self::new(message)
         };
         Self { is_too_long: true, ..bad }
     }
@@ -73,6 +74,7 @@ impl Bad {
         if let Some(bad) = Self::of_other_encoding(&message, line, at) {
             return bad;
         }
+
         match (reason, other_form(line.trim_ascii(), is_first)) {
             (Reason::Json(_), Some((name, remedy))) => {
                 Self::with_remedy(format!("{message}; this looks like {name}: {remedy}"))
@@ -93,8 +95,8 @@ impl Bad {
         }
     }
 
-    /// Names the encoding or compression of a line with a fault at the offset `at`, if a program has appended it to
-    /// an input in another one. Such a line is sound, so the user must not skip it.
+    /// Recognises a line that a program has appended in another encoding or compression, and names that form.
+    /// `at` is the offset of the fault. Such a line is sound, so the user must not skip it.
     pub(super) fn of_other_encoding(message: &str, line: &[u8], at: usize) -> Option<Self> {
         let is_text = |byte: &u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
         let mut near = line.get(at.saturating_sub(1)..)?.windows(4).take(SHOWN_BYTES);
@@ -159,6 +161,7 @@ pub(crate) fn excerpt(text: &[u8], at: usize) -> String {
         |at: usize| (at..at + 3).find(|at| !is_inside_character(at)).unwrap_or(at + 3).min(text.len());
     let start = if at > SHOWN_BYTES { boundary(at - SHOWN_BYTES) } else { 0 };
     let end = boundary(start + 2 * SHOWN_BYTES);
+
     let mut shown = String::from(if start > 0 { "`…" } else { "`" });
     for chunk in text[start..end].trim_ascii().utf8_chunks() {
         for c in chunk.valid().chars() {

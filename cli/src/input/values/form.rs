@@ -31,6 +31,7 @@ pub(super) fn recognise(window: &mut Window, mut end: usize, max: usize) -> io::
         Scan::Whole(_) | Scan::Invalid(..) => return Ok(if is_object { Form::Lines } else { Form::Unknown }),
         Scan::Unfinished => {}
     }
+
     let is_only_bracket = first.len() == 1;
     let mut records = 0;
     while records < 2 {
@@ -44,6 +45,7 @@ pub(super) fn recognise(window: &mut Window, mut end: usize, max: usize) -> io::
         if line.trim_ascii().is_empty() {
             continue;
         }
+
         let may_be_record =
             is_one_value(line) || is_object && line.starts_with(b"{") && !line.trim_ascii().ends_with(b",");
         let is_element = !is_object && line.trim_ascii().ends_with(b"},");
@@ -66,12 +68,13 @@ pub(super) fn precedes_record(window: &mut Window, end: usize, max: usize) -> io
     if end == window.text().len() || !is_one_value(&window.text()[..end]) {
         return Ok(false);
     }
-    let next = window.line_end(end + 1, max)?;
-    Ok(next.is_some_and(|next| first_token(&window.text()[end + 1..next]).1 == Some(b'{')))
+    let Some(next) = window.line_end(end + 1, max)? else { return Ok(false) };
+    let (_, first) = first_token(&window.text()[end + 1..next]);
+    Ok(first == Some(b'{'))
 }
 
 /// Returns the least indentation of a brace in the lines after the one that ends at `end`, or `least` if none has
-/// less. In an input without its beginning, objects with more are nested ones.
+/// less. In an input without its beginning, objects with more indentation are nested ones.
 pub(super) fn outermost_indent(
     window: &mut Window,
     mut end: usize,

@@ -111,7 +111,7 @@ pub(crate) struct Input {
     /// The number of items that the open input has had.
     count: u64,
     last_skipped: Position,
-    /// Whether one of them was not skipped.
+    /// Whether an item of the open input was not skipped.
     has_started: bool,
     begins_with_array: bool,
     has_hinted: bool,
@@ -121,7 +121,9 @@ pub(crate) struct Input {
 impl Input {
     /// Checks all files, so that a wrong name stops a command before it stores anything.
     pub(crate) fn check(flags: &InputFlags, options: Options, shows_progress: bool) -> Result<Self, Failure> {
-        let (mut waiting, mut names, mut total) = (VecDeque::new(), HashSet::new(), Some(0));
+        let mut waiting = VecDeque::new();
+        let mut names = HashSet::new();
+        let mut total = Some(0);
         for path in &flags.files {
             let refused = |error| Failure::cannot_run(error).context(path.display().to_string());
             if !names.insert(path) {
@@ -130,11 +132,13 @@ impl Input {
             if waiting.is_empty() && flags.from_file.as_ref().is_some_and(|from| from != path) {
                 continue;
             }
-            total = total.zip(length(path).map_err(refused)?).map(|(total, len)| total + len);
-            // Every event carries its place to the end of the command.
+            let len = length(path).map_err(refused)?;
+            total = total.zip(len).map(|(total, len)| total + len);
+            // The path is leaked, because the places of events refer to it until the command ends.
             let file = Some(&*Box::leak(path.clone().into_boxed_path()));
             waiting.push_back(Place { file, has_other_files: flags.files.len() > 1, ..Place::FIRST });
         }
+
         match &flags.from_file {
             Some(from) if waiting.is_empty() => {
                 let from = from.display();
@@ -149,7 +153,8 @@ impl Input {
             _ => {}
         }
         waiting[0].position = flags.from_line.unwrap_or(Position::FIRST);
-        // A moving line would disturb typed input.
+
+        // A progress bar would disturb typed input.
         let is_typed = waiting.iter().any(|place| path_of(place).is_none()) && io::stdin().is_terminal();
         Ok(Self {
             place: waiting[0],
@@ -181,9 +186,10 @@ impl Input {
         let (position, item) = loop {
             let Some(reader) = &mut self.reader else {
                 let Some(next) = self.waiting.front() else { return Ok(Step::End) };
+                let had_paused = self.has_paused;
+                self.has_paused = true;
                 // The first read of a pipe can take any time.
-                if !std::mem::replace(&mut self.has_paused, true) && !path_of(next).is_some_and(Path::is_file)
-                {
+                if !had_paused && !path_of(next).is_some_and(Path::is_file) {
                     return Ok(Step::Pause);
                 }
                 self.open()?;
@@ -191,7 +197,8 @@ impl Input {
             };
             match reader.next() {
                 Ok(Some((position, item))) => {
-                    (self.has_paused, self.count) = (false, self.count + 1);
+                    self.has_paused = false;
+                    self.count += 1;
                     let start = self.place.position;
                     match item {
                         Item::SkippedThrough { line, may_have_values } => {
@@ -199,7 +206,8 @@ impl Input {
                             if hides_start && !self.options.skips {
                                 break (start, Item::Bad(Bad::around_start(position.line, line)));
                             }
-                            if hides_start || position >= start && (line > position.line || may_have_values) {
+                            let is_worth_reporting = line > position.line || may_have_values;
+                            if hides_start || position >= start && is_worth_reporting {
                                 warn(format_args!("the text that was left out ends with line {line}"));
                             }
                         }
@@ -222,14 +230,16 @@ impl Input {
                 }
                 Ok(None) => self.close(),
                 // The first pause after a value is too short to count.
-                Err(error) if window::is_pause(&error) && !std::mem::replace(&mut self.has_paused, true) => {}
+                Err(error) if window::is_pause(&error) && !self.has_paused => self.has_paused = true,
                 Err(error) if window::is_pause(&error) => return Ok(Step::Pause),
                 Err(error) => return Err(Halt { place: self.place(), error }),
             }
         };
-        let (place, is_first) = (Place { position, ..self.place }, self.count == 1);
+
+        let place = Place { position, ..self.place };
+        let is_first = self.count == 1;
         self.has_started = true;
-        if let (Item::Value(text), true) = (&item, is_first) {
+        if is_first && let Item::Value(text) = &item {
             self.notice_array(text.clone());
         }
         let reader = self.reader.as_ref().expect("the item is from an open input");
@@ -246,7 +256,9 @@ impl Input {
         let raw = Raw::open(path_of(&self.place), Arc::clone(&self.progress));
         let reader = raw.and_then(|raw| Reader::new(Box::new(raw), self.options));
         self.reader = Some(reader.map_err(|error| Halt { place: self.place, error })?);
-        (self.count, self.has_started, self.begins_with_array) = (0, false, false);
+        self.count = 0;
+        self.has_started = false;
+        self.begins_with_array = false;
         Ok(())
     }
 
@@ -257,7 +269,8 @@ impl Input {
         if !self.has_started && self.place.position > Position::FIRST {
             warn(format_args!("the input has nothing from {} on", self.place));
         }
-        (self.reader, self.has_paused) = (None, false);
+        self.reader = None;
+        self.has_paused = false;
     }
 
     /// Gives the hint if the first value is an array of objects. Other arrays get it only if nothing follows.
@@ -272,7 +285,8 @@ impl Input {
     }
 
     fn hint_at_splitting(&mut self) {
-        if !std::mem::replace(&mut self.has_hinted, true) {
+        if !self.has_hinted {
+            self.has_hinted = true;
             warn(
                 "an array on one line is one event; to make each of its elements an event, use --split-arrays",
             );

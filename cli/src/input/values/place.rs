@@ -20,10 +20,12 @@ impl Position {
 
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
         let (line, value) = text.split_once(':').unwrap_or((text, "1"));
-        let [line, value] = [line, value].map(|number| number.parse().ok().filter(|number| *number > 0));
-        let position = line.zip(value).map(|(line, value)| Self { line, value });
-        position
-            .ok_or("write the number of a line, such as 83, or 83:5 for its fifth value; both start with 1")
+        match (line.parse(), value.parse()) {
+            (Ok(line @ 1..), Ok(value @ 1..)) => Ok(Self { line, value }),
+            _ => {
+                Err("write the number of a line, such as 83, or 83:5 for its fifth value; both start with 1")
+            }
+        }
     }
 }
 
@@ -60,9 +62,10 @@ impl Place {
 
     /// Returns advice that stays true if it is followed again, because skipped lines keep their numbers.
     pub(crate) fn how_to_continue(self) -> String {
-        let file = self.file.filter(|_| self.has_other_files);
-        let file =
-            file.map(|file| format!("--from-file {} ", shell_quoted(file.as_os_str()))).unwrap_or_default();
+        let file = match self.file {
+            Some(file) if self.has_other_files => format!("--from-file {} ", shell_quoted(file.as_os_str())),
+            _ => String::new(),
+        };
         let Position { line, value } = self.position;
         let value = if value > 1 { format!(":{value}") } else { String::new() };
         format!(
@@ -77,6 +80,9 @@ impl fmt::Display for Place {
             write!(f, "value {} in ", self.position.value)?;
         }
         write!(f, "line {}", self.position.line)?;
-        self.file.map_or(Ok(()), |file| write!(f, " of {}", file.display()))
+        if let Some(file) = self.file {
+            write!(f, " of {}", file.display())?;
+        }
+        Ok(())
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct Signalled;
 
 /// A reader that returns [`ErrorKind::WouldBlock`] while its input pauses, and [`Signalled`] after a signal.
 pub(super) struct Raw {
-    source: Source,
+    source: ByteSource,
     has_ended: bool,
     /// Whether the last byte was not the end of a line.
     is_in_line: bool,
@@ -35,7 +35,7 @@ pub(super) struct Raw {
     is_signalled_after: fn(Duration) -> bool,
 }
 
-enum Source {
+enum ByteSource {
     File(File),
     Pipe(Pipe),
 }
@@ -54,7 +54,8 @@ impl Raw {
     }
 
     fn new(file: File, progress: Arc<Progress>) -> io::Result<Self> {
-        let source = if is_stream(&file)? { Source::Pipe(Pipe::new(file)?) } else { Source::File(file) };
+        let source =
+            if is_stream(&file)? { ByteSource::Pipe(Pipe::new(file)?) } else { ByteSource::File(file) };
         Ok(Self {
             source,
             has_ended: false,
@@ -78,9 +79,9 @@ impl Read for Raw {
         }
         let is_ending = signals::received().is_some();
         let read = match &mut self.source {
-            Source::File(_) if is_ending => return Err(io::Error::other(Signalled)),
-            Source::File(file) => file.read(buffer)?,
-            Source::Pipe(pipe) => {
+            ByteSource::File(_) if is_ending => return Err(io::Error::other(Signalled)),
+            ByteSource::File(file) => file.read(buffer)?,
+            ByteSource::Pipe(pipe) => {
                 if is_ending && !(self.read_after_signal < BYTES_AFTER_SIGNAL && pipe.is_ready(self.wait)) {
                     return Err(io::Error::other(Signalled));
                 }
@@ -91,15 +92,23 @@ impl Read for Raw {
                 pipe.read(buffer)?
             }
         };
+
         // Ctrl-C also ends the writer of a pipe, perhaps in the middle of a line.
-        let may_be_cut = self.is_in_line && matches!(self.source, Source::Pipe(_));
-        if read == 0 && (self.is_signalled_after)(if may_be_cut { HANDLER_TIME } else { Duration::ZERO }) {
+        let may_be_cut = self.is_in_line && matches!(self.source, ByteSource::Pipe(_));
+        let handler_time = if may_be_cut { HANDLER_TIME } else { Duration::ZERO };
+        if read == 0 && (self.is_signalled_after)(handler_time) {
             return Err(io::Error::other(Signalled));
         }
-        self.is_in_line = buffer[..read].last().map_or(self.is_in_line, |byte| *byte != b'\n');
+
+        if let Some(last) = buffer[..read].last() {
+            self.is_in_line = *last != b'\n';
+        }
         // Each read counts as a page at least, so that a slow writer cannot delay the end for long.
-        self.read_after_signal += if is_ending { read.max(4_096) } else { 0 };
-        (self.wait, self.has_ended) = (FIRST_WAIT, read == 0);
+        if is_ending {
+            self.read_after_signal += read.max(4_096);
+        }
+        self.wait = FIRST_WAIT;
+        self.has_ended = read == 0;
         self.progress.add(read as u64);
         Ok(read)
     }

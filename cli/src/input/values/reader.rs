@@ -10,7 +10,7 @@ use super::decode::{Bytes, decode};
 use super::explain::{Bad, excerpt};
 use super::form::Form;
 use super::place::Position;
-use super::splitter::{Part, Splitter};
+use super::splitter::{Splitter, TextPart};
 use crate::input::damaged_lines::{After, Salvager, Span, Surroundings};
 
 /// The settings of a reader.
@@ -59,7 +59,8 @@ pub(crate) struct Reader {
     is_unfinished: bool,
     /// Whether the text of the last [`Item::Bad`] comes next.
     is_reported: bool,
-    /// The fault whose text is searched next. Its message must not call a value lost that the search finds.
+    /// A fault and its line. It is held back until its text is searched, because its message must not call a
+    /// value lost that the search finds.
     held: Option<(u64, Bad)>,
     follows_open_line: bool,
     /// The items that a search has found, with their lines.
@@ -121,10 +122,14 @@ impl Reader {
     }
 
     fn next_in(&self, line: u64) -> Position {
-        Position {
-            line,
-            value: if line == self.last.line { self.last.value + u64::from(!self.is_unfinished) } else { 1 },
-        }
+        let value = if line != self.last.line {
+            1
+        } else if self.is_unfinished {
+            self.last.value
+        } else {
+            self.last.value + 1
+        };
+        Position { line, value }
     }
 
     /// Returns the next item, or `None` at the end. After an error that is a pause, the next call continues.
@@ -142,73 +147,87 @@ impl Reader {
     }
 
     fn next_item(&mut self) -> io::Result<Option<(u64, Item)>> {
-        let next = loop {
+        loop {
             if let Some(found) = self.found.pop_front() {
-                break found;
+                return Ok(Some(found));
             }
-            self.failure.take().map_or(Ok(()), Err)?;
+            if let Some(error) = self.failure.take() {
+                return Err(error);
+            }
+
             let is_in_array = self.splitter.is_in_array();
             let part = match self.splitter.next() {
                 Ok(part) => part,
                 // Invalid data ends the input for good, so the text before it cannot be read again.
                 Err(error) if error.kind() == io::ErrorKind::InvalidData && self.returns_rest => {
                     self.failure = Some(error);
-                    Part::Damaged { len: self.splitter.window.text().len(), is_cut: false }
+                    TextPart::Damaged { len: self.splitter.window.text().len(), is_cut: false }
                 }
                 Err(error) => return Err(error),
             };
-            let (line, held) = (self.splitter.line, self.held.take());
-            let (continues, searches) = (self.salvager.is_some(), self.returns_rest || !self.has_lines());
-            match (part, self.salvager.as_mut().filter(|_| searches)) {
-                (Part::End, _) => return Ok(None),
-                (Part::Line(text), None) if continues => {
-                    break (line, self.unless_nested(text));
-                }
-                (Part::Line(text) | Part::Value(text), None) => break (line, Item::Value(text)),
-                (Part::Value(text), Some(salvager)) => {
-                    let value = self.splitter.window.taken(text.clone());
-                    if line > self.splitter.doubted_through || !salvager.is_only_nested(value) {
-                        salvager.learn(value);
-                        break (line, Item::Value(text));
-                    }
-                    self.queue(text.clone(), &[Span { range: 0..text.len(), is_record: false }], false);
-                }
-                (Part::Line(text), Some(salvager)) => {
-                    let spans = salvager.split_line(self.splitter.window.taken(text.clone()));
-                    self.queue(text, &spans, false);
-                }
-                // The search shows whether such text has anything but records and NUL bytes.
-                (Part::Bad(bad), _) if self.returns_rest && bad.is_too_long && !bad.has_remedy => {}
-                (Part::Bad(bad), Some(_)) if bad.has_text && !self.returns_rest => {
-                    (self.held, self.is_reported) = (Some((line, bad)), true);
-                }
-                (Part::Bad(bad), _) => break (line, Item::Bad(bad)),
-                (Part::Invalid(text), _) if self.returns_rest => {
-                    break (line, Item::Unreadable { text, is_cut: false });
-                }
-                (Part::Invalid(_), _) => {
-                    let end =
-                        Item::SkippedThrough { line: self.splitter.window.line, may_have_values: false };
-                    self.found.push_back((line, end));
-                }
-                (Part::Damaged { len, is_cut }, Some(_)) => self.salvage(len, is_cut, is_in_array),
-                (Part::Damaged { len, is_cut }, None) => {
-                    let text = self.splitter.window.take(len);
-                    let last = self.splitter.window.line - u64::from(self.text(text).ends_with(b"\n"));
-                    if !is_cut {
-                        break (
-                            line,
-                            Item::SkippedThrough { line: last, may_have_values: !self.has_lines() },
-                        );
-                    }
-                }
+            let line = self.splitter.line;
+            let held = self.held.take();
+            if matches!(part, TextPart::End) {
+                return Ok(None);
+            }
+
+            if let Some(item) = self.handle_part(part, line, is_in_array) {
+                return Ok(Some((line, item)));
             }
             if let Some((line, mut bad)) = held {
                 bad.has_text = !matches!(self.found.front(), Some((_, Item::Value(_))));
-                break (line, Item::Bad(bad));
+                return Ok(Some((line, Item::Bad(bad))));
             }
-        };
-        Ok(Some(next))
+        }
+    }
+
+    /// Returns the item of a part that begins in `line`. Returns `None` if the part has no item, or if its
+    /// items wait in `found` or `held`.
+    fn handle_part(&mut self, part: TextPart, line: u64, is_in_array: bool) -> Option<Item> {
+        let continues = self.salvager.is_some();
+        let searches = self.returns_rest || !self.has_lines();
+        let salvager = if searches { self.salvager.as_mut() } else { None };
+        match (part, salvager) {
+            (TextPart::End, _) => {}
+            (TextPart::Line(text), None) if continues => return Some(self.unless_nested(text)),
+            (TextPart::Line(text) | TextPart::Value(text), None) => return Some(Item::Value(text)),
+            (TextPart::Value(text), Some(salvager)) => {
+                let value = self.splitter.window.taken(text.clone());
+                if line > self.splitter.doubted_through || !salvager.is_only_nested(value) {
+                    salvager.learn(value);
+                    return Some(Item::Value(text));
+                }
+                let nested = Span { range: 0..text.len(), is_record: false };
+                self.queue_uncut(text, &[nested]);
+            }
+            (TextPart::Line(text), Some(salvager)) => {
+                let spans = salvager.split_line(self.splitter.window.taken(text.clone()));
+                self.queue_uncut(text, &spans);
+            }
+            // The search shows whether such text has anything but records and NUL bytes.
+            (TextPart::Bad(bad), _) if self.returns_rest && bad.is_too_long && !bad.has_remedy => {}
+            (TextPart::Bad(bad), Some(_)) if bad.has_text && !self.returns_rest => {
+                self.held = Some((line, bad));
+                self.is_reported = true;
+            }
+            (TextPart::Bad(bad), _) => return Some(Item::Bad(bad)),
+            (TextPart::Invalid(text), _) if self.returns_rest => {
+                return Some(Item::Unreadable { text, is_cut: false });
+            }
+            (TextPart::Invalid(_), _) => {
+                let end = Item::SkippedThrough { line: self.splitter.window.line, may_have_values: false };
+                self.found.push_back((line, end));
+            }
+            (TextPart::Damaged { len, is_cut }, Some(_)) => self.salvage(len, is_cut, is_in_array),
+            (TextPart::Damaged { len, is_cut }, None) => {
+                let text = self.splitter.window.take(len);
+                let last = self.splitter.window.line - u64::from(self.text(text).ends_with(b"\n"));
+                if !is_cut {
+                    return Some(Item::SkippedThrough { line: last, may_have_values: !self.has_lines() });
+                }
+            }
+        }
+        None
     }
 
     /// Refuses a line that is indented below an unfinished one. Damage at the beginning of indented JSON can make
@@ -216,7 +235,8 @@ impl Reader {
     fn unless_nested(&mut self, text: Range<usize>) -> Item {
         let line = self.splitter.window.taken(text.clone());
         let is_open = matches!(line.trim_ascii_end().last(), Some(b'[' | b'{' | b',' | b':'));
-        if std::mem::replace(&mut self.follows_open_line, is_open) && matches!(line, [b' ' | b'\t', ..]) {
+        let follows_open_line = std::mem::replace(&mut self.follows_open_line, is_open);
+        if follows_open_line && matches!(line, [b' ' | b'\t', ..]) {
             return Item::Bad(Bad::new(format!("{} is a part of the value before it", excerpt(line, 0))));
         }
         Item::Value(text)
@@ -228,11 +248,15 @@ impl Reader {
         let around = Surroundings { after, is_in_array };
         let mut spans = salvager.search(&self.splitter.window.text()[..len], around);
         // A record may begin before the cut, so the second half of the last piece is searched again.
-        if let Some(last) = spans.last_mut().filter(|last| is_cut && !last.is_record) {
+        if is_cut
+            && let Some(last) = spans.last_mut()
+            && !last.is_record
+        {
             len = last.range.start.max(len / 2).max(1);
             last.range.end = last.range.end.min(len);
         }
         spans.retain(|span| !span.range.is_empty());
+
         self.after = match spans.last() {
             _ if !is_cut => After::Boundary,
             Some(last) if !last.is_record && last.range.end == len => After::Anything,
@@ -243,8 +267,14 @@ impl Reader {
         self.queue(text, &spans, is_cut);
     }
 
+    fn queue_uncut(&mut self, text: Range<usize>, spans: &[Span]) {
+        let is_cut = false;
+        self.queue(text, spans, is_cut);
+    }
+
     fn queue(&mut self, text: Range<usize>, spans: &[Span], is_cut: bool) {
-        let (mut line, mut counted) = (self.splitter.line, text.start);
+        let mut line = self.splitter.line;
+        let mut counted = text.start;
         let mut is_reported = self.is_reported;
         for Span { range, is_record } in spans {
             let range = text.start + range.start..text.start + range.end;
@@ -252,6 +282,7 @@ impl Reader {
                 line + memchr::memchr_iter(b'\n', self.text(counted..range.start)).count() as u64;
             line = first_line + memchr::memchr_iter(b'\n', self.text(range.clone())).count() as u64;
             counted = range.end;
+
             let is_cut = is_cut && range.end == text.end;
             if *is_record {
                 self.found.push_back((first_line, Item::Value(self.splitter.window.on_one_line(range))));
@@ -262,9 +293,9 @@ impl Reader {
                     let bad = Bad::new(format!("not a whole value: {}", excerpt(self.text(range), 0)));
                     self.found.push_back((first_line, Item::Bad(bad)));
                 }
-                self.found.extend(
-                    (!is_cut).then_some((line, Item::SkippedThrough { line, may_have_values: true })),
-                );
+                if !is_cut {
+                    self.found.push_back((line, Item::SkippedThrough { line, may_have_values: true }));
+                }
             }
             is_reported = false;
         }

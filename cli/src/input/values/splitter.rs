@@ -15,14 +15,14 @@ const CHECKED_BYTES: usize = 256;
 
 /// The next part of an input. Ranges refer to [`Window::taken`].
 #[derive(Debug)]
-pub(super) enum Part {
+pub(super) enum TextPart {
     /// A line of JSON Lines. It is not checked yet.
     Line(Range<usize>),
     /// Valid JSON, on one line.
     Value(Range<usize>),
     /// Invalid or too long text begins here. It follows as the next part, unless only a separator is wrong.
     Bad(Bad),
-    /// The text of the last [`Part::Bad`], if it is certain to be one value.
+    /// The text of the last [`TextPart::Bad`], if it is certain to be one value.
     Invalid(Range<usize>),
     /// The window begins with this number of bytes of damaged text. The caller takes them. If the text is cut, more
     /// follows, and the caller may take fewer.
@@ -119,14 +119,14 @@ impl Splitter {
     }
 
     /// Returns the next part. After an error that is a pause, the next call continues.
-    pub(super) fn next(&mut self) -> io::Result<Part> {
+    pub(super) fn next(&mut self) -> io::Result<TextPart> {
         if self.window.is_stalled {
             self.window.read()?;
         }
         loop {
             self.line = self.window.line;
             let part = match (self.damage, self.form) {
-                (Some(Damage::Value(len)), _) => Some(Part::Invalid(self.take_value(len))),
+                (Some(Damage::Value(len)), _) => Some(TextPart::Invalid(self.take_value(len))),
                 (Some(Damage::Open { searched, nested }), _) => Some(self.damaged(searched, nested)?),
                 (None, Form::Indented) => self.token()?,
                 (None, Form::Unknown | Form::Lines) => self.next_line()?,
@@ -138,7 +138,7 @@ impl Splitter {
     }
 
     /// Returns `None` for a blank line, or if the form turns out to be another one.
-    fn next_line(&mut self) -> io::Result<Option<Part>> {
+    fn next_line(&mut self) -> io::Result<Option<TextPart>> {
         // A valid line can also have a mark and a carriage return.
         let max = self.bytes_max + MARK.len() + 1;
         let Some(end) = self.window.line_end(0, max)? else { return Ok(Some(self.too_long())) };
@@ -148,6 +148,7 @@ impl Splitter {
             self.window.take_in_line(marks * MARK.len());
             return Ok(None);
         }
+
         if self.form == Form::Unknown {
             let form = recognise(&mut self.window, end, max)?;
             let line = &self.window.text()[..end];
@@ -158,39 +159,48 @@ impl Splitter {
                 let outermost = outermost_indent(&mut self.window, end, indent, max)?;
                 if outermost < indent || form == Form::Indented && first != Some(b'[') {
                     self.array = (outermost > 0).then_some(Needed::ElementOrEnd);
-                    (self.form, self.indent, self.is_nested) =
-                        (Form::Indented, Some(outermost), outermost < indent);
-                    self.damage = self.is_nested.then_some(Damage::Open { searched: 0, nested: 0 });
-                    let nested = || Part::Bad(Bad::new("it is a part of a value whose beginning is missing"));
-                    return Ok(self.is_nested.then(nested));
+                    self.form = Form::Indented;
+                    self.indent = Some(outermost);
+                    self.is_nested = outermost < indent;
+                    if !self.is_nested {
+                        self.damage = None;
+                        return Ok(None);
+                    }
+                    self.damage = Some(Damage::Open { searched: 0, nested: 0 });
+                    let bad = Bad::new("it is a part of a value whose beginning is missing");
+                    return Ok(Some(TextPart::Bad(bad)));
                 }
             }
             self.form = form;
         }
+
         let text = self.window.text();
         let line = text[..end].strip_suffix(b"\r").unwrap_or(&text[..end]);
-        let (len, is_blank, has_feed) = (line.len(), line.trim_ascii_start().is_empty(), end < text.len());
+        let len = line.len();
+        let is_blank = line.trim_ascii_start().is_empty();
+        let has_feed = end < text.len();
         match self.form {
             Form::Indented => return Ok(None),
-            _ if text.is_empty() => return Ok(Some(Part::End)),
+            _ if text.is_empty() => return Ok(Some(TextPart::End)),
             _ if len > self.bytes_max => return Ok(Some(self.too_long())),
             _ => {}
         }
         let start = self.window.take_in_line(end + usize::from(has_feed)).start;
         self.window.line += 1;
-        Ok((!is_blank).then_some(Part::Line(start..start + len)))
+        Ok((!is_blank).then_some(TextPart::Line(start..start + len)))
     }
 
     /// Handles the next token of indented JSON. Returns `None` for white space and for the tokens of an array.
-    fn token(&mut self) -> io::Result<Option<Part>> {
+    fn token(&mut self) -> io::Result<Option<TextPart>> {
+        // Reads until the text is more than the beginning of a byte order mark.
         while matches!(self.window.text(), [] | [0xef] | [0xef, 0xbb]) && self.window.read()? {}
         let text = self.window.text();
         let Some(&byte) = text.first() else {
-            let open = self
-                .array
-                .take()
-                .map(|_| Bad::without_text("the input ends inside an array; it may be incomplete"));
-            return Ok(Some(open.map_or(Part::End, Part::Bad)));
+            if self.array.take().is_none() {
+                return Ok(Some(TextPart::End));
+            }
+            let bad = Bad::without_text("the input ends inside an array; it may be incomplete");
+            return Ok(Some(TextPart::Bad(bad)));
         };
         if text.starts_with(MARK) || b" \t\r\n".contains(&byte) {
             return Ok(self.skip_space());
@@ -201,6 +211,7 @@ impl Splitter {
                 return Ok(Some(self.invalid(0, "the end of a value whose beginning is missing")));
             }
         }
+
         self.array = match (self.array, byte) {
             (Some(Needed::ElementOrEnd | Needed::CommaOrEnd), b']') => None,
             (Some(Needed::CommaOrEnd), b',') => Some(Needed::Element),
@@ -221,7 +232,9 @@ impl Splitter {
             }
             _ => return self.value().map(Some),
         };
-        self.indent = self.indent.filter(|_| byte == b',');
+        if byte != b',' {
+            self.indent = None;
+        }
         self.window.take_in_line(1);
         self.spaces = Spaces::AFTER_TOKEN;
         Ok(None)
@@ -240,7 +253,7 @@ impl Splitter {
         }
     }
 
-    fn skip_space(&mut self) -> Option<Part> {
+    fn skip_space(&mut self) -> Option<TextPart> {
         let text = self.window.text();
         let mut len = if text.starts_with(MARK) { MARK.len() } else { 0 };
         for byte in text[len..].iter().take_while(|byte| b" \t\r\n".contains(byte)) {
@@ -251,17 +264,18 @@ impl Splitter {
             len += 1;
         }
         self.window.take(len);
-        (self.spaces.count > self.bytes_max).then(|| self.too_long())
+        if self.spaces.count > self.bytes_max { Some(self.too_long()) } else { None }
     }
 
-    fn value(&mut self) -> io::Result<Part> {
+    fn value(&mut self) -> io::Result<TextPart> {
         if self.spaces.begins_line {
             self.indent.get_or_insert(self.spaces.count);
         }
         let mut wanted = if self.is_wary { CHECKED_BYTES } else { usize::MAX };
         let len = loop {
             let all = self.window.text();
-            let (text, has_ended) = (all.get(..wanted).unwrap_or(all), self.window.has_ended);
+            let text = all.get(..wanted).unwrap_or(all);
+            let has_ended = self.window.has_ended;
             match scan(text) {
                 Scan::Whole(len) if len > self.bytes_max => return Ok(self.too_long()),
                 Scan::Whole(len) if matches!(text[0], b'{' | b'[') => break len,
@@ -291,6 +305,7 @@ impl Splitter {
             }
             self.window.double(self.bytes_max)?;
         };
+
         let is_object = self.window.text()[0] == b'{';
         let is_doubted = match self.array {
             Some(_) => {
@@ -301,25 +316,30 @@ impl Splitter {
         if is_doubted && let Some((at, cause)) = self.fault_after(len)? {
             return Ok(self.invalid(at, &cause));
         }
+
         self.has_objects |= is_object;
         self.notice_flat(len);
         let value = self.take_value(len);
-        Ok(Part::Value(self.window.on_one_line(value)))
+        Ok(TextPart::Value(self.window.on_one_line(value)))
     }
 
     fn take_value(&mut self, len: usize) -> Range<usize> {
-        (self.array, self.spaces) = (self.array.and(Some(Needed::CommaOrEnd)), Spaces::AFTER_TOKEN);
+        if self.is_in_array() {
+            self.array = Some(Needed::CommaOrEnd);
+        }
+        self.spaces = Spaces::AFTER_TOKEN;
         self.damage = None;
         self.window.take(len)
     }
 
     /// Reports a fault at the offset `at` of a value. The damage ends with the value if its structure is whole.
-    fn invalid_value(&mut self, at: usize, cause: &str) -> io::Result<Part> {
+    fn invalid_value(&mut self, at: usize, cause: &str) -> io::Result<TextPart> {
         let mut wanted = CHECKED_BYTES;
         let (searched, is_value) = loop {
             let all = self.window.text();
             let text = &all[..all.len().min(wanted).min(self.bytes_max)];
-            let (searched, can_grow) = (text.len(), text.len() < all.len() || !self.window.has_ended);
+            let searched = text.len();
+            let can_grow = text.len() < all.len() || !self.window.has_ended;
             match outline(text) {
                 Scan::Whole(len) => {
                     let is_framed = self.array.is_some() || matches!(text[0], b'{' | b'[');
@@ -337,6 +357,7 @@ impl Splitter {
                 }
             }
         };
+
         let bad = self.invalid(at, cause);
         let nested = searched.max(at);
         self.damage =
@@ -375,12 +396,12 @@ impl Splitter {
         self.is_flat |= byte == Some(b'"') && indent <= self.indent.unwrap_or(0);
     }
 
-    fn wrong_separator(&mut self, cause: &str) -> Part {
+    fn wrong_separator(&mut self, cause: &str) -> TextPart {
         self.array = Some(Needed::ElementOrEnd);
-        Part::Bad(Bad::without_text(cause))
+        TextPart::Bad(Bad::without_text(cause))
     }
 
-    fn invalid(&mut self, at: usize, cause: &str) -> Part {
+    fn invalid(&mut self, at: usize, cause: &str) -> TextPart {
         let text = self.window.text();
         let line = self.line + memchr::memchr_iter(b'\n', &text[..at]).count() as u64;
         let start = memchr::memrchr(b'\n', &text[..at]).map_or(0, |feed| feed + 1);
@@ -389,21 +410,22 @@ impl Splitter {
         let message = format!("not valid JSON: {cause} in line {line}, at {shown}");
         let other = Bad::of_other_encoding(&message, &text[start..end], at - start);
         self.damage = Some(Damage::Open { searched: at, nested: at });
-        Part::Bad(other.unwrap_or_else(|| Bad::new(message)))
+        TextPart::Bad(other.unwrap_or_else(|| Bad::new(message)))
     }
 
-    fn too_long(&mut self) -> Part {
+    fn too_long(&mut self) -> TextPart {
         let is_array = self.array.is_none() && self.window.text().trim_ascii_start().starts_with(b"[");
         self.damage = Some(Damage::Open { searched: self.bytes_max, nested: 0 });
-        Part::Bad(Bad::too_long(self.bytes_max, is_array))
+        TextPart::Bad(Bad::too_long(self.bytes_max, is_array))
     }
 
     /// Finds the end of damaged text: the end of its line, or the next line that begins an indented value.
-    fn damaged(&mut self, searched: usize, nested: usize) -> io::Result<Part> {
-        let (mut from, mut inside) = (0, 0);
+    fn damaged(&mut self, searched: usize, nested: usize) -> io::Result<TextPart> {
+        let mut from = 0;
+        let mut inside = 0;
         let len = loop {
             let Some(end) = self.window.line_end(from, self.bytes_max)? else {
-                return Ok(Part::Damaged { len: self.bytes_max, is_cut: true });
+                return Ok(TextPart::Damaged { len: self.bytes_max, is_cut: true });
             };
             if end == self.window.text().len() {
                 self.array = None;
@@ -418,7 +440,7 @@ impl Splitter {
                 // The next line may be valid, so the damaged text before it goes first.
                 match end {
                     0 => break from,
-                    len => return Ok(Part::Damaged { len, is_cut: true }),
+                    len => return Ok(TextPart::Damaged { len, is_cut: true }),
                 }
             };
             if is_first_line {
@@ -444,12 +466,18 @@ impl Splitter {
                 _ => {}
             }
         };
-        (self.damage, self.spaces) = (None, Spaces::NEW_LINE);
-        if let Some(read) = self.window.text().get(..nested).filter(|_| nested > len) {
+
+        self.damage = None;
+        self.spaces = Spaces::NEW_LINE;
+        if nested > len
+            && let Some(read) = self.window.text().get(..nested)
+        {
             self.doubted_through = self.window.line + memchr::memchr_iter(b'\n', read).count() as u64;
         }
         self.is_wary |= searched > len + 16 * CHECKED_BYTES;
-        self.array = self.array.and(Some(Needed::ElementOrEnd));
-        Ok(Part::Damaged { len, is_cut: false })
+        if self.is_in_array() {
+            self.array = Some(Needed::ElementOrEnd);
+        }
+        Ok(TextPart::Damaged { len, is_cut: false })
     }
 }

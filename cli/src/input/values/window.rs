@@ -85,10 +85,15 @@ impl Window {
             self.bytes.reserve_exact(end + READ_BYTES - self.bytes.len());
             self.bytes.resize(end + READ_BYTES, 0);
         }
+
         self.is_stalled = true;
-        self.failure.take().map_or(Ok(()), Err)?;
+        if let Some(error) = self.failure.take() {
+            return Err(error);
+        }
         let read = self.input.read(&mut self.bytes[end..end + READ_BYTES])?;
-        (self.unread.end, self.has_ended, self.is_stalled) = (end + read, read == 0, false);
+        self.unread.end = end + read;
+        self.has_ended = read == 0;
+        self.is_stalled = false;
         Ok(read > 0)
     }
 
@@ -98,10 +103,15 @@ impl Window {
         let wanted = max.min(2 * self.unread.len());
         let mut has_more = self.read()?;
         while has_more && self.unread.len() <= wanted {
-            has_more = self.read().unwrap_or_else(|error| {
-                (self.failure, self.is_stalled) = (Some(error).filter(|error| !is_pause(error)), false);
-                false
-            });
+            match self.read() {
+                Ok(has_read) => has_more = has_read,
+                Err(error) => {
+                    // The caller first gets the new text. The next read returns the error.
+                    self.failure = if is_pause(&error) { None } else { Some(error) };
+                    self.is_stalled = false;
+                    break;
+                }
+            }
         }
         Ok(())
     }
