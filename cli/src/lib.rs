@@ -99,6 +99,7 @@ pub fn run() -> ExitCode {
     if let Err(failure) = input::addresses::refuse_addresses(arguments) {
         return outcome::exit_code(Err(failure));
     }
+
     let outcome = match command {
         Command::Record(flags) => record::run(flags),
         Command::Cat(flags) => cat::run(&flags),
@@ -132,6 +133,7 @@ pub fn run() -> ExitCode {
         Command::DemoServer(flags) => demo::server::run(&flags),
         Command::DemoSub(flags) => demo::subscribe(&flags),
     };
+
     let code = outcome::exit_code(outcome);
     output::log_queue::flush();
     signals::end_if_received();

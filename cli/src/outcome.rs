@@ -24,14 +24,17 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    /// Reports all that a result lacks, each after the `place`. So a loss has both a message and exit code 1.
+    /// Prints a warning, which begins with `place`, for each part that a result lacks. Returns a problem if
+    /// there is any, so that a loss has both a message and exit code 1.
     #[must_use]
     pub(crate) fn lacking(place: Option<&Path>, missing: impl IntoIterator<Item: Into<Missing>>) -> Self {
         let place = place.map(|place| format!("{}: ", place.display())).unwrap_or_default();
-        missing.into_iter().fold(Self::Sound, |_, missing| {
+        let mut outcome = Self::Sound;
+        for missing in missing {
             warn(format_args!("{place}{}", missing.into()));
-            Self::Problem
-        })
+            outcome = Self::Problem;
+        }
+        outcome
     }
 
     /// Returns the worse outcome.
@@ -93,9 +96,10 @@ impl Failure {
 /// Treats the error as one of writing to standard output. Commands convert all other I/O errors explicitly.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
-        match is_closed_pipe(&error) {
-            true => Self::ReaderGone,
-            false => Self::CannotRun(anyhow::Error::new(error).context("standard output cannot be written")),
+        if is_closed_pipe(&error) {
+            Self::ReaderGone
+        } else {
+            Self::CannotRun(anyhow::Error::new(error).context("standard output cannot be written"))
         }
     }
 }

@@ -80,7 +80,7 @@ pub(crate) fn rfc3339(timestamp: Timestamp) -> Option<String> {
 
 /// An event as one JSON object.
 #[derive(Serialize)]
-struct EventLine<'a> {
+struct PrintedEvent<'a> {
     sequence: u64,
     time: Option<String>,
     /// The time in milliseconds since 1970. Present only if `time` is null, because the year has more than
@@ -157,18 +157,23 @@ impl<'a> Selector<'a> {
     }
 
     pub(crate) fn selects<F: Printable>(&mut self, (record, tags): Tagged<'_, F>) -> bool {
-        let (time, is_match) = (F::timestamp(record), is_match::<F>((record, tags), self.query));
+        let time = F::timestamp(record);
+        let is_match = is_match::<F>((record, tags), self.query);
         let is_early = time.zip(self.times.since).is_some_and(|(time, since)| time < since);
-        let hidden = match is_lost::<F>(record) {
-            true if self.manifest.is_accepted(&(F::seq(record)..F::seq(record).next())) => None,
-            true if is_early => {
-                self.early.get_or_insert(F::seq(record));
-                None
+        let seq = F::seq(record);
+
+        if !is_lost::<F>(record) {
+            let early = self.early.take();
+            if !is_early {
+                self.report(early);
             }
-            true => (!is_match && self.times.select(time)).then(|| F::seq(record)),
-            false => self.early.take().filter(|_| !is_early),
-        };
-        self.report(hidden);
+        } else if !self.manifest.is_accepted(&(seq..seq.next())) {
+            if is_early {
+                self.early.get_or_insert(seq);
+            } else if !is_match && self.times.select(time) {
+                self.report(Some(seq));
+            }
+        }
         is_match && self.times.select(time)
     }
 
@@ -198,7 +203,7 @@ impl Body<'_> {
 
 fn print_event(event: &Event<'_>, tags: Tags<'_>, body: &Body<'_>, out: &mut impl Write) -> io::Result<()> {
     let time = rfc3339(event.timestamp);
-    let line = EventLine {
+    let line = PrintedEvent {
         sequence: event.seq.get(),
         time_ms: time.is_none().then(|| event.timestamp.as_millis()),
         time,
@@ -223,7 +228,7 @@ fn on_one_line(text: &str) -> Cow<'_, str> {
 
 /// An opaque record as one JSON object.
 #[derive(Serialize)]
-struct RecordLine<'a> {
+struct PrintedRecord<'a> {
     seq: u64,
     payload: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -232,7 +237,7 @@ struct RecordLine<'a> {
 
 impl Printable for RecordFraming {
     fn print_json(record: OpaqueRecord<'_>, _: Tags<'_>, out: &mut impl Write) -> io::Result<()> {
-        let line = RecordLine {
+        let line = PrintedRecord {
             seq: record.seq.get(),
             payload: BASE64_STANDARD.encode(record.payload),
             payload_utf8: std::str::from_utf8(record.payload).ok(),

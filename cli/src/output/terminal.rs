@@ -56,8 +56,10 @@ pub(crate) fn stdout() -> Output<StdoutLock<'static>> {
 
 /// Prints a value as one line of JSON on standard output.
 pub(crate) fn print_json(value: &impl Serialize) -> io::Result<()> {
-    let (line, mut out) = (serde_json::to_string(value)? + "\n", stdout());
-    out.write_all(line.as_bytes()).and_then(|()| out.flush())
+    let line = serde_json::to_string(value)? + "\n";
+    let mut out = stdout();
+    out.write_all(line.as_bytes())?;
+    out.flush()
 }
 
 /// Prints a document as JSON, or else lets `print_text` print it for people.
@@ -67,7 +69,11 @@ pub(crate) fn print_report(
     print_text: impl FnOnce(&mut Output<StdoutLock<'static>>) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut out = stdout();
-    if is_json { print_json(document) } else { print_text(&mut out).and_then(|()| out.flush()) }
+    if is_json {
+        return print_json(document);
+    }
+    print_text(&mut out)?;
+    out.flush()
 }
 
 /// Standard output. On a terminal, it escapes the control characters of JSON. Pipes and files get the

@@ -36,8 +36,13 @@ impl ThreadedPipe {
 
 impl Read for ThreadedPipe {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let next = self.next.take().or_else(|| Some(self.chunks.recv().ok()?.map(Cursor::new)));
-        let Some(mut chunk) = next.transpose()? else { return Ok(0) };
+        let mut chunk = match self.next.take() {
+            Some(chunk) => chunk?,
+            None => {
+                let Ok(bytes) = self.chunks.recv() else { return Ok(0) };
+                Cursor::new(bytes?)
+            }
+        };
         let read = chunk.read(buffer)?;
         if chunk.position() < chunk.get_ref().len() as u64 {
             self.next = Some(Ok(chunk));
@@ -58,7 +63,10 @@ fn forward(mut input: impl Read, chunks: &SyncSender<io::Result<Vec<u8>>>) {
                 thread::sleep(crate::signals::CHECK_INTERVAL);
                 continue;
             }
-            Err(error) => return drop(chunks.send(Err(error))),
+            Err(error) => {
+                let _ = chunks.send(Err(error));
+                return;
+            }
         };
         if chunks.send(Ok(chunk)).is_err() {
             return;

@@ -141,37 +141,39 @@ pub fn main<E: Engine>() -> ExitCode {
 /// Checks the session that the flags name, and returns the exit code.
 #[must_use]
 pub fn run<E: Engine>(flags: &Flags) -> ExitCode {
-    for path in std::iter::once(&flags.directory).chain(&flags.archive) {
-        if let Err(failure) = refuse_address(path) {
-            return exit_code(Err(failure));
-        }
+    exit_code(run_mode::<Resaved<E>>(flags))
+}
+
+/// Runs the mode that the flags select.
+fn run_mode<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
+    refuse_address(&flags.directory)?;
+    if let Some(archive) = &flags.archive {
+        refuse_address(archive)?;
     }
-    let place = flags.directory.display();
-    exit_code(match (flags.states, flags.state, flags.restore_every) {
-        _ if flags.withdraw_snapshot => withdraw(flags),
-        (Some(every), ..) => {
-            open(flags).and_then(|disk| states::print_states::<Resaved<E>>(flags, disk, every))
-        }
-        (_, Some(command), _) => {
-            open(flags).and_then(|disk| states::print_state::<Resaved<E>>(flags, disk, command))
-        }
-        (.., Some(every)) => {
-            resaved::set_every(every);
-            check::<Resaved<E>>(flags).map_err(|failure| {
-                failure.context(format!("{place}: the engine was restored after every {every} commands"))
-            })
-        }
-        _ => check::<Resaved<E>>(flags),
-    })
+
+    if flags.withdraw_snapshot {
+        withdraw(flags)
+    } else if let Some(every) = flags.states {
+        states::print_states::<E>(flags, open(flags)?, every)
+    } else if let Some(command) = flags.state {
+        states::print_state::<E>(flags, open(flags)?, command)
+    } else if let Some(every) = flags.restore_every {
+        resaved::set_every(every);
+        let place = flags.directory.display();
+        check::<E>(flags).map_err(|failure| {
+            failure.context(format!("{place}: the engine was restored after every {every} commands"))
+        })
+    } else {
+        check::<E>(flags)
+    }
 }
 
 fn withdraw(flags: &Flags) -> Result<Outcome, Failure> {
     // `Directory::open` would create a missing directory.
     open(flags)?;
-    let withdrawn = withdraw_snapshot(&Directory::open(&flags.directory)?);
-    match withdrawn
-        .map_err(|error| Failure::cannot_run(error).context(flags.directory.display().to_string()))?
-    {
+    let withdrawn = withdraw_snapshot(&Directory::open(&flags.directory)?)
+        .map_err(|error| Failure::cannot_run(error).context(flags.directory.display().to_string()))?;
+    match withdrawn {
         Some(command) => writeln!(io::stdout(), "withdrew the snapshot after command {command}")?,
         None => writeln!(io::stdout(), "the session has no snapshot to withdraw")?,
     }
@@ -183,12 +185,15 @@ fn open(flags: &Flags) -> Result<Arc<dyn Disk>, Failure> {
     let place = flags.directory.display().to_string();
     let read = |path| open_to_read(path).map_err(|error| Failure::cannot_run(error).context(place.clone()));
     let disk = read(&flags.directory)?;
-    // The states report a directory that cannot be read, and need no events.
+    // Printing the states needs no events. It also reports by itself if the directory cannot be read.
     let stops = |fault: &Fault| fault.stops_session() && fault.journal.as_str() != EVENTS;
     if let Some(fault) = faults_of(&disk).into_iter().flatten().find(stops) {
         return Err(Failure::problem(fault).context(place));
     }
-    flags.archive.as_ref().map_or(Ok(Arc::clone(&disk)), |archive| Ok(with_archive(disk, read(archive)?)))
+    match &flags.archive {
+        Some(archive) => Ok(with_archive(disk, read(archive)?)),
+        None => Ok(disk),
+    }
 }
 
 fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
@@ -196,10 +201,12 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
         Progress::new("{msg} {bar:30} {human_pos} of {human_len} ({per_sec}, {eta} left)", "commands");
     let progress = |done, total| steps.set(done, total);
     let mut options = CheckOptions::default();
-    (options.archive, options.new_state_format) = (flags.archive.clone(), flags.new_state_format);
+    options.archive = flags.archive.clone();
+    options.new_state_format = flags.new_state_format;
     let checked =
         catch_unwind(AssertUnwindSafe(|| replay_check_with::<E>(&flags.directory, &options, progress)));
     steps.finish();
+
     let place = flags.directory.display().to_string();
     let state_differs = |command: Seq, reason| Document::StateDiffers { command: command.get(), reason };
     let (document, failure) = match checked {
@@ -214,7 +221,7 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
             _ => return Err(cannot_check(error).context(place)),
         },
         Err(panic) => match panic.downcast::<RestoredDiffers>() {
-            Ok(error) => (state_differs(error.0, error.to_string()), Failure::problem(*error)),
+            Ok(error) => (state_differs(error.command, error.to_string()), Failure::problem(*error)),
             Err(panic) => return Err(Failure::cannot_run(describe_panic(&*panic)).context(place)),
         },
     };
@@ -289,6 +296,7 @@ fn print_result(checked: &Checked, not_compared: Vec<String>, json: bool) -> Res
     if json {
         return Ok(print_json(&Document::Same { after, commands, events, sha256, skipped, not_compared })?);
     }
+
     let mut out = stdout();
     if let Some(after) = after {
         writeln!(out, "start     the snapshot after command {after}")?;

@@ -19,8 +19,12 @@ thread_local! {
 /// The command after which a restored engine saved other pieces than it got. This unwinds the check, because
 /// [`Engine::apply`] cannot return an error.
 #[derive(Debug, thiserror::Error)]
-#[error("after command {0}, the restored engine saves other pieces than it got; correct `save` or `restore`")]
-pub(super) struct RestoredDiffers(pub(super) Seq);
+#[error(
+    "after command {command}, the restored engine saves other pieces than it got; correct `save` or `restore`"
+)]
+pub(super) struct RestoredDiffers {
+    pub(super) command: Seq,
+}
 
 /// Returns an error for a panic of the engine.
 pub(super) fn describe_panic(panic: &(dyn Any + Send)) -> anyhow::Error {
@@ -50,7 +54,8 @@ impl<E: Engine> Resaved<E> {
     /// Returns a new engine that gets the saved state of this one.
     fn rebuild(&self) -> Result<E, E::Error> {
         let mut restored = E::start(&self.setup)?;
-        let (mut result, mut pieces) = (Ok(()), 0_u64);
+        let mut result = Ok(());
+        let mut pieces = 0_u64;
         self.engine.save(&mut |piece| {
             pieces += 1;
             if result.is_ok() {
@@ -78,7 +83,7 @@ impl<E: Engine> Engine for Resaved<E> {
             self.commands = 0;
             match self.rebuild() {
                 Ok(engine) if StateDigest::of(&engine) != StateDigest::of(&self.engine) => {
-                    resume_unwind(Box::new(RestoredDiffers(seq)))
+                    resume_unwind(Box::new(RestoredDiffers { command: seq }))
                 }
                 Ok(engine) => self.engine = engine,
                 Err(error) => panic!("the engine cannot restore the state that it has saved: {error}"),

@@ -41,15 +41,19 @@ pub(super) fn print_states<E: Engine>(
     disk: Arc<dyn Disk>,
     every: u64,
 ) -> Result<Outcome, Failure> {
-    let (from, until) = (flags.from.unwrap_or(0), flags.until.unwrap_or(u64::MAX));
-    let (mut digest, mut next_event) = (EventDigest::default(), FIRST_EVENT);
+    let from = flags.from.unwrap_or(0);
+    let until = flags.until.unwrap_or(u64::MAX);
+    let mut digest = EventDigest::default();
+    let mut next_event = FIRST_EVENT;
     visit::<E>(flags, disk, |applied| {
         for event in applied.events.iter() {
             digest.update(next_event, event);
             next_event = next_event.next();
         }
+
         let command = applied.seq.get();
-        if command == until || command >= from && (command - from).is_multiple_of(every.max(1)) {
+        let is_sample = command >= from && (command - from).is_multiple_of(every.max(1));
+        if command == until || is_sample {
             let (state, cost) = digest_state(flags, applied.engine)?;
             print_json(&StateLine {
                 command,
@@ -64,7 +68,9 @@ pub(super) fn print_states<E: Engine>(
 
 /// Returns the `state` and the `cost` of a [`StateLine`].
 fn digest_state<E: Engine>(flags: &Flags, engine: &E) -> Result<([u8; 32], Option<u64>), Failure> {
-    let (mut text, mut bytes, mut cost) = (Sha256::new(), StateDigest::default(), 0);
+    let mut text = Sha256::new();
+    let mut bytes = StateDigest::default();
+    let mut cost = 0;
     save(engine, |piece| {
         if flags.saved_bytes {
             bytes.add(piece);
@@ -93,6 +99,7 @@ pub(super) fn print_state<E: Engine>(
         if !is_found {
             return Ok(ControlFlow::Break(()));
         }
+
         let mut out = stdout();
         writeln!(out, "command {command}: {}", describe::<E>(Part::Command, applied.command))?;
         let show =
@@ -115,18 +122,25 @@ fn visit<E: Engine>(
     disk: Arc<dyn Disk>,
     mut take: impl FnMut(&Applied<'_, E>) -> Result<ControlFlow<()>, Failure>,
 ) -> Result<Outcome, Failure> {
-    let (mut failed, mut first) = (Ok(()), None);
+    let mut failed = Ok(());
+    let mut first = None;
     let applied = catch_unwind(AssertUnwindSafe(|| {
         apply_commands::<E>(Arc::clone(&disk), |applied| {
             let after = first.get_or_insert(applied.seq).previous();
-            require_whole_archive(flags, after, &[]).and_then(|()| take(applied)).unwrap_or_else(|failure| {
-                failed = Err(failure);
-                ControlFlow::Break(())
-            })
+            let taken = require_whole_archive(flags, after, &[]).and_then(|()| take(applied));
+            match taken {
+                Ok(flow) => flow,
+                Err(failure) => {
+                    failed = Err(failure);
+                    ControlFlow::Break(())
+                }
+            }
         })
     }));
     failed?;
-    applied.map_err(|panic| Failure::cannot_run(describe_panic(&*panic)))?.map_err(cannot_check)?;
+    let applied = applied.map_err(|panic| Failure::cannot_run(describe_panic(&*panic)))?;
+    applied.map_err(cannot_check)?;
+
     // `compare` runs with `--saved-bytes` many times, and reports differences itself.
     if !flags.saved_bytes {
         warn_of_snapshot::<E>(disk);
@@ -148,7 +162,8 @@ fn warn_of_snapshot<E: Engine>(disk: Arc<dyn Disk>) {
 
 /// Passes each piece of the state to `take`.
 fn save<E: Engine>(engine: &E, mut take: impl FnMut(&[u8]) -> Result<(), Failure>) -> Result<(), Failure> {
-    let (mut result, mut pieces) = (Ok(()), 0_u64);
+    let mut result = Ok(());
+    let mut pieces = 0_u64;
     engine.save(&mut |piece| {
         pieces += 1;
         if result.is_ok() {

@@ -48,8 +48,13 @@ pub(crate) fn read_own(directory: &Path, name: &str, limit: u64) -> Option<(Vec<
     // Opening a FIFO must not block.
     let flags = OFlags::NONBLOCK.bits().cast_signed();
     let file = File::options().read(true).custom_flags(flags).open(directory.join(name)).ok()?;
+    let metadata = file.metadata().ok()?;
+    let is_own_file = metadata.is_file() && metadata.uid() == geteuid().as_raw();
     // The writer of an empty file may be about to lock it.
-    file.metadata().ok().filter(|it| it.is_file() && it.uid() == geteuid().as_raw() && it.len() > 0)?;
+    if !is_own_file || metadata.len() == 0 {
+        return None;
+    }
+
     let is_held = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
     let mut bytes = Vec::new();
     file.take(limit).read_to_end(&mut bytes).ok()?;
@@ -81,7 +86,7 @@ pub(crate) fn run_instead(program: &mut Command) -> io::Error {
     if !signals::is_first_process() {
         return program.exec();
     }
-    // The program would ignore SIGTERM in this place. As a child, it ends with this process.
+    // As process 1, the program would ignore SIGTERM. As a child, it ends with this process.
     match program.status() {
         Ok(status) => {
             process::exit(status.code().unwrap_or(signals::exit_code(status.signal().unwrap_or(0))))
@@ -119,9 +124,10 @@ pub(crate) enum Pipe {
 impl Pipe {
     pub(crate) fn new(file: File) -> io::Result<Self> {
         // On macOS, `poll` does not work on terminals and other devices.
-        match cfg!(target_vendor = "apple") {
-            true => ThreadedPipe::start(file).map(Self::Threaded),
-            false => Ok(Self::Polled(file)),
+        if cfg!(target_vendor = "apple") {
+            ThreadedPipe::start(file).map(Self::Threaded)
+        } else {
+            Ok(Self::Polled(file))
         }
     }
 

@@ -21,7 +21,8 @@ fn is_ignored(signal: c_int) -> bool {
 
 /// Returns the signals that end a command. A shell ignores SIGINT for `serve &`, but scripts end that with `kill -INT`.
 fn ending() -> impl Iterator<Item = c_int> {
-    [SIGTERM, SIGINT].into_iter().chain((!is_ignored(SIGHUP)).then_some(SIGHUP))
+    let hangup = if is_ignored(SIGHUP) { None } else { Some(SIGHUP) };
+    [SIGTERM, SIGINT].into_iter().chain(hangup)
 }
 
 /// Whether this is the first process of a container. The kernel sends it only the signals that it handles.
@@ -39,14 +40,17 @@ pub(crate) fn install(ends_at_once: &Arc<AtomicBool>) {
     // A write past the file size limit (`ulimit -f`) then fails like one to a full disk.
     let _ = flag::register(SIGXFSZ, Arc::default());
     if is_first_process() {
-        ending().for_each(|signal| end_if(signal, ends_at_once));
+        for signal in ending() {
+            end_if(signal, ends_at_once);
+        }
     }
 }
 
 fn end_if(signal: c_int, condition: &Arc<AtomicBool>) {
-    let _ = match is_first_process() {
-        true => flag::register_conditional_shutdown(signal, exit_code(signal), Arc::clone(condition)),
-        false => flag::register_conditional_default(signal, Arc::clone(condition)),
+    let _ = if is_first_process() {
+        flag::register_conditional_shutdown(signal, exit_code(signal), Arc::clone(condition))
+    } else {
+        flag::register_conditional_default(signal, Arc::clone(condition))
     };
 }
 

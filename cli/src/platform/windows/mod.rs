@@ -90,8 +90,8 @@ impl Pipe {
     }
 }
 
-/// Would watch standard output. But only a write shows that a pipe is closed, and its reader would take an empty
-/// write for the end. So a command ends with its next line.
+/// Does not watch standard output, so a command ends only with its next line. On Windows, only a write shows
+/// that a pipe is closed, and the reader would take an empty write for the end.
 pub(crate) struct ReaderWatch;
 
 impl ReaderWatch {

@@ -29,18 +29,22 @@ fn on_event(action: impl Fn(bool) + Send + 'static) -> io::Result<()> {
 /// Listens until the process ends. Without a listener, closing the console would end the process at once.
 fn listen() -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    let (mut interrupt, mut pause, mut close, mut shutdown) = {
-        let _entered = runtime.enter();
-        (ctrl_c()?, ctrl_break()?, ctrl_close()?, ctrl_shutdown()?)
-    };
+    let entered = runtime.enter();
+    let mut interrupt = ctrl_c()?;
+    let mut pause = ctrl_break()?;
+    let mut close = ctrl_close()?;
+    let mut shutdown = ctrl_shutdown()?;
+    drop(entered);
+
     let events = async move {
         loop {
-            act(tokio::select! {
+            let is_key = tokio::select! {
                 _ = interrupt.recv() => true,
                 _ = pause.recv() => true,
                 _ = close.recv() => false,
                 _ = shutdown.recv() => false,
-            });
+            };
+            act(is_key);
         }
     };
     thread::Builder::new().name("console".into()).spawn(move || runtime.block_on(events)).map(drop)
@@ -62,7 +66,8 @@ pub(crate) const fn install(_ends_at_once: &Arc<AtomicBool>) {}
 
 /// Notes an event in `received`, unless `ends_at_once` is set or it is the second key.
 pub(crate) fn defer(ends_at_once: &Arc<AtomicBool>, received: &Arc<AtomicUsize>) {
-    let (ends_at_once, received) = (Arc::clone(ends_at_once), Arc::clone(received));
+    let ends_at_once = Arc::clone(ends_at_once);
+    let received = Arc::clone(received);
     let _ = on_event(move |is_key| {
         let is_second = received.swap(1, Ordering::SeqCst) != 0;
         if (is_second && is_key) || ends_at_once.load(Ordering::SeqCst) {
@@ -96,5 +101,6 @@ pub(crate) fn next() -> io::Result<impl Future<Output = ()>> {
 
 /// Asks this process alone to end. A real event would reach all processes of the console.
 pub(crate) fn raise() {
-    act(false);
+    let is_key = false;
+    act(is_key);
 }
