@@ -7,10 +7,10 @@ use strandline::tools::check_no_node;
 use strandline::{Condition, Directory, OwnedDraft, Position, ReadUpTo, Seq};
 
 use crate::failure::{Failure, Kind};
-use crate::journals::{Found, Journals, Settings};
+use crate::journals::{IfAbsent, Journals, Lookup, Settings};
 use crate::notices::{Notices, Permission, Ticket, WAIT_MS};
 use crate::pages::{read, read_absent, resolve};
-use crate::request::{Answer, Call, Request, Revision, Scope, checked, query_of};
+use crate::request::{Answer, Call, Draft, Item, Read, Request, Revision, Scope, checked, query_of};
 
 pub struct Calls {
     journals: Journals,
@@ -33,57 +33,109 @@ impl Calls {
 
     /// `announce` gets the receipt of an append before its events can be written.
     pub fn call(&self, request: &Request, announce: impl Fn(Receipt)) -> Result<Answer, Failure> {
-        let Request { journal: name, call, options, revision } = request;
-        let ticket = options.ticket.map(|caller| (options.process, caller));
-        let find = |creates| self.journals.get(name, options.process, creates);
-        match call {
-            _ if options.is_hello => {}
-            Call::Read(call) => {
-                if let Some(ticket) = ticket {
-                    self.notices.watch(name, ticket, &query_of(&call.scope.0));
-                }
-                // A guest of 0.3.0 creates its journal with a read.
-                let Found::Open(open) = find(Some(options.process == 0))? else { return read_absent(call) };
-                let after = Seq::new(call.scope.1);
-                if call.waits && after.next() == open.journal.durable_end() {
-                    let mut reader = open.journal.reader(after.next(), ReadUpTo::Durable);
-                    reader.next_batch(Some(Duration::from_millis(WAIT_MS)))?;
-                }
-                return read(&mut &open.journal, call, options.links, *revision);
-            }
-            Call::Append(events, condition) => {
-                let drafts = checked(events).inspect_err(|_| self.notices.finish(name, ticket, &[]))?;
-                let result = self.append(request, &drafts, condition.as_ref(), ticket, announce).transpose();
-                let Some(result) = result else { return Ok(Answer::Appended(0, 0)) };
-                self.notices.finish(name, ticket, &drafts);
-                return result;
-            }
-            Call::Begin(query, ms) => {
-                self.check_no_node()?;
-                let has_turn = ticket.is_none_or(|ticket| {
-                    self.notices.take_turn(name, ticket, |caller| {
-                        caller.add(&query_of(query));
-                        caller.expect_step(*ms);
-                    })
-                });
-                let (id, end) = match find(Some(false))? {
-                    Found::Open(it) => (it.id, it.journal.position(it.journal.durable_end().previous())),
-                    Found::Absent(_) => (0, Position::START),
-                };
-                return Ok(Answer::Begun(has_turn.then(|| (id, end.seq().get(), end.to_string()))));
-            }
-            Call::Leave => self.notices.finish(name, ticket, &[]),
-            Call::Notices(known, waits) => return self.notices.fetch(options.process, *known, *waits),
-            Call::Open(creates) => {
-                return Ok(Answer::Opened(if let Found::Absent(others) = find(*creates)? {
-                    Some(others)
-                } else {
-                    None
-                }));
-            }
-            Call::Close => self.journals.release(name, options.process),
+        let Request { journal: name, call, options, .. } = request;
+        if options.is_hello {
+            return Ok(Answer::Done(true));
         }
-        Ok(Answer::Done(true))
+        match call {
+            Call::Read(call) => self.read(request, call),
+            Call::Append(events, condition) => self.append(request, events, condition.as_ref(), announce),
+            Call::Begin(query, rule_ms) => self.begin(request, query, *rule_ms),
+            Call::Leave => {
+                self.notices.finish(name, ticket_of(request), &[]);
+                Ok(Answer::Done(true))
+            }
+            Call::Notices(known_owner, waits) => self.notices.fetch(options.process, *known_owner, *waits),
+            Call::Open(creates) => self.open(request, *creates),
+            Call::Close => {
+                self.journals.release(name, options.process);
+                Ok(Answer::Done(true))
+            }
+        }
+    }
+
+    fn open(&self, request: &Request, creates: Option<bool>) -> Result<Answer, Failure> {
+        let if_absent = match creates {
+            Some(true) => IfAbsent::Create,
+            Some(false) => IfAbsent::Report,
+            None => IfAbsent::CreateFirst,
+        };
+        match self.find(request, if_absent)? {
+            Lookup::Open(_) => Ok(Answer::Opened(None)),
+            Lookup::Absent(others) => Ok(Answer::Opened(Some(others))),
+        }
+    }
+
+    fn read(&self, request: &Request, call: &Read) -> Result<Answer, Failure> {
+        let (items, after, _) = &call.scope;
+        if let Some(ticket) = ticket_of(request) {
+            self.notices.watch(&request.journal, ticket, &query_of(items));
+        }
+
+        // A guest of 0.3.0 creates its journal with a read.
+        let if_absent = if request.options.process == 0 { IfAbsent::Create } else { IfAbsent::Report };
+        let Lookup::Open(open) = self.find(request, if_absent)? else { return read_absent(call) };
+
+        let after = Seq::new(*after);
+        if call.waits && after.next() == open.journal.durable_end() {
+            let mut reader = open.journal.reader(after.next(), ReadUpTo::Durable);
+            reader.next_batch(Some(Duration::from_millis(WAIT_MS)))?;
+        }
+        read(&mut &open.journal, call, request.options.links, request.revision)
+    }
+
+    fn begin(&self, request: &Request, query: &[Item], rule_ms: u64) -> Result<Answer, Failure> {
+        self.check_no_node()?;
+        let has_turn = match ticket_of(request) {
+            Some(ticket) => self.notices.take_turn(&request.journal, ticket, |caller| {
+                caller.add(&query_of(query));
+                caller.expect_step(rule_ms);
+            }),
+            None => true,
+        };
+
+        let (opening, end) = match self.find(request, IfAbsent::Report)? {
+            Lookup::Open(open) => {
+                let last = open.journal.durable_end().previous();
+                (open.id, open.journal.position(last))
+            }
+            Lookup::Absent(_) => (0, Position::START),
+        };
+        if !has_turn {
+            return Ok(Answer::Begun(None));
+        }
+        Ok(Answer::Begun(Some((opening, end.seq().get(), end.to_string()))))
+    }
+
+    /// Tries to append. Both success and failure end the turn of the caller.
+    fn append(
+        &self,
+        request: &Request,
+        events: &[Draft],
+        condition: Option<&Scope>,
+        announce: impl Fn(Receipt),
+    ) -> Result<Answer, Failure> {
+        let ticket = ticket_of(request);
+        let drafts = match checked(events) {
+            Ok(drafts) => drafts,
+            Err(failure) => {
+                self.notices.finish(&request.journal, ticket, &[]);
+                return Err(failure);
+            }
+        };
+
+        let result = match self.append_in_turn(request, &drafts, condition, ticket, announce) {
+            // The empty range tells the caller to wait for a notice.
+            Ok(None) => return Ok(Answer::Appended(0, 0)),
+            Ok(Some(answer)) => Ok(answer),
+            Err(failure) => Err(failure),
+        };
+        self.notices.finish(&request.journal, ticket, &drafts);
+        result
+    }
+
+    fn find(&self, request: &Request, if_absent: IfAbsent) -> Result<Lookup, Failure> {
+        self.journals.get(&request.journal, request.options.process, if_absent)
     }
 
     fn check_no_node(&self) -> Result<(), Failure> {
@@ -94,29 +146,38 @@ impl Calls {
     }
 
     /// Returns `None` if the caller must wait for a turn.
-    fn append(
+    fn append_in_turn(
         &self,
-        Request { journal: name, options, revision, .. }: &Request,
+        request: &Request,
         drafts: &[OwnedDraft],
         condition: Option<&Scope>,
         ticket: Option<Ticket>,
         announce: impl Fn(Receipt),
     ) -> Result<Option<Answer>, Failure> {
         self.check_no_node()?;
-        let Found::Open(open) = self.journals.get(name, options.process, Some(true))? else {
+        let Lookup::Open(open) = self.find(request, IfAbsent::Create)? else {
             unreachable!("an append creates its journal");
         };
         let condition = condition.map(|scope| resolve(&&open.journal, scope)).transpose()?;
-        if let Some((ticket, (query, _))) = ticket.zip(condition.as_ref()) {
-            let can_wait = *revision >= Revision::BatchEnds;
-            match self.notices.ask_to_append(name, ticket, query, drafts, can_wait) {
+
+        if let Some(ticket) = ticket
+            && let Some((query, _)) = &condition
+        {
+            let can_wait = request.revision >= Revision::BatchEnds;
+            match self.notices.ask_to_append(&request.journal, ticket, query, drafts, can_wait) {
                 Permission::Granted => {}
                 Permission::Wait => return Ok(None),
                 Permission::Refused => return Err(Kind::Conflict.with("another caller has the turn")),
             }
         }
+
         let condition = condition.map(|(query, after)| Condition::unmatched(query, after));
         let numbers = open.journal.append_with_receipt(condition.as_ref(), drafts, announce)?;
         Ok(Some(Answer::Appended(numbers.start.get(), numbers.end.get())))
     }
+}
+
+fn ticket_of(request: &Request) -> Option<Ticket> {
+    let caller = request.options.ticket?;
+    Some(Ticket { process: request.options.process, caller })
 }

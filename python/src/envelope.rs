@@ -38,13 +38,13 @@ pub fn pack(
     source_is_uuid: bool,
     disorder: Option<u64>,
 ) -> Vec<u8> {
+    let json = serde_json::from_slice::<&RawValue>(&state).ok();
     // Spaces around a value would not be read back.
-    let json =
-        serde_json::from_slice::<&RawValue>(&state).ok().filter(|json| json.get().len() == state.len());
+    let json = json.filter(|json| json.get().len() == state.len());
     let envelope = Envelope {
         eventsourcing: FORMAT,
         version,
-        highest: highest.filter(|_| highest > version),
+        highest: if highest > version { highest } else { None },
         disorder,
         source_is_uuid,
         state: json,

@@ -106,7 +106,8 @@ impl Exchange {
     ) -> Result<Option<AnswerFields>, Failure> {
         if status != 200 {
             let refusal = wire::refusal::parse(status, body, |detail| describe(status, detail));
-            return self.note(node, refusal).map(|()| None);
+            self.note(node, refusal)?;
+            return Ok(None);
         }
         let why = match wire::answer::parse(body) {
             Ok(answer) if answer.fits(&self.request) => return Ok(Some(fields_of(answer))),
@@ -114,10 +115,11 @@ impl Exchange {
             Err(why) => why,
         };
         let message = format!("the answer is not that of a store ({why}); check the address");
-        self.note(node, Refusal { cause: Cause::Refused, message, may_take_effect: true }).map(|()| None)
+        self.note(node, Refusal { cause: Cause::Refused, message, may_take_effect: true })?;
+        Ok(None)
     }
 
-    /// Returns if the request must be repeated.
+    /// Notes an attempt without a response. `Ok` means that the request must be repeated.
     fn note_failure(
         &mut self,
         node: &str,
@@ -158,7 +160,7 @@ impl Exchange {
     }
 
     fn failure_of(&self, cause: Cause, message: String) -> Failure {
-        match cause {
+        let kind = match cause {
             Cause::Invalid | Cause::TooLong => {
                 let argument = if self.request.append.is_some() { "events" } else { "query" };
                 return Kind::ValueError.with(format!("{argument}: {message}"));
@@ -169,12 +171,12 @@ impl Exchange {
             Cause::Storage => Kind::StorageError,
             Cause::Refused => Kind::Refused,
             Cause::Temporary => Kind::Unavailable,
-        }
-        .with(message)
+        };
+        kind.with(message)
     }
 }
 
-/// Words a refusal that the route has not sent. A proxy gives no `detail`.
+/// Returns the message for a refusal that does not come from the store's route. A proxy gives no `detail`.
 fn describe(status: u16, detail: Option<&str>) -> String {
     let remedy = match (detail, status) {
         (Some(detail), 401) => {
@@ -238,7 +240,7 @@ fn fields_of(answer: Answer) -> AnswerFields {
 
 fn page_fields(page: &Page) -> PageFields {
     let rows = page.frames.iter().map(|frame| row_of(frame)).collect();
-    let ends = page.positions.iter().map(|it| it.batch_end.seq().get()).collect();
+    let ends = page.positions.iter().map(|event| event.batch_end.seq().get()).collect();
     let mut linked = Vec::new();
     for pair in page.positions.windows(2) {
         if pair[0].batch_end == pair[1].batch_end {
@@ -255,7 +257,7 @@ fn page_fields(page: &Page) -> PageFields {
 fn irregular_positions(page: &Page, usual: &str) -> BTreeMap<u64, String> {
     let history = usual.trim_start_matches(|c: char| c.is_ascii_digit());
     let mut irregular = BTreeMap::new();
-    for position in page.positions.iter().flat_map(|it| [it.own, it.batch_end]) {
+    for position in page.positions.iter().flat_map(|event| [event.own, event.batch_end]) {
         let text = position.to_string();
         if !text.ends_with(history) {
             irregular.insert(position.seq().get(), text);

@@ -43,17 +43,20 @@ impl Kind {
 impl From<Failure> for PyErr {
     fn from(Failure(kind, message): Failure) -> Self {
         let module = if matches!(kind, Kind::ValueError) { "builtins" } else { "strandline._errors" };
-        Python::attach(|py| {
-            py.import(module)?.call_method1(format!("{kind:?}"), (message,)).map(Self::from_value)
-        })
-        .unwrap_or_else(|error| error)
+        let created = Python::attach(|py| -> PyResult<Self> {
+            let module = py.import(module)?;
+            let exception = module.call_method1(format!("{kind:?}"), (message,))?;
+            Ok(Self::from_value(exception))
+        });
+        created.unwrap_or_else(|error| error)
     }
 }
 
 impl From<DirectoryError> for Failure {
     fn from(error: DirectoryError) -> Self {
-        if matches!(error, DirectoryError::Locked { .. }) { Kind::Locked } else { Kind::StorageError }
-            .with(error)
+        let kind =
+            if matches!(error, DirectoryError::Locked { .. }) { Kind::Locked } else { Kind::StorageError };
+        kind.with(error)
     }
 }
 
@@ -65,21 +68,21 @@ impl From<InspectError> for Failure {
 
 impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Self {
-        match error {
+        let kind = match error {
             OpenError::Name(_) => return Kind::ValueError.with(format!("name: {error}")),
             OpenError::Incomplete(_) => Kind::MissingEvents,
             OpenError::Recovery { source: RecoveryError::Refused { ref refusal, .. }, .. } => {
                 Kind::of_refusal(refusal)
             }
             _ => Kind::StorageError,
-        }
-        .with(error)
+        };
+        kind.with(error)
     }
 }
 
 impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {
-        match error {
+        let kind = match error {
             // The library's own message names a call that Python lacks.
             ReadError::Trimmed { first } => {
                 return Kind::MissingEvents.with(format!(
@@ -90,14 +93,14 @@ impl From<ReadError> for Failure {
             ReadError::Corrupt { .. } | ReadError::Shrank { .. } => Kind::Corrupt,
             ReadError::PastEnd { .. } | ReadError::OtherHistory { .. } => Kind::StalePosition,
             _ => Kind::StorageError,
-        }
-        .with(error)
+        };
+        kind.with(error)
     }
 }
 
 impl From<AppendError> for Failure {
     fn from(error: AppendError) -> Self {
-        match error {
+        let kind = match error {
             AppendError::Draft(_) => return Kind::ValueError.with(format!("events: {error}")),
             AppendError::Unreadable(error) => return error.into(),
             AppendError::Conflict { .. } => Kind::Conflict,
@@ -109,7 +112,7 @@ impl From<AppendError> for Failure {
             }
             // Only a known error proves that nothing was stored.
             _ => Kind::Unconfirmed,
-        }
-        .with(error)
+        };
+        kind.with(error)
     }
 }

@@ -10,12 +10,12 @@ use strandline::{Config, Directory, EventJournal, Seq, Verify};
 
 use crate::failure::{Failure, Kind};
 
-/// Killed processes never close a journal, so only this many are remembered.
+/// Killed processes never close a journal, so it remembers only this many of its processes.
 const PROCESSES_MAX: usize = 64;
 
 pub struct Journals {
     /// The directory and its open journals. `None` after closing.
-    all: Mutex<Option<(Directory, BTreeMap<String, Entry>)>>,
+    all: Mutex<Option<(Directory, BTreeMap<String, JournalEntry>)>>,
     settings: Settings,
 }
 
@@ -31,17 +31,27 @@ pub struct Open {
     pub id: u64,
 }
 
-struct Entry {
+struct JournalEntry {
     /// Each running call has a clone.
     open: Arc<Open>,
     processes: BTreeSet<u64>,
     used: Instant,
 }
 
-pub enum Found {
+pub enum Lookup {
     Open(Arc<Open>),
     /// The journal does not exist, but these do.
     Absent(Vec<String>),
+}
+
+/// What to do about a journal that does not exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum IfAbsent {
+    Create,
+    /// Creates it only if the directory has no other journal.
+    CreateFirst,
+    /// Returns [`Lookup::Absent`].
+    Report,
 }
 
 /// Returns the value of the argument `verify`, which Python has checked.
@@ -66,7 +76,7 @@ pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns how many file descriptors the journals may use, and how many the guests. The rest is the application's.
+/// Returns how many file descriptors the journals may use. The guests may use as many again.
 pub fn descriptors_max() -> usize {
     #[cfg(unix)]
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
@@ -89,34 +99,36 @@ impl Journals {
     /// Closes a journal, unless another process still uses it.
     pub fn release(&self, name: &str, process: u64) {
         if let Some((_, journals)) = &mut *locked(&self.all) {
-            _ = journals.get_mut(name).map(|entry| entry.processes.remove(&process));
+            if let Some(entry) = journals.get_mut(name) {
+                entry.processes.remove(&process);
+            }
             // This includes journals that were in a call when they were released.
             journals.retain(|_, entry| !entry.processes.is_empty() || !entry.is_idle());
         }
     }
 
-    /// Opens a journal at its first use. Also opens it again after it has stopped, because no guest could.
-    pub fn get(&self, name: &str, process: u64, creates: Option<bool>) -> Result<Found, Failure> {
+    /// Opens a journal at its first use. Also reopens a poisoned one, because a guest cannot do that.
+    pub fn get(&self, name: &str, process: u64, if_absent: IfAbsent) -> Result<Lookup, Failure> {
         let mut all = locked(&self.all);
         let (directory, journals) = all.as_mut().ok_or_else(|| Kind::OwnerLeft.with(""))?;
-        if let Some(entry) = journals.get_mut(name).filter(|entry| entry.open.journal.poisoned().is_none()) {
-            entry.processes.insert(if entry.processes.len() < PROCESSES_MAX { process } else { 0 });
+        if let Some(entry) = journals.get_mut(name)
+            && entry.open.journal.poisoned().is_none()
+        {
+            let remembered = if entry.processes.len() < PROCESSES_MAX { process } else { 0 };
+            entry.processes.insert(remembered);
             entry.used = Instant::now();
-            return Ok(Found::Open(Arc::clone(&entry.open)));
+            return Ok(Lookup::Open(Arc::clone(&entry.open)));
         }
+
         journals.remove(name);
-        if creates != Some(true)
+        if if_absent != IfAbsent::Create
             && let Some(others) = others_if_absent(directory.disk(), name)
-            && (creates.is_some() || !others.is_empty())
+            && (if_absent == IfAbsent::Report || !others.is_empty())
         {
-            return Ok(Found::Absent(others.iter().map(ToString::to_string).collect()));
+            return Ok(Lookup::Absent(others.iter().map(ToString::to_string).collect()));
         }
-        while journals.len() >= descriptors_max() / 2
-            && let Some((oldest, _)) =
-                journals.iter().filter(|(_, it)| it.is_idle()).min_by_key(|(_, it)| it.used)
-        {
-            journals.remove(&oldest.clone());
-        }
+
+        make_room(journals);
         let config = Config { index_events: true, verify: self.settings.verify, ..Config::default() };
         let (journal, _) = EventJournal::open_as_stored(directory, name, config, Accepts::Nothing)?;
         check_first(name, journal.first())?;
@@ -124,21 +136,29 @@ impl Journals {
             journal.set_index_cache_bytes(bytes);
         }
         let open = Arc::new(Open { journal, id: strandline::random_seed() });
-        journals.insert(
-            name.into(),
-            Entry { open: Arc::clone(&open), processes: [process].into(), used: Instant::now() },
-        );
-        Ok(Found::Open(open))
+        let entry =
+            JournalEntry { open: Arc::clone(&open), processes: [process].into(), used: Instant::now() };
+        journals.insert(name.into(), entry);
+        Ok(Lookup::Open(open))
     }
 }
 
-impl Entry {
+/// Closes idle journals, the least recently used first, until there are file descriptors for another one.
+fn make_room(journals: &mut BTreeMap<String, JournalEntry>) {
+    while journals.len() >= descriptors_max() / 2 {
+        let idle = journals.iter().filter(|(_, entry)| entry.is_idle());
+        let Some((oldest, _)) = idle.min_by_key(|(_, entry)| entry.used) else { return };
+        journals.remove(&oldest.clone());
+    }
+}
+
+impl JournalEntry {
     fn is_idle(&self) -> bool {
         Arc::strong_count(&self.open) == 1
     }
 }
 
-impl Drop for Entry {
+impl Drop for JournalEntry {
     fn drop(&mut self) {
         // Each append has its own answer, so an error here would add nothing.
         _ = self.open.journal.close();

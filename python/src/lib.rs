@@ -85,8 +85,9 @@ mod _native {
             index_cache_bytes: Option<usize>,
         ) -> Result<Self, Failure> {
             let settings = Settings { verify: verify_of(verify), index_cache_bytes };
+            let directory = py.detach(|| Directory::open(path))?;
             Ok(Self {
-                calls: Arc::new(Calls::new(py.detach(|| Directory::open(path))?, settings)),
+                calls: Arc::new(Calls::new(directory, settings)),
                 #[cfg(unix)]
                 server: Default::default(),
             })

@@ -11,13 +11,15 @@ use crate::request::{Draft, Item, Row, checked, query_of};
 
 /// A list of queries.
 #[pyclass(frozen)]
-pub struct Matcher(Vec<Query>);
+pub struct Matcher {
+    queries: Vec<Query>,
+}
 
 #[pymethods]
 impl Matcher {
     #[new]
     fn new(queries: Vec<Vec<Item>>) -> Self {
-        Self(queries.iter().map(|items| query_of(items)).collect())
+        Self { queries: queries.iter().map(|items| query_of(items)).collect() }
     }
 
     /// Returns the indexes of the queries that a stored event matches.
@@ -25,27 +27,33 @@ impl Matcher {
         self.matched(&OwnedDraft::new(name, source, "").tagged(tags))
     }
 
-    /// Checks new events. Returns those indexes for each, and an upper limit for their stored size.
+    /// Checks new events. Returns the matching queries of each, and an upper limit for their stored size.
     fn of_new(&self, events: Vec<Draft>) -> Result<(Vec<Vec<usize>>, usize), Failure> {
-        let bytes = events.iter().map(|it| 64 + it.0.len() + it.1.len() + it.2.len() + 256 * it.3.len());
-        Ok((checked(&events)?.iter().map(|draft| self.matched(draft)).collect(), bytes.sum()))
+        let drafts = checked(&events)?;
+        let matches = drafts.iter().map(|draft| self.matched(draft)).collect();
+        let bytes = events.iter().map(stored_bytes_max).sum();
+        Ok((matches, bytes))
     }
 }
 
 impl Matcher {
     fn matched(&self, draft: &OwnedDraft) -> Vec<usize> {
         let (new, tags) = draft.parts();
-        let (domain, event_type, source) = (new.domain, new.event_type, new.source);
         let event = Event {
             seq: Seq::ZERO,
             timestamp: Timestamp::default(),
-            domain,
-            event_type,
-            source,
+            domain: new.domain,
+            event_type: new.event_type,
+            source: new.source,
             payload: &[],
         };
-        (0..self.0.len()).filter(|index| self.0[*index].matches(&event, tags)).collect()
+        (0..self.queries.len()).filter(|index| self.queries[*index].matches(&event, tags)).collect()
     }
+}
+
+fn stored_bytes_max(draft: &Draft) -> usize {
+    let Draft(name, source, payload, tags, _) = draft;
+    64 + name.len() + source.len() + payload.len() + 256 * tags.len()
 }
 
 /// The queries of many followers, by the numbers of their tickets.

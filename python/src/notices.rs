@@ -22,17 +22,21 @@ pub const WAIT_MS: u64 = 100;
 const FORGET_MS: u64 = 10_000;
 
 /// A process, and one of its callers.
-pub type Ticket = (u64, u64);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket {
+    pub process: u64,
+    pub caller: u64,
+}
 
 pub struct Notices {
     id: u64,
     origin: Instant,
-    state: Mutex<State>,
+    board: Mutex<NoticeBoard>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct NoticeBoard {
     journals: BTreeMap<String, Waiting>,
     /// The notices that are not fetched yet. Here and below, a time states when to forget the ticket.
     ready: BTreeMap<Ticket, Monotonic>,
@@ -53,7 +57,7 @@ struct Waiting {
 #[derive(Default)]
 struct Decider {
     caller: Caller,
-    forgotten: Monotonic,
+    forget_at: Monotonic,
     /// Whether the caller has announced its events.
     is_appending: bool,
 }
@@ -70,7 +74,7 @@ pub enum Permission {
 impl Notices {
     pub fn new() -> Self {
         let id = strandline::random_seed();
-        Self { id, origin: Instant::now(), state: Mutex::default(), changed: Condvar::new() }
+        Self { id, origin: Instant::now(), board: Mutex::default(), changed: Condvar::new() }
     }
 
     /// Asks for a notice of the next append that matches a query.
@@ -83,7 +87,9 @@ impl Notices {
 
     /// Returns whether the caller has its turn. Otherwise, it will get a notice.
     pub fn take_turn(&self, journal: &str, ticket: Ticket, describe: impl FnOnce(&mut Caller)) -> bool {
-        self.change(journal, |waiting, _, now| waiting.take_turn(ticket, now, |it| describe(&mut it.caller)))
+        self.change(journal, |waiting, _, now| {
+            waiting.take_turn(ticket, now, |decider| describe(&mut decider.caller))
+        })
     }
 
     /// Takes the turns for the events of a decision on a query. A caller that cannot wait needs only those of its query.
@@ -96,28 +102,35 @@ impl Notices {
         can_wait: bool,
     ) -> Permission {
         self.change(journal, |waiting, _, now| {
-            let is_repeated = waiting.deciders.get(&ticket).is_some_and(|it| it.is_appending);
-            if !is_repeated && !waiting.take_turn(ticket, now, |it| it.caller.add_changed(query, drafts)) {
-                return Permission::Refused;
+            let is_repeated = waiting.deciders.get(&ticket).is_some_and(|decider| decider.is_appending);
+            if !is_repeated {
+                let has_turn =
+                    waiting.take_turn(ticket, now, |decider| decider.caller.add_changed(query, drafts));
+                if !has_turn {
+                    return Permission::Refused;
+                }
             }
+            if !can_wait {
+                return Permission::Granted;
+            }
+
             let announce = |decider: &mut Decider| {
                 if !is_repeated {
                     decider.caller.will_append(drafts);
                     decider.is_appending = true;
                 }
             };
-            if !can_wait || waiting.take_turn(ticket, now, announce) {
-                Permission::Granted
-            } else {
-                Permission::Wait
-            }
+            let has_all_turns = waiting.take_turn(ticket, now, announce);
+            if has_all_turns { Permission::Granted } else { Permission::Wait }
         })
     }
 
     /// Ends the turn of a caller, if it has one, and tells the followers of the events that it may have appended.
     pub fn finish(&self, journal: &str, ticket: Option<Ticket>, appended: &[OwnedDraft]) {
         self.change(journal, |waiting, ready, now| {
-            if let Some(mut decider) = ticket.and_then(|ticket| waiting.deciders.remove(&ticket)) {
+            if let Some(ticket) = ticket
+                && let Some(mut decider) = waiting.deciders.remove(&ticket)
+            {
                 waiting.turns.leave(&mut decider.caller, now);
             }
             for (event, tags) in appended.iter().map(OwnedDraft::parts) {
@@ -126,37 +139,49 @@ impl Notices {
                 }
                 for follower in waiting.queries.matching(event.domain, event.source, event.event_type, tags) {
                     waiting.queries.remove(follower);
-                    ready.extend(waiting.followers.remove_entry(&follower));
+                    if let Some(forget_at) = waiting.followers.remove(&follower) {
+                        ready.insert(follower, forget_at);
+                    }
                 }
             }
         });
     }
 
     /// Returns the notices of a process. This call also lets turns expire, because only a waiting caller needs that.
-    pub fn fetch(&self, process: u64, known: u64, waits: bool) -> Result<Answer, Failure> {
-        let end = self.now().after(if waits && known == self.id { WAIT_MS } else { 0 });
-        let mut state = locked(&self.state);
-        while !state.is_closed {
-            let (State { journals, ready, .. }, now) = (&mut *state, self.now());
-            let before = ready.len();
-            journals.values_mut().for_each(|waiting| waiting.tick(now, ready));
-            if ready.len() > before {
+    pub fn fetch(&self, process: u64, known_owner: u64, waits: bool) -> Result<Answer, Failure> {
+        let wait_ms = if waits && known_owner == self.id { WAIT_MS } else { 0 };
+        let end = self.now().after(wait_ms);
+        let mut board = locked(&self.board);
+        while !board.is_closed {
+            let NoticeBoard { journals, ready, .. } = &mut *board;
+            let now = self.now();
+            let ready_before = ready.len();
+            for waiting in journals.values_mut() {
+                waiting.tick(now, ready);
+            }
+            if ready.len() > ready_before {
                 self.changed.notify_all();
             }
-            let own: Vec<_> = ready.range((process, 0)..=(process, u64::MAX)).map(|(it, _)| it.1).collect();
-            if !own.is_empty() || now >= end {
-                own.iter().for_each(|caller| _ = ready.remove(&(process, *caller)));
-                return Ok(Answer::Notices(self.id, own));
+
+            let of_process = Ticket { process, caller: 0 }..=Ticket { process, caller: u64::MAX };
+            let callers: Vec<_> = ready.range(of_process).map(|(ticket, _)| ticket.caller).collect();
+            if !callers.is_empty() || now >= end {
+                for &caller in &callers {
+                    ready.remove(&Ticket { process, caller });
+                }
+                return Ok(Answer::Notices(self.id, callers));
             }
-            let until = journals.values().filter_map(|it| it.turns.next_deadline()).fold(end, Monotonic::min);
+
+            let deadlines = journals.values().filter_map(|waiting| waiting.turns.next_deadline());
+            let until = deadlines.fold(end, Monotonic::min);
             let pause = Duration::from_millis(until.as_millis().saturating_sub(now.as_millis()));
-            state = self.changed.wait_timeout(state, pause).unwrap_or_else(PoisonError::into_inner).0;
+            (board, _) = self.changed.wait_timeout(board, pause).unwrap_or_else(PoisonError::into_inner);
         }
         Err(Kind::OwnerLeft.with(""))
     }
 
     pub fn close(&self) {
-        locked(&self.state).is_closed = true;
+        locked(&self.board).is_closed = true;
         self.changed.notify_all();
     }
 
@@ -169,16 +194,20 @@ impl Notices {
         journal: &str,
         change: impl FnOnce(&mut Waiting, &mut BTreeMap<Ticket, Monotonic>, Monotonic) -> T,
     ) -> T {
-        let (State { journals, ready, next_sweep, .. }, now) = (&mut *locked(&self.state), self.now());
+        let mut board = locked(&self.board);
+        let NoticeBoard { journals, ready, next_sweep, .. } = &mut *board;
+        let now = self.now();
         if now >= *next_sweep {
             *next_sweep = now.after(FORGET_MS);
-            ready.retain(|_, forgotten| now < *forgotten);
+            ready.retain(|_, forget_at| now < *forget_at);
             journals.retain(|_, waiting| waiting.sweep(now));
         }
-        let (waiting, before) = (journals.entry(journal.into()).or_default(), ready.len());
+
+        let waiting = journals.entry(journal.into()).or_default();
+        let ready_before = ready.len();
         let result = change(waiting, ready, now);
         waiting.tick(now, ready);
-        if ready.len() > before {
+        if ready.len() > ready_before {
             self.changed.notify_all();
         }
         result
@@ -188,7 +217,7 @@ impl Notices {
 impl Waiting {
     fn take_turn(&mut self, ticket: Ticket, now: Monotonic, describe: impl FnOnce(&mut Decider)) -> bool {
         let decider = self.deciders.entry(ticket).or_default();
-        decider.forgotten = now.after(FORGET_MS);
+        decider.forget_at = now.after(FORGET_MS);
         describe(decider);
         let Err(id) = self.turns.take(&mut decider.caller, now) else { return true };
         self.in_line.insert(id, ticket);
@@ -198,21 +227,24 @@ impl Waiting {
     fn tick(&mut self, now: Monotonic, ready: &mut BTreeMap<Ticket, Monotonic>) {
         self.turns.tick(now);
         while let Some(id) = self.turns.poll_woken() {
-            let ticket = self.in_line.remove(&id).filter(|ticket| self.deciders.contains_key(ticket));
-            ready.extend(ticket.map(|ticket| (ticket, now.after(FORGET_MS))));
+            if let Some(ticket) = self.in_line.remove(&id)
+                && self.deciders.contains_key(&ticket)
+            {
+                ready.insert(ticket, now.after(FORGET_MS));
+            }
         }
     }
 
     /// Forgets old tickets, and returns whether any are left.
     fn sweep(&mut self, now: Monotonic) -> bool {
-        for (ticket, _) in self.followers.iter().filter(|(_, forgotten)| now >= **forgotten) {
+        for (ticket, _) in self.followers.iter().filter(|(_, forget_at)| now >= **forget_at) {
             self.queries.remove(*ticket);
         }
-        self.followers.retain(|_, forgotten| now < *forgotten);
-        for decider in self.deciders.values_mut().filter(|decider| now >= decider.forgotten) {
+        self.followers.retain(|_, forget_at| now < *forget_at);
+        for decider in self.deciders.values_mut().filter(|decider| now >= decider.forget_at) {
             self.turns.leave(&mut decider.caller, now);
         }
-        self.deciders.retain(|_, decider| now < decider.forgotten);
+        self.deciders.retain(|_, decider| now < decider.forget_at);
         self.in_line.retain(|_, ticket| self.deciders.contains_key(ticket));
         !self.followers.is_empty() || !self.deciders.is_empty()
     }

@@ -62,7 +62,8 @@ impl Readable for &EventJournal {
 
 /// Answers a read of a journal that does not exist.
 pub fn read_absent(call: &Read) -> Result<Answer, Failure> {
-    match Seq::new(call.scope.1) {
+    let (_, after, _) = call.scope;
+    match Seq::new(after) {
         Seq::ZERO => Ok(Answer::Page(Vec::new(), false, 0, Position::START.to_string())),
         after => Err(ReadError::PastEnd { after, last: Seq::ZERO }.into()),
     }
@@ -71,9 +72,8 @@ pub fn read_absent(call: &Read) -> Result<Answer, Failure> {
 pub fn resolve(journal: &impl Readable, scope: &Scope) -> Result<(Query, Seq), Failure> {
     let (items, after, known) = scope;
     if let Some(known) = known {
-        journal.check_position(
-            known.parse().map_err(|error| Kind::ValueError.with(format!("after: {error}")))?,
-        )?;
+        let position = known.parse().map_err(|error| Kind::ValueError.with(format!("after: {error}")))?;
+        journal.check_position(position)?;
     }
     Ok((query_of(items), Seq::new(*after)))
 }
@@ -90,8 +90,10 @@ pub fn read(
     if after > last {
         return Err(ReadError::PastEnd { after, last }.into());
     }
+
+    let before = call.before.map_or(OPEN_END, Seq::new);
     let from = if call.backwards { SelectionEnd::Newest } else { SelectionEnd::Oldest };
-    let (end, mut selection) = journal.between(query, after, call.before.map_or(OPEN_END, Seq::new), from);
+    let (end, mut selection) = journal.between(query, after, before, from);
     let mut rows = Vec::new();
     let mut bytes = 0;
     let mut continued = Vec::new();
@@ -123,11 +125,13 @@ pub fn read(
         bytes += event.payload.len();
     };
     drop(selection);
+
     if !links {
         return Ok(Answer::Page(rows, has_more, end.seq().get(), end.to_string()));
     }
     let ends = batch_ends(journal, &rows, continued);
-    let linked = linked(journal, &call.scope.0, &rows, &ends);
+    let (items, ..) = &call.scope;
+    let linked = linked(journal, items, &rows, &ends);
     if revision < Revision::BatchEnds {
         return Ok(Answer::LinkedPage(rows, has_more, end.seq().get(), end.to_string(), linked));
     }
@@ -144,9 +148,13 @@ fn batch_ends(journal: &impl Readable, rows: &[Row], mut continued: Vec<Seq>) ->
             batches.push(seq..journal.end_of_batch(seq.next()));
         }
     }
-    let end_of = |seq: Seq| match batches.get(batches.partition_point(|batch| batch.end <= seq)) {
-        Some(batch) if batch.contains(&seq) => batch.end.previous(),
-        _ => seq,
+
+    let end_of = |seq: Seq| {
+        let index = batches.partition_point(|batch| batch.end <= seq);
+        match batches.get(index) {
+            Some(batch) if batch.contains(&seq) => batch.end.previous(),
+            _ => seq,
+        }
     };
     rows.iter().map(|&Row(seq, ..)| end_of(Seq::new(seq)).get()).collect()
 }
@@ -154,18 +162,19 @@ fn batch_ends(journal: &impl Readable, rows: &[Row], mut continued: Vec<Seq>) ->
 /// Returns the events after which another event of the same atomic batch matches. `ends` has the last number of the
 /// batch of each row.
 fn linked(journal: &mut impl Readable, items: &[Item], rows: &[Row], ends: &[u64]) -> Vec<u64> {
-    let mut numbers = Vec::from_iter(rows.iter().map(|row| row.0));
+    let mut numbers = Vec::from_iter(rows.iter().map(|&Row(seq, ..)| seq));
     numbers.sort_unstable();
-    let mut has_later_match = |seq: u64, last: u64| match numbers
-        .get(numbers.partition_point(|it| *it <= seq))
-    {
-        Some(next) => *next <= last,
-        None => {
-            let before = Seq::new(last).next();
-            let (_, mut rest) = journal.between(query_of(items), Seq::new(seq), before, SelectionEnd::Oldest);
-            rest.next().is_some()
+    let mut has_later_match = |seq: u64, last: u64| {
+        let next_index = numbers.partition_point(|number| *number <= seq);
+        if let Some(&next) = numbers.get(next_index) {
+            return next <= last;
         }
+        // The batch of the newest row continues outside the page.
+        let before = Seq::new(last).next();
+        let (_, mut rest) = journal.between(query_of(items), Seq::new(seq), before, SelectionEnd::Oldest);
+        rest.next().is_some()
     };
+
     let mut linked = Vec::new();
     for (&Row(seq, ..), &last) in rows.iter().zip(ends) {
         if seq < last && has_later_match(seq, last) {

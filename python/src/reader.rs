@@ -77,18 +77,26 @@ impl Reader {
             let mut scanned = locked(&self.scanned);
             let attempt =
                 |scanned: &mut Scanned| read(scanned, call, request.options.links, request.revision);
-            if let Some(Ok(answer)) = scanned.as_mut().map(attempt) {
+            if let Some(scanned) = scanned.as_mut()
+                && let Ok(answer) = attempt(scanned)
+            {
                 return Ok(answer);
             }
             // A trim or a restore may have removed a file since then.
             *scanned = self.scan(scanned.take())?;
-            scanned.as_mut().map_or_else(|| read_absent(call), attempt)
+            match scanned.as_mut() {
+                Some(scanned) => attempt(scanned),
+                None => read_absent(call),
+            }
         })
     }
 
     /// Returns the other journals of the directory, if it never had this one.
     fn others(&self, py: Python<'_>) -> Option<Vec<String>> {
-        let others = py.detach(|| others_if_absent(&open_to_read(&self.path).ok()?, self.name.as_str()))?;
+        let others = py.detach(|| {
+            let disk = open_to_read(&self.path).ok()?;
+            others_if_absent(&disk, self.name.as_str())
+        })?;
         Some(others.iter().map(ToString::to_string).collect())
     }
 }
@@ -97,17 +105,21 @@ impl Reader {
     fn scan(&self, earlier: Option<Scanned>) -> Result<Option<Scanned>, Failure> {
         // A restore can put another directory at the path.
         let disk = open_to_read(&self.path)?;
-        let opening = earlier.as_ref().map(|it| it.opening);
-        let first = earlier.as_ref().map(|it| it.indexed.inspection.view.first());
-        let manifest = earlier.as_ref().and_then(|it| it.indexed.manifest().cloned());
+        let opening = earlier.as_ref().map(|earlier| earlier.opening);
+        let first = earlier.as_ref().map(|earlier| earlier.indexed.inspection.view.first());
+        let manifest = earlier.as_ref().and_then(|earlier| earlier.indexed.manifest().cloned());
         let indexed = match earlier {
             Some(earlier) => earlier.indexed.refresh(Arc::clone(&disk)),
             None => IndexedInspection::new(Arc::clone(&disk), self.name.clone(), self.verify, random_seed()),
         };
         let mut indexed = match indexed {
-            Err(InspectError::NoJournal(_)) => return self.check_absent(&disk).map(|()| None),
+            Err(InspectError::NoJournal(_)) => {
+                self.check_absent(&disk)?;
+                return Ok(None);
+            }
             indexed => indexed?,
         };
+
         if let Verdict::Refused(refusal) = &indexed.inspection.report.verdict {
             return Err(Kind::of_refusal(refusal).with(format!("{}: {refusal}", self.path.display())));
         }

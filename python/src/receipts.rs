@@ -13,10 +13,15 @@ use crate::request::{Draft, Row};
 #[pyfunction]
 pub fn clock_offset() -> Option<i64> {
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    (0..100).find_map(|_| {
-        let (before, wall, after) = (ORIGIN.elapsed(), UNIX_EPOCH.elapsed().ok()?, ORIGIN.elapsed());
-        (after - before <= CLOCK_PRECISION).then(|| wall.as_micros() as i64 - before.as_micros() as i64)
-    })
+    for _ in 0..100 {
+        let before = ORIGIN.elapsed();
+        let Ok(wall) = UNIX_EPOCH.elapsed() else { continue };
+        let after = ORIGIN.elapsed();
+        if after - before <= CLOCK_PRECISION {
+            return Some(wall.as_micros() as i64 - before.as_micros() as i64);
+        }
+    }
+    None
 }
 
 /// Returns whether an append is stored, or `None` if that is unknown. `offset` was measured before the append.
@@ -28,18 +33,31 @@ pub fn is_stored(
     last: u64,
     offset: Option<i64>,
 ) -> Option<bool> {
-    let contents = |name: String, source: String, payload: Vec<u8>, tags: Vec<String>| {
-        OwnedDraft::new(&name, &source, payload).tagged(tags)
+    let events: Vec<_> = events.into_iter().map(as_read).collect();
+    let found: Vec<_> = found.into_iter().map(time_and_contents).collect();
+    let clock_step = match (clock_offset(), offset) {
+        (Some(now), Some(before)) => now - before,
+        _ => i64::MIN,
     };
-    // The rows have only the tags that a program sees.
-    let as_read = |draft: OwnedDraft| OwnedDraft::from(draft.as_draft()).tagged(draft.tags().without_call());
-    let events: Vec<_> = events.into_iter().map(|it| as_read(contents(it.0, it.1, it.2, it.3))).collect();
-    let found: Vec<_> = found
-        .into_iter()
-        .map(|it| (Timestamp::from_millis(it.5), contents(it.1, it.2, it.3, it.4)))
-        .collect();
-    let step = clock_offset().zip(offset).map_or(i64::MIN, |(now, before)| now - before);
-    let receipt = Receipt { first: Seq::new(receipt.0), time: Timestamp::from_millis(receipt.1) };
-    let fate = receipt.judge(&events, (&found, Seq::new(last)), step);
-    (fate != Fate::Unknown).then_some(fate == Fate::Stored)
+
+    let (first, millis) = receipt;
+    let receipt = Receipt { first: Seq::new(first), time: Timestamp::from_millis(millis) };
+    let fate = receipt.judge(&events, (&found, Seq::new(last)), clock_step);
+    if fate == Fate::Unknown {
+        return None;
+    }
+    Some(fate == Fate::Stored)
+}
+
+/// Returns a new event as a row would show it, with only the tags that a program sees.
+fn as_read(event: Draft) -> OwnedDraft {
+    let Draft(name, source, payload, tags, _) = event;
+    let draft = OwnedDraft::new(&name, &source, payload).tagged(tags);
+    OwnedDraft::from(draft.as_draft()).tagged(draft.tags().without_call())
+}
+
+fn time_and_contents(row: Row) -> (Timestamp, OwnedDraft) {
+    let Row(_, name, source, payload, tags, millis) = row;
+    let contents = OwnedDraft::new(&name, &source, payload).tagged(tags);
+    (Timestamp::from_millis(millis), contents)
 }

@@ -155,8 +155,8 @@ impl Request {
         links: bool,
         ticket: Option<u64>,
     ) -> Self {
-        let mut request =
-            Self::new(journal, Call::Read(Read { scope, before, limit, backwards, waits: false }), ticket);
+        let read = Read { scope, before, limit, backwards, waits: false };
+        let mut request = Self::new(journal, Call::Read(read), ticket);
         request.options.links = links;
         request
     }
@@ -207,25 +207,42 @@ impl Request {
 }
 
 pub fn query_of(items: &[Item]) -> Query {
-    let alternative = |(sources, types, tags, domain): &Item| {
-        let filter = domain.map_or_else(Filter::all, |domain| Filter::all().domain(domain));
-        let filter = sources.iter().fold(filter, |filter, source| filter.source(source));
-        let filter = types.iter().fold(filter, |filter, name| filter.event_type(name));
-        tags.iter().fold(Query::of(filter), |query, tag| query.tag(tag))
-    };
-    items.iter().map(alternative).reduce(Query::or).unwrap_or_else(|| Filter::all().into())
+    let alternatives = items.iter().map(alternative_of);
+    alternatives.reduce(Query::or).unwrap_or_else(|| Filter::all().into())
+}
+
+fn alternative_of(item: &Item) -> Query {
+    let (sources, types, tags, domain) = item;
+    let mut filter = Filter::all();
+    if let Some(domain) = domain {
+        filter = filter.domain(*domain);
+    }
+    for source in sources {
+        filter = filter.source(source);
+    }
+    for name in types {
+        filter = filter.event_type(name);
+    }
+
+    let mut query = Query::of(filter);
+    for tag in tags {
+        query = query.tag(tag);
+    }
+    query
 }
 
 pub fn checked(events: &[Draft]) -> Result<Vec<OwnedDraft>, Failure> {
-    let check = |(index, Draft(name, source, payload, tags, domain)): (usize, &Draft)| {
+    let mut drafts = Vec::new();
+    for (index, event) in events.iter().enumerate() {
+        let Draft(name, source, payload, tags, domain) = event;
         let draft = OwnedDraft::new(name, source, &payload[..]).tagged(tags).domain(*domain);
         draft.check().map_err(|error| Kind::ValueError.with(format!("events[{index}]: {error}")))?;
-        Ok(draft)
-    };
-    events.iter().enumerate().map(check).collect()
+        drafts.push(draft);
+    }
+    Ok(drafts)
 }
 
-/// Returns a message after its length, which has eight bytes.
+/// Encodes a message, with its length in the first eight bytes.
 pub fn frame(message: &impl Serialize) -> Vec<u8> {
     let mut frame = postcard::to_extend(message, vec![0; 8]).expect("a vector can grow");
     let length = frame.len() as u64 - 8;

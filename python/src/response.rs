@@ -19,5 +19,6 @@ pub fn usual_body(bytes: &[u8]) -> Option<&[u8]> {
     let is_success = head.version == Some(1) && head.code == Some(200);
     let has_length = value("content-length") == Some(body.len().to_string().as_bytes());
     let stays_open = value("connection").is_none_or(|value| value.eq_ignore_ascii_case(b"keep-alive"));
-    (is_success && has_length && stays_open && value("transfer-encoding").is_none()).then_some(body)
+    let is_usual = is_success && has_length && stays_open && value("transfer-encoding").is_none();
+    is_usual.then_some(body)
 }

@@ -43,7 +43,8 @@ pub struct Server {
 
 impl Server {
     pub fn start(calls: Arc<Calls>, socket: PathBuf, greeting: Vec<u8>) -> io::Result<Self> {
-        let (listener, (stop, stopped)) = (listen(&socket)?, UnixStream::pair()?);
+        let listener = listen(&socket)?;
+        let (stop, stopped) = UnixStream::pair()?;
         let thread = thread::Builder::new().name("strandline-owner".into());
         let thread = thread.spawn(move || accept(listener, &stopped, &calls, &greeting))?;
         Ok(Self { socket, stop, thread: ManuallyDrop::new(thread) })
@@ -57,9 +58,10 @@ impl Server {
     }
 }
 
-/// Replaces the socket of a killed owner. Like the journals, the new one is private, and it is so before it listens.
+/// Replaces the socket of a killed owner. The new one is made private, like the journals, before it listens.
 fn listen(path: &Path) -> io::Result<UnixListener> {
-    let (socket, private) = (Socket::new(Domain::UNIX, Type::STREAM, None)?, Mode::RUSR | Mode::WUSR);
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    let private = Mode::RUSR | Mode::WUSR;
     let _ = fs::remove_file(path);
     // Only Linux can set the mode without a path, which could become a link meanwhile.
     let is_private = cfg!(target_os = "linux") && fchmod(&socket, private).is_ok();
@@ -68,7 +70,9 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
         chmod(path, private)?;
     }
     // A script of root must not shut out the user of the directory. For others, this changes nothing.
-    let _ = lchown(path, Some(fs::metadata(path.with_file_name("."))?.uid()), None);
+    let directory = fs::metadata(path.with_file_name("."))?;
+    let _ = lchown(path, Some(directory.uid()), None);
+
     socket.listen(1024)?;
     socket.set_nonblocking(true)?;
     Ok(OwnedFd::from(socket).into())
@@ -76,49 +80,75 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
 
 fn accept(listener: UnixListener, stopped: &UnixStream, calls: &Calls, greeting: &[u8]) {
     thread::scope(|threads| {
-        let mut guests = Vec::<(Weak<UnixStream>, Instant)>::new();
+        let mut guests = Vec::<Guest>::new();
         loop {
             let mut ready = [PollFd::new(stopped, PollFlags::IN), PollFd::new(&listener, PollFlags::IN)];
             if poll(&mut ready, None).is_ok() && !ready[0].revents().is_empty() {
                 break;
             }
-            guests.retain(|(guest, _)| guest.strong_count() > 0);
+
+            guests.retain(|guest| guest.stream.strong_count() > 0);
             if guests.len() >= GUESTS_MAX.min(descriptors_max()) {
-                guests[..guests.len() / 4]
-                    .iter()
-                    .filter(|(_, since)| since.elapsed() > STAY)
-                    .for_each(dismiss);
+                let oldest = &guests[..guests.len() / 4];
+                for guest in oldest {
+                    if guest.since.elapsed() > STAY {
+                        guest.dismiss();
+                    }
+                }
                 thread::sleep(PAUSE);
                 continue;
             }
-            let Ok((guest, _)) = listener.accept().inspect_err(|_| thread::sleep(PAUSE)) else { continue };
+
+            let Ok((guest, _)) = listener.accept() else {
+                thread::sleep(PAUSE);
+                continue;
+            };
             let guest = Arc::new(guest);
-            guests.push((Arc::downgrade(&guest), Instant::now()));
+            guests.push(Guest { stream: Arc::downgrade(&guest), since: Instant::now() });
             // Without a thread, the guest gets no greeting, and tries again.
             let thread = thread::Builder::new().name("strandline-guest".into());
             let _ = thread.spawn_scoped(threads, move || answer(&guest, calls, greeting));
         }
         drop(listener);
-        guests.iter().for_each(dismiss);
+        for guest in &guests {
+            guest.dismiss();
+        }
     });
 }
 
-/// Ends a connection after its current request. The guest connects again for its next one.
-fn dismiss((guest, _): &(Weak<UnixStream>, Instant)) {
-    _ = guest.upgrade().map(|guest| guest.shutdown(Shutdown::Read));
+/// An accepted connection. The thread that answers it owns the stream.
+struct Guest {
+    stream: Weak<UnixStream>,
+    since: Instant,
+}
+
+impl Guest {
+    /// Ends the connection after its current request. The guest connects again for its next one.
+    fn dismiss(&self) {
+        if let Some(stream) = self.stream.upgrade() {
+            let _ = stream.shutdown(Shutdown::Read);
+        }
+    }
 }
 
 fn answer(guest: &UnixStream, calls: &Calls, greeting: &[u8]) -> io::Result<()> {
     guest.set_nonblocking(false)?;
     guest.set_write_timeout(Some(WRITE_TIMEOUT))?;
-    send(guest, &[&(greeting.len() as u64).to_le_bytes(), greeting].concat())?;
-    let (mut input, mut length) = (BufReader::new(guest), [0; 8]);
-    while input.read_exact(&mut length).is_ok() {
+    let greeting_length = (greeting.len() as u64).to_le_bytes();
+    send(guest, &[&greeting_length, greeting].concat())?;
+
+    let mut input = BufReader::new(guest);
+    let mut header = [0; 8];
+    while input.read_exact(&mut header).is_ok() {
+        let length = u64::from_le_bytes(header);
         let mut bytes = Vec::new();
-        input.by_ref().take(u64::from_le_bytes(length)).read_to_end(&mut bytes)?;
-        // Without its options, a part of a request would look like one of 0.3.0.
-        let is_whole = bytes.len() as u64 == u64::from_le_bytes(length);
-        let Some(request) = Request::decode(&bytes).ok().filter(|_| is_whole) else { break };
+        input.by_ref().take(length).read_to_end(&mut bytes)?;
+        // A request that was cut off before its options would look like one of 0.3.0.
+        if bytes.len() as u64 != length {
+            break;
+        }
+        let Ok(request) = Request::decode(&bytes) else { break };
+
         // The guest has read all earlier messages, so this does not block. It fails if the guest has left.
         let announce = |Receipt { first, time }| {
             if request.options.process != 0 {
