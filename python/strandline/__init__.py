@@ -44,5 +44,6 @@ __all__ = [
 
 # Tracebacks and pickles get the public names.
 for _name in __all__:
-    if isinstance(_value := globals()[_name], type) and issubclass(_value, Error):
+    _value = globals()[_name]
+    if isinstance(_value, type) and issubclass(_value, Error):
         _value.__module__ = __name__

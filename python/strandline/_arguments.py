@@ -27,7 +27,8 @@ def too_large(name: str) -> ValueError:
 
 def event_size(type: str, source: str, data: Any, tags: Iterable[str]) -> int:
     """Returns a lower limit for the stored size of an event."""
-    size = 34 + len(type) + len(source) + (data.nbytes if data.__class__ is memoryview else len(data))
+    size = 34 + len(type) + len(source)
+    size += data.nbytes if data.__class__ is memoryview else len(data)
     for tag in tags:
         size += len(tag) or 1
     return size
@@ -60,7 +61,9 @@ def text(name: str, value: object) -> str:
 def texts(name: str, value: object) -> tuple[str, ...]:
     """A single text counts as one, and not as its characters."""
     if isinstance(value, str):
-        return (value if value.isascii() and len(value) <= BYTES_MAX else text(name, value),)
+        if value.isascii() and len(value) <= BYTES_MAX:
+            return (value,)
+        return (text(name, value),)
     if not isinstance(value, Iterable) or isinstance(value, (bytes, dict)):
         raise wrong(name, "str or a list of str", value)
     found = []
@@ -76,7 +79,7 @@ def texts(name: str, value: object) -> tuple[str, ...]:
 def is_address(path: str) -> bool:
     if _native.address_in(path):
         return True
-    # Such a path is not reported as an address only if it exists.
+    # `address_in` has found no address. With one of these prefixes, that means that the path exists.
     if path.lower().startswith(("http://", "https://", "unix:")):
         raise ValueError(
             "path is the address of a server, but also names a local directory, which may contain events; "
@@ -123,6 +126,7 @@ def start(after: object) -> tuple[int, str | None]:
     """Returns the number, and the position if `after` is one."""
     if not isinstance(after, str):
         return number("after", after), None
-    if not (found := re.fullmatch(r"([0-9]{1,19})@[0-9a-fA-F]{16}", after)):
+    found = re.fullmatch(r"([0-9]{1,19})@[0-9a-fA-F]{16}", after)
+    if not found:
         raise ValueError(f"after must be an int, or a whole position such as '42@9f3b5c0d12e4a678', not {after[:50]!r}")
     return number("after", int(found[1])), after

@@ -30,7 +30,9 @@ def check_cancellation() -> None:
 
 class Connection:
     def __init__(self, path: str) -> None:
-        self._path, self._socket, self._unread = path, socket.socket(socket.AF_UNIX), bytearray()
+        self._path = path
+        self._socket = socket.socket(socket.AF_UNIX)
+        self._unread = bytearray()
         self._socket.setblocking(False)
         self._readable = select.poll()
         self._readable.register(self._socket, select.POLLIN)
@@ -58,16 +60,22 @@ class Connection:
         """Raises `OwnerLeft` only if the request provably had no effect."""
         if self._is_older and not request.suits_older_owner:
             raise OlderOwner
-        self.is_idle, receipt = False, None
+        self.is_idle = False
+        receipt = None
         self._send(memoryview(request.encode()), timeout)
         try:
-            while (answer := self._receive(timeout)).startswith(RECEIPT):
+            answer = self._receive(timeout)
+            while answer.startswith(RECEIPT):
                 receipt = answer
+                answer = self._receive(timeout)
         except (OwnerLeft, Locked, Closed) as error:
-            if request.is_append and (self._is_older or not isinstance(error, OwnerLeft)):
+            # Once the owner has left, its receipt or the lack of one shows what became of an append.
+            can_find_out = not self._is_older and isinstance(error, OwnerLeft)
+            if request.is_append and not can_find_out:
                 raise unconfirmed(error) from error
             if receipt:
-                raise Interrupted(*struct.unpack("<xQq", receipt)) from None
+                first, time = struct.unpack("<xQq", receipt)
+                raise Interrupted(first, time) from None
             raise
         self.is_idle = True
         return _native.decode(answer)
@@ -75,7 +83,8 @@ class Connection:
     def _send(self, unsent: memoryview, timeout: float) -> None:
         while unsent:
             try:
-                unsent = unsent[self._socket.send(unsent, getattr(socket, "MSG_NOSIGNAL", 0)) :]
+                sent = self._socket.send(unsent, getattr(socket, "MSG_NOSIGNAL", 0))
+                unsent = unsent[sent:]
             except (BlockingIOError, ConnectionError) as error:
                 if not is_from_socket(error):
                     raise
@@ -87,7 +96,11 @@ class Connection:
 
     def _receive(self, timeout: float) -> bytes:
         data = self._unread
-        while len(data) < (end := 8 + int.from_bytes(data[:8], "little")):
+        while True:
+            # Each message follows its length, which has eight bytes.
+            end = 8 + int.from_bytes(data[:8], "little")
+            if len(data) >= end:
+                break
             self._wait(self._readable, timeout)
             try:
                 part = self._socket.recv(1 << 16)
@@ -99,6 +112,7 @@ class Connection:
             if not part:
                 raise OwnerLeft(f"{self._path}: the process that owns it has ended")
             data += part
+
         message = bytes(data[8:end])
         del data[:end]
         return message
@@ -115,8 +129,13 @@ class Connection:
         )
 
     def _owner(self) -> str:
-        # The second option is LOCAL_PEERPID of macOS.
-        level, option = (socket.SOL_SOCKET, socket.SO_PEERCRED) if sys.platform == "linux" else (0, 2)
+        if sys.platform == "linux":
+            level = socket.SOL_SOCKET
+            option = socket.SO_PEERCRED
+        else:
+            # These are SOL_LOCAL and LOCAL_PEERPID of macOS.
+            level = 0
+            option = 2
         with contextlib.suppress(OSError):
             if process := self._socket.getsockopt(level, option):
                 return f"process {process}"
@@ -124,9 +143,13 @@ class Connection:
 
 
 def is_from_socket(error: BaseException) -> bool:
-    """A signal handler can raise the same exceptions after a successful call. Sockets can have frames too."""
+    """Whether a socket has raised this error. A signal handler can raise the same type after a successful call.
+
+    A handler leaves its frame in the traceback. A socket leaves none, or only those of the packages below.
+    """
     trace = error.__traceback__
-    while trace and (trace := trace.tb_next):
+    while trace and trace.tb_next:
+        trace = trace.tb_next
         package = trace.tb_frame.f_globals.get("__name__", "").partition(".")[0]
         if package not in ("socket", "ssl", "gevent", "eventlet", "strandline"):
             return False

@@ -35,16 +35,23 @@ def copied(value: Any, fold: object = None) -> Any:
     kind = type(value)
     if kind in _IMMUTABLE:
         return value
-    if kind in (list, set, dict) and _is_flat(value) and (kind is not dict or _is_flat(value.values())):
+    if kind in (list, set) and _is_flat(value):
         return value.copy()
+    if kind is dict and _is_flat(value) and _is_flat(value.values()):
+        return value.copy()
+
     survey = _Survey(value, fold)
     if survey.visit(value):
         return value
     memo = survey.results.copy()
     result = copy.deepcopy(value, memo)
+
     # The survey does not enter an object that copies itself. `deepcopy` lists the originals of its copies here.
-    missed = {id(original): original for original in memo.get(id(memo), ()) if type(original) is object}
-    return copy.deepcopy(value, survey.results | missed) if missed else result
+    originals = memo.get(id(memo), ())
+    missed = {id(original): original for original in originals if type(original) is object}
+    if missed:
+        return copy.deepcopy(value, survey.results | missed)
+    return result
 
 
 def is_immutable(value: Any) -> bool:
@@ -88,15 +95,18 @@ class _Survey:
         is_table = value is self._root and kind is dict and _is_flat(value.values())
         if (is_table or kind is frozenset) and not _is_flat(value):
             self._keep_constants(value)
+
         if isinstance(value, dict):
             has_shared_keys = self._visit_all(value)
-            has_shared_parts = self._visit_all(value.values()) and has_shared_keys
+            has_shared_values = self._visit_all(value.values())
+            has_shared_parts = has_shared_keys and has_shared_values
         elif isinstance(value, _COLLECTIONS):
             has_shared_parts = self._visit_all(value)
         else:
             if kind.__reduce__ is object.__reduce__:
                 self._visit_all(gc.get_referents(value))
             return False
+
         if has_shared_parts and kind in (list, set, dict):
             self.results[id(value)] = value.copy()
         return has_shared_parts and isinstance(value, (tuple, frozenset)) and not hasattr(value, "__dict__")
@@ -134,7 +144,8 @@ class _Survey:
         for variable in variables:
             if variable is not self._root and isinstance(variable, (dict, *_COLLECTIONS)):
                 constants.update(map(id, variable))
-                constants.update(map(id, variable.values() if isinstance(variable, dict) else ()))
+                if isinstance(variable, dict):
+                    constants.update(map(id, variable.values()))
         return constants
 
 
@@ -142,7 +153,7 @@ def are_equal(one: object, other: object) -> bool:
     """Compares with `==`, and by their contents if that fails, as it does for a class without `__eq__`."""
     if type(one) is not type(other):
         return False
-    # An array has no truth value, and a cycle has no end. If both ways fail, the values only share no cached state.
+    # `==` can raise, as for an array or a cycle. If both ways fail, the only cost is a separate cached state.
     with contextlib.suppress(Exception):
         if one == other:
             return True

@@ -1,7 +1,21 @@
-"""One attempt of several `decide_on` calls: one load, their rules in order, and one append under one condition.
+"""Serves several `decide_on` calls with one load and one append, so that they share a sync.
 
-Each rule sees the events of the rules before it. So its answer, even a refusal, counts only once these are stored.
-`answer` runs the code of a caller, which can be interrupted. It changes nothing on which an earlier answer depends.
+A `Group` is one attempt for its calls. `_gathering.py` chooses these calls, and takes the group through three steps:
+
+1. `load` brings the states of all calls up to date. Calls on the same state share one `Slot`.
+2. The rules run one after the other. `answer` runs a rule, and folds its events into the states. `accept` then adds
+   that result to the group, so the next rule sees these events, although they are not stored yet.
+3. `commit` appends all events as one atomic batch, under the condition that no other writer has changed a state.
+
+For example, two calls want the last seat. The first rule returns an event. The second rule sees it, and refuses. If the
+append then fails, the seat may still be free. So an answer, even a refusal, becomes the `outcome` of its call only when
+all events that its rule saw are stored. A call that ends without an outcome needs another attempt, in a new group.
+
+Step 2 has two methods because `answer` runs the code of a caller, which can be slow or interrupted. It changes nothing
+on which an earlier answer depends, so the group can commit without it.
+
+A slot is *spoiled* if its value may differ from the fold of the stored events and the accepted ones. That value is not
+cached, and the group runs no further rule. It still commits the answers that it has.
 """
 
 from __future__ import annotations
@@ -9,7 +23,7 @@ from __future__ import annotations
 import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Generic, NamedTuple, TypeVar, cast
 
 from . import _arguments as check
 from ._errors import Closed, Conflict, Error, unconfirmed
@@ -22,26 +36,35 @@ from ._values import Event, drafts_of, is_revealed, listed, provisional
 
 S = TypeVar("S", bound=Store)
 
+# After this many conflicts, a call fails.
 ATTEMPTS_MAX = 32
 # After this many conflicts, a call decides alone, so that the states of other calls cannot defeat it.
 GROUPED_ATTEMPTS_MAX = 8
-# Only the events of a single call can be larger, so a batch that is too large fails no other call.
+# The limit for the events of a group. Only a single call can exceed it, so an oversized batch fails no other call.
 BYTES_MAX = 1 << 20
 
 
+class Attempts(NamedTuple):
+    """What a call has learned from its earlier attempts."""
+
+    # The number of conflicts. Where no turn protects the call, as on a cluster, each counts less than 1.
+    conflicts: float = 0.0
+    # In a directory, the duration of the slowest attempt. The next one asks for a turn that is long enough.
+    slowest_seconds: float = 0.0
+    # Whether a server has rejected a cached state. The next attempt must then read before it runs the rule.
+    must_read: bool = False
+    # Whether an attempt had nothing to append. A node must then send fresh states, so that such an answer is final.
+    has_refused: bool = False
+
+
 class Call:
-    """A call of `decide_on`."""
+    """A call of `decide_on`, through all its attempts."""
 
     # The numbers of its events, or its exception. `None` as long as it needs another attempt.
     outcome: range | BaseException | None = None
-    conflicts = 0.0
-    # The duration of its slowest attempt.
-    seconds = 0.0
+    # Whether it gets a group of its own from now on.
     is_alone = False
-    # Whether its next attempt must ask the server about its cached states.
-    must_read = False
-    # Whether it has had nothing to append. A node must then send fresh states, so that such an answer is final.
-    has_refused = False
+    attempts = Attempts()
 
     def __init__(self, store: Store, states: object, rule: Callable[..., object]) -> None:
         if isinstance(states, State):
@@ -52,6 +75,7 @@ class Call:
             raise check.wrong("states", "a result of States.of, or a list of at least one", states)
         if not callable(rule):
             raise check.wrong("rule", "a function", rule)
+
         self.store = store
         self.rule = rule
         self.began = now()
@@ -66,21 +90,23 @@ class Call:
 
 
 class Answer:
-    """The result of a rule, and of the folds of its events."""
+    """The result of one run of a rule, and the effect of its events on the states."""
 
+    # The events to append, and an upper limit for their bytes.
     drafts: Sequence[Draft] = ()
     size = 0
+    # The exception of the rule, or of checking and folding its events. There are no drafts then.
     refusal: Exception | None = None
-    # Whether the events are too large for this group.
-    must_wait = False
-    # The new value of each changed state, and whether it is immutable.
+    # Whether the events do not fit into this group. There are no drafts then either.
+    is_too_large = False
+
+    # Each changed slot, its new value, and whether that value is immutable.
     values: tuple[tuple[Slot, Any, bool], ...] = ()
-    # The states whose values cannot be trusted any more.
     spoiled: frozenset[Slot] = frozenset()
 
 
 class Group(ABC, Generic[S]):
-    """A directory and a server differ only in the abstract steps."""
+    """One attempt for several calls. A directory and a server each implement the abstract methods."""
 
     # The turn that a server keeps for the next group, after a conflict.
     kept_turn: int | None = None
@@ -89,34 +115,49 @@ class Group(ABC, Generic[S]):
         self.calls = calls
         self.turn = turn
         self._caught = caught
+        # The end of the journal up to which the states are loaded. `None` until a load succeeds.
         self._moment: Moment | None = None
+
+        # The events of all accepted answers.
         self._drafts: list[Draft] = []
         self._bytes = 0
         # The answers that wait for the append: the indexes of a call's events among the drafts, or its exception.
         self._pending: dict[Call, range | Exception] = {}
+        self._is_stored = False
+
+        # The slots whose values include accepted events.
         self._changed: set[Slot] = set()
         self._spoiled: set[Slot] = set()
-        self._is_stored = False
-        self._find_states()
+        self._assign_slots()
 
-    def _find_states(self) -> None:
+    def _assign_slots(self) -> None:
+        """Creates one slot for each distinct state, and lists the slots of each call in the order of its states."""
         slots: dict[object, Slot] = {}
         self._slots_of: dict[Call, list[Slot]] = {}
         for call in self.calls:
-            own = self._slots_of[call] = []
+            own_slots = []
             for state in call.states:
-                if not (slot := slots.get((state._kind, state._query._items, state._start.identity))):
-                    entry = call.entries[state] = call.entries.get(state) or state._entry(call.store)
+                key = state._kind, state._query._items, state._start.identity
+                slot = slots.get(key)
+                if not slot:
+                    entry = call.entries.get(state) or state._entry(call.store)
+                    call.entries[state] = entry
                     # The cache may have found that the start equals that of an earlier call.
                     key = state._kind, state._query._items, entry.start.identity
-                    slot = slots[key] = slots.get(key) or Slot(state, entry, is_for_decision=True)
-                own.append(slot)
+                    slot = slots.get(key) or Slot(state, entry, is_for_decision=True)
+                    slots[key] = slot
+                own_slots.append(slot)
+            self._slots_of[call] = own_slots
+
         self._slots = list(slots.values())
         self._matcher = Matcher([slot.query for slot in self._slots])
 
     @abstractmethod
     def guess(self) -> bool:
-        """Takes the states from the cache, if that needs neither a request nor a fold. The append checks the guess."""
+        """Takes the states from the cache in place of `load`, if that needs neither a request nor a fold.
+
+        Returns whether it did. These states may be outdated, which the condition of the append detects.
+        """
 
     @abstractmethod
     def _load(self) -> bool:
@@ -127,30 +168,36 @@ class Group(ABC, Generic[S]):
         """Whether the states have all events that were acknowledged before a call began."""
 
     @abstractmethod
-    def _confirm(self) -> None:
-        """Ends an attempt without events. Answers that `_settle` does not get need another attempt."""
+    def _end_without_events(self) -> None:
+        """Ends the turn. Calls `_release_answers` if it can confirm that the rules saw current states."""
 
     @abstractmethod
     def _append(self, moment: Moment) -> bool | None:
-        """Appends the events, and calls `_settle` or `_note_defeat`. Returns the result of `store`."""
+        """Appends the events, and calls `_release_answers` or `_count_conflict`. Returns the result of `commit`."""
 
     def load(self) -> bool | None:
-        """Loads the states of all calls. Returns `None` if the turn has not come yet."""
+        """Loads the states of all calls, and returns whether that worked. An error becomes the outcome of its calls.
+
+        Returns `None` if the turn has not come yet. `Turn.take` then waits, and calls this again.
+        """
         try:
             if not self._load():
                 return None
         except Error as error:
-            self._refuse_all(error)
+            self._fail_all(error)
             return False
+
         for call, slots in self._slots_of.items():
             for slot in slots:
                 if slot.error is not None and call.outcome is None:
-                    self._refuse(call, slot.error)
+                    self._fail_call(call, slot.error)
         return True
 
-    def wants(self, call: Call) -> bool:
+    def can_answer(self, call: Call) -> bool:
         """Whether the rule of a call can run now. A call without an outcome otherwise needs the next attempt."""
-        if not self._moment or call.outcome is not None or self._spoiled or self._bytes > BYTES_MAX:
+        if not self._moment or call.outcome is not None:
+            return False
+        if self._spoiled or self._bytes > BYTES_MAX:
             return False
         for slot in self._slots_of[call]:
             if slot.has_failed:
@@ -162,102 +209,134 @@ class Group(ABC, Generic[S]):
         answer = Answer()
         try:
             call.store.check_open()
-            events = listed("the result of rule", call.rule(*[slot.copy() for slot in self._slots_of[call]]))
+            arguments = [slot.copy() for slot in self._slots_of[call]]
+            returned = call.rule(*arguments)
+            # The copies can be large, and the folds may make further ones.
+            del arguments
+            events = listed("the result of rule", returned)
+
             drafts = drafts_of(events)
             matches, size = self._matcher.of_new(drafts)
             if self._drafts and self._bytes + size > BYTES_MAX:
-                answer.must_wait = True
+                answer.is_too_large = True
                 return answer
             self._try_events(call, events, matches, answer)
         except Exception as error:  # noqa: BLE001 (its caller gets it)
             answer.refusal = error
             return answer
+
         answer.drafts = drafts
         answer.size = size
         return answer
 
     def _try_events(self, call: Call, events: list[Event], matches: list[list[int]], answer: Answer) -> None:
+        """Folds new events into the states of all calls. For each event, `matches` has the indexes of its slots."""
         changes: dict[Slot, list[int]] = {}
         for index, slot_indexes in enumerate(matches):
             for slot_index in slot_indexes:
                 changes.setdefault(self._slots[slot_index], []).append(index)
+
         try:
             for slot, indexes in changes.items():
+                if slot.has_failed:
+                    continue
                 try:
-                    if not slot.has_failed:
-                        self._try_on(slot, events, indexes, answer)
+                    self._try_on(slot, events, indexes, answer)
                 except Exception:
                     # Once stored, such an event would fail every later decision on this state.
                     if slot in self._slots_of[call]:
                         raise
+                    # The fold of another call must not refuse this one.
                     answer.spoiled |= {slot}
         except Exception:
+            # The events are discarded, but their folds may have changed mutable values in place.
             answer.values = ()
             answer.spoiled = frozenset(slot for slot in changes if not slot.is_immutable)
             raise
 
     def _try_on(self, slot: Slot, events: list[Event], indexes: list[int], answer: Answer) -> None:
+        """Folds the events with these indexes into one state, and notes the result in the answer.
+
+        Their numbers and times are only estimates. So a fold that reads these, or keeps an event, spoils the slot.
+        """
         assert self._moment
-        first = self._moment.end + len(self._drafts) + 1
+        first_seq = self._moment.end + len(self._drafts) + 1
         value = slot.value
-        may_differ = False
+        uses_estimates = False
         for index in indexes:
-            event = provisional(events[index], first + index, self._moment.position, index != indexes[-1])
+            continues_batch = index != indexes[-1]
+            event = provisional(events[index], first_seq + index, self._moment.position, continues_batch)
             value = slot.fold(value, (event,), is_stored=False)
-            may_differ |= is_revealed(event)
+            uses_estimates |= is_revealed(event)
+            # The event survives `del` only if the fold has kept it.
             kept = weakref.ref(event)
             del event
-            may_differ |= kept() is not None
-        if may_differ:
+            uses_estimates |= kept() is not None
+
+        if uses_estimates:
             answer.spoiled |= {slot}
         else:
-            answer.values += ((slot, value, slot.is_immutable and slot.copied(value) is value),)
+            is_immutable = slot.is_immutable and slot.copied(value) is value
+            answer.values += ((slot, value, is_immutable),)
 
-    def accept(self, call: Call, answer: Answer | None) -> None:
-        """Takes the answer of a call. Without one, its rule was interrupted or is still running."""
-        if not answer or answer.must_wait:
+    def accept(self, call: Call, answer: Answer) -> None:
+        """Adds the answer of a call to the group, so that the next rule sees its events."""
+        if answer.is_too_large:
             call.is_alone = True
-            if not answer:
-                self._spoiled.update(self._slots)
             return
+
         if answer.spoiled:
             self._spoiled |= answer.spoiled
         for slot, value, is_immutable in answer.values:
             slot.advance(value, is_immutable=is_immutable)
             self._changed.add(slot)
+
         first = len(self._drafts)
         self._drafts += answer.drafts
         self._bytes += answer.size
+
         result = range(first, len(self._drafts)) if answer.refusal is None else answer.refusal
-        if self._drafts or not self._is_fresh_for(call):
-            self._pending[call] = result
-        else:
+        if self._is_final_without_append(call):
             call.outcome = result
+        else:
+            self._pending[call] = result
+
+    def leave_behind(self, call: Call) -> None:
+        """Continues without a call whose `answer` was interrupted or is still running, and so may change any value."""
+        call.is_alone = True
+        self._spoiled.update(self._slots)
 
     def accept_late(self, call: Call, answer: Answer) -> None:
-        """Passes on the exception of a rule that was too slow for `accept`, if all events that it saw are stored.
+        """Passes on the exception of a rule that was left behind, if all events that it saw are stored.
 
         That exception can be the timeout of its thread, which another attempt would lose.
         """
-        if call.outcome is None and (self._is_stored or (not self._drafts and self._is_fresh_for(call))):
+        if call.outcome is not None:
+            return
+        if self._is_stored or self._is_final_without_append(call):
             call.outcome = answer.refusal
 
-    def store(self) -> bool | None:
+    def _is_final_without_append(self, call: Call) -> bool:
+        """Whether the answer of a call depends neither on unstored events nor on states that may be outdated."""
+        return not self._drafts and self._is_fresh_for(call)
+
+    def commit(self) -> bool | None:
         """Appends the events, and gives each call its outcome, unless it needs another attempt.
 
-        Returns `None` if the append must wait for the turn of an entity that it changes.
+        Returns whether events were stored, or `None` if the append must wait for the turn of an entity that it changes.
         """
-        if not (self._drafts and self._moment):
-            self._confirm()
-            self._keep_unchanged()
+        if not self._drafts or not self._moment:
+            self._end_without_events()
+            self._cache_unchanged()
             return False
+
         try:
             is_stored = self._append(self._moment)
         except (Error, ValueError) as error:
-            self._fail(error)
+            self._fail_appending_calls(error)
             is_stored = False
         if is_stored is False:
-            self._keep_unchanged()
+            self._cache_unchanged()
         return is_stored
 
     def abort(self, error: BaseException) -> None:
@@ -266,51 +345,66 @@ class Group(ABC, Generic[S]):
             f"the thread or task that appended for this call was interrupted by {type(error).__name__}"
         )
         failure.__cause__ = error
-        self._fail(failure)
+        self._fail_appending_calls(failure)
         for call in self.calls:
             if call.outcome is None:
                 call.outcome = error
 
-    def _settle(self, numbers: range) -> None:
-        """Gives each answer to its call, because the states have held, and all events are stored."""
+    def _release_answers(self, numbers: range) -> None:
+        """Makes each pending answer the outcome of its call. The states were current, and the events got `numbers`."""
         self._is_stored = True
         for call, result in self._pending.items():
-            call.outcome = (numbers[result.start : result.stop] or range(0)) if isinstance(result, range) else result
+            if isinstance(result, range):
+                own_numbers = numbers[result.start : result.stop]
+                call.outcome = own_numbers or range(0)
+            else:
+                call.outcome = result
 
-    def _keep_unchanged(self) -> None:
-        """Saves the next decision a copy. The original of an immutable value is in the cache already."""
+    def _cache_unchanged(self) -> None:
+        """Caches the mutable values that no new event has touched, which saves the next decision a copy."""
+        if not self._moment:
+            return
         for slot in self._slots:
-            is_unchanged = slot not in self._changed and slot not in self._spoiled
-            if self._moment and slot.moment and is_unchanged and not slot.has_failed and not slot.is_immutable:
+            if slot in self._changed or slot in self._spoiled or slot.has_failed:
+                continue
+            # An immutable value is in the cache already.
+            if slot.moment and not slot.is_immutable:
                 slot.keep(slot.moment)
 
-    def _fail(self, error: Exception) -> None:
+    def _fail_appending_calls(self, error: Exception) -> None:
+        """Fails only the calls that have events in the append."""
         for call, result in self._pending.items():
-            if call.outcome is None and isinstance(result, range) and result:
-                self._refuse(call, error)
+            has_events = isinstance(result, range) and bool(result)
+            if call.outcome is None and has_events:
+                self._fail_call(call, error)
 
-    def _refuse_all(self, error: Exception) -> None:
+    def _fail_all(self, error: Exception) -> None:
         for call in self.calls:
             if call.outcome is None:
-                self._refuse(call, error)
+                self._fail_call(call, error)
 
-    def _refuse(self, call: Call, error: BaseException) -> None:
-        # The group may have used the handle of another call.
-        is_foreign = isinstance(error, Closed) and any(other.store.is_closed for other in self.calls)
-        if call.store.is_closed or not is_foreign:
+    def _fail_call(self, call: Call, error: BaseException) -> None:
+        # The group may have used the handle of another call. If only that one is closed, this call tries again.
+        is_from_closed_handle = isinstance(error, Closed) and any(other.store.is_closed for other in self.calls)
+        if call.store.is_closed or not is_from_closed_handle:
             call.outcome = error
 
-    def _note_defeat(self, weight: float, cause: Error | None = None) -> None:
+    def _count_conflict(self, weight: float, cause: Error | None = None) -> None:
+        """Counts a conflict for each pending call. It will try again, alone after many conflicts, until it fails."""
         for call in self._pending:
-            call.conflicts += weight
-            call.is_alone |= call.conflicts >= GROUPED_ATTEMPTS_MAX
-            if call.conflicts >= ATTEMPTS_MAX:
+            conflicts = call.attempts.conflicts + weight
+            call.attempts = call.attempts._replace(conflicts=conflicts)
+            if conflicts >= GROUPED_ATTEMPTS_MAX:
+                call.is_alone = True
+            if conflicts >= ATTEMPTS_MAX:
                 call.outcome = cause or Conflict(
                     f"the state changed during {ATTEMPTS_MAX} attempts in a row, so nothing was appended; "
                     "use decide_on for all appends to this entity, or make the rule faster"
                 )
 
-    def _store(self) -> S:
-        """Any handle will do, but a cancelled call may have closed its own."""
-        waiting = (call.store for call in self.calls if call.outcome is None and not call.store.is_closed)
-        return cast(S, next(waiting, self.calls[0].store))
+    def _handle(self) -> S:
+        """Returns a handle for the group's requests. Any will do, but a cancelled call may have closed its own."""
+        for call in self.calls:
+            if call.outcome is None and not call.store.is_closed:
+                return cast(S, call.store)
+        return cast(S, self.calls[0].store)

@@ -15,7 +15,7 @@ from ._directory.link import Settings
 from ._directory.read_only import ReadOnlyStore
 from ._directory.store import DirectoryStore
 from ._errors import Conflict
-from ._gathering import Tasks, Threads
+from ._gathering import TaskLine, ThreadLine
 from ._group import Call
 from ._loading import Slot
 from ._places import load_fresh, turn_of
@@ -48,7 +48,7 @@ def open(
     verify: Literal["all", "tail", "quick"] | None = None,
     index_cache_bytes: int | None = None,
 ) -> Journal:
-    """Opens the journal in a directory, on a server, or on a cluster. Threads, tasks and forks can share the result.
+    """Opens the journal in a directory, on a server, or on a cluster. ThreadLine, tasks and forks can share the result.
 
     **A directory** and its journal `name` are created if they are missing. In a directory that has other journals, the
     first append creates it. On Unix, other Python processes can use it too, unless `shared` is false. A call waits up
@@ -76,11 +76,13 @@ def open(
         verify = "quick" if read_only else "tail"
     cache_bytes = None if index_cache_bytes is None else check.number("index_cache_bytes", index_cache_bytes)
     settings = Settings(check.verify(verify), cache_bytes)
-    if not (isinstance(path, str) and check.is_address(path)):
+
+    if not isinstance(path, str) or not check.is_address(path):
         directory = check.directory(os.fsdecode(path), "to connect to a server, pass its address as a str")
         if read_only:
             return Journal(ReadOnlyStore(directory, name, verify, seconds))
         return Journal(DirectoryStore(directory, name, shared, seconds, settings))
+
     if name != NAME:
         raise ValueError("name needs a directory, because a server has only one journal; tell events apart by tags")
     if not shared:
@@ -109,7 +111,8 @@ class Journal:
         if condition is None:
             return self._store.append(drafts, None)
         check.instance("condition", condition, Condition)
-        return self._store.append(drafts, Scope(condition.query._items, *check.start(condition.after)))
+        scope = Scope(condition.query._items, *check.start(condition.after))
+        return self._store.append(drafts, scope)
 
     def select(
         self,
@@ -131,7 +134,8 @@ class Journal:
         limit = None if limit is None else check.number("limit", limit)
         backwards = check.instance("backwards", backwards, bool)
         self._store.warn_if_absent()
-        return Selection(self._store, _query(query, source, type, tags), after, before, limit, backwards)
+        query = _query(query, source, type, tags)
+        return Selection(self._store, query, after, before, limit, backwards)
 
     def decide(self, query: Query, rule: Callable[[Selection], Events], *, after: int | str = 0) -> range:
         """Calls `rule` with the events that match `query`, appends those that it returns, and returns their numbers.
@@ -139,7 +143,8 @@ class Journal:
         If a matching event has arrived meanwhile, the rule is called again, so it should have no other effects. It can
         return `[]`, or refuse with an exception. With `after`, it gets only the events that a saved state lacks.
         """
-        history, turn = self._load(query, rule, after), turn_of(self._store)
+        history = self._load(query, rule, after)
+        turn = turn_of(self._store)
         try:
             while events := listed("the result of rule", rule(history)):
                 with contextlib.suppress(Conflict):
@@ -156,7 +161,7 @@ class Journal:
         effects. Calls on the same entity share syncs. Raises `Conflict` if plain appends keep changing a state.
         """
         self._store.check_writable()
-        return Threads.decide_on(Call(self._store, states, rule))
+        return ThreadLine.decide_on(Call(self._store, states, rule))
 
     def read_state(self, state: State[S]) -> tuple[S, str]:
         """Returns the current value of a state, and its position. You can save both, and pass them to `start_from`."""
@@ -182,8 +187,11 @@ class Journal:
         """
         self._store.check_open()
         self._store.warn_if_absent()
-        cursor = Cursor(self._store, Scope(_query(query, source, type, tags)._items, *check.start(after)))
-        return Follower(cursor, math.inf if timeout is None else check.seconds("timeout", timeout))
+        query = _query(query, source, type, tags)
+        scope = Scope(query._items, *check.start(after))
+        cursor = Cursor(self._store, scope)
+        seconds = math.inf if timeout is None else check.seconds("timeout", timeout)
+        return Follower(cursor, seconds)
 
     async def append_async(self, events: Events, condition: Condition | None = None) -> range:
         """Works like `append` without blocking the loop. If the task is cancelled, the events may still be stored."""
@@ -193,13 +201,15 @@ class Journal:
         self, query: Query, rule: Callable[[Selection], Events | Awaitable[Events]], *, after: int | str = 0
     ) -> range:
         """Works like `decide` without blocking the loop. The rule runs in the task, and can be `async`."""
-        history, turn = await in_thread(lambda: self._load(query, rule, after)), turn_of(self._store)
+        history = await in_thread(lambda: self._load(query, rule, after))
+        turn = turn_of(self._store)
         try:
             while True:
                 result = rule(history)
-                if not (
-                    events := listed("the result of rule", await result if inspect.isawaitable(result) else result)
-                ):
+                if inspect.isawaitable(result):
+                    result = await result
+                events = listed("the result of rule", result)
+                if not events:
                     return range(0)
                 with contextlib.suppress(Conflict):
                     return await turn.take_async(partial(self._append_decided, turn, events, history))
@@ -210,7 +220,7 @@ class Journal:
     async def decide_on_async(self, states: State[Any] | Sequence[State[Any]], rule: Callable[..., Events]) -> range:
         """Works like `decide_on` without blocking the loop. The rule runs in the loop, and cannot be `async`."""
         self._store.check_writable()
-        return await Tasks.decide_on(Call(self._store, states, rule))
+        return await TaskLine.decide_on(Call(self._store, states, rule))
 
     async def read_state_async(self, state: State[S]) -> tuple[S, str]:
         """Works like `read_state` without blocking the loop."""
@@ -238,15 +248,19 @@ class Journal:
         check.function("rule", rule)
         self._store.check_writable()
         self._store.check_current()
-        history = Selection(self._store, query, after, None, None, False)
+        history = Selection(self._store, query, after, before=None, limit=None, backwards=False)
         history._load()
         return history
 
     def _reload(self, turn: Turn[Any], history: Selection) -> Selection | None:
-        return history._extended() if turn.has_come(self._store, history._scope) else None
+        if not turn.has_come(self._store, history._scope):
+            return None
+        return history._extended()
 
     def _append_decided(self, turn: Turn[Any], events: list[Event], history: Selection) -> range | None:
-        return turn.append(self._store, drafts_of(events), Scope(history._query._items, *check.start(history.position)))
+        drafts = drafts_of(events)
+        condition = Scope(history._query._items, *check.start(history.position))
+        return turn.append(self._store, drafts, condition)
 
 
 def _query(query: Query | None, source: Texts | None, type: Texts | None, tags: Texts) -> Query:

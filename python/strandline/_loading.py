@@ -2,6 +2,9 @@
 
 A cached state is what a new process would compute: its start, changed by the fold for each stored event. Rules and
 callers get only copies of it, and events that are not stored yet are tried on a copy too.
+
+The cached value is the *original*. The copy on which a decision has tried its events is kept as the *spare*, so that
+the next decision can continue with it. An immutable value needs no copies.
 """
 
 from __future__ import annotations
@@ -87,6 +90,7 @@ class Slot:
         shelf.put(Folded(self.value, moment, self.is_immutable))
 
     def _begin(self, original: Catchup, spare: Catchup | None) -> None:
+        """Sets the values of the slot at the end of a load."""
         self.moment = original.moment
         argument = self.copied(original.value)
         if argument is original.value:
@@ -179,6 +183,7 @@ class Loader(ABC):
     def _run(self) -> None:
         for slot in self._slots:
             slot.entry.lock()
+
         originals: dict[Slot, Catchup] = {}
         spares: dict[Slot, Catchup | None] = {}
         for slot in self._slots:
@@ -187,7 +192,9 @@ class Loader(ABC):
                 spares[slot] = self._take_spare(slot, originals[slot]) if slot._is_for_decision else None
             except self._caught as error:
                 slot.fail(error)
+
         self._catch_up()
+
         for slot in self._slots:
             try:
                 if not slot.has_failed:
@@ -202,7 +209,8 @@ class Loader(ABC):
             slot.entry.unlock()
 
     def _take(self, slot: Slot, shelf: Shelf) -> Catchup | None:
-        if not (folded := shelf.take()):
+        folded = shelf.take()
+        if not folded:
             return None
         catchup = Catchup(slot, shelf, folded.value, folded.moment)
         self._taken.append(catchup)
@@ -222,7 +230,8 @@ class Loader(ABC):
         return self._take(slot, slot.entry.spare)
 
     def _restart(self, slot: Slot) -> Catchup:
-        catchup = Catchup(slot, slot.entry.original, slot.copied(slot.entry.start.value), None)
+        value = slot.copied(slot.entry.start.value)
+        catchup = Catchup(slot, slot.entry.original, value, moment=None)
         self._taken.append(catchup)
         return catchup
 

@@ -45,7 +45,8 @@ class Tickets:
 
     def add(self, ticket: Ticket) -> None:
         if ticket.number not in self._references:
-            self._references[ticket.number] = weakref.ref(ticket, partial(self._references.pop, ticket.number))
+            remove = partial(self._references.pop, ticket.number)
+            self._references[ticket.number] = weakref.ref(ticket, remove)
             self.last_change = object()
 
     def numbers(self) -> set[int]:
@@ -72,7 +73,8 @@ class Notices(ABC):
 
     def __init__(self) -> None:
         self.tickets = Tickets()
-        self.process, self._needed_until = os.getpid(), 0.0
+        self.process = os.getpid()
+        self._needed_until = 0.0
         # Whether the thread gets the notices for tickets that are armed from now on.
         self.is_connected = False
         self._thread: threading.Thread | None = None
@@ -82,12 +84,14 @@ class Notices(ABC):
     def keep_fetching(self) -> None:
         self._needed_until = time.monotonic() + 2 * SLICE
         if not (self._thread and self._thread.is_alive()):
-            self._thread = thread = threading.Thread(target=self._work, name="strandline", daemon=True)
+            thread = threading.Thread(target=self._work, name="strandline", daemon=True)
+            self._thread = thread
             thread.start()
 
     def pause(self) -> None:
         """Ends the thread until a caller waits again, because Python warns about a fork with threads."""
-        thread, self._thread = self._thread, None
+        thread = self._thread
+        self._thread = None
         if thread and thread.is_alive() and "gevent.monkey" not in sys.modules:
             thread.join(2 * SLICE)
 
@@ -130,14 +134,22 @@ class OwnerNotices(Notices):
         self._owner = 0
 
     def _fetch(self) -> None:
-        while self._is_needed() and (link := self._link()):
+        while self._is_needed():
+            link = self._link()
+            if not link:
+                return
+
             # A wait in Rust would stop all greenlets of an owner.
-            waits, known = "gevent.monkey" not in sys.modules, self._owner
+            waits = "gevent.monkey" not in sys.modules
+            known = self._owner
             try:
-                self._owner, numbers = link.ask(Request.notices(known, waits), 1)
+                self._owner, numbers = link.ask(Request.notices(known, waits), timeout=1)
             except (Error, OSError, OwnerLeft, OlderOwner):
                 # Each caller finds the next owner, or gets its error, with its own request.
-                self._owner, numbers, waits = 0, [], False
+                self._owner = 0
+                numbers = []
+                waits = False
+
             self.is_connected = bool(self._owner)
             if known and known == self._owner:
                 self.tickets.notify(numbers)
@@ -151,7 +163,9 @@ class Ticket:
     """Identifies a caller to the owner. A notice only means that the caller should ask again."""
 
     def __init__(self, store: Store, query: Sequence[Item] = ()) -> None:
-        self._store, self._notices, self.number = store, store.notices, next(_numbers)
+        self._store = store
+        self._notices = store.notices
+        self.number = next(_numbers)
         # The query of a follower.
         self.query = query
         self._due = 0.0
@@ -172,7 +186,8 @@ class Ticket:
         if threading.current_thread() is threading.main_thread():
             # A signal does not always end the wait for a lock.
             seconds = min(seconds, SLICE)
-        (asleep := threading.Lock()).acquire()
+        asleep = threading.Lock()
+        asleep.acquire()
         try:
             if self._must_wait(asleep.release):
                 asleep.acquire(timeout=self._limited(seconds))
@@ -181,7 +196,8 @@ class Ticket:
         return self._is_due()
 
     async def wait_async(self, seconds: float = SLICE) -> bool:
-        loop, awake = asyncio.get_running_loop(), asyncio.Event()
+        loop = asyncio.get_running_loop()
+        awake = asyncio.Event()
         timer = None
         try:
             if self._must_wait(lambda: loop.call_soon_threadsafe(awake.set)):

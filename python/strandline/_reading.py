@@ -29,7 +29,10 @@ class Selection(Sequence[StoredEvent]):
     def __init__(
         self, store: Store, query: Query, after: int | str, before: int | None, limit: int | None, backwards: bool
     ) -> None:
-        self._store, self._query, self._limit, self._backwards = store, query, limit, backwards
+        self._store = store
+        self._query = query
+        self._limit = limit
+        self._backwards = backwards
         self._scope = Scope(query._items, *check.start(after))
         self._first = store.page(self._scope, PAGE if limit is None else limit, before, backwards, links=True)
         self._events: list[StoredEvent] | None = None
@@ -48,7 +51,7 @@ class Selection(Sequence[StoredEvent]):
 
     def _extended(self) -> Selection:
         """Returns these events and all later matches, but reads only the later ones."""
-        later = Selection(self._store, self._query, self.position, None, None, False)
+        later = Selection(self._store, self._query, self.position, before=None, limit=None, backwards=False)
         later._events = self._load() + later._load()
         return later
 
@@ -57,7 +60,8 @@ class Selection(Sequence[StoredEvent]):
             yield from self._events
             return
         pages = self._store.pages(self._scope, self._first, self._backwards, links=True)
-        yield from islice(chain.from_iterable(map(stored_events, pages)), self._limit)
+        events = chain.from_iterable(map(stored_events, pages))
+        yield from islice(events, self._limit)
 
     def __bool__(self) -> bool:
         return bool(self._events or self._first.rows)
@@ -97,7 +101,7 @@ class Follower:
         self._in_use = threading.Lock()
         self._steps: deque[_Step] = deque()
         # Whether the last yielded event continues its batch.
-        self._is_inside = False
+        self._is_inside_batch = False
         self._after = cursor.scope.after
         self._position = cursor.scope.position
 
@@ -107,7 +111,10 @@ class Follower:
 
         It also advances over events that do not match.
         """
-        return self._position or self._cursor.store.page(self._cursor.scope, 0).position_of(self._after)
+        if self._position:
+            return self._position
+        page = self._cursor.store.page(self._cursor.scope, 0)
+        return page.position_of(self._after)
 
     def close(self) -> None:
         """Ends the loop after the current atomic batch, also from another thread."""
@@ -127,7 +134,7 @@ class Follower:
         return self
 
     def _is_over(self) -> bool:
-        return (self._is_closed or self._cursor.store.is_closed) and not self._is_inside
+        return (self._is_closed or self._cursor.store.is_closed) and not self._is_inside_batch
 
     def _attempts(self) -> Iterator[float]:
         """Yields as long as a page is needed: 0 to read it now, or the seconds for which to wait for a notice."""
@@ -135,7 +142,7 @@ class Follower:
         seconds = 0.0
         while not (self._steps or self._is_over()):
             yield seconds
-            if seconds == 0 and time.monotonic() >= deadline and not self._is_inside:
+            if seconds == 0 and time.monotonic() >= deadline and not self._is_inside_batch:
                 return
             # The last read comes after the timeout, so that the position passes all events that do not match.
             seconds = max(deadline - time.monotonic(), 0)
@@ -148,8 +155,8 @@ class Follower:
             try:
                 yield
             except Closed:
-                # Only an owner of 0.3.0 returns part of a batch. An end would hide that.
-                if self._is_inside:
+                # Only an owner of 0.3.0 returns part of a batch. Ending the loop quietly would hide the missing rest.
+                if self._is_inside_batch:
                     raise
 
     def _read(self) -> tuple[Page, Scope]:
@@ -164,10 +171,13 @@ class Follower:
         ends = page.batch_ends()
         if ends and not page.has_more:
             ends = [*ends[:-1], scope.after]
-        steps = deque(map(_Step, stored_events(page), map(page.position_of, ends)))
+        events = stored_events(page)
+        end_positions = map(page.position_of, ends)
+        steps = deque(map(_Step, events, end_positions))
+
         self._position = self._position or page.position_of(self._after)
         if not steps:
-            self._is_inside = False
+            self._is_inside_batch = False
             self._position = page.position_of(scope.after)
         # In one statement, so that an interrupt can neither skip nor repeat the page.
         self._steps, self._cursor.scope = steps, scope
@@ -179,7 +189,7 @@ class Follower:
         is_inside = event.continues_batch
         if not is_inside:
             self._position = batch_end
-        self._is_inside = is_inside
+        self._is_inside_batch = is_inside
         del self._steps[0]
         return event
 
@@ -188,12 +198,14 @@ class Follower:
             with self._alone():
                 for seconds in self._attempts():
                     if not seconds or self._cursor.ticket.wait(seconds):
-                        self._take(*self._read())
+                        page, scope = self._read()
+                        self._take(page, scope)
         return self._next(StopIteration)
 
     async def __anext__(self) -> StoredEvent:
         with self._alone():
             for seconds in self._attempts():
                 if not seconds or await self._cursor.ticket.wait_async(seconds):
-                    self._take(*await in_thread(self._read))
+                    page, scope = await in_thread(self._read)
+                    self._take(page, scope)
         return self._next(StopAsyncIteration)

@@ -22,8 +22,10 @@ S = TypeVar("S")
 
 # For each query, the cache keeps this many starts that the program has dropped. So outdated saved values do not pile up.
 DROPPED_STARTS_MAX = 2
+# The seconds of one wait for the lock of an entry.
+SLICE = 0.1
 # A caller stops waiting for the load of another after this many slices without progress.
-SLICE, PATIENCE = 0.1, 50
+PATIENCE = 50
 
 # Returns a number that is higher than all earlier ones.
 now = itertools.count(1).__next__
@@ -199,12 +201,21 @@ class Entry:
         """Waits for the load of another caller. That only saves work, so a load that is stuck is left behind."""
         slices_left = PATIENCE
         pages_read = self.pages_read
-        while not (lock := self._lock).acquire(timeout=SLICE):
+        while True:
+            lock = self._lock
+            if lock.acquire(timeout=SLICE):
+                return
             check_cancellation()
-            slices_left = slices_left - 1 if pages_read == self.pages_read else PATIENCE
+
+            if pages_read == self.pages_read:
+                slices_left -= 1
+            else:
+                slices_left = PATIENCE
             pages_read = self.pages_read
+
             # A forked child lacks the thread that has the lock.
-            if (slices_left <= 0 or self._process != os.getpid()) and lock is self._lock:
+            is_stuck = slices_left <= 0 or self._process != os.getpid()
+            if is_stuck and lock is self._lock:
                 self._lock = threading.RLock()
                 self._process = os.getpid()
                 self.pages_read += 1

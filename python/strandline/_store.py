@@ -8,7 +8,7 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Executor
-from typing import NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from ._connection import cancellation
 from ._errors import Refused
@@ -20,6 +20,10 @@ Item = tuple[Sequence[str], Sequence[str], Sequence[str], int | None]
 Draft = tuple[str, str, bytes, Sequence[str], int]
 # Number, type, source, payload, tags, milliseconds.
 Row = tuple[int, str, str, bytes, list[str], int]
+# Indexes into a row. It is a plain tuple, because a named one would slow down every read.
+SEQ: Final = 0
+TYPE: Final = 1
+PAYLOAD: Final = 3
 
 T = TypeVar("T")
 
@@ -56,13 +60,16 @@ class Page(NamedTuple):
 
     def position_of(self, seq: int) -> str:
         """Returns the position of an event of the page, of the end of its batch, or of either end of the selection."""
-        return (self.irregular and self.irregular.get(seq)) or position_of(seq, self.position)
+        if self.irregular and seq in self.irregular:
+            return self.irregular[seq]
+        return position_of(seq, self.position)
 
     def links(self) -> set[int]:
         if self.linked is not None:
             return set(self.linked)
         # An owner of 0.3.0 does not state batches. But the end of the journal is never inside one.
-        return {row[0] for row in (self.rows if self.has_more else self.rows[:-1])}
+        rows = self.rows if self.has_more else self.rows[:-1]
+        return {row[SEQ] for row in rows}
 
     def batch_ends(self) -> list[int]:
         """Returns `ends`. With an older owner, a batch seems to end at its last match, or at the end of the page."""
@@ -71,7 +78,10 @@ class Page(NamedTuple):
         linked = self.links()
         ends: list[int] = []
         for row in reversed(self.rows):
-            ends.append(ends[-1] if ends and row[0] in linked else row[0])
+            if ends and row[SEQ] in linked:
+                ends.append(ends[-1])
+            else:
+                ends.append(row[SEQ])
         return ends[::-1]
 
 
@@ -92,8 +102,9 @@ class Moment(NamedTuple):
 
 
 async def in_thread(call: Callable[[], T], executor: Executor | None = None) -> T:
-    """Works like `asyncio.to_thread`, but the thread stops waiting with its task, because the exit waits for it."""
-    context, is_over = contextvars.copy_context(), threading.Event()
+    """Works like `asyncio.to_thread`, but cancelling also ends the waits of the call, which would delay the exit."""
+    context = contextvars.copy_context()
+    is_over = threading.Event()
     context.run(cancellation.set, is_over.is_set)
     try:
         return await asyncio.get_running_loop().run_in_executor(executor, context.run, _without_stop, call)
@@ -171,11 +182,19 @@ class Store(ABC):
 
     def pages(self, scope: Scope, first: Page, backwards: bool = False, links: bool = False) -> Iterator[Page]:
         """Yields a page, and then the rest of its selection, in growing pages."""
-        yield (page := first)
-        while page.has_more and (rows := page.rows):
-            start, before = (scope.after, rows[-1][0]) if backwards else (rows[-1][0], first.end + 1)
-            rest = Scope(scope.query, start, first.cursor or first.position)
-            yield (page := self.page(rest, 4 * len(rows), before, backwards, links))
+        page = first
+        yield page
+        while page.has_more and page.rows:
+            reached = page.rows[-1][SEQ]
+            if backwards:
+                after = scope.after
+                before = reached
+            else:
+                after = reached
+                before = first.end + 1
+            rest = Scope(scope.query, after, first.cursor or first.position)
+            page = self.page(rest, 4 * len(page.rows), before, backwards, links)
+            yield page
 
     def rows(self, scope: Scope, first: Page, backwards: bool = False) -> Iterator[Row]:
         if not first.has_more:
@@ -193,5 +212,6 @@ class Cursor:
         store.tickets.add(self.ticket)
 
     def read(self, waits: bool = True) -> tuple[Page, Scope]:
-        """Returns the next page, and the scope after it. If the caller `waits`, the ticket gets a notice of the next match."""
-        return self.store.news(self.scope, self.ticket.arm() if waits else None)
+        """Returns the next page, and the scope after it. With `waits`, the ticket gets a notice of the next match."""
+        ticket = self.ticket.arm() if waits else None
+        return self.store.news(self.scope, ticket)

@@ -1,4 +1,7 @@
-"""Lets the deciders of all processes take turns. A turn only saves work, so it expires. The condition decides."""
+"""Lets the deciders of all processes take turns on an entity, which avoids conflicts.
+
+The condition of the append keeps a decision correct. A turn only saves work, so it can safely expire.
+"""
 
 from __future__ import annotations
 

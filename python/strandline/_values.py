@@ -31,7 +31,8 @@ class Event:
         self, type: str, source: str, data: bytes | bytearray | memoryview | str = b"", tags: Texts = ()
     ) -> None:
         fields = self.__dict__
-        fields["type"], fields["source"] = check.text("type", type), check.text("source", source)
+        fields["type"] = check.text("type", type)
+        fields["source"] = check.text("source", source)
         fields["data"] = data if data.__class__ is bytes else _payload(data)
         fields["tags"] = check.texts("tags", tags)
 
@@ -43,7 +44,9 @@ def _payload(data: object) -> object:
     if size > check.BYTES_MAX:
         # Each append refuses this event, so a copy would only waste memory.
         return data
-    return check.text("data", data).encode() if isinstance(data, str) else bytes(data)
+    if isinstance(data, str):
+        return check.text("data", data).encode()
+    return bytes(data)
 
 
 # Returns the attributes of an event as they are, also for a provisional one.
@@ -78,7 +81,7 @@ class StoredEvent(Event):
 
     @property
     def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
-        """Every way to the fields that a `provisional` event hides leads through here."""
+        """Reveals the fields that a `provisional` event hides. Every access to them uses this property."""
         fields = _fields(self)
         if "_hidden" in fields:
             seq, position, continues = fields.pop("_hidden")
@@ -121,6 +124,7 @@ def provisional(new: Event, seq: int, position: str, continues: bool) -> StoredE
 
 
 def is_revealed(event: StoredEvent) -> bool:
+    """Whether the estimated fields of a `provisional` event may have been read."""
     return "_hidden" not in _fields(event)
 
 
@@ -176,10 +180,8 @@ class Query:
     """
 
     def __init__(self, *, source: Texts | None = None, type: Texts | None = None, tags: Texts = ()) -> None:
-        sources, types = (
-            () if source is None else _one_of("source", source),
-            () if type is None else _one_of("type", type),
-        )
+        sources = () if source is None else _one_of("source", source)
+        types = () if type is None else _one_of("type", type)
         item = sources, types, check.texts("tags", tags), None
         self._items: tuple[Item, ...] = (item,)
 
@@ -201,12 +203,18 @@ class Query:
         return hash(self._items)
 
     def __repr__(self) -> str:
-        items = (zip(("source", "type", "tags"), item) for item in self._items)
-        return " | ".join(f"Query({', '.join(f'{key}={value!r}' for key, value in item if value)})" for item in items)
+        return " | ".join(map(_describe, self._items))
+
+
+def _describe(item: Item) -> str:
+    fields = zip(("source", "type", "tags"), item)
+    arguments = ", ".join(f"{key}={value!r}" for key, value in fields if value)
+    return f"Query({arguments})"
 
 
 def _one_of(name: str, value: Texts) -> tuple[str, ...]:
-    if not (choices := check.texts(name, value)):
+    choices = check.texts(name, value)
+    if not choices:
         raise ValueError(f"{name} is an empty list; name at least one, or pass None for any")
     return choices
 

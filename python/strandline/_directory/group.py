@@ -23,7 +23,7 @@ class DirectoryGroup(Group[DirectoryStore]):
 
     def guess(self) -> bool:
         """Skips the load if this process has just been the only writer."""
-        link = self._store().link
+        link = self._handle().link
         # Only a successful append allows another guess.
         moment = link.undisturbed_at
         link.undisturbed_at = None
@@ -32,6 +32,7 @@ class DirectoryGroup(Group[DirectoryStore]):
         current = [folded for folded in originals if folded and folded.moment is moment]
         if len(current) < len(originals):
             return False
+
         for slot, folded in zip(self._slots, current):
             slot.resume(folded)
         self._moment = current[0].moment
@@ -40,9 +41,10 @@ class DirectoryGroup(Group[DirectoryStore]):
         return True
 
     def _load(self) -> bool:
-        store = self._store()
-        self.turn.seconds = max(call.seconds for call in self.calls)
-        if not (moment := self.turn.ask(store, self._query)):
+        store = self._handle()
+        self.turn.seconds = max(call.attempts.slowest_seconds for call in self.calls)
+        moment = self.turn.ask(store, self._query)
+        if not moment:
             return False
         originals = [slot.entry.original.peek() for slot in self._slots]
         self._is_only_writer = all(folded and folded.moment == moment for folded in originals)
@@ -52,24 +54,28 @@ class DirectoryGroup(Group[DirectoryStore]):
     def _is_fresh_for(self, call: Call) -> bool:
         return not self._is_guess
 
-    def _confirm(self) -> None:
-        self.turn.leave(self._store())
+    def _end_without_events(self) -> None:
+        self.turn.leave(self._handle())
 
     def _append(self, moment: Moment) -> bool | None:
+        condition = Scope(self._query, moment.end, moment.position)
         try:
-            numbers = self.turn.append(self._store(), self._drafts, Scope(self._query, moment.end, moment.position))
+            numbers = self.turn.append(self._handle(), self._drafts, condition)
         except Conflict:
             for call in self._pending:
-                call.seconds = max(call.seconds, self.turn.seconds)
-            self._note_defeat(moment.has_turns)
+                slowest = max(call.attempts.slowest_seconds, self.turn.seconds)
+                call.attempts = call.attempts._replace(slowest_seconds=slowest)
+            # An owner of 0.3.0 has no turns, so conflicts are normal there.
+            self._count_conflict(weight=1 if moment.has_turns else 0)
             return False
         if numbers is None:
             return None
-        self._settle(numbers)
-        self._keep(numbers, moment)
+        self._release_answers(numbers)
+        self._cache(numbers, moment)
         return True
 
-    def _keep(self, numbers: range, moment: Moment) -> None:
+    def _cache(self, numbers: range, moment: Moment) -> None:
+        """Caches the values of the slots, whose new events are now stored with these numbers."""
         # An empty journal may have had no history yet.
         if not moment.end:
             return
@@ -78,4 +84,4 @@ class DirectoryGroup(Group[DirectoryStore]):
         for slot in self._slots:
             if not slot.has_failed and slot not in self._spoiled:
                 slot.keep(later)
-        self._store().link.undisturbed_at = later if self._is_only_writer else None
+        self._handle().link.undisturbed_at = later if self._is_only_writer else None

@@ -45,7 +45,8 @@ def _advice(path: str, error: OSError) -> str:
     if not os.access(path, os.W_OK):
         return "make the directory writable"
     is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-    return ("free some space" if is_full else "use another directory") + ", or pass shared=False"
+    remedy = "free some space" if is_full else "use another directory"
+    return f"{remedy}, or pass shared=False"
 
 
 class Settings(NamedTuple):
@@ -60,15 +61,18 @@ class _NoOwner(OwnerLeft):
 
 
 class Link:
-    """The one way of this process to a directory, for all its handles and threads."""
+    """The access of this process to a directory. All its handles and threads share it."""
 
     @staticmethod
     def join(path: str, shared: bool, settings: Settings, user: object, journal: str) -> Link:
         try:
             _native.create(path)
-            key = (*_identity(path), shared and os.name == "posix")
+            device, inode = _identity(path)
+            is_shared = shared and os.name == "posix"
+            key = device, inode, is_shared
             with _lock:
-                link = _links[key] = _links.get(key) or Link(key, settings)
+                link = _links.get(key) or Link(key, settings)
+                _links[key] = link
                 if not link._users:
                     link._settings = settings
                 link._users[user] = journal
@@ -79,10 +83,14 @@ class Link:
 
     def __init__(self, key: tuple[int, int, bool], settings: Settings) -> None:
         self._settings = settings
-        self.key, self.is_shared = key, key[2]
+        device, inode, is_shared = key
+        self.key = key
+        self.is_shared = is_shared
+        self._identity = device, inode
         # The open handles, and the names of their journals.
         self._users: weakref.WeakKeyDictionary[object, str] = weakref.WeakKeyDictionary()
-        self.notices, self.has_listed_journals = OwnerNotices(self), False
+        self.notices = OwnerNotices(self)
+        self.has_listed_journals = False
         # The moment of the last decision, if no other writer came just before it.
         self.undisturbed_at: object = None
         # Replaced whenever the last handle is closed.
@@ -90,16 +98,19 @@ class Link:
         self._process = os.getpid()
         self._owner: _native.Owner | None = None
         self._idle: list[Connection] = []
-        # A copy that was made with hard links has the socket of its original.
-        self._greeting = f"strandline {PROTOCOL} {key[0]} {key[1]}".encode()
+        # The greeting names the directory, because a copy with hard links has the socket of its original.
+        self._greeting = f"strandline {PROTOCOL} {device} {inode}".encode()
         self._folder: int | None = None
 
     def _locate(self, path: str) -> None:
         if self.is_shared and self._folder is None:
-            # While it is open, no new directory gets its identity. It also shortens the address, which has 107 bytes.
+            # While the directory is open, no new one gets its inode. The descriptor also gives the socket a short
+            # address, which is limited to 107 bytes.
             self._folder = os.open(path, os.O_RDONLY)
         short = f"/proc/self/fd/{self._folder}"
-        self.path, self._address = path, os.path.join(short if os.path.isdir(short) else path, SOCKET)
+        folder = short if os.path.isdir(short) else path
+        self._address = os.path.join(folder, SOCKET)
+        self.path = path
 
     def call(self, request: _native.Request, timeout: float) -> Any:
         """Returns the answer of the owner. This process becomes the owner if there is none."""
@@ -136,6 +147,7 @@ class Link:
             return owner.call(request)
         if not self.is_shared or not self._users:
             raise _NoOwner
+
         try:
             connection = self._idle.pop()
         except IndexError:
@@ -159,7 +171,7 @@ class Link:
         """Makes a request that only frees something which the owner would also free by itself later."""
         if self._owner or self._idle:
             with contextlib.suppress(Error, OwnerLeft, OlderOwner):
-                self.ask(request, 1)
+                self.ask(request, timeout=1)
 
     def _take_over(self) -> bool:
         # A daemon thread may have ended with the lock.
@@ -171,14 +183,16 @@ class Link:
             if self._owner:
                 return True
             # Opening would otherwise begin an empty journal.
-            if not os.path.isdir(self.path) or _identity(self.path) != self.key[:2]:
+            if not os.path.isdir(self.path) or _identity(self.path) != self._identity:
                 raise StorageError(f"{self.path} was moved or deleted; close the journal, and open it where it is now")
+
             try:
-                owner = _native.Owner(self.path, *self._settings)
+                owner = _native.Owner(self.path, self._settings.verify, self._settings.index_cache_bytes)
             except Locked as error:
                 if self.is_shared:
                     return False
                 raise self._locked(f"{error}; processes can share it only on Unix, and all need shared=True") from None
+
             try:
                 if self.is_shared:
                     owner.serve(self._address, self._greeting)
@@ -196,9 +210,18 @@ class Link:
     def release(self) -> None:
         """Gives up the lock and the connections. The next call finds its way again."""
         with _lock:
-            owner, idle, process = self._owner, self._idle, self._process
-            self._owner, self._idle, self._process, self.undisturbed_at = None, [], os.getpid(), None
-            if process != self._process:
+            owner = self._owner
+            idle = self._idle
+            process = os.getpid()
+            has_forked = process != self._process
+
+            # No call may come between these assignments, because an interrupt could then separate them.
+            self._owner = None
+            self._idle = []
+            self._process = process
+            self.undisturbed_at = None
+
+            if has_forked:
                 self.notices = OwnerNotices(self)
             elif owner:
                 owner.close()
@@ -215,23 +238,33 @@ class Link:
 
     def leave(self, user: object, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
         try:
-            if not is_finalizing() and (journal := self._users.get(user)):
-                others = (other for reference in self._users.keyrefs() if (other := reference()) not in (None, user))
-                if journal not in map(self._users.get, others):
+            if not is_finalizing():
+                journal = self._users.get(user)
+                if journal and not self._has_other_user(journal, user):
                     self.tell(_native.Request.close(journal))
         finally:
             self._users.pop(user, None)
             self._close_if_unused()
 
+    def _has_other_user(self, journal: str, user: object) -> bool:
+        for reference in self._users.keyrefs():
+            other = reference()
+            if other not in (None, user) and self._users.get(other) == journal:
+                return True
+        return False
+
     def _close_if_unused(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if is_finalizing() or self._users:
+            return
         # The collector can call this in a thread for which a fork waits. That fork releases the directory anyway.
-        if is_finalizing() or self._users or not _lock.acquire(timeout=5):
+        if not _lock.acquire(timeout=5):
             return
         try:
             if not self._users:
                 self.release()
                 self.epoch = object()
-                folder, self._folder = self._folder, None
+                folder = self._folder
+                self._folder = None
                 if folder is not None:
                     os.close(folder)
         finally:

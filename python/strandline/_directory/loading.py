@@ -8,12 +8,12 @@ from itertools import pairwise
 from .._errors import Corrupt, MissingEvents, StalePosition
 from .._loading import Catchup, Caught, Loader, Slot
 from .._native import Matcher
-from .._store import NOTHING, Moment, Page, Scope, position_of
+from .._store import NOTHING, SEQ, Moment, Page, Scope, position_of
 from .store import LocalStore
 
 
 def load(store: LocalStore, slots: Sequence[Slot], moment: Moment, caught: Caught = ()) -> Moment:
-    """Brings each state to the moment or a later one, which it returns. Or gives the slot its error."""
+    """Brings all states to this moment or a later one, and returns it. A slot that fails gets its error."""
     loader = _DirectoryLoader(store, slots, moment, caught)
     loader.load()
     return loader.moment
@@ -68,12 +68,15 @@ class _DirectoryLoader(Loader):
     def _fold_pages(self, together: list[Catchup]) -> None:
         queries = [catchup.slot.query for catchup in together]
         matcher = Matcher(queries) if len(together) > 1 else None
-        scope = Scope([item for query in queries for item in query], *together[0].start())
+        items = [item for query in queries for item in query]
+        after, position = together[0].start()
+        scope = Scope(items, after, position)
+
         while not all(catchup.slot.has_failed for catchup in together):
             page = self._store.batches(scope, self.moment.end + 1)
             reached = self.moment
             if page.has_more:
-                last = page.rows[-1][0]
+                last = page.rows[-1][SEQ]
                 reached = reached._replace(end=last, position=position_of(last, page.position))
             parts = _divide(page, matcher, len(together)) if matcher else [page]
             for catchup, part in zip(together, parts):
@@ -89,10 +92,11 @@ def _divide(page: Page, matcher: Matcher, count: int) -> list[Page]:
     for index, (_, type, source, _, tags, _) in enumerate(page.rows):
         for query in matcher.of_stored(type, source, tags):
             indexes[query].append(index)
+
     ends = page.batch_ends()
     parts = []
     for own in indexes:
         rows = [page.rows[index] for index in own]
-        linked = [page.rows[index][0] for index, later in pairwise(own) if ends[index] == ends[later]]
+        linked = [page.rows[index][SEQ] for index, later in pairwise(own) if ends[index] == ends[later]]
         parts.append(Page(rows, page.has_more, page.end, page.position, linked))
     return parts

@@ -86,7 +86,7 @@ class ReadOnlyStore(LocalStore):
         raise AssertionError("the journal refuses this call")
 
     def now(self) -> Moment:
-        ends = self._await_proof(None, None)
+        ends = self._await_proof(wanted=None, required=None)
         # With a new epoch, no cached state survives another opening.
         return Moment(object(), ends.opening, ends.proven, ends.position)
 
@@ -100,9 +100,11 @@ class ReadOnlyStore(LocalStore):
         ticket: int | None = None,
     ) -> Page:
         wanted = None if before is None else max(before - 1, scope.after)
-        # A waiting follower gets the other events later, and a page without rows can lack none.
+        # A waiting follower gets the other events later, and a read with a limit of 0 needs no events.
         may_end_early = ticket is not None or limit == 0
-        self._await_proof(wanted, scope.after if may_end_early else wanted)
+        required = scope.after if may_end_early else wanted
+        self._await_proof(wanted, required)
+
         request = Request.read(self._name, scope, before, min(limit, PAGE), backwards, links, None)
         return Page(*self._reader().read(request))
 
@@ -110,7 +112,10 @@ class ReadOnlyStore(LocalStore):
         self.check_open()
         process = os.getpid()
         reader = self._readers.get(process)
-        return reader or self._readers.setdefault(process, Reader(self._path, self._name, self._verify))
+        if reader:
+            return reader
+        reader = Reader(self._path, self._name, self._verify)
+        return self._readers.setdefault(process, reader)
 
     def _refresh(self) -> _Ends:
         return _Ends(**self._reader().refresh())
@@ -123,6 +128,7 @@ class ReadOnlyStore(LocalStore):
         ends = self._refresh()
         needed = ends.written if wanted is None else min(wanted, ends.written)
         required = needed if required is None else min(required, needed)
+
         pauses = iter(PROOF_PAUSES)
         while ends.proven < min(needed, ends.written) and ends.position != self._stalled_at:
             if pause := next(pauses, None):
@@ -131,6 +137,7 @@ class ReadOnlyStore(LocalStore):
                 ends = self._refresh()
             else:
                 self._stalled_at = ends.position
+
         if ends.proven < min(required, ends.written):
             raise Unavailable(
                 f"{self._path}: the events after {ends.proven} may be acknowledged, but the files do not prove that "

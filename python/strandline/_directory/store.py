@@ -12,7 +12,7 @@ from typing import Any
 from .._errors import ONLY_TO_READ, Closed, Error, Interrupted, OlderOwner, StorageError, unconfirmed
 from .._native import Request, clock_offset, is_stored
 from .._notices import Notices
-from .._store import PAGE, Draft, Item, Moment, Page, Scope, Store, position_of
+from .._store import PAGE, SEQ, Draft, Item, Moment, Page, Row, Scope, Store, position_of
 from .._turns import Turn
 from .link import Link, Settings
 
@@ -42,22 +42,25 @@ class LocalStore(Store):
     def batches(self, scope: Scope, before: int | None = None, ticket: int | None = None) -> Page:
         """Returns a page that does not end inside an atomic batch, unless the owner is of 0.3.0."""
         page = self.page(scope, PAGE, before, links=True, ticket=ticket)
-        if not page.linked or page.linked[-1] != page.rows[-1][0]:
+        if not page.linked or page.linked[-1] != page.rows[-1][SEQ]:
             return page
-        whole = Page([], True, page.end, page.position, [], [])
+
+        whole = Page(rows=[], has_more=True, end=page.end, position=page.position, linked=[], ends=[])
         assert whole.linked is not None and whole.ends is not None
         while True:
             linked = page.links()
             # Rows after the last complete batch are left to the next page.
             count = len(page.rows)
-            while count and page.rows[count - 1][0] in linked:
+            while count and page.rows[count - 1][SEQ] in linked:
                 count -= 1
-            whole.rows.extend(page.rows[: count or None])
-            whole.ends.extend(page.batch_ends()[: count or None])
+            # If no batch ends in this page, all its rows are taken, and the loop reads on.
+            taken = count or len(page.rows)
+            whole.rows.extend(page.rows[:taken])
+            whole.ends.extend(page.batch_ends()[:taken])
             whole.linked.extend(linked)
             if count or not page.rows:
                 return whole._replace(has_more=page.has_more or count < len(page.rows))
-            rest = Scope(scope.query, page.rows[-1][0], whole.position)
+            rest = Scope(scope.query, page.rows[-1][SEQ], whole.position)
             page = self.page(rest, PAGE, whole.end + 1, links=True)
 
     def last(self) -> int:
@@ -111,7 +114,8 @@ class DirectoryStore(LocalStore):
             self._is_current = True
 
     def warn_if_absent(self) -> None:
-        others, self.others = self.others, None
+        others = self.others
+        self.others = None
         if others and not self.link.has_listed_journals and not self.last():
             self.link.has_listed_journals = True
             warn_of_others(self.link.path, self.name, others)
@@ -125,7 +129,8 @@ class DirectoryStore(LocalStore):
         while True:
             offset = clock_offset()
             try:
-                return range(*self._call(Request.append(self.name, events, condition, ticket)))
+                first, end = self._call(Request.append(self.name, events, condition, ticket))
+                return range(first, end)
             except Interrupted as interrupted:
                 first, time = interrupted.args
             if self._is_stored(events, first, time, offset):
@@ -134,12 +139,17 @@ class DirectoryStore(LocalStore):
     def _is_stored(self, events: Sequence[Draft], first: int, time: int, offset: int | None) -> bool:
         """Lets the core compare a receipt with what the next owner has."""
         try:
-            scope, last = Scope((), first - 1), self.last()
-            found = list(self.rows(scope, self.page(scope, PAGE, first + len(events)))) if last >= first else []
+            scope = Scope((), first - 1)
+            last = self.last()
+            found: list[Row] = []
+            if last >= first:
+                page = self.page(scope, PAGE, before=first + len(events))
+                found = list(self.rows(scope, page))
         except (Error, OSError, ValueError) as error:
             # Any other exception would promise that nothing is stored.
             raise unconfirmed(f"the owner ended during an append, and then: {error}") from error
-        if (verdict := is_stored((first, time), events, found, last, offset)) is None:
+        verdict = is_stored((first, time), events, found, last, offset)
+        if verdict is None:
             raise unconfirmed(f"{self.link.path}: the owner ended during an append, and the clock was set back")
         return verdict
 
@@ -151,7 +161,10 @@ class DirectoryStore(LocalStore):
             page = self.page(Scope(()), 0)
             opening = self.link.notices, position_of(0, page.position)
             return Moment(self.link.epoch, opening, page.end, page.position, has_turns=False)
-        return Moment(self.link.epoch, *begun) if begun else None
+        if not begun:
+            return None
+        opening, end, position = begun
+        return Moment(self.link.epoch, opening, end, position)
 
     def now(self) -> Moment:
         moment = self.begin()
@@ -167,17 +180,20 @@ class DirectoryStore(LocalStore):
         links: bool = False,
         ticket: int | None = None,
     ) -> Page:
-        return Page(*self._call(Request.read(self.name, scope, before, min(limit, PAGE), backwards, links, ticket)))
+        request = Request.read(self.name, scope, before, min(limit, PAGE), backwards, links, ticket)
+        return Page(*self._call(request))
 
 
 def warn_of_others(path: str, name: str, others: list[str]) -> None:
-    names = ", ".join(others[:20]) + ", and more" * (len(others) > 20)
+    names = ", ".join(others[:20])
+    if len(others) > 20:
+        names += ", and more"
     message = "%s has no journal %s yet, but it has %s; to read one of those, pass it to `open` as name="
     logging.getLogger("strandline").warning(message, path, name, names)
 
 
 def scope_after(scope: Scope, page: Page) -> Scope:
-    after = page.rows[-1][0] if page.has_more else max(page.end, scope.after)
+    after = page.rows[-1][SEQ] if page.has_more else max(page.end, scope.after)
     return Scope(scope.query, after, position_of(after, page.position))
 
 

@@ -43,7 +43,9 @@ def _socket(address: str, token: str | None) -> Address:
     path = address.removeprefix("unix:")
     if not path or "\0" in path or not hasattr(socket, "AF_UNIX"):
         raise ValueError(f"path has the address {address!r}, which names no socket of this system; {FORMS}")
-    return Address(address, "unix", os.path.abspath(path), 0, _head("", "localhost", token, ""))
+    path = os.path.abspath(path)
+    head = _head(base="", authority="localhost", token=token, credentials="")
+    return Address(name=address, scheme="unix", host=path, port=0, head=head)
 
 
 def _url(address: str, token: str | None) -> Address:
@@ -73,10 +75,13 @@ def _url(address: str, token: str | None) -> Address:
 def _without_credentials(address: str) -> str:
     """Also works for an invalid address, whose password can contain any character."""
     before, at, rest = address.rpartition("@")
-    scheme = re.match("https?://", before)
-    hidden = f"{scheme[0] if scheme else ''}***@{rest}" if at else address
-    if at and re.search("[?#]", before):
-        return "***"
+    hidden = address
+    if at:
+        if re.search("[?#]", before):
+            return "***"
+        scheme = re.match("https?://", before)
+        prefix = scheme.group() if scheme else ""
+        hidden = f"{prefix}***@{rest}"
     return re.sub("([?#]).*", r"\1***", hidden, flags=re.DOTALL)
 
 

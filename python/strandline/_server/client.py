@@ -73,7 +73,7 @@ class Client:
     def __init__(self, addresses: Sequence[Address], timeout: float) -> None:
         self.name = ",".join(address.name for address in addresses)
         self.is_closed = False
-        # The time of `_states.now` at which a request began that has used up its timeout, unless one has succeeded since.
+        # After a request has timed out, the time of `_states.now` at which it began. A success resets it to 0.
         self.silent_since = 0
         self._addresses = addresses
         self._timeout = timeout
@@ -102,7 +102,9 @@ class Client:
         self.check_open()
         store = self._store
         nodes = len(self._addresses), self._preferred
-        exchange = Exchange(request, new_id(), store, nodes, int(1000 * (timeout or self._timeout)))
+        timeout_ms = int(1000 * (timeout or self._timeout))
+        exchange = Exchange(request, new_id(), store, nodes, timeout_ms)
+
         asked_at = now()
         deadline = time.monotonic() + self._timeout
         try:
@@ -118,7 +120,10 @@ class Client:
                 self.check_open()
             raise
         self.silent_since = 0
-        answer = Answer([Page(*page) for page in fields[0]], *fields[1:])
+
+        page_fields, *other_fields = fields
+        pages = [Page(*page) for page in page_fields]
+        answer = Answer(pages, *other_fields)
         # A late answer to an earlier request must not replace the store that has answered meanwhile.
         if store and store == self._store:
             self._store = answer.store
@@ -148,7 +153,8 @@ class Client:
             # Another node can answer at once.
             if len(self._addresses) > 1:
                 asked_pause = 0
-            self._pause(max(exchange.pause, min(asked_pause, self._timeout)), check)
+            asked_pause = min(asked_pause, self._timeout)
+            self._pause(max(exchange.pause, asked_pause), check)
 
     def _leave(self, node: int, broken: Broken) -> None:
         """Lets new requests start at the next node."""
@@ -169,9 +175,11 @@ class Client:
             self._disconnect()
             self._process = os.getpid()
         with contextlib.suppress(IndexError):
-            while not (connection := self._idle[node].pop()).is_usable():
+            while True:
+                connection = self._idle[node].pop()
+                if connection.is_usable():
+                    return connection
                 connection.disconnect()
-            return connection
         return Connection(self._addresses[node])
 
     def _put_back(self, node: int, connection: Connection) -> None:

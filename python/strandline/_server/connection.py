@@ -63,7 +63,8 @@ class Connection(io.RawIOBase):
         """Whether the server has left this idle connection open."""
         assert self._socket
         if not hasattr(select, "poll"):
-            return not select.select([self._socket], [], [], 0)[0]
+            ready, _, _ = select.select([self._socket], [], [], 0)
+            return not ready
         readable = select.poll()
         readable.register(self._socket, select.POLLIN)
         return not readable.poll(0)
@@ -113,12 +114,14 @@ class Connection(io.RawIOBase):
         assert self._socket
         unsent = memoryview(request)
         while unsent:
-            unsent = unsent[self._patiently(self._socket.send, unsent) :]
+            sent = self._patiently(self._socket.send, unsent)
+            unsent = unsent[sent:]
 
     def _receive(self) -> Response:
         assert self._socket
         self._unread = self._patiently(self._socket.recv, FIRST_BYTES)
-        if (body := usual_body(self._unread)) is None:
+        body = usual_body(self._unread)
+        if body is None:
             return self._receive_any()
         self._unread = b""
         self.is_idle = True
@@ -139,7 +142,8 @@ class Connection(io.RawIOBase):
             raise Broken("the server has closed the connection during its answer")
         self.is_idle = not (response.will_close or self._unread)
         pause = response.getheader("Retry-After", "") if response.status != 200 else ""
-        return Response(response.status, body, float(pause) if pause.isascii() and pause.isdigit() else 0)
+        seconds = float(pause) if pause.isascii() and pause.isdigit() else 0
+        return Response(response.status, body, seconds)
 
     def makefile(self, _mode: str) -> io.BufferedReader:
         return io.BufferedReader(self)
@@ -164,7 +168,7 @@ class Connection(io.RawIOBase):
             except OSError as error:
                 if not is_from_socket(error):
                     raise
-                # With a number, the system has given up the connection.
+                # The timeout of a slice has no `errno`. With one, the system has given up the connection.
                 if not isinstance(error, TimeoutError) or error.errno:
                     raise Broken(f"the connection failed: {error}") from None
             self._check()

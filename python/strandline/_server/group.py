@@ -9,7 +9,7 @@ from .._group import Answer as RuleAnswer
 from .._group import Call, Group
 from .._loading import Caught, Slot
 from .._states import News, now
-from .._store import Draft, Moment, Page
+from .._store import PAYLOAD, SEQ, Draft, Moment, Page
 from .client import Answer
 from .loading import STALE, load, moment_of, read_after
 from .store import ServerStore, ServerTurn, end_own_turn
@@ -26,15 +26,16 @@ class ServerGroup(Group[ServerStore]):
     def __init__(self, calls: Sequence[Call], caught: Caught, store: ServerStore, kept: int | None) -> None:
         super().__init__(calls, caught, ServerTurn(store, kept))
         self._has_kept_turn = kept is not None
-        self._may_guess = not any(call.must_read for call in calls)
+        self._may_guess = not any(call.attempts.must_read for call in calls)
         for call in calls:
-            call.must_read = False
-        self._end_outwaited_calls()
+            if call.attempts.must_read:
+                call.attempts = call.attempts._replace(must_read=False)
+        self._fail_timed_out_calls()
         # The states have all events that were acknowledged before this time.
         self._fresh_at = 0
 
-    def _end_outwaited_calls(self) -> None:
-        """A call that has waited in its line during the whole timeout of another request needs no timeout of its own."""
+    def _fail_timed_out_calls(self) -> None:
+        """Fails the calls that have already waited in their line during the whole timeout of another request."""
         for call in self.calls:
             assert isinstance(call.store, ServerStore)
             client = call.store.client
@@ -46,10 +47,14 @@ class ServerGroup(Group[ServerStore]):
             return False
         cached = [slot.entry.original.peek() for slot in self._slots]
         usable = [folded for folded in cached if folded and folded.is_immutable]
-        if len(usable) < len(cached) or len({folded.moment.cursor for folded in usable}) > 1:
+        if len(usable) < len(cached):
+            return False
+        cursors = {folded.moment.cursor for folded in usable}
+        if len(cursors) > 1:
             return False
         if any(slot.entry.news for slot in self._slots):
             return False
+
         for slot, folded in zip(self._slots, usable):
             slot.resume(folded)
         self._note_moments()
@@ -58,9 +63,9 @@ class ServerGroup(Group[ServerStore]):
     def _load(self) -> bool:
         if self.guess() or all(call.outcome is not None for call in self.calls):
             return True
-        is_fresh = any(call.has_refused for call in self.calls)
+        is_fresh = any(call.attempts.has_refused for call in self.calls)
         try:
-            load(self._store(), self._slots, self._caught, is_fresh=is_fresh, may_guess=self._may_guess)
+            load(self._handle(), self._slots, self._caught, is_fresh=is_fresh, may_guess=self._may_guess)
         except ValueError:
             if not self._split():
                 raise
@@ -79,7 +84,7 @@ class ServerGroup(Group[ServerStore]):
     def answer(self, call: Call) -> RuleAnswer:
         if not self._has_kept_turn:
             return super().answer(call)
-        token = end_own_turn.set(lambda: self.turn.leave(self._store()))
+        token = end_own_turn.set(lambda: self.turn.leave(self._handle()))
         try:
             return super().answer(call)
         finally:
@@ -88,26 +93,28 @@ class ServerGroup(Group[ServerStore]):
     def _is_fresh_for(self, call: Call) -> bool:
         return self._fresh_at > call.began
 
-    def _confirm(self) -> None:
+    def _end_without_events(self) -> None:
         """Reads the states again if an answer depends on them. That request also ends the turn."""
         is_needed = any(call.outcome is None and not self._is_fresh_for(call) for call in self.calls)
-        if not (is_needed and self._moment):
-            self.turn.leave(self._store())
+        if not is_needed or not self._moment:
+            self.turn.leave(self._handle())
             return
         for call in self._pending:
-            call.has_refused = True
+            call.attempts = call.attempts._replace(has_refused=True)
         try:
-            answer, asked_at = self._send(None)
+            answer, asked_at = self._send(drafts=None)
         except STALE as error:
             self._distrust(error)
         except (Error, ValueError) as error:
-            if not (isinstance(error, ValueError) and self._split()):
-                self._refuse_all(error)
+            will_retry_alone = isinstance(error, ValueError) and self._split()
+            if not will_retry_alone:
+                self._fail_all(error)
         else:
             self._leave_news(answer, asked_at)
-            if not any(page.rows or page.has_more for page in answer.pages):
+            has_news = any(page.rows or page.has_more for page in answer.pages)
+            if not has_news:
                 self._fresh_at = asked_at
-                self._settle(range(0))
+                self._release_answers(range(0))
 
     def _append(self, moment: Moment) -> bool:
         try:
@@ -119,31 +126,35 @@ class ServerGroup(Group[ServerStore]):
             if self._split():
                 return False
             raise
+
         if answer.stored is None:
             self._leave_news(answer, asked_at)
             # Only a node answers a conflict without being sure that it has all events.
-            self._note_defeat(1 if answer.is_fresh else 1 / NODE_PATIENCE)
+            self._count_conflict(weight=1 if answer.is_fresh else 1 / NODE_PATIENCE)
             if any(call.outcome is None for call in self._pending):
                 self.kept_turn = self.turn.hand_over()
-            self.turn.leave(self._store())
+            self.turn.leave(self._handle())
             return False
+
         numbers = range(answer.stored, answer.stored + len(self._drafts))
-        self._settle(numbers)
+        self._release_answers(numbers)
         for (slot, earlier), page in zip(self._loaded().items(), answer.pages):
-            self._keep(slot, News(earlier.cursor, page, moment_of(page, answer, asked_at)), numbers)
+            news = News(earlier.cursor, page, moment_of(page, answer, asked_at))
+            self._cache(slot, news, numbers)
         return True
 
     def _send(self, drafts: Sequence[Draft] | None) -> tuple[Answer, int]:
         reads = [read_after(slot, moment.cursor) for slot, moment in self._loaded().items()]
         asked_at = now()
-        return self.turn.send(self._store(), reads, drafts), asked_at
+        answer = self.turn.send(self._handle(), reads, drafts)
+        return answer, asked_at
 
-    def _keep(self, slot: Slot, news: News, numbers: range) -> None:
+    def _cache(self, slot: Slot, news: News, numbers: range) -> None:
         """Lets the next decision on a state begin without a request."""
         rows = news.page.rows
-        # Another writer can be faster than the answer.
-        has_only_own = not news.page.has_more and not (rows and rows[-1][0] > numbers[-1])
-        if has_only_own and slot not in self._spoiled:
+        # Another writer may have appended before the server read this page.
+        has_later_events = news.page.has_more or (rows and rows[-1][SEQ] > numbers[-1])
+        if not has_later_events and slot not in self._spoiled:
             slot.keep(news.moment)
             if slot.is_immutable:
                 return
@@ -155,17 +166,20 @@ class ServerGroup(Group[ServerStore]):
             slot.entry.news = News(earlier.cursor, page, moment_of(page, answer, asked_at))
 
     def _distrust(self, error: Error) -> None:
-        """Lets the next attempt find out with a read which states a refusal concerns."""
-        self._note_defeat(1, error)
+        """Makes the next attempt read first, to find out which cached state the server has rejected."""
+        self._count_conflict(weight=1, cause=error)
         for call in self.calls:
-            call.must_read = True
+            call.attempts = call.attempts._replace(must_read=True)
 
     def _split(self) -> bool:
-        """Lets each call decide alone, if there are several. The limits of a request must not fail a modest call."""
+        """Lets each call decide alone, so that the limits of a request fail no small call.
+
+        Returns whether that can help, because the group has several calls.
+        """
         for call in self.calls:
             call.is_alone = True
         return len(self.calls) > 1
 
 
 def _bytes_of(page: Page) -> int:
-    return sum(64 + len(row[3]) for row in page.rows)
+    return sum(64 + len(row[PAYLOAD]) for row in page.rows)

@@ -26,7 +26,7 @@ def read_after(slot: Slot, cursor: str | int) -> Read:
 def moment_of(page: Page, answer: Answer, asked_at: int) -> Moment:
     assert page.cursor
     fresh_at = asked_at if answer.is_fresh and not page.has_more else 0
-    return Moment(None, None, page.end, page.position, cursor=page.cursor, fresh_at=fresh_at)
+    return Moment(epoch=None, opening=None, end=page.end, position=page.position, cursor=page.cursor, fresh_at=fresh_at)
 
 
 def load(store: ServerStore, slots: Sequence[Slot], caught: Caught = (), *, is_fresh: bool, may_guess: bool) -> None:
@@ -51,7 +51,8 @@ class _ServerLoader(Loader):
     def _take_original(self, slot: Slot) -> Catchup:
         original = super()._take_original(slot)
         # The news leave the cache first. If a fold fails on them, the next load asks the server.
-        news, slot.entry.news = slot.entry.news, None
+        news = slot.entry.news
+        slot.entry.news = None
         if news and news.after == _cursor_of(original):
             self._news[slot] = news
         return original
@@ -68,8 +69,13 @@ class _ServerLoader(Loader):
         return spare
 
     def _catch_up(self) -> None:
-        is_behind = self._fold_news() or not (self._may_guess and self._are_aligned())
-        while is_behind and (working := self._working()):
+        has_more = self._fold_news()
+        can_guess = not has_more and self._may_guess and self._are_aligned()
+        is_behind = not can_guess
+        while is_behind:
+            working = self._working()
+            if not working:
+                return
             try:
                 is_behind = self._read(working)
             except STALE:
@@ -102,7 +108,8 @@ class _ServerLoader(Loader):
         answer = self._store.send(Request(reads, is_fresh=self._is_fresh))
         pages = dict(zip(reads, answer.pages))
         for catchup, read in zip(catchups, wanted):
-            self._fold(catchup, pages[read], moment_of(pages[read], answer, asked_at))
+            page = pages[read]
+            self._fold(catchup, page, moment_of(page, answer, asked_at))
         return any(page.has_more for page in answer.pages)
 
     def _next_read(self, catchup: Catchup) -> Read:

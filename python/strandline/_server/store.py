@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from .._errors import Closed, Conflict, Error, MissingEvents, StalePosition
 from .._notices import Notices
-from .._store import NOTHING, PAGE, Draft, Page, Scope, Store, in_thread, number_of
+from .._store import NOTHING, PAGE, SEQ, Draft, Page, Scope, Store, in_thread, number_of
 from .._turns import Turn
 from . import addresses
 from .client import Answer, Client, Read, Request, new_id
@@ -69,7 +69,10 @@ class ServerStore(Store):
         if end_turn := end_own_turn.get():
             end_turn()
         if condition:
-            return numbers_of(self.send(Request([unmatched(condition)], events)), events)
+            request = Request([unmatched(condition)], events)
+            answer = self.send(request)
+            return numbers_of(answer, events)
+
         # With a recent cursor, the server can prove that it has not trimmed an earlier attempt.
         cursor = self._cursor
         for _ in range(RENEWALS_MAX):
@@ -79,8 +82,10 @@ class ServerStore(Store):
         return self._append_after(None, events)
 
     def _append_after(self, cursor: str | None, events: Sequence[Draft]) -> range:
-        cursor = cursor or self.send(Request(is_fresh=False)).cursor
-        return numbers_of(self.send(Request((), events, cursor)), events)
+        if not cursor:
+            cursor = self.send(Request(is_fresh=False)).cursor
+        answer = self.send(Request(events=events, searched_after=cursor))
+        return numbers_of(answer, events)
 
     def page(
         self, scope: Scope, limit: int = PAGE, before: int | None = None, backwards: bool = False, links: bool = False
@@ -91,28 +96,35 @@ class ServerStore(Store):
         start = Read(NOTHING, scope.after, limit=0)
         end = Read(NOTHING, scope.after, before, limit=0, backwards=True)
         page, at_start, at_end = self._read(scope, [wanted, start, end], before)
+
         irregular = {**(page.irregular or {}), scope.after: at_start.position, page.end: page.position}
         has_more = page.has_more or len(page.rows) == limit
         whole = Page(page.rows, has_more, at_end.end, at_end.position, page.linked, page.ends, irregular, at_end.cursor)
-        if links and (before is not None or (has_more and not backwards)):
+        may_cut_batch = before is not None or (has_more and not backwards)
+        if links and may_cut_batch:
             self._link_newest(scope, whole, backwards)
         return whole
 
     def _link_newest(self, scope: Scope, page: Page, backwards: bool) -> None:
         """Notes whether the atomic batch of the newest event has a further match, which the page does not show."""
         assert page.linked is not None and page.ends is not None
+        if not page.rows:
+            return
         newest = 0 if backwards else -1
-        if page.rows and (seq := page.rows[newest][0]) < (batch_end := page.ends[newest]):
+        seq = page.rows[newest][SEQ]
+        batch_end = page.ends[newest]
+        if seq < batch_end:
             rest = Read(scope.query, seq, batch_end + 1, limit=1)
-            (found,) = self._read(Scope(scope.query, seq, page.cursor), [rest], None)
+            (found,) = self._read(Scope(scope.query, seq, page.cursor), [rest], before=None)
             if found.rows:
                 page.linked.append(seq)
 
     def news(self, scope: Scope, ticket: int | None) -> tuple[Page, Scope]:
         wanted = Read(scope.query, scope.after, positions=True)
-        page, at_start = self._read(scope, [wanted, Read(NOTHING, scope.after, limit=0)], None)
+        page, at_start = self._read(scope, [wanted, Read(NOTHING, scope.after, limit=0)], before=None)
         while page.has_more and not page.rows:
-            (page,) = self.send(Request([wanted._replace(after=page.cursor or page.end)])).pages
+            rest = wanted._replace(after=page.cursor or page.end)
+            (page,) = self.send(Request([rest])).pages
         assert page.irregular is not None
         page.irregular[scope.after] = at_start.position
         return page, Scope(scope.query, page.end, page.cursor)
@@ -124,7 +136,8 @@ class ServerStore(Store):
         # A node that has this position has all earlier events.
         is_covered = before is not None and before <= number_of(scope.position) + 1
         proof = Read(NOTHING, scope.position, limit=0)
-        return self.send(Request([proof, *reads], is_fresh=not is_covered)).pages[1:]
+        answer = self.send(Request([proof, *reads], is_fresh=not is_covered))
+        return answer.pages[1:]
 
 
 class ServerTurn(Turn[ServerStore]):
@@ -139,7 +152,8 @@ class ServerTurn(Turn[ServerStore]):
         return True
 
     def append(self, store: ServerStore, drafts: Sequence[Draft], condition: Scope) -> range:
-        return numbers_of(self.send(store, [unmatched(condition)], drafts), drafts)
+        answer = self.send(store, [unmatched(condition)], drafts)
+        return numbers_of(answer, drafts)
 
     def send(self, store: ServerStore, reads: Sequence[Read], drafts: Sequence[Draft] | None) -> Answer:
         """Appends in this turn. Without events, ends the turn with a fresh read."""

@@ -1,7 +1,10 @@
 """Wakes the followers of a handle. One thread follows all their queries together, so waiting costs no connection.
 
-A follower arms its ticket before it reads. So this thread misses no match if it begins before that read, or else sends
-the follower a notice.
+No follower misses a match:
+
+1. The follower arms its ticket, and then reads.
+2. If this thread was following its query by then, it sees each later match, and sends a notice.
+3. Otherwise, it sends a notice when it takes up the query, so the follower reads again.
 """
 
 from __future__ import annotations
@@ -42,10 +45,13 @@ class Watch(Notices):
         may_wait = True
         while self._is_needed():
             try:
-                cursor = self._continue(queries, cursor, may_wait) if cursor else self._begin(queries)
+                if cursor:
+                    cursor = self._continue(queries, cursor, may_wait)
+                else:
+                    cursor = self._begin(queries)
                 may_wait = True
             except _Outdated:
-                # New queries must not keep every request from ending.
+                # The next request does not wait, so that a stream of new queries cannot abort every request.
                 may_wait = False
             except (Error, ValueError):
                 cursor = None
