@@ -141,7 +141,9 @@ def test_early_versions_are_exact_and_need_few_reads(path, monkeypatch, late, ol
             assert [event.originator_version for event in found] == wanted[:limit]
         recorder.select_events("a", limit=1)
         page, pages = journal._store.page, []
-        monkeypatch.setattr(journal._store, "page", lambda *all: pages.append(page(*all)) or pages[-1])
+        monkeypatch.setattr(
+            journal._store, "page", lambda *all, **named: pages.append(page(*all, **named)) or pages[-1]
+        )
         recorder.select_events("a", limit=5)
         assert sum(len(it.rows) for it in pages) < (700 if 0 in late else 70)
 

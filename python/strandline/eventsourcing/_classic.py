@@ -9,7 +9,7 @@ from __future__ import annotations
 import heapq
 import math
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from eventsourcing import persistence as es
@@ -18,25 +18,81 @@ from .. import _arguments as check
 from .._errors import Conflict, StalePosition
 from .._journal import Journal
 from .._native import pack, unpack
-from .._store import PAGE, Draft, Item, Page, Row, Scope, position_of
+from .._store import PAGE, PAYLOAD, SEQ, TYPE, Draft, Item, Page, Row, Scope, position_of
 from ._recorder import Feed, Recorder, clamped, translated
-from ._versions import LONG, disorder_of, end_of
+from ._versions import LONG, disorder_of, end_of, newest_page, newest_row, version_of
 
 # The domains. They keep tracking records out of notifications, and apart from any aggregate of the same name.
-EVENTS, TRACKING = 1, 2
+EVENTS = 1
+TRACKING = 2
 
 # A source and a domain.
 Key = tuple[str, int]
 # The highest version of a source, and its disorder if that is known.
 Versions = tuple[int, int | None]
-# Those of each source that has events, and the number and the position up to which they hold.
-Known = tuple[dict[Key, Versions], int, str | None]
+# A new event or tracking record, and its source.
+Record = tuple[Key, es.StoredEvent]
 
 REMEMBERED_MAX = 1000
+# The first page of a search that will probably end soon.
+SHORT_PAGE = 16
+
+
+class Known(NamedTuple):
+    """The versions of some sources, and the number and the position up to which they hold."""
+
+    # A source without events has no entry.
+    highest: dict[Key, Versions]
+    end: int
+    position: str | None
 
 
 def _item(key: Key) -> Item:
-    return (key[0],), (), (), key[1]
+    source, domain = key
+    return (source,), (), (), domain
+
+
+def _records_of(events: Sequence[es.StoredEvent], tracking: es.Tracking | None) -> list[Record]:
+    records = []
+    for event in events:
+        key = str(event.originator_id), EVENTS
+        records.append((key, event))
+    if tracking is not None:
+        name = tracking.application_name
+        key = name, TRACKING
+        event = es.StoredEvent(name, tracking.notification_id, "tracking", b"null")
+        records.append((key, event))
+    return records
+
+
+def _new_versions(records: list[Record]) -> dict[Key, set[int]]:
+    versions: dict[Key, set[int]] = {}
+    for key, event in records:
+        of_source = versions.setdefault(key, set())
+        if event.originator_version in of_source:
+            source, _ = key
+            raise es.IntegrityError(f"version {event.originator_version} of {source} is given twice")
+        of_source.add(event.originator_version)
+    return versions
+
+
+def _pack_records(records: list[Record], highest: dict[Key, Versions]) -> list[Draft]:
+    """Returns the drafts of the records, and updates `highest` with their versions."""
+    drafts: list[Draft] = []
+    for key, event in records:
+        source, domain = key
+        version = event.originator_version
+        top, disorder = highest.get(key, (version, 0))
+        if disorder is not None:
+            disorder = max(disorder, top - version)
+        top = max(top, version)
+        highest[key] = top, disorder
+
+        stated_disorder = disorder if top >= LONG and domain == EVENTS else None
+        is_uuid = isinstance(event.originator_id, UUID)
+        payload = pack(event.state, version, top, is_uuid, stated_disorder)
+        drafts.append((event.topic, source, payload, (), domain))
+    return drafts
 
 
 class _Versioned(Recorder):
@@ -47,81 +103,83 @@ class _Versioned(Recorder):
     def _remember(self, key: Key, versions: Versions, end: int, position: str) -> None:
         if len(self._remembered) >= REMEMBERED_MAX:
             self._remembered.clear()
-        self._remembered[key] = {key: versions}, end, position
+        self._remembered[key] = Known({key: versions}, end, position)
 
     def _guess(self, versions: dict[Key, set[int]]) -> Known | None:
         """Saves a read for new aggregates, and for one that was just used. The append's condition checks the guess."""
-        key = next(iter(versions))
-        if len(versions) == 1 and (known := self._remembered.pop(key, None)):
-            return known if known[0][key][0] < min(versions[key]) else None
-        return ({}, 0, None) if max(map(min, versions.values())) <= 1 else None
+        if len(versions) == 1:
+            (key,) = versions
+            known = self._remembered.pop(key, None)
+            if known:
+                top, _ = known.highest[key]
+                return known if top < min(versions[key]) else None
+
+        first_versions = map(min, versions.values())
+        are_all_new = max(first_versions) <= 1
+        return Known({}, end=0, position=None) if are_all_new else None
 
     def _read(self, versions: dict[Key, set[int]]) -> Known:
         highest: dict[Key, Versions] = {}
-        # The first read covers the least.
-        end, position = min(self._check(key, new, highest) for key, new in versions.items())
-        return highest, end, position
+        ends = []
+        for key, new in versions.items():
+            ends.append(self._check(key, new, highest))
+        # The result holds only up to the end of the earliest read.
+        end, position = min(ends)
+        return Known(highest, end, position)
+
+    def _read_disorders(self, versions: dict[Key, set[int]], highest: dict[Key, Versions]) -> None:
+        """Adds to `highest` each unknown disorder that a new event must state."""
+        for key, (top, disorder) in highest.items():
+            _, domain = key
+            if disorder is None and domain == EVENTS and max(top, *versions[key]) >= LONG:
+                scope = Scope([_item(key)])
+                newest = newest_page(self._store, scope, SHORT_PAGE)
+                highest[key] = top, disorder_of(self._store, scope, newest)
 
     def _insert(self, events: Sequence[es.StoredEvent], tracking: es.Tracking | None) -> range:
-        records = [((str(event.originator_id), EVENTS), event) for event in events]
-        if tracking is not None:
-            name = tracking.application_name
-            records.append(((name, TRACKING), es.StoredEvent(name, tracking.notification_id, "tracking", b"null")))
+        records = _records_of(events, tracking)
         if not records:
             return range(0)
-        if sum(check.event_size(event.topic, key[0], event.state, ()) for key, event in records) > check.BYTES_MAX:
+        size = sum(check.event_size(event.topic, source, event.state, ()) for (source, _), event in records)
+        if size > check.BYTES_MAX:
             raise check.too_large("events")
-        versions: dict[Key, set[int]] = {}
-        for key, event in records:
-            if event.originator_version in versions.setdefault(key, set()):
-                raise es.IntegrityError(f"version {event.originator_version} of {key[0]} is given twice")
-            versions[key].add(event.originator_version)
+
+        versions = _new_versions(records)
         query = [_item(key) for key in versions]
         guess = self._guess(versions)
         while True:
             highest, end, position = guess or self._read(versions)
-            for key, (top, disorder) in highest.items():
-                if disorder is None and key[1] == EVENTS and max(top, *versions[key]) >= LONG:
-                    scope = Scope([_item(key)])
-                    highest[key] = top, disorder_of(self._store, scope, self._store.page(scope, 16, None, True))
-            drafts: list[Draft] = []
-            for key, event in records:
-                version = event.originator_version
-                top, disorder = highest.get(key, (version, 0))
-                highest[key] = top, disorder = (
-                    max(top, version),
-                    None if disorder is None else max(disorder, top - version),
-                )
-                stated = disorder if top >= LONG and key[1] == EVENTS else None
-                payload = pack(event.state, version, top, isinstance(event.originator_id, UUID), stated)
-                drafts.append((event.topic, key[0], payload, (), key[1]))
+            self._read_disorders(versions, highest)
+            drafts = _pack_records(records, highest)
             try:
                 numbers = self._store.append(drafts, Scope(query, end, position))
             except (Conflict, StalePosition):
                 guess = None
                 continue
             if position:
-                self._remember(key, highest[key], numbers[-1], position_of(numbers[-1], position))
+                last_key, _ = records[-1]
+                self._remember(last_key, highest[last_key], numbers[-1], position_of(numbers[-1], position))
             return numbers
 
     def _check(self, key: Key, new: set[int], highest: dict[Key, Versions]) -> tuple[int, str]:
         """Refuses versions that are taken, and notes the highest one. Returns up to where that holds."""
+        source, domain = key
         scope = Scope([_item(key)])
-        first, lowest = self._store.page(scope, 1, None, True), min(new)
-        for row in self._store.rows(scope, first, True):
-            _, version, ceiling, _, disorder = unpack(row[0], row[3])
+        first = newest_page(self._store, scope, limit=1)
+        lowest = min(new)
+        for row in self._store.rows(scope, first, backwards=True):
+            _, version, ceiling, _, disorder = unpack(row[SEQ], row[PAYLOAD])
             highest.setdefault(key, (ceiling, disorder))
             if ceiling < lowest:
                 break
-            if key[1] == TRACKING:
-                raise es.IntegrityError(f"{key[0]} is already processed up to notification {version}")
+            if domain == TRACKING:
+                raise es.IntegrityError(f"{source} is already processed up to notification {version}")
             if version in new:
-                raise es.IntegrityError(f"version {version} of {key[0]} exists; load the aggregate again")
+                raise es.IntegrityError(f"version {version} of {source} exists; load the aggregate again")
         return first.end, first.position
 
     def _newest(self, item: Item) -> Row | None:
-        rows = self._store.page(Scope([item]), 1, None, True).rows
-        return rows[0] if rows else None
+        return newest_row(self._store, Scope([item]))
 
 
 class AggregateRecorder(_Versioned, es.AggregateRecorder):
@@ -146,40 +204,66 @@ class AggregateRecorder(_Versioned, es.AggregateRecorder):
             return []
         key = str(originator_id), EVENTS
         scope = Scope([_item(key)])
-        newest, oldest = (limit, None) if desc else (None, limit)
-        is_early = oldest is not None or lte is not None
-        start = first = self._store.page(scope, newest or (PAGE if gt is None and not is_early else 16), None, True)
-        floor, top = -math.inf if gt is None else gt, math.inf if lte is None else lte
-        if is_early and first.has_more and (before := self._end(key, first, (floor, top), oldest)):
-            start = self._store.page(scope, limit or 16, before, True)
+        # The limit keeps either the highest or the lowest versions.
+        highest_count = limit if desc else None
+        lowest_count = None if desc else limit
+        # The wanted versions are above `floor`, and at most `top`.
+        floor = -math.inf if gt is None else gt
+        top = math.inf if lte is None else lte
+
+        wants_early_versions = lowest_count is not None or lte is not None
+        if highest_count:
+            page_size = highest_count
+        elif gt is None and not wants_early_versions:
+            page_size = PAGE
+        else:
+            page_size = SHORT_PAGE
+        first = newest_page(self._store, scope, page_size)
+        start = first
+        if wants_early_versions and first.has_more:
+            before = self._end(key, first, floor, top, lowest_count)
+            if before:
+                start = newest_page(self._store, scope, limit or SHORT_PAGE, before)
+
+        # A heap of versions with their topics and states. Once it is full, only a higher version can enter it.
         found: list[tuple[int, str, bytes]] = []
-        for row in self._store.rows(scope, start, True):
-            state, version, ceiling, _, disorder = unpack(row[0], row[3])
+        for row in self._store.rows(scope, start, backwards=True):
+            state, version, ceiling, _, disorder = unpack(row[SEQ], row[PAYLOAD])
             if row is first.rows[0]:
                 self._remember(key, (ceiling, disorder), first.end, first.position)
             if floor < version <= top:
-                (heapq.heapreplace if len(found) == newest else heapq.heappush)(found, (version, row[1], state))
-                if len(found) == newest:
-                    floor = found[0][0]
+                event = version, row[TYPE], state
+                if len(found) == highest_count:
+                    heapq.heapreplace(found, event)
+                else:
+                    heapq.heappush(found, event)
+                if len(found) == highest_count:
+                    floor, _, _ = found[0]
             if ceiling <= floor:
                 break
+
         found.sort(reverse=desc)
         return [es.StoredEvent(originator_id, version, topic, state) for version, topic, state in found[:limit]]
 
-    def _end(self, key: Key, newest: Page, versions: tuple[float, float], count: int | None) -> int | None:
+    def _end(self, key: Key, newest: Page, floor: float, top: float, count: int | None) -> int | None:
         """Returns where to start reading backwards, unless the wanted versions are near the newest event."""
-        scope, (seq, _, _, payload, _, _) = Scope([_item(key)]), newest.rows[0]
+        scope = Scope([_item(key)])
+        seq, _, _, payload, _, _ = newest.rows[0]
         _, _, highest, _, disorder = unpack(seq, payload)
-        if highest - min(versions[1], max(versions[0], 0) + (count or math.inf)) < LONG:
+        last_by_count = max(floor, 0) + (count or math.inf)
+        last_wanted = min(top, last_by_count)
+        if highest - last_wanted < LONG:
             return None
-        if disorder is None and (known := self._remembered.get(key)):
-            disorder = (
-                known[0][key][1] if known[1] >= seq and known[2] == position_of(known[1], newest.position) else None
-            )
+
+        if disorder is None:
+            known = self._remembered.get(key)
+            # It must cover the newest event, and be from the same history.
+            if known and known.end >= seq and known.position == position_of(known.end, newest.position):
+                _, disorder = known.highest[key]
         if disorder is None:
             disorder = disorder_of(self._store, scope, newest)
             self._remember(key, (highest, disorder), newest.end, newest.position)
-        return end_of(self._store, scope, seq, disorder, versions, count)
+        return end_of(self._store, scope, seq, disorder, floor, top, count)
 
 
 class ApplicationRecorder(AggregateRecorder, es.ApplicationRecorder):
@@ -187,7 +271,8 @@ class ApplicationRecorder(AggregateRecorder, es.ApplicationRecorder):
 
     @translated
     def insert_events(self, stored_events: Sequence[es.StoredEvent], **kwargs: Any) -> Sequence[int] | None:
-        return list(self._insert(stored_events, kwargs.get("tracking"))[: len(stored_events)])
+        numbers = self._insert(stored_events, kwargs.get("tracking"))
+        return list(numbers[: len(stored_events)])
 
     @translated
     def select_notifications(
@@ -200,13 +285,15 @@ class ApplicationRecorder(AggregateRecorder, es.ApplicationRecorder):
         inclusive_of_start: bool = True,
     ) -> Sequence[es.Notification]:
         before = None if stop is None else clamped(stop + 1)
-        rows, _ = self._select([_of_topics(topics)], (start or 0) - inclusive_of_start, limit, before)
+        query = [_of_topics(topics)]
+        after = (start or 0) - inclusive_of_start
+        rows, _ = self._select(query, after, limit, before)
         return list(map(_notification, rows))
 
     @translated
     def max_notification_id(self) -> int | None:
         row = self._newest(_of_topics(()))
-        return row[0] if row else None
+        return row[SEQ] if row else None
 
     @translated
     def subscribe(self, gt: int | None = None, topics: Sequence[str] = ()) -> es.Subscription[es.ApplicationRecorder]:
@@ -223,7 +310,7 @@ class TrackingRecorder(_Versioned, es.TrackingRecorder):
     @translated
     def max_tracking_id(self, application_name: str) -> int | None:
         row = self._newest(_item((application_name, TRACKING)))
-        return unpack(row[0], row[3])[1] if row else None
+        return version_of(row) if row else None
 
 
 class ProcessRecorder(TrackingRecorder, ApplicationRecorder, es.ProcessRecorder):

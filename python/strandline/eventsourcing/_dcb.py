@@ -10,7 +10,7 @@ from eventsourcing.persistence import ProgrammingError
 
 from .. import _arguments as check
 from .._native import pack, unpack
-from .._store import Item, Row, Scope
+from .._store import SEQ, Item, Row, Scope
 from ._recorder import Feed, Recorder, clamped, translated
 
 
@@ -25,7 +25,8 @@ class DCBRecorder(Recorder, dcb.DCBRecorder):
         if limit is None:
             return _Response(rows, head or None)
         loaded = list(rows)
-        return _Response(iter(loaded), loaded[-1][0] if loaded else None)
+        last = loaded[-1][SEQ] if loaded else None
+        return _Response(iter(loaded), last)
 
     @translated
     def append(self, events: Sequence[dcb.DCBEvent], condition: dcb.DCBAppendCondition | None = None) -> int:
@@ -34,7 +35,9 @@ class DCBRecorder(Recorder, dcb.DCBRecorder):
         scope = Scope(_items(condition.fail_if_events_match), clamped(condition.after)) if condition else None
         if sum(check.event_size(event.type, "/", event.data, event.tags) for event in events) > check.BYTES_MAX:
             raise check.too_large("events")
-        return self._store.append([(event.type, "/", pack(event.data), event.tags, 1) for event in events], scope)[-1]
+        drafts = [(event.type, "/", pack(event.data), event.tags, 1) for event in events]
+        numbers = self._store.append(drafts, scope)
+        return numbers[-1]
 
     @translated
     def subscribe(self, query: dcb.DCBQuery | None = None, *, after: int | None = None) -> dcb.DCBSubscription[Any]:
@@ -43,7 +46,8 @@ class DCBRecorder(Recorder, dcb.DCBRecorder):
 
 class _Response(dcb.DCBReadResponse):
     def __init__(self, rows: Iterator[Row], head: int | None) -> None:
-        self._rows, self._head = rows, head
+        self._rows = rows
+        self._head = head
 
     @property
     def head(self) -> int | None:
@@ -70,4 +74,5 @@ def _items(query: dcb.DCBQuery | None) -> list[Item]:
 
 def _sequenced(row: Row) -> dcb.DCBSequencedEvent:
     seq, type, _, payload, tags, _ = row
-    return dcb.DCBSequencedEvent(dcb.DCBEvent(type, unpack(seq, payload)[0], tags), seq)
+    data, _, _, _, _ = unpack(seq, payload)
+    return dcb.DCBSequencedEvent(dcb.DCBEvent(type, data, tags), seq)

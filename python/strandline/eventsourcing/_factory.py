@@ -29,7 +29,9 @@ def journal_name(application: str, purpose: str) -> str:
     """Returns a name that no other application gets. Stored data depends on it, so it must never change."""
     words = "-".join(re.findall("[A-Z]+(?![a-z])|[A-Z][a-z0-9]*|[a-z0-9]+", application)).lower()
     if not re.fullmatch("([A-Z][a-z][a-z0-9]*)+", application) or len(words) > 50:
-        words = f"{words[:33] or 'application'}_{hashlib.sha256(application.encode()).hexdigest()[:16]}"
+        prefix = words[:33] or "application"
+        digest = hashlib.sha256(application.encode()).hexdigest()
+        words = f"{prefix}_{digest[:16]}"
     return f"{words}.{purpose}"
 
 
@@ -55,10 +57,12 @@ class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFacto
         return AggregateRecorder(self._open(purpose))
 
     def application_recorder(self) -> ApplicationRecorder:
-        return self._class(ApplicationRecorder, self.APPLICATION_RECORDER_TOPIC)(self._open("events"))
+        chosen = self._class(ApplicationRecorder, self.APPLICATION_RECORDER_TOPIC)
+        return chosen(self._open("events"))
 
     def process_recorder(self) -> ProcessRecorder:
-        return self._class(ProcessRecorder, self.PROCESS_RECORDER_TOPIC)(self._open("events"))
+        chosen = self._class(ProcessRecorder, self.PROCESS_RECORDER_TOPIC)
+        return chosen(self._open("events"))
 
     def tracking_recorder(self, tracking_recorder_class: type[TrackingRecorder] | None = None) -> TrackingRecorder:
         chosen = self._class(TrackingRecorder, self.TRACKING_RECORDER_TOPIC, tracking_recorder_class)
@@ -73,7 +77,8 @@ class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFacto
 
     def _setting(self, key: str, parse: Callable[[str], T], default: T) -> T:
         try:
-            return parse(text) if (text := self.env.get(key)) else default
+            text = self.env.get(key)
+            return parse(text) if text else default
         except ValueError as error:
             raise es.InfrastructureFactoryError(f"{key} is invalid: {error}") from None
 
@@ -86,11 +91,15 @@ class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFacto
             )
         return chosen
 
+    def _has_files(self, name: str) -> bool:
+        directory = Path(self._path)
+        return any(directory.glob(f"{name}.manifest")) or any(directory.glob(f"{name}-0*.seg"))
+
     @translated
     def _open(self, purpose: str) -> Journal:
         name = journal_name(self.env.name, purpose)
         # A journal that has lost only some files is opened, because that reports the loss.
-        if not self._creates and not any(any(Path(self._path).glob(name + end)) for end in (".manifest", "-0*.seg")):
+        if not self._creates and not self._has_files(name):
             raise es.OperationalError(
                 f"{os.path.abspath(self._path)} has no journal {name}, and CREATE_TABLE forbids creating it; "
                 "check STRANDLINE_PATH, or start once with CREATE_TABLE=yes"

@@ -16,7 +16,7 @@ from .. import _arguments as check
 from .. import _errors as errors
 from .._directory.store import DirectoryStore, scope_after
 from .._journal import Journal
-from .._store import PAGE, Cursor, Item, Row, Scope
+from .._store import PAGE, SEQ, Cursor, Item, Row, Scope
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -97,7 +97,8 @@ class Feed:
     """The events of a subscription."""
 
     def __init__(self, store: DirectoryStore, query: Sequence[Item], after: int | None) -> None:
-        self._after, last = clamped(after), store.last()
+        self._after = clamped(after)
+        last = store.last()
         if self._after > last:
             warn_past_end(store, last, self._after)
         self._rows: deque[Row] = deque()
@@ -105,22 +106,24 @@ class Feed:
         self._cursor = Cursor(store, Scope(query, min(self._after, last)))
 
     def next(self, is_stopped: Callable[[], bool]) -> Row:
-        cursor, waits = self._cursor, False
+        cursor = self._cursor
+        waits = False
         try:
             while not is_stopped():
                 if self._rows:
-                    if (row := self._rows.popleft())[0] > self._after:
+                    row = self._rows.popleft()
+                    if row[SEQ] > self._after:
                         return row
                 elif not waits or cursor.store.is_closed or cursor.ticket.wait():
                     page = self._store.page(cursor.scope, ticket=cursor.ticket.arm())
-                    self._rows, cursor.scope, waits = (
-                        deque(page.rows),
-                        scope_after(cursor.scope, page),
-                        not page.has_more,
-                    )
+                    rows = deque(page.rows)
+                    scope = scope_after(cursor.scope, page)
+                    # In one statement, so that an interrupt can neither skip nor repeat the page.
+                    self._rows, cursor.scope = rows, scope
+                    waits = not page.has_more
         except errors.Closed:
-            # The collector closes an application too, and then an end would hide events. A runner that is
-            # collected with it stops its subscription from another thread.
+            # The garbage collector can close an application. Ending quietly would then hide events, so this raises.
+            # But a runner that is collected with it stops its subscription from another thread, which takes a moment.
             time.sleep(0.1)
             if not is_stopped():
                 raise
