@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Long tests on the real disk. They take too much time or space for the ordinary tests. Each one prints its
-# result as a table row for docs/proof.md. The environment variables in parentheses change the
+# result as a table row for tests/deep/README.md. The environment variables in parentheses change the
 # settings of a test.
 #
 #   tests/deep/run.sh           all tests

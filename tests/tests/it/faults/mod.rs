@@ -1,7 +1,7 @@
 //! Faults of other journals, according to public reports. Each test reproduces one of these faults in the
 //! smallest scenario for this journal.
 //!
-//! The number in a test's name is its row in `docs/faults.md`, which links to the report.
+//! The number in a test's name is its row in this folder's `README.md`, which links to the report.
 
 mod boundaries;
 mod commits;
