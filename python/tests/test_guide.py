@@ -8,7 +8,14 @@ from pathlib import Path
 
 import pytest
 
-PAGES = ["README.md", "python/README.md", "docs/python.md", "docs/python-eventsourcing.md", "docs/recipes.md"]
+PAGES = [
+    "README.md",
+    "python/README.md",
+    "docs/python.md",
+    "docs/python-reference.md",
+    "docs/python-eventsourcing.md",
+    "docs/recipes.md",
+]
 
 
 @pytest.mark.parametrize("page", PAGES)

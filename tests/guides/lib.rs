@@ -5,8 +5,8 @@
 #[doc = include_str!("../../README.md")]
 struct Readme;
 
-#[doc = include_str!("../../docs/journal.md")]
-struct Journal;
+#[doc = include_str!("../../docs/journal-reference.md")]
+struct JournalReference;
 
 #[doc = include_str!("../../docs/event-sourcing.md")]
 struct EventSourcing;
@@ -17,11 +17,14 @@ struct Recipes;
 #[doc = include_str!("../../docs/grow.md")]
 struct Grow;
 
-#[doc = include_str!("../../docs/decisions.md")]
-struct Decisions;
+#[doc = include_str!("../../docs/store-reference.md")]
+struct StoreReference;
 
 #[doc = include_str!("../../docs/event-bus.md")]
 struct EventBus;
+
+#[doc = include_str!("../../docs/event-bus-reference.md")]
+struct EventBusReference;
 
 #[doc = include_str!("../../docs/sessions.md")]
 struct Sessions;

@@ -1,4 +1,4 @@
-//! The cost of a trim for decisions, and the steps of "Archive old events" in `docs/decisions.md`.
+//! The cost of a trim for decisions, and the steps of "Archive old events" in `docs/store-reference.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Write, read_to_string};

@@ -196,7 +196,7 @@ fn every_reader_reacts_to_missing_events_as_the_manual_states() {
     };
     let table: String = (0..columns[0].len()).map(row).collect();
     assert!(
-        strandline_testkit::page("docs/journal.md").contains(&table),
+        strandline_testkit::page("docs/journal-reference.md").contains(&table),
         "the manual lacks this table:\n{table}"
     );
 }
