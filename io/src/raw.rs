@@ -35,7 +35,7 @@ pub use strandline_core::{
     ReadError, ReadUpTo, RecordFraming, RecoveryPolicy, Report, SyncPolicy, Unmet,
 };
 
-pub use crate::journal::append_all::AppendAllError;
+pub use crate::journal::append::all::AppendAllError;
 pub use crate::journal::commit::CommitCounts;
 pub use crate::journal::error::{AppendError, DecideError, FlushError};
 pub use crate::journal::read::feed::Feed;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use strandline_core::{Condition, EventDraft, EventFraming, Seq};
 
 use super::EventBus;
-use crate::journal::append_all::AppendAllError;
+use crate::journal::append::all::AppendAllError;
 use crate::journal::error::AppendError;
 use crate::journal::ticket::Ticket;
 

@@ -1,14 +1,11 @@
-//! The calls with which a node of a cluster records the shared log, and keeps other writers out.
+//! Reserves a journal for a node of a cluster, which keeps other writers out.
 
 use std::sync::Arc;
 
-use strandline_core::{Drafts, Framing, Seq};
+use strandline_core::Framing;
 
-use crate::clock::timestamp;
 use crate::journal::Journal;
-use crate::journal::error::AppendError;
 use crate::journal::shared::Shared;
-use crate::journal::ticket::{Pending, Ticket};
 
 /// Makes a journal refuse local writes until it is dropped. It does not keep the journal open.
 #[doc(hidden)]
@@ -38,36 +35,5 @@ impl<F: Framing> Journal<F> {
         // A rollback ends the pending appends too, and a poisoned journal stops the node at its first record.
         let _ = self.flush();
         NodeGuard(Arc::clone(self.shared()))
-    }
-
-    /// Works like [`append_tagged_at`](Self::append_tagged_at) for a batch of the shared log.
-    ///
-    /// # Errors
-    /// Returns the errors of that call.
-    #[doc(hidden)]
-    pub fn append_replicated<'a>(
-        &self,
-        expected: Seq,
-        drafts: impl Drafts<'a, F>,
-    ) -> Result<Ticket<F>, AppendError> {
-        self.append_with_ticket(|state| {
-            state.check_next(expected)?;
-            let accepted = state.core()?.append_replicated(timestamp(), drafts)?;
-            Ok(Pending::stored(accepted.seq, Arc::clone(state.note_accepted(accepted.commit))))
-        })
-    }
-
-    /// Works like [`append_atomic_nowait`](Self::append_atomic_nowait), but only if the first record gets the
-    /// number `expected`.
-    ///
-    /// # Errors
-    /// Returns the errors of [`append_nowait_if_next`](Self::append_nowait_if_next).
-    #[doc(hidden)]
-    pub fn append_tagged_at<'a>(
-        &self,
-        expected: Seq,
-        drafts: impl Drafts<'a, F>,
-    ) -> Result<Ticket<F>, AppendError> {
-        self.append_with_ticket(|state| state.check_next(expected).and_then(|()| state.append_tagged(drafts)))
     }
 }

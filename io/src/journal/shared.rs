@@ -10,8 +10,7 @@ use std::task::Waker;
 use strandline_core::decide::Turns;
 use strandline_core::feed::Feeds;
 use strandline_core::{
-    CommitId, Config, Drafts, Effect, EffectId, Framing, History, Journal as Core, Monotonic, Output, Seq,
-    Timestamp, View,
+    CommitId, Config, Effect, EffectId, Framing, History, Journal as Core, Monotonic, Output, Seq, View,
 };
 
 use crate::clock::Clock;
@@ -21,7 +20,6 @@ use crate::journal::error::AppendError;
 use crate::journal::housekeeping::{Housekeeping, SparePlan};
 use crate::journal::index::IndexMemory;
 use crate::journal::side_files::IndexFiles;
-use crate::journal::ticket::Pending;
 use crate::poisoned::Poisoned;
 use crate::store::files::directory::Lease;
 use crate::store::files::perform::Performer;
@@ -362,37 +360,6 @@ impl<F: Framing> State<F> {
     /// Returns the state machines that a decision needs, unless the journal is poisoned.
     pub(crate) fn core_and_turns(&mut self) -> Result<(&mut Core<F>, &mut Turns), Poisoned> {
         self.poisoned().map_or(Ok((&mut self.core, &mut self.deciders.turns)), Err)
-    }
-
-    /// Appends a record to the core, but only with the `expected` number.
-    pub(crate) fn append_if_next(
-        &mut self,
-        expected: Seq,
-        draft: F::Draft<'_>,
-    ) -> Result<Pending, AppendError> {
-        self.check_next(expected)?;
-        self.append_atomic(&[draft])
-    }
-
-    /// Fails unless the next record gets the `expected` number.
-    pub(crate) fn check_next(&self, expected: Seq) -> Result<(), AppendError> {
-        let next = self.next_seq();
-        // If the journal is poisoned or closed, the append reports that instead. The caller could not append
-        // with another number either.
-        if expected != next && self.poisoned().is_none() && !self.closing {
-            return Err(AppendError::NotNext { expected, next });
-        }
-        Ok(())
-    }
-
-    /// Appends an atomic batch with the timestamp `now` to the core. Returns the number of its last record.
-    pub(crate) fn append_with_timestamp<'a>(
-        &mut self,
-        now: Timestamp,
-        drafts: impl Drafts<'a, F>,
-    ) -> Result<(Seq, &Arc<SharedOutcome>), AppendError> {
-        let accepted = self.core()?.append_tagged(now, drafts)?;
-        Ok((accepted.seq, self.note_accepted(accepted.commit)))
     }
 
     /// Returns the outcome of a commit that has accepted a record, and has not ended.

@@ -10,7 +10,7 @@ use super::member::{Member, Needs};
 use super::sets::StateSet;
 use super::states::State;
 use super::steps::{Offer, Steps, run};
-use crate::journal::atomic::batch_range;
+use crate::journal::append::batch_range;
 use crate::journal::error::{AppendError, DecideError};
 
 /// Runs [`EventJournal::decide_on`](crate::EventJournal::decide_on) on any host.

@@ -8,7 +8,7 @@ use strandline_core::{Condition, ConditionError, OwnedDraft, Position, Query, Sc
 use super::host::{Host as _, Locked, Turn, Wait, perform};
 use super::running::{Running, Waits, as_rule};
 use crate::journal::EventJournal;
-use crate::journal::atomic::batch_range;
+use crate::journal::append::batch_range;
 use crate::journal::error::AppendError;
 use crate::journal::read::record_iter::OwnedEvent;
 

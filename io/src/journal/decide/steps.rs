@@ -6,7 +6,7 @@ use strandline_core::{OwnedDraft, Position, Seq};
 
 use super::member::Member;
 use super::sets::StateSet;
-use crate::journal::atomic::batch_range;
+use crate::journal::append::batch_range;
 
 /// The steps that depend on where the events are.
 pub(crate) trait Steps {

@@ -12,6 +12,7 @@ use strandline_core::{
     Seq, Trims, View,
 };
 
+use crate::journal::Journal;
 use crate::journal::read::background_read::BackgroundRead;
 use crate::journal::shared::{Shared, State};
 use crate::store::inspect::segment_reader::SegmentReader;
@@ -20,7 +21,7 @@ use crate::sync::{Instant, MutexGuard};
 
 /// Reads the records of an open journal, and can wait for new ones.
 ///
-/// Create one with [`Journal::reader`](crate::Journal::reader). The reader gets the newest commits from
+/// Create one with [`Journal::reader`]. The reader gets the newest commits from
 /// memory and older records from the files. It has its own file handles, and holds no lock while it reads or
 /// waits.
 ///
@@ -44,6 +45,15 @@ pub struct Reader<F: Framing> {
     cursor: Cursor<F>,
     files: SegmentReader,
     background: BackgroundRead,
+}
+
+impl<F: Framing> Journal<F> {
+    /// Returns a reader that starts at record `from`. At the end of the journal, it waits for new records.
+    /// `until` selects whether it also returns records that are written but not durable.
+    #[must_use]
+    pub fn reader(&self, from: Seq, until: ReadUpTo) -> Reader<F> {
+        Reader::new(Arc::clone(self.shared()), from, until)
+    }
 }
 
 impl<F: Framing> Reader<F> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use strandline_core::{Drafts, Framing, Seq};
+use strandline_core::{Drafts, Framing, Seq, Tags};
 
 use crate::clock::timestamp;
 use crate::journal::Journal;
@@ -29,6 +29,29 @@ struct Part {
 }
 
 impl<F: Framing> Journal<F> {
+    /// Appends records in order and blocks until all of them are acknowledged. This is much faster than
+    /// repeated calls of [`append`](Self::append), and somewhat faster than
+    /// [`append_nowait`](Self::append_nowait) for each record. Records of other threads may come between
+    /// these records, and a crash or a full disk may keep only the first ones. If that must not happen, use
+    /// [`append_atomic`](Self::append_atomic).
+    ///
+    /// The iterator must not use the journal. The journal is locked while it takes drafts from the iterator,
+    /// so the call would never return.
+    ///
+    /// Returns the sequence number of the last record, or `None` if there were no drafts.
+    ///
+    /// # Errors
+    /// Returns an [`AppendAllError`] with the number of records that were acknowledged before the failure.
+    pub fn append_all<'a>(
+        &self,
+        drafts: impl IntoIterator<Item = F::Draft<'a>>,
+    ) -> Result<Option<Seq>, AppendAllError> {
+        // The iterator may hold a large array. In a debug build, each move would copy it on the stack.
+        self.append_tagged_batches(
+            drafts.into_iter().by_ref().map(|draft| std::iter::once((draft, Tags::NONE))),
+        )
+    }
+
     /// Works like [`append_all`](Self::append_all), but each item is an atomic batch.
     ///
     /// # Errors

@@ -1,0 +1,86 @@
+//! Passes records to the core, under the journal's lock.
+
+use std::sync::Arc;
+
+use strandline_core::{Condition, ConditionError, Drafts, EventFraming, Framing, Seq, Timestamp, untagged};
+
+use crate::clock::timestamp;
+use crate::journal::commit::SharedOutcome;
+use crate::journal::error::AppendError;
+use crate::journal::shared::{State, Watch};
+use crate::journal::ticket::Pending;
+
+impl<F: Framing> State<F> {
+    /// Appends a record to the core, but only with the `expected` number.
+    pub(super) fn append_if_next(
+        &mut self,
+        expected: Seq,
+        draft: F::Draft<'_>,
+    ) -> Result<Pending, AppendError> {
+        self.check_next(expected)?;
+        self.append_atomic(&[draft])
+    }
+
+    /// Fails unless the next record gets the `expected` number.
+    pub(super) fn check_next(&self, expected: Seq) -> Result<(), AppendError> {
+        let next = self.next_seq();
+        // If the journal is poisoned or closed, the append reports that instead. The caller could not append
+        // with another number either.
+        if expected != next && self.poisoned().is_none() && !self.closing {
+            return Err(AppendError::NotNext { expected, next });
+        }
+        Ok(())
+    }
+
+    pub(super) fn append_atomic(&mut self, drafts: &[F::Draft<'_>]) -> Result<Pending, AppendError> {
+        self.append_tagged(untagged::<F>(drafts))
+    }
+
+    pub(super) fn append_tagged<'a>(&mut self, drafts: impl Drafts<'a, F>) -> Result<Pending, AppendError> {
+        // The clock is read under the lock, so that timestamps rise with the sequence numbers.
+        let (last, commit) = self.append_with_timestamp(timestamp(), drafts)?;
+        Ok(Pending::stored(last, Arc::clone(commit)))
+    }
+
+    /// Appends an atomic batch with the timestamp `now` to the core. Returns the number of its last record.
+    pub(super) fn append_with_timestamp<'a>(
+        &mut self,
+        now: Timestamp,
+        drafts: impl Drafts<'a, F>,
+    ) -> Result<(Seq, &Arc<SharedOutcome>), AppendError> {
+        let accepted = self.core()?.append_tagged(now, drafts)?;
+        Ok((accepted.seq, self.note_accepted(accepted.commit)))
+    }
+}
+
+impl State<EventFraming> {
+    pub(super) fn append_if<'a>(
+        &mut self,
+        condition: Option<&Condition>,
+        drafts: impl Drafts<'a, EventFraming>,
+    ) -> Result<Pending, AppendError> {
+        self.append_at(timestamp(), condition, drafts)
+    }
+
+    pub(super) fn append_at<'a>(
+        &mut self,
+        now: Timestamp,
+        condition: Option<&Condition>,
+        drafts: impl Drafts<'a, EventFraming>,
+    ) -> Result<Pending, AppendError> {
+        let Some(condition) = condition else {
+            return self
+                .append_with_timestamp(now, drafts)
+                .map(|(last, commit)| Pending::stored(last, Arc::clone(commit)));
+        };
+        match self.core()?.append_tagged_if(now, condition, drafts) {
+            Ok(accepted) => {
+                Ok(Pending::stored(accepted.seq, Arc::clone(self.note_accepted(accepted.commit))))
+            }
+            Err(ConditionError::Pending { seq, commit }) => {
+                Ok(Pending::conflict(seq, self.watch(Watch::Durable(commit))))
+            }
+            Err(error) => Err(AppendError::of_condition(error)),
+        }
+    }
+}

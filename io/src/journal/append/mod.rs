@@ -1,0 +1,67 @@
+//! All ways to append to a journal.
+//!
+//! Each append has two steps. First the core [accepts](accept) the records under the journal's lock, and assigns
+//! them to a commit. Then the caller waits for that [commit](super::commit). The modules differ in how it waits:
+//!
+//! | module | the caller | if too many bytes are pending, it |
+//! |---|---|---|
+//! | [`blocking`] | blocks, and may write the commit itself | blocks |
+//! | [`all`] | does the same, but only once for many records | blocks |
+//! | [`nowait`] | gets a ticket | gets [`AppendError::Full`] |
+//! | [`async_calls`] | awaits a ticket | awaits the oldest commit |
+
+// The reference of `Journal` follows this order.
+mod blocking;
+
+pub(crate) mod all;
+mod nowait;
+
+mod accept;
+mod async_calls;
+#[cfg(all(test, not(strandline_shuttle)))]
+mod tests;
+
+use std::ops::Range;
+
+use strandline_core::{Drafts, Framing, Seq, untagged};
+
+use crate::journal::error::AppendError;
+use crate::journal::{EventJournal, Journal};
+
+impl<F: Framing> Journal<F> {
+    /// Checks a record without appending it.
+    ///
+    /// # Errors
+    /// Returns an [`AppendError`] if the journal can never store the record, or does not accept records anymore.
+    pub fn check(&self, draft: F::Draft<'_>) -> Result<(), AppendError> {
+        self.check_tagged(untagged::<F>(&[draft]))
+    }
+
+    /// Checks an atomic batch without appending it.
+    ///
+    /// # Errors
+    /// Returns an [`AppendError`] if the journal can never store the batch, or has stopped.
+    #[doc(hidden)]
+    pub fn check_tagged<'a>(&self, drafts: impl Drafts<'a, F>) -> Result<(), AppendError> {
+        self.shared().process.check()?;
+        let mut state = self.shared().lock();
+        if let Some(poisoned) = state.poisoned() {
+            return Err(poisoned.into());
+        }
+        Ok(state.core()?.check_tagged(drafts)?)
+    }
+}
+
+impl EventJournal {
+    /// Returns the first exclusive end at or after `end` that does not divide an atomic batch.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn batch_end(&self, end: Seq) -> Seq {
+        self.with_view(|view| view.batch_end(end))
+    }
+}
+
+/// Returns the numbers of a batch of `len` records.
+pub(crate) const fn batch_range(last: Seq, len: usize) -> Range<Seq> {
+    Seq::new(last.next().get() - len as u64)..last.next()
+}

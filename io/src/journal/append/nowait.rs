@@ -1,0 +1,153 @@
+//! The appends that return a ticket instead of waiting for their commit.
+
+use std::sync::Arc;
+
+use strandline_core::{Condition, Drafts, EventDraft, EventFraming, Framing, Seq, untagged};
+
+use crate::clock::timestamp;
+use crate::journal::error::AppendError;
+use crate::journal::shared::{Parked, State};
+use crate::journal::ticket::{Pending, Ticket};
+use crate::journal::{EventJournal, Journal};
+
+impl<F: Framing> Journal<F> {
+    /// Appends a record without waiting for its commit. The journal commits the record soon, even if no
+    /// thread waits for the ticket. The ticket reports the outcome.
+    ///
+    /// # Errors
+    /// Returns [`AppendError::Full`] where [`append`](Self::append) would block until there is room. Other
+    /// errors are those of `append`.
+    pub fn append_nowait(&self, draft: F::Draft<'_>) -> Result<Ticket<F>, AppendError> {
+        self.append_atomic_nowait(&[draft])
+    }
+
+    /// Appends an [atomic batch](Self::append_atomic) without waiting for its commit. The ticket has the
+    /// number of the last record.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append_nowait`](Self::append_nowait).
+    pub fn append_atomic_nowait(&self, drafts: &[F::Draft<'_>]) -> Result<Ticket<F>, AppendError> {
+        self.append_with_ticket(|state| state.append_atomic(drafts))
+    }
+
+    /// Appends a record like [`append_nowait`](Self::append_nowait), but only if it gets the sequence number
+    /// `seq`. [`append_if_next`](Self::append_if_next) explains when to use this.
+    ///
+    /// # Errors
+    /// Returns [`AppendError::NotNext`] if the next sequence number is not `seq`. Other errors are those of
+    /// [`append_nowait`](Self::append_nowait).
+    pub fn append_nowait_if_next(&self, seq: Seq, draft: F::Draft<'_>) -> Result<Ticket<F>, AppendError> {
+        self.append_with_ticket(|state| state.append_if_next(seq, draft))
+    }
+
+    /// Appends a record like [`append_nowait`](Self::append_nowait), but only if the record of `earlier` was
+    /// not rolled back. So a record that depends on another one never survives without it.
+    ///
+    /// # Errors
+    /// Returns the error of the earlier record if it was rolled back. Other errors are those of
+    /// [`append_nowait`](Self::append_nowait).
+    pub fn append_nowait_after(
+        &self,
+        earlier: &Ticket<F>,
+        draft: F::Draft<'_>,
+    ) -> Result<Ticket<F>, AppendError> {
+        self.append_tagged_after(Some(earlier), untagged::<F>(&[draft]))
+    }
+
+    /// Works like [`append_nowait_after`](Self::append_nowait_after) for an atomic batch.
+    ///
+    /// # Errors
+    /// Returns the errors of that call.
+    #[doc(hidden)]
+    pub fn append_tagged_after<'a>(
+        &self,
+        earlier: Option<&Ticket<F>>,
+        drafts: impl Drafts<'a, F>,
+    ) -> Result<Ticket<F>, AppendError> {
+        self.append_with_ticket(|state| {
+            // Rollbacks happen under the lock, so the earlier record cannot be rolled back between this check
+            // and the append.
+            earlier.and_then(Ticket::has_failed).map_or(Ok(()), Err)?;
+            state.append_tagged(drafts)
+        })
+    }
+
+    /// Works like [`append_atomic_nowait`](Self::append_atomic_nowait), but only if the first record gets the
+    /// number `expected`.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append_nowait_if_next`](Self::append_nowait_if_next).
+    #[doc(hidden)]
+    pub fn append_tagged_at<'a>(
+        &self,
+        expected: Seq,
+        drafts: impl Drafts<'a, F>,
+    ) -> Result<Ticket<F>, AppendError> {
+        self.append_with_ticket(|state| state.check_next(expected).and_then(|()| state.append_tagged(drafts)))
+    }
+
+    /// Works like [`append_tagged_at`](Self::append_tagged_at) for a batch of the shared log.
+    ///
+    /// # Errors
+    /// Returns the errors of that call.
+    #[doc(hidden)]
+    pub fn append_replicated<'a>(
+        &self,
+        expected: Seq,
+        drafts: impl Drafts<'a, F>,
+    ) -> Result<Ticket<F>, AppendError> {
+        self.append_with_ticket(|state| {
+            state.check_next(expected)?;
+            let accepted = state.core()?.append_replicated(timestamp(), drafts)?;
+            Ok(Pending::stored(accepted.seq, Arc::clone(state.note_accepted(accepted.commit))))
+        })
+    }
+
+    /// Calls `accept` under the lock, and lets the housekeeping thread commit.
+    pub(super) fn append_with_ticket(
+        &self,
+        accept: impl FnOnce(&mut State<F>) -> Result<Pending, AppendError>,
+    ) -> Result<Ticket<F>, AppendError> {
+        let shared = self.shared();
+        let mut state = shared.try_lock()?;
+        let pending = accept(&mut state).map_err(|refused| shared.unless_forked(refused))?;
+        if !state.leading && (state.parked != Parked::Linger || state.commits.has_full_one()) {
+            shared.wake_housekeeping(&mut state);
+        }
+        drop(state);
+        Ok(Ticket::new(Arc::clone(shared), pending))
+    }
+}
+
+impl EventJournal {
+    /// Works like [`append_if`](Self::append_if) without waiting for the commit. The ticket has the number of
+    /// the last event. If the conflicting event is not durable yet, the ticket reports the conflict.
+    /// Without [`Config::index_events`](crate::Config::index_events), the first call blocks while it builds the
+    /// index. [`append_if_async`](Self::append_if_async) does not.
+    ///
+    /// # Errors
+    /// Returns [`AppendError::Full`] where `append_if` would block until there is room. Other errors are those
+    /// of `append_if`.
+    pub fn append_if_nowait(
+        &self,
+        condition: &Condition,
+        drafts: &[EventDraft<'_>],
+    ) -> Result<Ticket<EventFraming>, AppendError> {
+        self.append_tagged_nowait(Some(condition), untagged::<EventFraming>(drafts))
+    }
+
+    /// Works like [`append_tagged`](Self::append_tagged) without waiting for the commit.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append_if_nowait`](Self::append_if_nowait).
+    #[doc(hidden)]
+    pub fn append_tagged_nowait<'a>(
+        &self,
+        condition: Option<&Condition>,
+        drafts: impl Drafts<'a, EventFraming>,
+    ) -> Result<Ticket<EventFraming>, AppendError> {
+        let searched = self.search_sealed(condition)?;
+        let condition = searched.condition.as_ref().or(condition);
+        self.append_with_ticket(|state| state.append_if(condition, drafts))
+    }
+}
