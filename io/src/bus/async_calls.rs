@@ -9,7 +9,7 @@ use std::sync::Arc;
 use strandline_core::{Condition, EventDraft, HistoryId, Seq};
 
 use super::{
-    AckRequest, EventBus, EventBusError, Inner, SubscribeRequest, Subscriber, SubscriptionId, Urgency,
+    AckRequest, EventBus, EventBusError, SharedBus, SubscribeRequest, Subscriber, SubscriptionId, Urgency,
 };
 use crate::journal::error::AppendError;
 
@@ -88,7 +88,7 @@ impl EventBus {
     }
 }
 
-impl Inner {
+impl SharedBus {
     pub(super) async fn acknowledge_async(self: &Arc<Self>, ack: AckRequest) -> Result<(), EventBusError> {
         self.apply_acknowledgement(&mut *self.lock_open()?, ack, Urgency::Now)?;
         self.record_async(ack.connection.subscription).await

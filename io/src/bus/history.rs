@@ -38,6 +38,9 @@ impl EventBus {
     #[doc(hidden)]
     pub fn ignore_history(&self) {
         self.inner.lock().core.ignore_history();
-        self.inner.events.shared().lock().core().into_iter().for_each(|events| events.note_refilled());
+        let mut journal = self.inner.events.shared().lock();
+        if let Ok(events) = journal.core() {
+            events.note_refilled();
+        }
     }
 }

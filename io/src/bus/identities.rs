@@ -31,12 +31,12 @@ pub struct Identities {
     /// Only larger segments get a file.
     above: u64,
     /// Oldest first.
-    segments: Vec<Arc<Segment>>,
+    segments: Vec<Arc<SegmentIdentities>>,
     renewals: u32,
 }
 
 /// The identities of the first events of one segment, or of all.
-struct Segment {
+struct SegmentIdentities {
     events: Fingerprint,
     filter: OnceLock<IdentityFilter>,
     /// The identities, while they are in no file.
@@ -45,7 +45,7 @@ struct Segment {
     has_skipped: AtomicBool,
 }
 
-impl Segment {
+impl SegmentIdentities {
     fn new(events: Fingerprint) -> Arc<Self> {
         Arc::new(Self {
             events,
@@ -66,27 +66,34 @@ impl Segment {
         wanted: &[&Identity],
         from: Seq,
     ) -> Option<Vec<Option<Seq>>> {
-        let (disk, name) = (&**journal.performer().disk(), journal.performer().journal());
+        let disk = &**journal.performer().disk();
+        let name = journal.performer().journal();
         let file = disk.open(&SideFile::Identities.name(name, self.events.segment()), Access::Read).ok()?;
         if self.filter.get().is_none() {
-            let head = read(disk, &file, (0, IdentityHead::LEN))?;
+            let head = read(disk, &file, 0, IdentityHead::LEN)?;
             let head = IdentityHead::decode(&head, disk.len(&file).ok()?, self.events)?;
-            self.filter
-                .set(IdentityFilter::decode(head, read(disk, &file, (0, head.filter_end()))?)?)
-                .ok()?;
+            let bytes = read(disk, &file, 0, head.filter_end())?;
+            let filter = IdentityFilter::decode(head, bytes)?;
+            self.filter.set(filter).ok()?;
         }
+
         let filter = self.filter.get()?;
-        let find = |identity: &&Identity| match filter.may_have(identity) {
-            true => filter.find(identity, &read(disk, &file, filter.bucket(identity))?, from),
-            false => Some(None),
+        let find = |identity: &&Identity| {
+            if !filter.may_have(identity) {
+                return Some(None);
+            }
+            let (offset, len) = filter.bucket(identity);
+            let bucket = read(disk, &file, offset, len)?;
+            filter.find(identity, &bucket, from)
         };
         wanted.iter().map(find).collect()
     }
 }
 
-fn read(disk: &dyn Disk, file: &DiskFile, (offset, len): (u64, usize)) -> Option<Vec<u8>> {
+fn read(disk: &dyn Disk, file: &DiskFile, offset: u64, len: usize) -> Option<Vec<u8>> {
     let mut bytes = vec![0; len];
-    (read_full(disk, file, offset, &mut bytes).ok()? == len).then_some(bytes)
+    let read_len = read_full(disk, file, offset, &mut bytes).ok()?;
+    (read_len == len).then_some(bytes)
 }
 
 impl Identities {
@@ -95,7 +102,9 @@ impl Identities {
     pub fn new(journal: &dyn RunningJournal, identify: Identify, above: u64) -> Self {
         let segments = ask(journal, |core| {
             let all = core.view().segments().filter_map(|segment| segment.fingerprint());
-            all.filter_map(|events| events.before(core.view().durable_end())).map(Segment::new).collect()
+            all.filter_map(|events| events.before(core.view().durable_end()))
+                .map(SegmentIdentities::new)
+                .collect()
         });
         Self { identify, above, segments, renewals: 0 }
     }
@@ -122,13 +131,15 @@ impl Identities {
             let at = self.segments.binary_search_by_key(&events.segment(), |known| known.events.segment());
             let known = self.segments.get(at.ok()?)?;
             let is_retried = renewals == 0 && known.has_skipped.load(Ordering::Relaxed);
-            Some(if is_retried { Segment::new(known.events) } else { Arc::clone(known) })
+            Some(if is_retried { SegmentIdentities::new(known.events) } else { Arc::clone(known) })
         };
         let segments = ask(journal, |core| {
             let mut all = core.view().segments().filter_map(|segment| segment.fingerprint());
             let last = all.next_back().and_then(known);
-            let whole = |events| {
-                known(events).filter(|it| it.events == events).unwrap_or_else(|| Segment::new(events))
+            // A segment that has grown before it was sealed must be read again.
+            let whole = |events| match known(events) {
+                Some(segment) if segment.events == events => segment,
+                _ => SegmentIdentities::new(events),
             };
             Some(all.map(whole).chain(last).collect())
         });
@@ -160,7 +171,10 @@ impl Identities {
             let segments = core.without_side_file(SideFile::Identities, 0).map(|segment| segment.id());
             segments.chain(core.view().segments().next_back().map(|last| last.id())).collect()
         });
-        for segment in self.segments.iter().rev().filter(|it| unstored.contains(&it.events.segment())) {
+        for segment in self.segments.iter().rev() {
+            if !unstored.contains(&segment.events.segment()) {
+                continue;
+            }
             let mut table = segment.table.locked();
             let is_unread = segment.filter.get().is_none();
             if is_unread {
@@ -194,15 +208,21 @@ impl Identities {
         journal: &dyn RunningJournal,
         wanted: &[Identity],
     ) -> Result<Vec<Option<Seq>>, ReadError> {
-        let (from, mut found) = (ask(journal, |core| core.view().first()), vec![None; wanted.len()]);
+        let from = ask(journal, |core| core.view().first());
+        let mut found = vec![None; wanted.len()];
         for segment in self.segments.iter().filter(|segment| segment.events.end() > from) {
-            let open = found.iter_mut().zip(wanted).filter(|(seq, it)| seq.is_none() && segment.may_have(it));
+            let open = found
+                .iter_mut()
+                .zip(wanted)
+                .filter(|(seq, identity)| seq.is_none() && segment.may_have(identity));
             let (places, wanted): (Vec<_>, Vec<_>) = open.unzip();
             if wanted.is_empty() {
                 continue;
             }
             let numbers = self.find_in(journal, segment, &wanted, from)?;
-            places.into_iter().zip(numbers).for_each(|(place, seq)| *place = seq);
+            for (place, seq) in places.into_iter().zip(numbers) {
+                *place = seq;
+            }
         }
         Ok(found)
     }
@@ -211,7 +231,7 @@ impl Identities {
     fn find_in(
         &self,
         journal: &dyn RunningJournal,
-        segment: &Segment,
+        segment: &SegmentIdentities,
         wanted: &[&Identity],
         from: Seq,
     ) -> Result<Vec<Option<Seq>>, ReadError> {
@@ -224,14 +244,21 @@ impl Identities {
         if let Some(numbers) = segment.find_in_file(journal, wanted, from) {
             return Ok(numbers);
         }
-        let numbers = search(table.insert(self.build(journal, segment)?));
+
+        let built = self.build(journal, segment)?;
+        let numbers = search(table.insert(built));
         self.move_to_file(journal, segment, &mut table);
         Ok(numbers)
     }
 
     /// Reads the identities from the events.
-    fn build(&self, journal: &dyn RunningJournal, segment: &Segment) -> Result<IdentityTable, ReadError> {
-        let (performer, id) = (journal.performer(), segment.events.segment());
+    fn build(
+        &self,
+        journal: &dyn RunningJournal,
+        segment: &SegmentIdentities,
+    ) -> Result<IdentityTable, ReadError> {
+        let performer = journal.performer();
+        let id = segment.events.segment();
         let view = ask(journal, |core| core.view().segments().find(|view| view.id() == id).cloned());
         let mut builder = IdentityBuilder::new(view, segment.events, self.identify);
         let mut files = SegmentReader::of(performer);
@@ -242,6 +269,7 @@ impl Identities {
                 read => read,
             })?;
         }
+
         let table = builder.finish();
         if table.has_skipped() && segment.events.end() > ask(journal, |core| core.view().first()) {
             segment.has_skipped.store(true, Ordering::Relaxed);
@@ -258,16 +286,22 @@ impl Identities {
     fn move_to_file(
         &self,
         journal: &dyn RunningJournal,
-        segment: &Segment,
+        segment: &SegmentIdentities,
         table: &mut Option<IdentityTable>,
     ) -> bool {
         let is_wanted = ask(journal, |core| core.may_write_identities(segment.events, self.above));
+        let Some(in_memory) = table else { return false };
         // The filter in memory must describe the file.
-        let same = table.as_ref().filter(|table| is_wanted && segment.filter.get() == Some(table.filter()));
-        let file = (segment.events.segment(), SideFile::Identities);
-        let is_stored =
-            same.and_then(IdentityTable::encode).is_some_and(|(len, parts)| store(journal, file, len, parts));
-        table.take_if(|_| is_stored).is_some()
+        if !is_wanted || segment.filter.get() != Some(in_memory.filter()) {
+            return false;
+        }
+
+        let Some((len, parts)) = in_memory.encode() else { return false };
+        let is_stored = store(journal, segment.events.segment(), SideFile::Identities, len, parts);
+        if is_stored {
+            *table = None;
+        }
+        is_stored
     }
 }
 
@@ -286,8 +320,12 @@ impl EventBus {
     #[doc(hidden)]
     #[must_use]
     pub fn identities(&self, identify: Identify) -> Option<(Identities, SharedJournal)> {
-        let (budget, journal) = (self.inner.budget, Arc::clone(self.events().shared()));
-        let above = Some(budget.side_files_above).filter(|above| budget.event_segment > *above)?;
+        let budget = self.inner.budget;
+        let journal = Arc::clone(self.events().shared());
+        let above = budget.side_files_above;
+        if budget.event_segment <= above {
+            return None;
+        }
         Some((Identities::new(&*journal, identify, above), journal))
     }
 }

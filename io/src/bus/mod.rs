@@ -99,25 +99,25 @@ pub use crate::deprecated::{EventJournal, Subscribe, Subscription};
 /// [`Received::Closed`].
 #[derive(Clone)]
 pub struct EventBus {
-    inner: Arc<Inner>,
+    inner: Arc<SharedBus>,
     /// Closes the bus when the last handle is dropped.
-    _closer: Arc<Closer>,
+    _closer: Arc<BusCloser>,
 }
 
 /// The state that handles, subscribers and the retention thread share.
-struct Inner {
+struct SharedBus {
     events: EventJournal,
     records: RecordJournal,
     budget: Budget,
     /// Whether the bus drops old events although no caller has asked for that.
     has_default_size: bool,
-    state: Mutex<State>,
+    state: Mutex<BusState>,
     retention_thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 /// The state behind the lock of the bus. To prevent deadlocks, this lock is taken before the lock of either
 /// journal.
-struct State {
+struct BusState {
     core: Core,
     records: Records,
     retention_thread: Option<ThreadId>,
@@ -128,8 +128,8 @@ struct State {
     ended: Option<Result<(), EventBusError>>,
 }
 
-struct Closer {
-    inner: Arc<Inner>,
+struct BusCloser {
+    inner: Arc<SharedBus>,
 }
 
 impl EventBus {
@@ -200,6 +200,7 @@ impl EventBus {
             Ok(state) => state,
             Err(error) => return vec![Err(error); positions.len()],
         };
+
         let mut ids = Vec::with_capacity(positions.len());
         let mut acknowledge = |(name, sequence): &(&str, Seq)| {
             let Some(id) = state.core.find(name) else {
@@ -210,6 +211,7 @@ impl EventBus {
             Ok(self.inner.events.with_view(acknowledge)?)
         };
         let results: Vec<_> = positions.iter().map(&mut acknowledge).collect();
+
         // When the record of one of them is durable, those of all others are too.
         let unrecorded = ids.into_iter().find(|id| !state.core.is_recorded(*id));
         if unrecorded.is_none() {
@@ -291,7 +293,8 @@ impl EventBus {
             let to = self.inner.events.first();
             return RetentionPlan { to, events: 0, reason: TrimReason::Requested, losses: Vec::new() };
         }
-        let (occupied, state) = (self.inner.occupied(), self.inner.lock());
+        let occupied = self.inner.occupied();
+        let state = self.inner.lock();
         self.inner.events.with_view(|events| state.core.plan_trim(limits, timestamp(), events, occupied))
     }
 
@@ -305,7 +308,9 @@ impl EventBus {
         let mut state = self.inner.lock_open()?;
         self.inner.events.with_view(|events| state.core.trim_to(first, timestamp(), events));
         drop(state);
-        // If its records find no space, in this thread or another, the trim is due in the next round without them.
+
+        // The records of the gaps may find no space, whichever thread appends them. The next round then trims without
+        // waiting for them.
         loop {
             match self.inner.apply_retention() {
                 Ok(()) | Err(EventBusError::NoSpace) => {}
@@ -321,7 +326,8 @@ impl EventBus {
     /// Returns how many events were dropped for this reason since the bus was opened.
     #[must_use]
     pub fn dropped_events(&self, reason: TrimReason) -> u64 {
-        self.inner.try_lock().ok().and_then(|state| state.dropped.get(&reason).copied()).unwrap_or(0)
+        let Ok(state) = self.inner.try_lock() else { return 0 };
+        state.dropped.get(&reason).copied().unwrap_or(0)
     }
 
     /// Returns the reason if the bus stopped after a failure. If one of its journals fails, the whole bus
@@ -338,8 +344,9 @@ impl EventBus {
     /// # Errors
     /// Returns a [`BackupError`] if a segment cannot be read or copied, or the directory holds another bus.
     pub fn backup(&self, destination: impl AsRef<Path>) -> Result<BusBackup, BackupError> {
-        let Inner { events, records, .. } = &*self.inner;
-        let disk = events.durable_on(&records.durable_on(events.shared().performer.disk())?)?;
+        let SharedBus { events, records, .. } = &*self.inner;
+        let disk = records.durable_on(events.shared().performer.disk())?;
+        let disk = events.durable_on(&disk)?;
         // Copy the subscriptions first. An old position only repeats some events, but a position after the
         // last copied event would cause a gap.
         let [subscriptions, events] =
@@ -372,8 +379,8 @@ pub struct BusBackup {
     pub subscriptions: BackupReport,
 }
 
-impl Inner {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl SharedBus {
+    fn lock(&self) -> MutexGuard<'_, BusState> {
         self.events.shared().process.lock(&self.state)
     }
 
@@ -382,20 +389,25 @@ impl Inner {
     }
 
     /// Takes the lock, unless this process is a fork.
-    fn try_lock(&self) -> Result<MutexGuard<'_, State>, Poisoned> {
-        self.check_process().map(|()| self.lock())
+    fn try_lock(&self) -> Result<MutexGuard<'_, BusState>, Poisoned> {
+        self.check_process()?;
+        Ok(self.lock())
     }
 
     /// Takes the lock for a change. This fails if the bus is closing, because it may no longer record the
     /// change.
-    fn lock_open(&self) -> Result<MutexGuard<'_, State>, EventBusError> {
-        Some(self.try_lock()?).filter(|state| !state.closing).ok_or(EventBusError::Closed)
+    fn lock_open(&self) -> Result<MutexGuard<'_, BusState>, EventBusError> {
+        let state = self.try_lock()?;
+        if state.closing {
+            return Err(EventBusError::Closed);
+        }
+        Ok(state)
     }
 
     /// Passes an acknowledgement to the state machine, without recording it.
     fn apply_acknowledgement(
         &self,
-        state: &mut State,
+        state: &mut BusState,
         ack: AckRequest,
         urgency: Urgency,
     ) -> Result<Acknowledged, EventBusError> {
@@ -429,7 +441,7 @@ impl Inner {
     }
 }
 
-impl Drop for Closer {
+impl Drop for BusCloser {
     fn drop(&mut self) {
         if self.inner.check_process().is_err() {
             // The handle of the parent's retention thread is not valid here, so it must not be dropped.

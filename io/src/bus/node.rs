@@ -25,7 +25,8 @@ impl EventBus {
         }
         state.core.record_now();
         self.inner.record(state, None)?;
-        self.inner.await_records()?.then_some(()).ok_or(EventBusError::NoSpace)
+        let are_durable = self.inner.await_records()?;
+        if are_durable { Ok(()) } else { Err(EventBusError::NoSpace) }
     }
 
     /// Whether the bus drops old events only because that is the default.
@@ -35,7 +36,7 @@ impl EventBus {
         self.inner.has_default_size
     }
 
-    /// Returns what tells this bus from those at the other addresses of a client.
+    /// Returns the identity by which a client with several addresses distinguishes this bus from others.
     #[doc(hidden)]
     #[must_use]
     pub fn identity(&self) -> Identity {

@@ -10,7 +10,7 @@ use strandline_core::{JournalName, Report, Retention};
 
 use super::opening::{OpenedBus, open_bus};
 use super::recording::Records;
-use super::{BusOpenError, BusSettings, Closer, EventBus, Inner, State};
+use super::{BusCloser, BusOpenError, BusSettings, BusState, EventBus, SharedBus};
 use crate::clock::{seeded, timestamp};
 use crate::journal::side_files::IndexFiles;
 use crate::journal::{EVENT_JOURNAL, Journal};
@@ -44,11 +44,11 @@ impl EventBus {
     /// size limit. A failed open loses no events and no acknowledgements.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, BusOpenError> {
         let directory = Directory::open(path).map_err(OpenError::from)?;
-        Ok(Self::open_limited(&directory, BusSettings::default(), LimitsFrom::Given(BusLimits::default()))?.0)
+        let limits = LimitsFrom::Given(BusLimits::default());
+        let (bus, _report) = Self::open_limited(&directory, BusSettings::default(), limits)?;
+        Ok(bus)
     }
-}
 
-impl EventBus {
     /// Opens the bus of a directory, or creates one.
     ///
     /// # Errors
@@ -70,25 +70,30 @@ impl EventBus {
     ) -> Result<(Self, BusReport), BusOpenError> {
         let settings = BusSettings { events: seeded(settings.events), ..settings };
         let lease = |name| Ok::<_, OpenError>(directory.lease(&JournalName::parse(name)?)?);
-        let (records_lease, events_lease) = (lease(SUBSCRIPTIONS)?, lease(EVENT_JOURNAL)?);
+        let records_lease = lease(SUBSCRIPTIONS)?;
+        let events_lease = lease(EVENT_JOURNAL)?;
         let OpenedBus { events, records, restore, budget, has_chosen_size } =
             open_bus(directory.disk(), &settings, limits, SizeRules::default())?;
+
         let index_files = IndexFiles { above: budget.side_files_above, is_left_to_bus: true };
         let no_files = IndexFiles { above: u64::MAX, ..index_files };
         let (records, subscriptions) =
             Journal::start(records, records_lease, &budget.records_config(&settings.events), no_files)?;
         let (events, report) =
             Journal::start(events, events_lease, &budget.events_config(&settings.events), index_files)?;
+
         let config = budget.config;
-        let (own, default) = (config.retention, Retention::default());
+        let own = config.retention;
+        let default = Retention::default();
         let drops_by_default =
             own.bytes_max == default.bytes_max || own.compact_above == default.compact_above;
         events.shared().drops_by_default.store(drops_by_default, Ordering::Relaxed);
+
         let mut core = events.with_view(|view| restore.start(config, events.monotonic(), timestamp(), view));
         if settings.may_drop_at_open {
             core.allow_retention();
         }
-        let state = Mutex::new(State {
+        let state = Mutex::new(BusState {
             core,
             records: Records::default(),
             retention_thread: None,
@@ -97,7 +102,7 @@ impl EventBus {
             ended: None,
         });
         let has_default_size = drops_by_default && !has_chosen_size;
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(SharedBus {
             events,
             records,
             budget,
@@ -105,10 +110,25 @@ impl EventBus {
             state,
             retention_thread: Mutex::new(None),
         });
+
+        inner.connect_journals();
+        inner.record_opening_gaps()?;
+        inner.apply_retention()?;
+        inner.start_retention_thread()?;
+
+        let closer = Arc::new(BusCloser { inner: Arc::clone(&inner) });
+        let report = BusReport { events: report, subscriptions };
+        Ok((Self { inner, _closer: closer }, report))
+    }
+}
+
+impl SharedBus {
+    /// Lets the bus react when one of its journals stops, or is trimmed directly.
+    fn connect_journals(self: &Arc<Self>) {
         // If the journal `subscriptions` stops after a failure, stop the journal of events too.
         // Without the journal `subscriptions`, a bus can neither deliver gaps nor drop events.
-        let stops = Arc::downgrade(inner.events.shared());
-        inner.records.on_stop(move |poisoned| {
+        let stops = Arc::downgrade(self.events.shared());
+        self.records.on_stop(move |poisoned| {
             if let Some(events) = stops.upgrade() {
                 events.stop(match poisoned {
                     Poisoned::Disk(poison) => Poisoned::Subscriptions(poison),
@@ -116,28 +136,28 @@ impl EventBus {
                 });
             }
         });
-        let bus = Arc::downgrade(&inner);
-        let prepare = move |to| bus.upgrade().map_or(to, |bus| bus.prepare_trim(to));
-        inner.events.shared().before_trim.get_or_init(|| Box::new(prepare));
 
-        // If event files were lost, subscribers get gaps. Record these gaps before the first new event.
-        inner.record(inner.lock(), None)?;
-        inner
-            .events
-            .shared()
-            .performer
-            .note_gaps_recorded()
-            .map_err(ListingError::Io)
-            .map_err(OpenError::from)?;
-        inner.apply_retention()?;
+        let bus = Arc::downgrade(self);
+        let prepare = move |to| bus.upgrade().map_or(to, |bus| bus.prepare_trim(to));
+        self.events.shared().before_trim.get_or_init(|| Box::new(prepare));
+    }
+
+    /// If event files were lost, subscribers get gaps. This records these gaps before the first new event.
+    fn record_opening_gaps(&self) -> Result<(), BusOpenError> {
+        self.record(self.lock(), None)?;
+        let noted = self.events.shared().performer.note_gaps_recorded();
+        noted.map_err(ListingError::Io).map_err(OpenError::from)?;
+        Ok(())
+    }
+
+    fn start_retention_thread(self: &Arc<Self>) -> Result<(), BusOpenError> {
         let standby = Standby::get(&FOR_BUSES).map_err(BusOpenError::Thread)?;
-        inner.events.shared().lock().retention.shifts = Some(Shifts::new(standby));
-        let for_thread = Arc::clone(&inner);
+        self.events.shared().lock().retention.shifts = Some(Shifts::new(standby));
+
+        let for_thread = Arc::clone(self);
         let thread = thread::spawn("strandline-bus".into(), move || for_thread.run());
         let thread = thread.map_err(BusOpenError::Thread)?;
-        *inner.retention_thread.locked() = Some(thread);
-        let closer = Arc::new(Closer { inner: Arc::clone(&inner) });
-        let report = BusReport { events: report, subscriptions };
-        Ok((Self { inner, _closer: closer }, report))
+        *self.retention_thread.locked() = Some(thread);
+        Ok(())
     }
 }

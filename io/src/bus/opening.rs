@@ -48,8 +48,10 @@ pub fn open_bus(
     from: LimitsFrom,
     rules: SizeRules,
 ) -> Result<OpenedBus, BusOpenError> {
-    let [name, records_name] = [EVENT_JOURNAL, SUBSCRIPTIONS].map(JournalName::own);
+    let name = JournalName::own(EVENT_JOURNAL);
+    let records_name = JournalName::own(SUBSCRIPTIONS);
     finish_switch(&**disk).map_err(OpenError::from)?;
+
     let mut manifests = Vec::new();
     for journal in [&name, &records_name] {
         let manifest = read_manifest(&**disk, journal).map_err(ListingError::Io).map_err(OpenError::from)?;
@@ -66,13 +68,13 @@ pub fn open_bus(
     let records =
         Examined::<RecordFraming>::new(disk, &records_name, budget.records_config(&settings.events))
             .map_err(BusOpenError::from_subscriptions)?;
-    let mut restore =
-        read_subscriptions(OfflineReader::of(disk, &records_name, &records.view, records.view.first()))??;
+    let reader = OfflineReader::of(disk, &records_name, &records.view, records.view.first());
+    let mut restore = read_subscriptions(reader)??;
     let events = Examined::<EventFraming>::new(disk, &name, config.clone())?;
     check_bus(&events.view, &records.survey, (&budget, limits), settings.may_drop_at_open)
         .map_err(|refusal| refused(refusal, events.view.first()))?;
     if let Some(limits) = keeps_all(&events.view, [&events.survey, &records.survey], limits)
-        .filter(|_| !settings.may_drop_at_open)
+        && !settings.may_drop_at_open
     {
         tracing::info!(
             "{EVENT_JOURNAL}: this journal was not a bus, so it keeps all events until you set a size limit"
@@ -80,7 +82,7 @@ pub fn open_bus(
         drop((events, records));
         return open_bus(disk, settings, LimitsFrom::Given(limits), rules);
     }
-    // With a manifest, such a loss is a fault.
+    // Without a manifest, missing subscriptions get only a warning. With one, their loss is a fault.
     if records.survey.files.is_empty() && events.view.bytes() > 0 && events.survey.manifest.is_none() {
         tracing::warn!(
             "{SUBSCRIPTIONS}: the files are missing, although there are events; the bus opens without durable subscriptions. If it had any, restore the files from a copy"
@@ -93,11 +95,8 @@ pub fn open_bus(
     restore.set_own_manifest(&records_opening.manifest);
     let records = records.recover(records_opening)?;
     let mut events = events.recover(opening)?;
-    unless_short(events.performer.note(Keeper::note_subscriptions)).map_err(step_failed(
-        &name,
-        "write the manifest for",
-        SegmentId(events.report.end),
-    ))?;
+    let noted = unless_short(events.performer.note(Keeper::note_subscriptions));
+    noted.map_err(step_failed(&name, "write the manifest for", SegmentId(events.report.end)))?;
 
     let splits = Split::for_bus(events.core.view(), &budget);
     if !splits.is_empty() && config.verify == Verify::Tail {
@@ -112,6 +111,7 @@ pub fn open_bus(
             ..open_journal(disk, &name, config, intent)?
         };
     }
+
     adopt_side_files(&mut events, budget.side_files_above);
     if let Some(manifest) = events.performer.stored_manifest() {
         restore.set_history(manifest.history, manifest.reused_from);

@@ -1,6 +1,6 @@
 //! Performs the requests of the bus's state machine and reports the results to it.
 
-use super::{BusRequest, Core, EventBusError, Inner, RecordId, State, SubscriptionId};
+use super::{BusRequest, BusState, Core, EventBusError, RecordId, SharedBus, SubscriptionId};
 use crate::journal::error::{AppendError, FlushError};
 use crate::journal::ticket::Ticket;
 use crate::sync::MutexGuard;
@@ -46,21 +46,22 @@ pub trait Recorder {
     fn perform(&mut self) -> Result<Option<(RecordId, Self::Ticket)>, EventBusError> {
         let mut newest = None;
         let now = self.now();
-        while let Some(request) = self.parts().0.poll_request(now) {
-            let next = self.parts().1.next;
+        while let Some(request) = core_of(self).poll_request(now) {
+            let next = records_of(self).next;
             match request {
                 BusRequest::Record { id, payload } => match self.append(next, &payload) {
                     Ok((seq, ticket)) => {
                         let (core, records) = self.parts();
                         core.handle_accepted(id, seq);
-                        (records.next, records.asked) = (Some(seq.next()), id);
+                        records.next = Some(seq.next());
+                        records.asked = id;
                         newest = Some((id, ticket));
                     }
                     // Earlier records were rolled back, but the thread that waits for them has not reported
                     // this yet. Try again, because there may be space now.
                     Err(AppendError::NotNext { .. }) => {
                         handle_lost(self);
-                        self.parts().0.record_now();
+                        core_of(self).record_now();
                     }
                     Err(error) => {
                         handle_lost(self);
@@ -77,9 +78,9 @@ pub trait Recorder {
     /// Takes the outcome of a ticket. Threads report their outcomes in any order.
     fn handle_outcome(&mut self, id: RecordId, is_durable: bool) {
         if is_durable {
-            self.parts().0.handle_recorded(id);
+            core_of(self).handle_recorded(id);
             self.with_records(Core::snapshot_if_outdated);
-        } else if id > self.parts().1.lost {
+        } else if id > records_of(self).lost {
             handle_lost(self);
         }
     }
@@ -87,24 +88,40 @@ pub trait Recorder {
     /// Takes the end of a flush, and the progress `before` it. Returns whether those records are durable, or
     /// `None` if other records may have reused their numbers.
     fn handle_flushed(&mut self, before: Records) -> Option<bool> {
-        let end = before.next.filter(|_| self.parts().1.lost == before.lost)?;
+        let end = before.next?;
+        if records_of(self).lost != before.lost {
+            return None;
+        }
+
         let are_durable = self.with_records(|_, records| records.durable_end() >= end);
         self.handle_outcome(before.asked, are_durable);
         Some(are_durable)
     }
 }
 
+fn core_of(bus: &mut (impl Recorder + ?Sized)) -> &mut Core {
+    let (core, _) = bus.parts();
+    core
+}
+
+fn records_of(bus: &mut (impl Recorder + ?Sized)) -> &Records {
+    let (_, records) = bus.parts();
+    records
+}
+
 /// Reports to the state machine that all records are lost that are not known to be durable.
 fn handle_lost(bus: &mut (impl Recorder + ?Sized)) {
-    let (now, (core, records)) = (bus.now(), bus.parts());
-    (records.next, records.lost) = (None, records.asked);
+    let now = bus.now();
+    let (core, records) = bus.parts();
+    records.next = None;
+    records.lost = records.asked;
     core.handle_refused(now);
     bus.announce_loss();
 }
 
 struct LockedBus<'a> {
-    inner: &'a Inner,
-    state: &'a mut State,
+    inner: &'a SharedBus,
+    state: &'a mut BusState,
 }
 
 impl Recorder for LockedBus<'_> {
@@ -135,7 +152,8 @@ impl Recorder for LockedBus<'_> {
         let new_first = self.inner.events.first();
         let events = first.until(new_first);
         if events > 0 {
-            let (last, reason) = (new_first.previous(), reason.label());
+            let last = new_first.previous();
+            let reason = reason.label();
             tracing::info!("dropped {events} events, {first} to {last}; reason: {reason}");
         }
         *self.state.dropped.entry(reason).or_default() += events;
@@ -151,12 +169,12 @@ impl Recorder for LockedBus<'_> {
     }
 }
 
-impl Inner {
+impl SharedBus {
     /// Records all changes of subscriptions and blocks until they are durable. With a `subscription`, it
     /// records nothing if all changes of that subscription are durable already.
     pub(super) fn record<'a>(
         &'a self,
-        mut state: MutexGuard<'a, State>,
+        mut state: MutexGuard<'a, BusState>,
         subscription: Option<SubscriptionId>,
     ) -> Result<(), EventBusError> {
         if subscription.is_some_and(|id| state.core.is_recorded(id)) {
@@ -164,6 +182,7 @@ impl Inner {
             self.events.notify_readers();
             return Ok(());
         }
+
         let mut nothing_appended = true;
         loop {
             let performed = LockedBus { inner: self, state: &mut state }.perform();
@@ -182,8 +201,13 @@ impl Inner {
                 return Err(EventBusError::from_append(error));
             }
         }
+
         // If this call recorded anything, all earlier records are durable as well.
-        let Some(id) = subscription.filter(|_| nothing_appended) else { return Ok(()) };
+        if !nothing_appended {
+            return Ok(());
+        }
+        // Another thread may have appended the record of this subscription.
+        let Some(id) = subscription else { return Ok(()) };
         if self.await_records()? || self.lock().core.is_recorded(id) {
             return Ok(());
         }

@@ -6,13 +6,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use strandline_core::bus::RetentionPlan;
-use strandline_core::{DiskUsage, JournalName, Monotonic, Seq};
+use strandline_core::{DiskUsage, JournalName, Seq};
 
 use super::open::SUBSCRIPTIONS;
-use super::{EventBusError, Inner};
+use super::{EventBusError, SharedBus};
 use crate::clock::timestamp;
 use crate::disk::Disk;
 use crate::journal::EVENT_JOURNAL;
+use crate::journal::changes::{RetentionAlarm, RetentionThread};
 use crate::journal::side_files::tend_index;
 use crate::store::files::listing::{entries, files_in};
 #[cfg(test)]
@@ -21,7 +22,7 @@ use crate::sync::{Locked, thread};
 use crate::threads::shifts::{Duty, Shifts};
 use crate::threads::standby::Turn;
 
-impl Duty for Inner {
+impl Duty for SharedBus {
     type Progress = ();
 
     fn thread_name(&self) -> String {
@@ -37,18 +38,18 @@ impl Duty for Inner {
     /// the thread still records acknowledgements.
     fn run(self: &Arc<Self>) {
         self.lock().retention_thread = Some(thread::current().id());
-        while self.step(true) != Turn::Done {}
+        while self.step(RetentionThread::Own) != Turn::Done {}
     }
 
     fn take_turn(self: &Arc<Self>, (): &mut ()) -> Turn {
-        self.step(false)
+        self.step(RetentionThread::Standby)
     }
 }
 
-impl Inner {
+impl SharedBus {
     /// Waits for the next work of the retention thread, and does it.
-    fn step(self: &Arc<Self>, may_block: bool) -> Turn {
-        let Some(next) = self.next_deadline() else {
+    fn step(self: &Arc<Self>, thread: RetentionThread) -> Turn {
+        let Some(alarm) = self.next_alarm() else {
             let _ = self.end();
             self.with_shifts(Shifts::end);
             return Turn::Done;
@@ -59,7 +60,7 @@ impl Inner {
                 shifts.start(inner);
             }
         });
-        let turn = self.events.wait_for_retention_work(next, may_block, resume);
+        let turn = self.events.wait_for_retention_work(alarm, thread, resume);
         if turn == Turn::Worked {
             self.make_room();
             while tend_index(&**self.events.shared(), self.budget.side_files_above) {
@@ -76,19 +77,21 @@ impl Inner {
     /// Returns when to apply the retention policy next. If a new durable event can change that time, it also
     /// returns the current end of the events, so that the caller notices the event. Returns `None` once the
     /// bus is closed.
-    fn next_deadline(&self) -> Option<(Option<Monotonic>, Option<Seq>)> {
+    fn next_alarm(&self) -> Option<RetentionAlarm> {
         let state = self.lock();
         match (state.closing, self.events.is_over()) {
             (false, false) => {}
-            (false, true) => return Some((state.core.record_deadline(), None)),
+            (false, true) => {
+                return Some(RetentionAlarm { deadline: state.core.record_deadline(), saw: None });
+            }
             // During a close, the thread only makes room for events that were accepted before.
-            (true, false) => return Some((None, None)),
+            (true, false) => return Some(RetentionAlarm::default()),
             (true, true) => return None,
         }
         let now = self.events.monotonic();
         Some(self.events.with_view(|events| {
             let saw = state.core.awaits_events(events).then(|| events.durable_end());
-            (state.core.next_deadline(now, events), saw)
+            RetentionAlarm { deadline: state.core.next_deadline(now, events), saw }
         }))
     }
 
@@ -107,9 +110,10 @@ impl Inner {
         // If the disk panics, the journal is already poisoned. Catch the panic, because events that wait for
         // room must still be refused.
         let applied = catch_unwind(AssertUnwindSafe(|| self.apply_retention()));
-        if let Some(first) = waiting
-            && (!matches!(applied, Ok(Ok(()))) || !self.lock().core.is_trimming())
-        {
+
+        let Some(first) = waiting else { return };
+        let may_get_room = matches!(applied, Ok(Ok(()))) && self.lock().core.is_trimming();
+        if !may_get_room {
             self.events.refuse_waiting(first);
         }
     }
@@ -130,6 +134,7 @@ impl Inner {
             if !was_trimming {
                 return Ok(());
             }
+
             let is_unfinished = self.lock().core.is_trimming();
             let can_continue = match is_unfinished {
                 // Another thread is recording the losses of this trim, or the bus will try again to record
@@ -189,11 +194,13 @@ impl Inner {
             self.events.wake_retention();
             return Ok(self.events.close()?);
         }
+
         // Flush first, because a closing journal makes no room for waiting events. Ignore the result, because
         // the publishers of these events receive the errors.
         let _ = self.events.flush();
         let events = self.events.close();
         self.events.wake_retention();
+
         // A second caller of `close` also waits here for the end.
         let mut thread = self.retention_thread.locked();
         if let Some(thread) = thread.take() {
@@ -204,6 +211,7 @@ impl Inner {
         if let Some(running) = self.with_shifts(|shifts| shifts.running()) {
             running.await_none();
         }
+
         let ended = self.end();
         events?;
         ended
@@ -241,6 +249,7 @@ impl Inner {
 pub fn other_bytes(disk: &dyn Disk) -> Option<u64> {
     let entries = entries(disk).ok()?;
     let files = |name| files_in(&entries, &JournalName::own(name)).ok();
-    let (events, records) = (files(EVENT_JOURNAL)?, files(SUBSCRIPTIONS)?);
+    let events = files(EVENT_JOURNAL)?;
+    let records = files(SUBSCRIPTIONS)?;
     Some(events.other_bytes + records.other_bytes + records.listing.bytes())
 }

@@ -10,8 +10,8 @@ use strandline_core::bus::{ConnectionStatus, Delivery};
 use strandline_core::{HistoryId, ReadError, ReadRequest, Seq};
 
 use super::{
-    AckRequest, ConnectionId, EventBatch, EventBusError, Inner, State, SubscribeRequest, SubscriptionGap,
-    SubscriptionId, Urgency,
+    AckRequest, BusState, ConnectionId, EventBatch, EventBusError, SharedBus, SubscribeRequest,
+    SubscriptionGap, SubscriptionId, Urgency,
 };
 use crate::clock::timestamp;
 use crate::journal::changes::Observed;
@@ -48,7 +48,7 @@ pub enum Received {
 /// Dropping it disconnects the subscriber, and does not wait for the disk. A durable subscription keeps its
 /// position.
 pub struct Subscriber {
-    inner: Arc<Inner>,
+    inner: Arc<SharedBus>,
     connection: ConnectionId,
     files: SegmentReader,
     background: BackgroundRead,
@@ -58,7 +58,7 @@ pub struct Subscriber {
 
 impl Subscriber {
     pub(super) fn begin(
-        inner: &Arc<Inner>,
+        inner: &Arc<SharedBus>,
         request: SubscribeRequest,
         followed: Option<HistoryId>,
     ) -> Result<Self, EventBusError> {
@@ -71,8 +71,8 @@ impl Subscriber {
 
     /// Connects a subscriber without recording its subscription.
     pub(super) fn connect(
-        inner: &Arc<Inner>,
-        state: &mut State,
+        inner: &Arc<SharedBus>,
+        state: &mut BusState,
         request: SubscribeRequest,
         followed: Option<HistoryId>,
     ) -> Result<Self, EventBusError> {
@@ -80,7 +80,8 @@ impl Subscriber {
         let connection = inner
             .events
             .with_view(|events| state.core.subscribe_in(timestamp(), request, followed, events))?;
-        if let Some(count @ 1..) = state.core.connection_status(connection).map(|status| status.given_up) {
+        let count = state.core.connection_status(connection).map_or(0, |status| status.given_up);
+        if count > 0 {
             tracing::warn!("subscription {name:?}: its new filter gives up {count} waiting events");
         }
         Ok(Self {
@@ -230,7 +231,7 @@ impl Subscriber {
 
     /// Returns the next step without waiting or reading.
     fn step(&mut self) -> SubscriberStep {
-        let (delivery, seen, is_over) = self.poll();
+        let Polled { delivery, seen, is_over } = self.poll();
         // Free the read buffer of 256 KiB after the last old event, because new events come from memory.
         match &delivery {
             Delivery::Read(_) => {}
@@ -254,12 +255,12 @@ impl Subscriber {
         SubscriberStep::Received(received)
     }
 
-    fn poll(&self) -> (Delivery, Observed, bool) {
+    fn poll(&self) -> Polled {
         let mut state = self.inner.lock();
         let closing = state.closing;
         let journal = self.inner.events.shared().lock();
         let delivery = state.core.poll_delivery(self.connection, journal.view());
-        (delivery, journal.observed(), closing || journal.is_over())
+        Polled { delivery, seen: journal.observed(), is_over: closing || journal.is_over() }
     }
 
     /// Returns [`Poll::Ready`] if the journal differs from `seen`.
@@ -281,6 +282,14 @@ impl Subscriber {
         }
         Ok(())
     }
+}
+
+/// A delivery, and the state of the journal at the same moment.
+struct Polled {
+    delivery: Delivery,
+    seen: Observed,
+    /// Whether the bus is closing or has stopped.
+    is_over: bool,
 }
 
 enum SubscriberStep {

@@ -26,8 +26,13 @@ impl<F: Framing> DiskLayer for Durable<F> {
     }
 
     fn list(&self) -> io::Result<Vec<Entry>> {
-        let (name, mut entries) = (self.journal.performer.journal(), self.disk.list()?);
-        entries.retain(|entry| !matches!(FileKind::of(&entry.name), FileKind::Segment { journal, .. } if journal == *name));
+        let name = self.journal.performer.journal();
+        let mut entries = self.disk.list()?;
+        entries.retain(|entry| match FileKind::of(&entry.name) {
+            FileKind::Segment { journal, .. } => journal != *name,
+            _ => true,
+        });
+
         let plan = self.journal.lock().core().map_err(io::Error::other)?.backup_plan();
         entries.extend(plan.segments.into_iter().map(|(id, len)| Entry {
             name: name.segment_file(id),
@@ -57,7 +62,9 @@ pub(crate) fn backup_open<const N: usize>(
 ) -> Result<[BackupReport; N], BackupError> {
     let mut request = CopyRequest::new(CopyKind::Backup);
     request.open_journals = Some(journals.map(Clone::clone).to_vec());
-    let copies = request.run(disk, &Destination::open(destination, disk.location())?)?.logged();
+    let destination = Destination::open(destination, disk.location())?;
+    let copies = request.run(disk, &destination)?.logged();
+
     let copy = |name: &JournalName| copies.iter().find(|copy| copy.journal == *name).map(|copy| copy.report);
     Ok(journals.map(|name| copy(name).expect("an open journal has a segment")))
 }

@@ -5,7 +5,7 @@ use std::sync::PoisonError;
 use strandline_core::{Framing, Monotonic, Seq, View};
 
 use crate::journal::Journal;
-use crate::journal::shared::{Resume, Shared, State};
+use crate::journal::shared::{JournalState, Resume, Shared};
 use crate::poisoned::Poisoned;
 use crate::sync::{Instant, Locked};
 use crate::threads::shifts::IDLE;
@@ -19,13 +19,30 @@ pub(crate) struct Observed {
     notifications: u64,
 }
 
+/// The reasons for which the retention thread wants to wake up, besides a request.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct RetentionAlarm {
+    pub(crate) deadline: Option<Monotonic>,
+    /// The durable end that the thread has seen, if it waits for the next durable record.
+    pub(crate) saw: Option<Seq>,
+}
+
+/// The thread that does the retention work.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RetentionThread {
+    /// The bus has its own thread, which may block.
+    Own,
+    /// The standby thread serves other buses too, so it waits for nothing.
+    Standby,
+}
+
 impl Observed {
     pub(crate) const fn durable_end(self) -> Seq {
         self.durable_end
     }
 }
 
-impl<F: Framing> State<F> {
+impl<F: Framing> JournalState<F> {
     pub(crate) fn observed(&self) -> Observed {
         Observed { durable_end: self.view().durable_end(), notifications: self.notifications }
     }
@@ -67,32 +84,37 @@ impl<F: Framing> Journal<F> {
         self.shared().notify_readers();
     }
 
-    /// Blocks the retention thread, which drops old events, until it has work or `deadline` has passed.
+    /// Blocks the retention thread, which drops old events, until it has work or `alarm` is due.
     ///
     /// The thread has work when a segment was created, an append needs a trim, or the journal was closed or
-    /// poisoned. It also has work after a call of [`wake_retention`](Self::wake_retention). If `saw` is
-    /// given, the thread also has work when record `saw` becomes durable.
+    /// poisoned. It also has work after a call of [`wake_retention`](Self::wake_retention).
     ///
-    /// Without a deadline, the thread retires after [`IDLE`], and the next work calls `resume`. The standby
-    /// thread passes `may_block: false`, and waits for nothing.
+    /// Without a deadline, the thread retires after [`IDLE`], and the next work calls `resume`.
     pub(crate) fn wait_for_retention_work(
         &self,
-        (deadline, saw): (Option<Monotonic>, Option<Seq>),
-        may_block: bool,
+        alarm: RetentionAlarm,
+        thread: RetentionThread,
         resume: Resume,
     ) -> Turn {
+        let RetentionAlarm { deadline, saw } = alarm;
+        let may_block = thread == RetentionThread::Own;
+
         let shared = self.shared();
         let mut state = shared.lock();
         state.retention.saw = saw;
         let has_news = saw.is_some_and(|saw| saw != state.view().durable_end());
         let left = deadline.map(|deadline| shared.clock.until(deadline));
         if may_block && !has_news {
-            let has_no_work = |state: &mut State<F>| !state.retention.requested;
+            let has_no_work = |state: &mut JournalState<F>| !state.retention.requested;
             let waited = shared.retention_wakeup.wait_timeout_while(state, left.unwrap_or(IDLE), has_no_work);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         }
-        if state.retention.requested || has_news || left.is_some_and(|left| may_block || left.is_zero()) {
-            (state.retention.requested, state.retention.saw) = (false, None);
+
+        // A thread that may block has slept until its deadline, unless it has other work.
+        let is_due = left.is_some_and(|left| may_block || left.is_zero());
+        if state.retention.requested || has_news || is_due {
+            state.retention.requested = false;
+            state.retention.saw = None;
             Turn::Worked
         } else if deadline.is_some() {
             Turn::Waits

@@ -20,7 +20,7 @@ use std::task::Waker;
 use strandline_core::{CommitId, Completion, Effect, EffectId, Framing, Seq, Shortage};
 
 use crate::journal::error::AppendError;
-use crate::journal::shared::{Parked, Shared, State, Wakes};
+use crate::journal::shared::{JournalState, Parked, Shared, Wakes};
 use crate::poisoned::Poisoned;
 use crate::sync::atomic::{AtomicUsize, Ordering};
 use crate::sync::{Condvar, Locked, Mutex, MutexGuard, thread};
@@ -63,12 +63,12 @@ pub(crate) struct SharedOutcome {
     /// The number of threads that wait in [`park`](Self::park). It changes only under the journal's lock, so
     /// that the leader knows whether a thread can take over.
     waiters: AtomicUsize,
-    inner: Mutex<Inner>,
+    inner: Mutex<OutcomeState>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct Inner {
+struct OutcomeState {
     outcome: Option<Outcome>,
     lead_offered: bool,
     /// Whether a thread has ever slept. Waking none would still cost a system call.
@@ -87,9 +87,10 @@ impl SharedOutcome {
 
     /// Works like [`outcome`](Self::outcome), but a forked process does not wait for the lock.
     pub(crate) fn outcome_in(&self, process: &Process) -> Option<Outcome> {
-        process
-            .try_lock(&self.inner)
-            .map_or_else(|forked| Some(Outcome::Poisoned(forked)), |inner| inner.outcome.clone())
+        match process.try_lock(&self.inner) {
+            Ok(inner) => inner.outcome.clone(),
+            Err(forked) => Some(Outcome::Poisoned(forked)),
+        }
     }
 
     /// Counts the caller as a waiter. Call this under the journal's lock, then release the lock and call
@@ -156,7 +157,8 @@ impl SharedOutcome {
     /// because the waiters need it next.
     pub(crate) fn announce(&self) -> Vec<Waker> {
         let mut inner = self.inner();
-        let (wakers, has_sleepers) = (std::mem::take(&mut inner.wakers), inner.has_sleepers);
+        let wakers = std::mem::take(&mut inner.wakers);
+        let has_sleepers = inner.has_sleepers;
         drop(inner);
         if has_sleepers {
             self.changed.notify_all();
@@ -164,7 +166,7 @@ impl SharedOutcome {
         wakers
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+    fn inner(&self) -> MutexGuard<'_, OutcomeState> {
         self.inner.locked()
     }
 }
@@ -184,7 +186,8 @@ impl Commits {
             debug_assert!(self.newest_id() < Some(id), "only the newest commit can be unknown");
             self.open.push_back((id, SharedOutcome::new()));
         }
-        &self.open[at].1
+        let (_, state) = &self.open[at];
+        state
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -243,7 +246,11 @@ enum LeaderStep {
 impl<F: Framing> Shared<F> {
     /// Waits until `commit` has ended, and leads if no other thread does. The caller passes its lock, so that
     /// an append and its wait are one critical section.
-    pub(crate) fn wait<'a>(&'a self, state: MutexGuard<'a, State<F>>, commit: &SharedOutcome) -> Outcome {
+    pub(crate) fn wait<'a>(
+        &'a self,
+        state: MutexGuard<'a, JournalState<F>>,
+        commit: &SharedOutcome,
+    ) -> Outcome {
         let mut state = state;
         // A forked process has no housekeeping thread, and the original process still writes the files.
         if self.is_forked() {
@@ -276,7 +283,7 @@ impl<F: Framing> Shared<F> {
     /// next append reports that. Only a forked process gets an error, because it would never get room.
     pub(crate) fn wait_for_room<'a>(
         &'a self,
-        state: MutexGuard<'a, State<F>>,
+        state: MutexGuard<'a, JournalState<F>>,
         oldest: &SharedOutcome,
     ) -> Result<(), Poisoned> {
         match self.wait(state, oldest) {
@@ -285,12 +292,13 @@ impl<F: Framing> Shared<F> {
         }
     }
 
-    /// Performs the effects of the commit path. The caller has set [`State::leading`] or received the lead.
-    pub(crate) fn lead(&self, state: MutexGuard<'_, State<F>>, until: LeadUntil<'_>) {
+    /// Performs the effects of the commit path. The caller has set [`JournalState::leading`] or received the lead.
+    pub(crate) fn lead(&self, state: MutexGuard<'_, JournalState<F>>, until: LeadUntil<'_>) {
         let mut guard = PoisonOnUnwind { shared: self, leads: true, wakes: Wakes::default() };
         // Declared after the guard. So if this thread panics, it releases the lock before the guard takes it.
         let mut state = state;
         state.leader = Some(thread::current().id());
+
         while let LeaderStep::Perform(id, effect) = self.next(&mut state, until, &mut guard.wakes) {
             if !state.background.is_empty() {
                 self.wake_housekeeping(&mut state);
@@ -314,9 +322,10 @@ impl<F: Framing> Shared<F> {
     /// Performs a background effect. The caller does not lead.
     pub(crate) fn perform_in_background<'a>(
         &'a self,
-        state: MutexGuard<'a, State<F>>,
-        (id, effect): (EffectId, Effect),
-    ) -> MutexGuard<'a, State<F>> {
+        state: MutexGuard<'a, JournalState<F>>,
+        id: EffectId,
+        effect: Effect,
+    ) -> MutexGuard<'a, JournalState<F>> {
         drop(state);
         let guard = PoisonOnUnwind { shared: self, leads: false, wakes: Wakes::default() };
         let result = self.performer.perform(&effect);
@@ -326,7 +335,7 @@ impl<F: Framing> Shared<F> {
         state
     }
 
-    fn next(&self, state: &mut State<F>, until: LeadUntil<'_>, wakes: &mut Wakes) -> LeaderStep {
+    fn next(&self, state: &mut JournalState<F>, until: LeadUntil<'_>, wakes: &mut Wakes) -> LeaderStep {
         if let Some((id, effect)) = state.in_hand.take() {
             return LeaderStep::Perform(id, effect);
         }
@@ -334,6 +343,7 @@ impl<F: Framing> Shared<F> {
         let Ok(core) = state.core() else { return LeaderStep::Stop };
         core.tick(now);
         state.tick_callers(now, wakes);
+
         let oldest = state.commits.oldest().map(Arc::as_ptr);
         loop {
             let done = match until {
@@ -347,14 +357,15 @@ impl<F: Framing> Shared<F> {
             }
             let Ok(core) = state.core() else { return LeaderStep::Stop };
             let Some(output) = core.poll_output() else { break };
-            if let Some(effect) = state.apply_output(output, wakes) {
+            if let Some((id, effect)) = state.apply_output(output, wakes) {
                 if !done {
-                    return LeaderStep::Perform(effect.0, effect.1);
+                    return LeaderStep::Perform(id, effect);
                 }
-                state.in_hand = Some(effect);
+                state.in_hand = Some((id, effect));
                 return LeaderStep::Stop;
             }
         }
+
         state.dirty = false;
         if state.core().is_ok_and(|core| core.needs_trim()) {
             state.request_retention(wakes);
@@ -363,7 +374,7 @@ impl<F: Framing> Shared<F> {
     }
 
     /// Hands the lead to a thread that waits for the remaining work, or else to the housekeeping thread.
-    fn hand_over_lead(&self, state: &mut State<F>) {
+    fn hand_over_lead(&self, state: &mut JournalState<F>) {
         let has_work = state.has_work();
         if has_work && let Some(next) = state.next_leader() {
             next.offer_lead();
@@ -372,6 +383,7 @@ impl<F: Framing> Shared<F> {
             }
             return;
         }
+
         state.leading = false;
         let too_late = match (state.parked, state.next_deadline()) {
             (Parked::Forever, deadline) => has_work || deadline.is_some(),
@@ -387,7 +399,7 @@ impl<F: Framing> Shared<F> {
     }
 }
 
-fn complete<F: Framing>(state: &mut State<F>, completion: Completion) {
+fn complete<F: Framing>(state: &mut JournalState<F>, completion: Completion) {
     state.dirty = true;
     if let Ok(core) = state.core() {
         core.handle_completion(completion);
@@ -446,8 +458,7 @@ impl CommitCounts {
         self.commits += 1;
         self.records += records;
         let place = records.max(1).next_power_of_two().trailing_zeros() as usize;
-        let (last, places) = (Self::PLACES - 1, &mut self.by_records);
-        if let Some(count) = places.get_mut(place.min(last)) {
+        if let Some(count) = self.by_records.get_mut(place.min(Self::PLACES - 1)) {
             *count += 1;
         }
     }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use strandline_core::{CommitId, Config, Framing, Monotonic, SegmentId, SegmentView};
 
 use crate::journal::commit::LeadUntil;
-use crate::journal::shared::{Parked, Shared, State};
+use crate::journal::shared::{JournalState, Parked, Shared};
 use crate::journal::side_files::{store_last_index, tend_index};
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{Locked, MutexGuard};
@@ -34,7 +34,7 @@ const BUSY_MS: u64 = 20;
 /// The threads that do the housekeeping of a journal.
 pub(crate) struct Housekeeping<F: Framing> {
     shared: Weak<Shared<F>>,
-    /// Whether no thread does it. [`State::parked`] is then [`Parked::Forever`].
+    /// Whether no thread does it. [`JournalState::parked`] is then [`Parked::Forever`].
     pub(crate) is_retired: bool,
     /// The journal's own thread, once it runs.
     thread: Option<ThreadId>,
@@ -81,7 +81,8 @@ impl<F: Framing> Duty for Shared<F> {
 
     /// Runs until the journal is idle, closed or poisoned.
     fn run(self: &Arc<Self>) {
-        let (mut state, mut progress) = (self.lock(), Progress::default());
+        let mut state = self.lock();
+        let mut progress = Progress::default();
         state.housekeeping.thread = Some(thread::current().id());
         while let Some((next, parked)) = self.step(state, &mut progress) {
             state = self.park(next, parked);
@@ -116,9 +117,11 @@ impl<F: Framing> Drop for ReportStopOnDrop<'_, F> {
 impl<F: Framing> Shared<F> {
     /// Starts the housekeeping of a journal that has no thread.
     #[cold]
-    pub(crate) fn start_housekeeping(&self, state: &mut State<F>) {
+    pub(crate) fn start_housekeeping(&self, state: &mut JournalState<F>) {
         // A thread of a forked process would write the files of the original process.
-        if let Some(shared) = state.housekeeping.shared.upgrade().filter(|_| !self.is_forked()) {
+        if let Some(shared) = state.housekeeping.shared.upgrade()
+            && !self.is_forked()
+        {
             state.housekeeping.is_retired = false;
             state.housekeeping.shifts.start(shared);
         }
@@ -126,7 +129,7 @@ impl<F: Framing> Shared<F> {
 
     /// Wakes the housekeeping thread if it would miss a deadline that a caller has just set. A leader does that itself
     /// when it stops.
-    pub(crate) fn watch_deadline(&self, state: &mut State<F>) {
+    pub(crate) fn watch_deadline(&self, state: &mut JournalState<F>) {
         let sleeps_too_long = state.callers_deadline().is_some_and(|deadline| match state.parked {
             Parked::Until(at) => deadline < at,
             parked => parked == Parked::Forever,
@@ -148,15 +151,17 @@ impl<F: Framing> Shared<F> {
     /// Does the next piece of work, and returns how long to sleep. `None` if the housekeeping has ended.
     fn step<'a>(
         &'a self,
-        state: MutexGuard<'a, State<F>>,
+        state: MutexGuard<'a, JournalState<F>>,
         progress: &mut Progress,
-    ) -> Option<(MutexGuard<'a, State<F>>, Parked)> {
+    ) -> Option<(MutexGuard<'a, JournalState<F>>, Parked)> {
         let report = ReportStopOnDrop(self);
         // Declared after the guard. So if this thread panics, it releases the lock before the guard takes it.
-        let (mut state, mut parked) = (state, Parked::No);
+        let mut state = state;
+        let mut parked = Parked::No;
         state.parked = Parked::No;
-        if let Some(effect) = state.background.pop_front() {
-            state = self.perform_in_background(state, effect);
+
+        if let Some((id, effect)) = state.background.pop_front() {
+            state = self.perform_in_background(state, id, effect);
             // A thread may wait for this effect, for example to close the journal. So do not linger before
             // the next commit.
             progress.lingered_for = state.commits.newest_id();
@@ -168,19 +173,23 @@ impl<F: Framing> Shared<F> {
             let _ = self.performer.prepare_spare(len);
             state = self.lock();
         } else if !self.index_files.is_left_to_bus && state.has_unpacked_index() {
-            // The commits of tasks would wait for this thread.
+            // A worker packs the index, because this thread must stay free to write the commits of tasks.
             let shared = state.housekeeping.shared.clone();
             state.housekeeping.has_packed = true;
             drop(state);
-            drop(
-                self.workers.run(move || shared.upgrade().inspect(|shared| shared.tend_indexes()).is_some()),
-            );
+            let job = self.workers.run(move || {
+                if let Some(shared) = shared.upgrade() {
+                    shared.tend_indexes();
+                }
+            });
+            drop(job);
             state = self.lock();
         } else if state.leading {
             // The leader wakes this thread if it leaves any work behind, or if this thread would miss a
             // deadline. Each commit sets a deadline, so an endless sleep would cost each commit a wake-up.
             let commits = state.counted.counts.commits;
-            let is_busy = std::mem::replace(&mut progress.commits, commits) != commits;
+            let is_busy = progress.commits != commits;
+            progress.commits = commits;
             parked =
                 if is_busy { Parked::Until(self.clock.monotonic().after(BUSY_MS)) } else { Parked::Forever };
         } else if state.has_work() {
@@ -203,6 +212,7 @@ impl<F: Framing> Shared<F> {
         } else {
             parked = self.until_deadline(&mut state, &mut progress.led_at);
         }
+
         std::mem::forget(report);
         Some((state, parked))
     }
@@ -213,15 +223,19 @@ impl<F: Framing> Shared<F> {
         while tend_index(self, self.index_files.above) {}
     }
 
-    fn end_housekeeping(&self, state: MutexGuard<'_, State<F>>) {
+    fn end_housekeeping(&self, state: MutexGuard<'_, JournalState<F>>) {
         let closed = state.closed.then(|| state.view().clone());
-        let (closing, has_packed) = (state.closing, state.housekeeping.has_packed);
+        let closing = state.closing;
+        let has_packed = state.housekeeping.has_packed;
         drop(state);
+
         if closed.is_some() && has_packed {
             self.tend_indexes();
         }
         self.performer.discard_spare();
-        if let Some(Err(failure)) = closed.map(|view| self.performer.note_closed(&view)) {
+        if let Some(view) = closed
+            && let Err(failure) = self.performer.note_closed(&view)
+        {
             // The closing mark states the same, so nothing is lost.
             tracing::warn!("{}: the manifest was not updated: {failure}", self.performer.journal());
         }
@@ -229,6 +243,7 @@ impl<F: Framing> Shared<F> {
             let _turn = self.tending.locked();
             store_last_index(self, self.index_files.above);
         }
+
         self.performer.release_manifest();
         self.performer.close_files();
         if closing {
@@ -241,7 +256,7 @@ impl<F: Framing> Shared<F> {
 
     /// Returns the sleep until the core's next deadline. If the deadline has passed, marks the core as dirty,
     /// so that this thread leads and the core gets the new time.
-    fn until_deadline(&self, state: &mut State<F>, led_at: &mut Option<Monotonic>) -> Parked {
+    fn until_deadline(&self, state: &mut JournalState<F>, led_at: &mut Option<Monotonic>) -> Parked {
         let now = self.clock.monotonic();
         match state.next_deadline() {
             None => Parked::Forever,
@@ -259,7 +274,11 @@ impl<F: Framing> Shared<F> {
 
     /// Sleeps until the thread is woken, or until the timeout of `parked`. If the state is still
     /// [`Parked::Forever`] afterwards, the thread must retire.
-    fn park<'a>(&'a self, mut state: MutexGuard<'a, State<F>>, parked: Parked) -> MutexGuard<'a, State<F>> {
+    fn park<'a>(
+        &'a self,
+        mut state: MutexGuard<'a, JournalState<F>>,
+        parked: Parked,
+    ) -> MutexGuard<'a, JournalState<F>> {
         state.parked = parked;
         let timeout = match parked {
             Parked::No => return state,
@@ -270,15 +289,15 @@ impl<F: Framing> Shared<F> {
             Parked::Forever => IDLE,
         };
         let waited = self.work.wait_timeout_while(state, timeout, |state| state.parked != Parked::No);
-        let state = waited.unwrap_or_else(PoisonError::into_inner).0;
-        let must_stay = |state: &mut State<F>| state.parked == Parked::Forever && !state.may_retire();
+        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let must_stay = |state: &mut JournalState<F>| state.parked == Parked::Forever && !state.may_retire();
         self.work.wait_while(state, must_stay).unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Decides when to prepare a spare file, which becomes the next segment.
 pub(crate) struct SparePlan {
-    /// Whether segments get zeros at all. How many the last one got does not matter, because the next can get more.
+    /// Whether the journal preallocates any space in new segments. The amount does not matter, because it can grow.
     pub(crate) is_useful: bool,
     /// The length of a spare in bytes.
     len: u64,
@@ -298,7 +317,7 @@ impl SparePlan {
     }
 }
 
-impl<F: Framing> State<F> {
+impl<F: Framing> JournalState<F> {
     /// A journal can be over while a leader still performs an effect. A close then waits for the shift, so
     /// the shift must last until the files are released.
     fn may_retire(&self) -> bool {
@@ -307,22 +326,24 @@ impl<F: Framing> State<F> {
 
     fn retire(&mut self) {
         self.parked = Parked::Forever;
-        (self.housekeeping.is_retired, self.housekeeping.thread) = (true, None);
+        self.housekeeping.is_retired = true;
+        self.housekeeping.thread = None;
     }
 
     /// Whether a segment was sealed whose index is not packed yet. Returns `true` only once for each segment.
     fn has_unpacked_index(&mut self) -> bool {
         let active = self.view().segments().next_back().map(SegmentView::id);
-        std::mem::replace(&mut self.housekeeping.packed_before, active) != active
-            && self.poisoned().is_none()
-            && self.core().is_ok_and(|core| core.has_index_to_tend())
+        let has_rotated = self.housekeeping.packed_before != active;
+        self.housekeeping.packed_before = active;
+        has_rotated && self.poisoned().is_none() && self.core().is_ok_and(|core| core.has_index_to_tend())
     }
 
     /// Returns the length of the spare file to prepare now, if any. Returns it only once for each active
     /// segment.
     fn wanted_spare(&mut self) -> Option<u64> {
         let active = self.view().segments().next_back()?;
-        let (id, is_large) = (active.id(), active.bytes() > self.spare.from_bytes);
+        let id = active.id();
+        let is_large = active.bytes() > self.spare.from_bytes;
         let wanted = is_large && self.spare.is_useful && self.spare.done_for != Some(id);
         if !wanted || self.closing || self.poisoned().is_some() || !self.core().ok()?.profits_from_zeros() {
             return None;

@@ -91,7 +91,11 @@ impl EventJournal {
     fn needs_index(&self) -> Result<bool, Poisoned> {
         let shared = self.shared();
         let is_indexed = shared.try_lock()?.view().is_indexed();
-        if is_indexed { Ok(false) } else { shared.process.check().map(|()| true) }
+        if is_indexed {
+            return Ok(false);
+        }
+        shared.process.check()?;
+        Ok(true)
     }
 }
 
@@ -148,7 +152,7 @@ impl Shared<EventFraming> {
     /// Indexes one segment after the other. After an error, the next call continues with the same segment.
     pub(crate) fn ensure_index(self: &Arc<Self>) -> Result<(), ReadError> {
         while let Some(builder) = self.next_builder()? {
-            let _turn = Turn(self);
+            let _wake = WakeOnDrop(self);
             self.build(builder)?;
         }
         Ok(())
@@ -184,11 +188,12 @@ impl Shared<EventFraming> {
 }
 
 /// Wakes the threads that wait for a builder to end, also after an error or a panic.
-struct Turn<'a>(&'a Shared<EventFraming>);
+struct WakeOnDrop<'a>(&'a Shared<EventFraming>);
 
-impl Drop for Turn<'_> {
+impl Drop for WakeOnDrop<'_> {
     fn drop(&mut self) {
-        // A thread that has seen the builder holds the lock until it waits.
+        // Another thread may have seen that a builder exists, but not be waiting yet. It holds the lock until it
+        // waits, so taking the lock first ensures that it gets the notification.
         drop(self.0.lock());
         self.0.progress.notify_all();
     }

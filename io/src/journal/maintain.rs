@@ -36,7 +36,11 @@ impl<F: Framing> Journal<F> {
     /// Returns [`Poisoned`] if the journal stopped after a failure.
     pub fn trim_to(&self, seq: Seq) -> Result<(), Poisoned> {
         self.shared().process.check()?;
-        self.trim_prepared(self.shared().before_trim.get().map_or(seq, |prepare| prepare(seq)))
+        let allowed = match self.shared().before_trim.get() {
+            Some(prepare) => prepare(seq),
+            None => seq,
+        };
+        self.trim_prepared(allowed)
     }
 
     /// Copies the journal to another directory while other threads append. The copy contains all records that
@@ -62,7 +66,8 @@ impl<F: Framing> Journal<F> {
     /// another journal of this name.
     pub fn backup(&self, destination: impl AsRef<Path>) -> Result<BackupReport, BackupError> {
         let disk = self.durable_on(self.shared().performer.disk())?;
-        backup::backup_open(&disk, [self.name()], destination.as_ref()).map(|[report]| report)
+        let [report] = backup::backup_open(&disk, [self.name()], destination.as_ref())?;
+        Ok(report)
     }
 
     /// Writes all accepted records and a mark that proves them durable, removes preallocated space, and
@@ -114,6 +119,7 @@ impl<F: Framing> Journal<F> {
         if state.durable >= written || state.closed {
             return Ok(());
         }
+
         state.core()?.request_sync();
         let durable = state.watch(Watch::Durable(written));
         match shared.wait(state, &durable) {
@@ -149,13 +155,17 @@ impl<F: Framing> Journal<F> {
             return Err(poisoned.into());
         }
         drop(state);
+
         let Err(failure) = shared.performer.note(|keeper| keeper.note_trim(first)) else {
             // The manifest is released without this trim if the journal has stopped meanwhile.
             let mut state = shared.lock();
-            state.poisoned().map_or(Ok(()), Err)?;
+            if let Some(poisoned) = state.poisoned() {
+                return Err(poisoned.into());
+            }
             state.stored_trim = state.stored_trim.max(first);
             return Ok(());
         };
+
         Err(match failure.shortage() {
             Some(Shortage::Space) => FlushError::NoSpace,
             Some(Shortage::Files) => FlushError::TooManyFiles,

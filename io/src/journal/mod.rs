@@ -127,7 +127,10 @@ impl<F: Framing> Journal<F> {
     /// Returns the failure that stopped the journal, if any.
     #[must_use]
     pub fn poisoned(&self) -> Option<Poisoned> {
-        self.shared().process.check().err().or_else(|| self.shared().lock().poisoned())
+        match self.shared().process.check() {
+            Ok(()) => self.shared().lock().poisoned(),
+            Err(forked) => Some(forked),
+        }
     }
 
     /// Returns the name of the journal.
@@ -174,7 +177,8 @@ impl<F: Framing> Journal<F> {
 
 impl<F: Framing> fmt::Debug for Journal<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (first, durable_end) = (self.first(), self.durable_end());
+        let first = self.first();
+        let durable_end = self.durable_end();
         let mut out = f.debug_struct("Journal");
         out.field("name", &self.handle.name).field("first", &first).field("durable_end", &durable_end);
         out.finish_non_exhaustive()

@@ -31,9 +31,10 @@ enum Indexes {
 fn has_tags<F: Framing>(directory: &Directory, name: &JournalName) -> bool {
     let newest_layout = || {
         let newest = *files_of(&**directory.disk(), name).ok()?.listing.files().last()?;
-        let head =
-            read_whole(&**directory.disk(), &name.segment_file(newest.id), F::MARK_LEN as u64).ok()??;
-        Some(F::layout(u8::try_from(F::stated_version(&head)?).ok()?))
+        let file = name.segment_file(newest.id);
+        let head = read_whole(&**directory.disk(), &file, F::MARK_LEN as u64).ok()??;
+        let version = u8::try_from(F::stated_version(&head)?).ok()?;
+        Some(F::layout(version))
     };
     F::layout(F::VERSION_MAX).has_tags() && newest_layout().is_some_and(Layout::has_tags)
 }
@@ -66,7 +67,10 @@ impl RecordJournal {
     /// Returns an [`OpenError`] if the directory or the journal cannot be opened. A corrupt journal is not
     /// changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, OpenError> {
-        Ok(Self::open_as_stored(&Directory::open(path)?, "records", Config::default(), Accepts::Nothing)?.0)
+        let directory = Directory::open(path)?;
+        let (journal, _report) =
+            Self::open_as_stored(&directory, "records", Config::default(), Accepts::Nothing)?;
+        Ok(journal)
     }
 }
 
@@ -117,21 +121,22 @@ impl<F: Framing> Journal<F> {
         intent: Intent,
         indexes: Indexes,
     ) -> Result<(Self, Report), OpenError> {
-        let (name, mut config) = (JournalName::parse(name)?, seeded(config));
+        let name = JournalName::parse(name)?;
+        let mut config = seeded(config);
         if config.segments_bytes_max / 2 < config.segment_bytes {
             // A trim frees only whole segments, so with fewer than two it would have to remove most records.
             config.segment_bytes = config.segments_bytes_max / 4;
         }
         let has_events = F::layout(F::VERSION_MAX).has_tags();
         config.index_events |= has_events && config.verify == Verify::Quick;
+
         let lease = directory.lease(&name)?;
         // With `Verify::Tail`, the index would make the opening read segments that it otherwise skips.
-        let index_events = config.index_events
-            || indexes == Indexes::IfTagged
-                && config.verify == Verify::All
-                && has_tags::<F>(directory, &name);
+        let may_index_tags = indexes == Indexes::IfTagged && config.verify == Verify::All;
+        let index_events = config.index_events || (may_index_tags && has_tags::<F>(directory, &name));
         let mut opened =
             open_journal(directory.disk(), &name, Config { index_events, ..config.clone() }, intent)?;
+
         let above = if config.index_events { STORED_ABOVE } else { u64::MAX };
         if config.index_events {
             adopt_side_files(&mut opened, above);
@@ -151,10 +156,11 @@ impl<F: Framing> Journal<F> {
         if report.repair.copies_removed > 0 {
             tracing::info!("{name}: removed {} old copies of torn tails", report.repair.copies_removed);
         }
+
         let standby = Standby::get(&FOR_JOURNALS).map_err(OpenError::Thread)?;
         let shared = Arc::new_cyclic(|shared| {
             let housekeeping = Housekeeping::new(shared.clone(), standby);
-            Shared::new((core, performer, history), lease, config, index_files, housekeeping)
+            Shared::new(core, performer, history, lease, config, index_files, housekeeping)
         });
         shared.wake_housekeeping(&mut shared.lock());
         Ok((Self { handle: Arc::new(Handle { shared, name }) }, report))

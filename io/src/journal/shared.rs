@@ -36,7 +36,7 @@ pub(crate) struct Shared<F: Framing> {
     /// The right to write the journal. `None` once the journal is closed.
     lease: Mutex<Option<Lease>>,
     pub(crate) clock: Clock,
-    state: Mutex<State<F>>,
+    state: Mutex<JournalState<F>>,
     /// Whether the leader, which writes and syncs for all waiting threads, waits for the lock.
     lock_wanted: AtomicBool,
     /// Wakes the housekeeping thread.
@@ -76,7 +76,7 @@ pub(crate) fn next_journal_id() -> u64 {
 pub(crate) type OnStop = Box<dyn FnOnce(Poisoned) + Send>;
 
 /// The state that the lock protects.
-pub(crate) struct State<F: Framing> {
+pub(crate) struct JournalState<F: Framing> {
     core: Core<F>,
     pub(crate) commits: Commits,
     /// The threads that wait for a flush, a close, or a conflicting event. Those that wait only for the acknowledgement of a commit
@@ -198,7 +198,9 @@ impl Wakes {
 
 impl<F: Framing> Shared<F> {
     pub(crate) fn new(
-        (core, performer, history): (Core<F>, Performer, History),
+        core: Core<F>,
+        performer: Performer,
+        history: History,
         lease: Lease,
         config: &Config,
         index_files: IndexFiles,
@@ -207,7 +209,7 @@ impl<F: Framing> Shared<F> {
         let counted = CommitCounter::from(core.view().written_end());
         let last_ends = LastEnds::default();
         last_ends.note(core.view());
-        let state = State {
+        let state = JournalState {
             stored_trim: core.view().trimmed(),
             core,
             counted,
@@ -266,23 +268,26 @@ impl<F: Framing> Shared<F> {
 
     /// Replaces the error of an append in a forked process, where trying again cannot help.
     pub(crate) fn unless_forked(&self, error: AppendError) -> AppendError {
-        self.process.check().map_or_else(AppendError::from, |()| error)
+        match self.process.check() {
+            Ok(()) => error,
+            Err(forked) => forked.into(),
+        }
     }
 
     /// Takes the lock, even if a thread has panicked while it held the lock. A thread that panics while it
-    /// performs an effect [poisons](State::poison) the journal, so later callers get an error.
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State<F>> {
+    /// performs an effect [poisons](JournalState::poison) the journal, so later callers get an error.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, JournalState<F>> {
         self.process.lock(&self.state)
     }
 
     /// Takes the lock at an entry point. A forked process gets an error instead of waiting for it.
-    pub(crate) fn try_lock(&self) -> Result<MutexGuard<'_, State<F>>, Poisoned> {
+    pub(crate) fn try_lock(&self) -> Result<MutexGuard<'_, JournalState<F>>, Poisoned> {
         self.process.try_lock(&self.state)
     }
 
     /// Takes the lock for the leader. Meanwhile, threads that append many records let the leader go first;
     /// see [`yield_to_leader`](Self::yield_to_leader).
-    pub(crate) fn lock_as_leader(&self) -> MutexGuard<'_, State<F>> {
+    pub(crate) fn lock_as_leader(&self) -> MutexGuard<'_, JournalState<F>> {
         self.lock_wanted.store(true, Ordering::Relaxed);
         let state = self.state.locked();
         self.lock_wanted.store(false, Ordering::Relaxed);
@@ -292,13 +297,16 @@ impl<F: Framing> Shared<F> {
     /// Lets the leader take the lock if it waits for it. A thread that releases a mutex and locks it again at
     /// once usually gets it before a waiting thread. So a thread that appends many records could keep the
     /// leader waiting and the disk idle, until too many bytes wait for a commit.
-    pub(crate) fn yield_to_leader<'a>(&'a self, state: MutexGuard<'a, State<F>>) -> MutexGuard<'a, State<F>> {
+    pub(crate) fn yield_to_leader<'a>(
+        &'a self,
+        state: MutexGuard<'a, JournalState<F>>,
+    ) -> MutexGuard<'a, JournalState<F>> {
         self.let_leader_pass(state);
         self.lock()
     }
 
     /// Releases the lock, and returns when the leader does not wait for it.
-    pub(crate) fn let_leader_pass(&self, state: MutexGuard<'_, State<F>>) {
+    pub(crate) fn let_leader_pass(&self, state: MutexGuard<'_, JournalState<F>>) {
         drop(state);
         while self.leader_waits() {
             thread::yield_now();
@@ -317,7 +325,7 @@ impl<F: Framing> Shared<F> {
     }
 
     /// Wakes the housekeeping thread if it sleeps, or starts one if it has retired.
-    pub(crate) fn wake_housekeeping(&self, state: &mut State<F>) {
+    pub(crate) fn wake_housekeeping(&self, state: &mut JournalState<F>) {
         if state.parked != Parked::No {
             state.parked = Parked::No;
             match state.housekeeping.is_retired {
@@ -348,7 +356,7 @@ impl<F: Framing> Shared<F> {
     }
 }
 
-impl<F: Framing> State<F> {
+impl<F: Framing> JournalState<F> {
     /// Returns the core, unless a panic may have left it in an inconsistent state.
     pub(crate) fn core(&mut self) -> Result<&mut Core<F>, Poisoned> {
         match self.abandoned {
@@ -359,7 +367,10 @@ impl<F: Framing> State<F> {
 
     /// Returns the state machines that a decision needs, unless the journal is poisoned.
     pub(crate) fn core_and_turns(&mut self) -> Result<(&mut Core<F>, &mut Turns), Poisoned> {
-        self.poisoned().map_or(Ok((&mut self.core, &mut self.deciders.turns)), Err)
+        if let Some(poisoned) = self.poisoned() {
+            return Err(poisoned);
+        }
+        Ok((&mut self.core, &mut self.deciders.turns))
     }
 
     /// Returns the outcome of a commit that has accepted a record, and has not ended.
@@ -420,7 +431,8 @@ impl<F: Framing> State<F> {
 
     /// Whether a task waits for a commit. Unlike a thread, a task cannot lead.
     pub(crate) fn is_polled(&self) -> bool {
-        self.commits.iter().chain(self.watches.iter().map(|(_, state)| state)).any(|state| state.is_polled())
+        let watched = self.watches.iter().map(|(_, state)| state);
+        self.commits.iter().chain(watched).any(|state| state.is_polled())
     }
 
     /// Whether it is better to wait for more records before the pending commit starts.
@@ -545,6 +557,7 @@ impl<F: Framing> State<F> {
         if self.is_over() {
             self.deciders.close(wakes);
         }
+        // Only a journal of events has feeds.
         if let Some(events) = (self.core.view() as &dyn Any).downcast_ref() {
             let is_over = self.is_over();
             self.feeds.advance(events, is_over, &mut wakes.wakers);

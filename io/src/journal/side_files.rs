@@ -17,8 +17,8 @@ use crate::store::open::Opened;
 /// A plain journal stores the index of a segment with more bytes. A shorter segment is read as quickly.
 pub(crate) const STORED_ABOVE: u64 = 64 * 1024;
 
-/// A close stores the index of the last segment only after this many times as many new bytes, because it has to write
-/// the whole index again.
+/// A close has to write the whole index of the last segment again. So it does that only if the new bytes exceed the
+/// threshold for sealed segments by this factor.
 const LAST_INDEX_FACTOR: u64 = 16;
 
 /// The index files that a journal writes.
@@ -45,29 +45,34 @@ impl<F: Framing> RunningJournal<F> for Shared<F> {
     }
 
     fn with_core(&self, change: &mut dyn FnMut(&mut Core<F>)) {
-        if let Ok(mut state) = self.try_lock() {
-            state.core().into_iter().for_each(change);
+        if let Ok(mut state) = self.try_lock()
+            && let Ok(core) = state.core()
+        {
+            change(core);
         }
     }
 }
 
 /// A journal that only one thread uses.
-pub struct Unshared<'a, F: Framing = EventFraming>(&'a Performer, RefCell<&'a mut Core<F>>);
+pub struct Unshared<'a, F: Framing = EventFraming> {
+    performer: &'a Performer,
+    core: RefCell<&'a mut Core<F>>,
+}
 
 impl<'a, F: Framing> Unshared<'a, F> {
     /// Borrows both parts of the journal.
     pub const fn new(performer: &'a Performer, core: &'a mut Core<F>) -> Self {
-        Self(performer, RefCell::new(core))
+        Self { performer, core: RefCell::new(core) }
     }
 }
 
 impl<F: Framing> RunningJournal<F> for Unshared<'_, F> {
     fn performer(&self) -> &Performer {
-        self.0
+        self.performer
     }
 
     fn with_core(&self, change: &mut dyn FnMut(&mut Core<F>)) {
-        change(&mut self.1.borrow_mut());
+        change(&mut self.core.borrow_mut());
     }
 }
 
@@ -84,7 +89,8 @@ pub(crate) fn ask<F: Framing, R: Default>(
 /// Writes a side file of `len` bytes if there is room for it. Returns whether it was written.
 pub(crate) fn store<F: Framing>(
     journal: &dyn RunningJournal<F>,
-    (segment, kind): (SegmentId, SideFile),
+    segment: SegmentId,
+    kind: SideFile,
     len: u64,
     mut parts: impl Iterator<Item = Vec<u8>>,
 ) -> bool {
@@ -104,13 +110,15 @@ pub fn store_index<F: Framing>(journal: &dyn RunningJournal<F>, above: u64) -> b
     let segment = ask(journal, |core| {
         core.without_side_file(SideFile::Index, above).find(|it| it.layout().has_marks()).cloned()
     });
-    segment.is_some_and(|segment| store_index_of(journal, segment))
+    let Some(segment) = segment else { return false };
+    store_index_of(journal, segment)
 }
 
 /// Works like [`store_index`] for the last segment of a closed journal.
 pub fn store_last_index<F: Framing>(journal: &dyn RunningJournal<F>, above: u64) -> bool {
     let last = ask(journal, |core| core.last_to_index(above.saturating_mul(LAST_INDEX_FACTOR)).cloned());
-    last.is_some_and(|last| store_index_of(journal, last))
+    let Some(last) = last else { return false };
+    store_index_of(journal, last)
 }
 
 fn store_index_of<F: Framing>(journal: &dyn RunningJournal<F>, segment: SegmentView) -> bool {
@@ -125,7 +133,7 @@ fn store_index_of<F: Framing>(journal: &dyn RunningJournal<F>, segment: SegmentV
     let bytes = index.encode();
     let len = bytes.len() as u64;
     let file = IndexFile::open(&bytes, len);
-    let is_written = store(journal, (id, SideFile::Index), len, std::iter::once(bytes));
+    let is_written = store(journal, id, SideFile::Index, len, std::iter::once(bytes));
     ask(journal, |core| core.note_indexed_bytes(id, segment_bytes));
     if is_written && let Some(file) = file {
         hand_over(journal, file, Core::note_index_file);
@@ -193,22 +201,26 @@ fn hand_over<F: Framing, T>(journal: &dyn RunningJournal<F>, value: T, take: fn(
 
 /// Works like [`store_index`], or else only packs an index. Returns whether it has done either.
 pub(crate) fn tend_index<F: Framing>(journal: &dyn RunningJournal<F>, above: u64) -> bool {
-    let pack = || {
-        let packed = StoredIndex::of(&ask(journal, |core| core.unpacked().cloned())?)?;
-        Some(ask(journal, |core| core.take_packed(packed.clone())))
-    };
-    store_index(journal, above) || pack() == Some(true)
+    if store_index(journal, above) {
+        return true;
+    }
+
+    let unpacked = ask(journal, |core| core.unpacked().cloned());
+    let Some(packed) = unpacked.and_then(|segment| StoredIndex::of(&segment)) else { return false };
+    ask(journal, |core| core.take_packed(packed.clone()))
 }
 
 /// Counts the side files of a journal that was just opened. Removes those that are wrong or have no room, and
 /// stores the missing indexes of segments of more than `above` bytes.
-pub fn adopt_side_files<F: Framing>(Opened { core, performer, .. }: &mut Opened<F>, above: u64) {
+pub fn adopt_side_files<F: Framing>(opened: &mut Opened<F>, above: u64) {
+    let Opened { core, performer, .. } = opened;
     performer.begin_side_files();
     let mut files = side_files(&**performer.disk(), performer.journal());
     // An index saves the most time for its size.
     files.sort_by_key(|(_, kind, _)| *kind);
     for (id, kind, len) in files {
-        let last = core.view().segments().next_back().map(|it| SegmentFile { id: it.id(), len: it.bytes() });
+        let last =
+            core.view().segments().next_back().map(|last| SegmentFile { id: last.id(), len: last.bytes() });
         let stays = match last {
             Some(last) if last.id == id => {
                 kind == SideFile::Index && adopt_last_index(core, performer, last, len)
@@ -223,6 +235,7 @@ pub fn adopt_side_files<F: Framing>(Opened { core, performer, .. }: &mut Opened<
             performer.remove_side_file(id, kind);
         }
     }
+
     while store_index(&Unshared::new(performer, core), above) {}
 }
 
@@ -246,8 +259,11 @@ fn is_right(performer: &Performer, segment: &SegmentView, kind: SideFile, len: u
         let read = || performer.read_index(segment.id(), segment.bytes());
         return segment.has_stored_index() || read().is_some_and(|index| index.equals(segment));
     }
+
     let name = kind.name(performer.journal(), segment.id());
-    let head = read_whole(&**performer.disk(), &name, IdentityHead::LEN as u64).ok().flatten();
-    head.zip(segment.fingerprint())
-        .is_some_and(|(head, events)| IdentityHead::decode(&head, len, events).is_some())
+    let Ok(Some(head)) = read_whole(&**performer.disk(), &name, IdentityHead::LEN as u64) else {
+        return false;
+    };
+    let Some(events) = segment.fingerprint() else { return false };
+    IdentityHead::decode(&head, len, events).is_some()
 }

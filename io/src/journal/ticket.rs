@@ -92,8 +92,10 @@ impl<F: Framing> Ticket<F> {
 
     /// Returns the error if it is already certain that the record is not stored.
     pub(crate) fn has_failed(&self) -> Option<AppendError> {
-        let conflict = self.pending.is_conflict.then_some(AppendError::Conflict { seq: self.seq() });
-        self.result().and_then(Result::err).or(conflict)
+        if let Some(Err(error)) = self.result() {
+            return Some(error);
+        }
+        self.pending.is_conflict.then_some(AppendError::Conflict { seq: self.seq() })
     }
 
     /// Blocks until the record is acknowledged according to the journal's sync policy.
@@ -111,7 +113,13 @@ impl<F: Framing> Ticket<F> {
 
     /// Returns the outcome, or `None` if the record is still waiting.
     pub fn try_wait(&self) -> Option<Result<Seq, AppendError>> {
-        self.result().or_else(|| self.process().check().err().map(|forked| Err(forked.into())))
+        if let Some(result) = self.result() {
+            return Some(result);
+        }
+        match self.process().check() {
+            Ok(()) => None,
+            Err(forked) => Some(Err(forked.into())),
+        }
     }
 }
 

@@ -7,10 +7,10 @@ use strandline_core::{Condition, ConditionError, Drafts, EventFraming, Framing, 
 use crate::clock::timestamp;
 use crate::journal::commit::SharedOutcome;
 use crate::journal::error::AppendError;
-use crate::journal::shared::{State, Watch};
+use crate::journal::shared::{JournalState, Watch};
 use crate::journal::ticket::Pending;
 
-impl<F: Framing> State<F> {
+impl<F: Framing> JournalState<F> {
     /// Appends a record to the core, but only with the `expected` number.
     pub(super) fn append_if_next(
         &mut self,
@@ -53,7 +53,7 @@ impl<F: Framing> State<F> {
     }
 }
 
-impl State<EventFraming> {
+impl JournalState<EventFraming> {
     pub(super) fn append_if<'a>(
         &mut self,
         condition: Option<&Condition>,
@@ -69,16 +69,18 @@ impl State<EventFraming> {
         drafts: impl Drafts<'a, EventFraming>,
     ) -> Result<Pending, AppendError> {
         let Some(condition) = condition else {
-            return self
-                .append_with_timestamp(now, drafts)
-                .map(|(last, commit)| Pending::stored(last, Arc::clone(commit)));
+            let (last, commit) = self.append_with_timestamp(now, drafts)?;
+            return Ok(Pending::stored(last, Arc::clone(commit)));
         };
         match self.core()?.append_tagged_if(now, condition, drafts) {
             Ok(accepted) => {
-                Ok(Pending::stored(accepted.seq, Arc::clone(self.note_accepted(accepted.commit))))
+                let commit = self.note_accepted(accepted.commit);
+                Ok(Pending::stored(accepted.seq, Arc::clone(commit)))
             }
             Err(ConditionError::Pending { seq, commit }) => {
-                Ok(Pending::conflict(seq, self.watch(Watch::Durable(commit))))
+                // The conflict is reported only when its event is durable, so that the caller can read it.
+                let durable = self.watch(Watch::Durable(commit));
+                Ok(Pending::conflict(seq, durable))
             }
             Err(error) => Err(AppendError::of_condition(error)),
         }

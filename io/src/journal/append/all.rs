@@ -22,7 +22,7 @@ pub struct AppendAllError {
 }
 
 /// Records of one call that share a commit.
-struct Part {
+struct CommitShare {
     commit: Arc<SharedOutcome>,
     records: u64,
     last: Seq,
@@ -62,17 +62,20 @@ impl<F: Framing> Journal<F> {
         batches: impl Iterator<Item = impl Drafts<'a, F>>,
     ) -> Result<Option<Seq>, AppendAllError> {
         let shared = self.shared();
-        let mut parts = Vec::new();
-        let refused = accept(shared, batches, &mut parts);
+        let mut shares = Vec::new();
+        let accepted = accept(shared, batches, &mut shares);
+
+        // Even after a refusal, wait for the earlier records, because the error reports how many are acknowledged.
         let mut appended = 0;
         let mut last = None;
-        for part in parts {
-            let outcome = shared.wait(shared.lock(), &part.commit);
-            last =
-                Some(outcome.into_result(part.last).map_err(|source| AppendAllError { appended, source })?);
-            appended += part.records;
+        for share in shares {
+            let outcome = shared.wait(shared.lock(), &share.commit);
+            let seq =
+                outcome.into_result(share.last).map_err(|source| AppendAllError { appended, source })?;
+            last = Some(seq);
+            appended += share.records;
         }
-        match refused {
+        match accepted {
             Ok(()) => Ok(last),
             Err(source) => Err(AppendAllError { appended, source }),
         }
@@ -83,7 +86,7 @@ impl<F: Framing> Journal<F> {
 fn accept<'a, F: Framing>(
     shared: &Shared<F>,
     batches: impl Iterator<Item = impl Drafts<'a, F>>,
-    parts: &mut Vec<Part>,
+    shares: &mut Vec<CommitShare>,
 ) -> Result<(), AppendError> {
     let mut state = shared.try_lock()?;
     let mut now = timestamp();
@@ -91,7 +94,7 @@ fn accept<'a, F: Framing>(
         loop {
             match state.append_with_timestamp(now, batch.clone()) {
                 Ok((last, commit)) => {
-                    note(parts, (batch.len() as u64, last), commit);
+                    add_to_shares(shares, batch.len() as u64, last, commit);
                     break;
                 }
                 Err(refused @ AppendError::Full { .. }) => {
@@ -102,12 +105,13 @@ fn accept<'a, F: Framing>(
             }
             state = shared.lock();
             now = timestamp();
-            check(parts)?;
+            check_not_failed(shares)?;
         }
+
         if shared.leader_waits() {
             shared.process.check()?;
             state = shared.yield_to_leader(state);
-            check(parts)?;
+            check_not_failed(shares)?;
         }
         if state.commits.has_full_one() && !state.leading {
             shared.process.check()?;
@@ -115,28 +119,30 @@ fn accept<'a, F: Framing>(
             shared.wake_housekeeping(&mut state);
             drop(state);
             state = shared.lock();
-            check(parts)?;
+            check_not_failed(shares)?;
         }
     }
     Ok(())
 }
 
-fn note(parts: &mut Vec<Part>, (records, last): (u64, Seq), commit: &Arc<SharedOutcome>) {
-    match parts.last_mut() {
-        Some(part) if Arc::ptr_eq(&part.commit, commit) => {
-            part.records += records;
-            part.last = last;
+fn add_to_shares(shares: &mut Vec<CommitShare>, records: u64, last: Seq, commit: &Arc<SharedOutcome>) {
+    match shares.last_mut() {
+        Some(share) if Arc::ptr_eq(&share.commit, commit) => {
+            share.records += records;
+            share.last = last;
         }
-        _ => parts.push(Part { commit: Arc::clone(commit), records, last }),
+        _ => shares.push(CommitShare { commit: Arc::clone(commit), records, last }),
     }
 }
 
 /// Fails if an earlier record of this call failed while this thread did not hold the lock. A rollback
 /// discards all waiting records, including those of this call. The later records must not be appended without
 /// them.
-fn check(parts: &[Part]) -> Result<(), AppendError> {
-    match parts.last().and_then(|part| part.commit.outcome().map(|outcome| outcome.into_result(part.last))) {
-        Some(Err(failed)) => Err(failed),
-        Some(Ok(_)) | None => Ok(()),
+fn check_not_failed(shares: &[CommitShare]) -> Result<(), AppendError> {
+    if let Some(share) = shares.last()
+        && let Some(outcome) = share.commit.outcome()
+    {
+        outcome.into_result(share.last)?;
     }
+    Ok(())
 }

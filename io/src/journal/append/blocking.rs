@@ -8,7 +8,7 @@ use strandline_core::{Condition, Drafts, EventDraft, EventFraming, Framing, Owne
 use super::batch_range;
 use crate::clock::timestamp;
 use crate::journal::error::AppendError;
-use crate::journal::shared::State;
+use crate::journal::shared::JournalState;
 use crate::journal::ticket::Pending;
 use crate::journal::{EventJournal, Journal};
 
@@ -62,13 +62,16 @@ impl<F: Framing> Journal<F> {
     /// Calls `accept` under the lock until there is room, and waits for the outcome.
     fn append_waiting(
         &self,
-        mut accept: impl FnMut(&mut State<F>) -> Result<Pending, AppendError>,
+        mut accept: impl FnMut(&mut JournalState<F>) -> Result<Pending, AppendError>,
     ) -> Result<Seq, AppendError> {
         let shared = self.shared();
         let mut state = shared.try_lock()?;
         loop {
             match accept(&mut state) {
-                Ok(pending) => return pending.result(shared.wait(state, &pending.commit)),
+                Ok(pending) => {
+                    let outcome = shared.wait(state, &pending.commit);
+                    return pending.result(outcome);
+                }
                 Err(AppendError::Full { pending, max }) => {
                     // The limit is exceeded only while other records are pending, so there is a commit to
                     // wait for.
@@ -131,14 +134,14 @@ impl EventJournal {
         announce: impl Fn(Receipt),
     ) -> Result<Range<Seq>, AppendError> {
         let searched = self.search_sealed(condition)?;
+        let condition = searched.condition.as_ref().or(condition);
         let last = self.append_waiting(|state| {
-            state.core()?.take_reuse_pause().into_iter().for_each(std::thread::sleep);
+            if let Some(pause) = state.core()?.take_reuse_pause() {
+                std::thread::sleep(pause);
+            }
+
             let receipt = Receipt { first: state.core()?.next_seq(), time: timestamp() };
-            let pending = state.append_at(
-                receipt.time,
-                searched.condition.as_ref().or(condition),
-                drafts.iter().map(OwnedDraft::parts),
-            )?;
+            let pending = state.append_at(receipt.time, condition, drafts.iter().map(OwnedDraft::parts))?;
             if !pending.is_conflict {
                 announce(receipt);
             }

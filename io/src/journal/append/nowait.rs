@@ -6,7 +6,7 @@ use strandline_core::{Condition, Drafts, EventDraft, EventFraming, Framing, Seq,
 
 use crate::clock::timestamp;
 use crate::journal::error::AppendError;
-use crate::journal::shared::{Parked, State};
+use crate::journal::shared::{JournalState, Parked};
 use crate::journal::ticket::{Pending, Ticket};
 use crate::journal::{EventJournal, Journal};
 
@@ -67,7 +67,9 @@ impl<F: Framing> Journal<F> {
         self.append_with_ticket(|state| {
             // Rollbacks happen under the lock, so the earlier record cannot be rolled back between this check
             // and the append.
-            earlier.and_then(Ticket::has_failed).map_or(Ok(()), Err)?;
+            if let Some(error) = earlier.and_then(Ticket::has_failed) {
+                return Err(error);
+            }
             state.append_tagged(drafts)
         })
     }
@@ -83,7 +85,10 @@ impl<F: Framing> Journal<F> {
         expected: Seq,
         drafts: impl Drafts<'a, F>,
     ) -> Result<Ticket<F>, AppendError> {
-        self.append_with_ticket(|state| state.check_next(expected).and_then(|()| state.append_tagged(drafts)))
+        self.append_with_ticket(|state| {
+            state.check_next(expected)?;
+            state.append_tagged(drafts)
+        })
     }
 
     /// Works like [`append_tagged_at`](Self::append_tagged_at) for a batch of the shared log.
@@ -99,19 +104,22 @@ impl<F: Framing> Journal<F> {
         self.append_with_ticket(|state| {
             state.check_next(expected)?;
             let accepted = state.core()?.append_replicated(timestamp(), drafts)?;
-            Ok(Pending::stored(accepted.seq, Arc::clone(state.note_accepted(accepted.commit))))
+            let commit = state.note_accepted(accepted.commit);
+            Ok(Pending::stored(accepted.seq, Arc::clone(commit)))
         })
     }
 
     /// Calls `accept` under the lock, and lets the housekeeping thread commit.
     pub(super) fn append_with_ticket(
         &self,
-        accept: impl FnOnce(&mut State<F>) -> Result<Pending, AppendError>,
+        accept: impl FnOnce(&mut JournalState<F>) -> Result<Pending, AppendError>,
     ) -> Result<Ticket<F>, AppendError> {
         let shared = self.shared();
         let mut state = shared.try_lock()?;
         let pending = accept(&mut state).map_err(|refused| shared.unless_forked(refused))?;
-        if !state.leading && (state.parked != Parked::Linger || state.commits.has_full_one()) {
+
+        let is_gathering = state.parked == Parked::Linger && !state.commits.has_full_one();
+        if !state.leading && !is_gathering {
             shared.wake_housekeeping(&mut state);
         }
         drop(state);

@@ -1,4 +1,8 @@
 //! The bounded cache of folded states.
+//!
+//! Each `States` has one [`Cache`]. It maps a journal and a query to one [`Slot`] for each [`Start`]. Usually the only
+//! start is the initial value, and `State::start_from` adds others. A slot holds the newest value that any caller has
+//! folded from its start.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::AtomicBool;
@@ -74,19 +78,39 @@ pub(super) struct Slot<S> {
     pub(super) start: Arc<Start<S>>,
     /// Whether a load from the files has begun and not ended. Later callers then wait for that load.
     pub(super) is_loading: AtomicBool,
-    /// The value is `None` while a caller folds it, and after a fold has failed. No code of the user runs under this
-    /// lock, not even a `Drop`.
-    newest: Mutex<(Option<Arc<S>>, Seen)>,
+    /// No code of the user runs under this lock, not even a `Drop`.
+    newest: Mutex<Newest<S>>,
+}
+
+/// The newest value of a slot, and the events that it contains.
+struct Newest<S> {
+    /// `None` before the first fold, while a caller folds the value, and after a fold has failed.
+    value: Option<Arc<S>>,
+    seen: Seen,
+}
+
+/// Sets a slot back to its start after a failed fold, unless another caller has stored a value meanwhile.
+struct ResetOnDrop<'a, S> {
+    slot: &'a Slot<S>,
+}
+
+impl<S> Drop for ResetOnDrop<'_, S> {
+    fn drop(&mut self) {
+        let mut newest = self.slot.newest.locked();
+        if newest.value.is_none() {
+            newest.seen = self.slot.start.seen();
+        }
+    }
 }
 
 impl<S> Slot<S> {
     pub(super) fn new(key: Arc<Key>, start: Arc<Start<S>>) -> Arc<Self> {
-        let newest = Mutex::new((None, start.seen()));
+        let newest = Mutex::new(Newest { value: None, seen: start.seen() });
         Arc::new(Self { key, start, is_loading: AtomicBool::new(false), newest })
     }
 
     pub(super) fn seen(&self) -> Seen {
-        self.newest.locked().1
+        self.newest.locked().seen
     }
 
     pub(super) fn is_initial(&self, value: &Arc<S>) -> bool {
@@ -98,7 +122,7 @@ impl<S> Slot<S> {
         &self,
         check: impl Fn(Seen) -> Result<Option<Seen>, E>,
     ) -> Result<(Arc<S>, Seen), E> {
-        if let (Some(value), seen) = &*self.newest.locked()
+        if let Newest { value: Some(value), seen } = &*self.newest.locked()
             && let Some(seen) = check(*seen)?
         {
             return Ok((Arc::clone(value), seen));
@@ -117,56 +141,56 @@ impl<S> Slot<S> {
     where
         S: Clone,
     {
-        struct Reset<'a, S>(&'a Slot<S>);
-        impl<S> Drop for Reset<'_, S> {
-            fn drop(&mut self) {
-                if let (None, seen) = &mut *self.0.newest.locked() {
-                    *seen = self.0.start.seen();
-                }
-            }
-        }
-        self.newest.locked().0.take_if(|own| Arc::ptr_eq(own, value));
-        let reset = Reset(self);
-        change(Arc::make_mut(value)).map(|()| std::mem::forget(reset))
+        self.newest.locked().value.take_if(|own| Arc::ptr_eq(own, value));
+
+        let reset = ResetOnDrop { slot: self };
+        change(Arc::make_mut(value))?;
+        std::mem::forget(reset);
+        Ok(())
     }
 
+    /// Caches a folded value, unless the slot has a newer one.
     pub(super) fn store(&self, value: &Arc<S>, seen: Seen) {
+        // Declared before the lock, so that the old value is dropped without it.
         let _replaced;
         let mut newest = self.newest.locked();
-        if newest.0.is_none() || seen.is_ahead_of(&newest.1) {
-            _replaced = std::mem::replace(&mut *newest, (Some(Arc::clone(value)), seen));
+        if newest.value.is_none() || seen.is_ahead_of(&newest.seen) {
+            _replaced = newest.value.replace(Arc::clone(value));
+            newest.seen = seen;
         }
     }
 }
 
-struct Cached<S> {
+struct CachedSlot<S> {
     slot: Arc<Slot<S>>,
     /// The start of the last caller. It is the slot's own, or equals that.
     user: Weak<Start<S>>,
 }
 
-impl<S> Cached<S> {
+impl<S> CachedSlot<S> {
     fn new(slot: &Arc<Slot<S>>) -> Self {
         Self { slot: Arc::clone(slot), user: Arc::downgrade(&slot.start) }
     }
 
     /// Whether the program no longer has the start, neither in a `State` nor as the initial value of `States`.
     fn is_dropped(&self) -> bool {
+        // The slot's reference to its own start does not count.
         let is_own = self.user.as_ptr() == Arc::as_ptr(&self.slot.start);
         self.user.strong_count() <= usize::from(is_own)
     }
 }
 
 /// The states of one query.
-struct Entry<S> {
+struct QuerySlots<S> {
     /// One slot for each start, the most recently used first.
-    slots: Vec<Cached<S>>,
+    slots: Vec<CachedSlot<S>>,
+    /// Whether a caller has asked for the query again since it was added, or since an eviction spared it.
     is_used: bool,
 }
 
 /// A cache with second-chance eviction: it drops the oldest query that was not used again since the last sweep.
 pub(super) struct Cache<S> {
-    entries: HashMap<Arc<Key>, Entry<S>>,
+    entries: HashMap<Arc<Key>, QuerySlots<S>>,
     oldest_first: VecDeque<Arc<Key>>,
 }
 
@@ -180,6 +204,8 @@ impl<S> Cache<S> {
         let entry = self.entries.get_mut(key)?;
         entry.is_used = true;
         let at = entry.slots.iter().position(|cached| start.is_same(&cached.slot.start))?;
+
+        // Move the slot to the front.
         entry.slots[..=at].rotate_right(1);
         let cached = entry.slots.first_mut()?;
         if cached.user.as_ptr() != Arc::as_ptr(start) {
@@ -195,29 +221,33 @@ impl<S> Cache<S> {
 
     /// Adds a slot. Returns the slots that it evicts, which the caller drops without the lock.
     pub(super) fn insert(&mut self, slot: &Arc<Slot<S>>, capacity: usize) -> Vec<Arc<Slot<S>>> {
-        if let Some(Entry { slots, .. }) = self.entries.get_mut(&slot.key) {
+        if let Some(QuerySlots { slots, .. }) = self.entries.get_mut(&slot.key) {
             let mut dropped = 0;
-            let is_surplus = |cached: &mut Cached<S>| {
+            let is_surplus = |cached: &mut CachedSlot<S>| {
                 let is_dropped = cached.is_dropped();
                 dropped += usize::from(is_dropped);
                 is_dropped && dropped > DROPPED_STARTS_MAX
             };
             let evicted = slots.extract_if(.., is_surplus).map(|cached| cached.slot).collect();
-            slots.insert(0, Cached::new(slot));
+            slots.insert(0, CachedSlot::new(slot));
             return evicted;
         }
-        self.entries.insert(Arc::clone(&slot.key), Entry { slots: vec![Cached::new(slot)], is_used: false });
+
+        self.entries
+            .insert(Arc::clone(&slot.key), QuerySlots { slots: vec![CachedSlot::new(slot)], is_used: false });
         let evicted = self.evict(capacity);
         self.oldest_first.push_back(Arc::clone(&slot.key));
         evicted.into_iter().flat_map(|entry| entry.slots).map(|cached| cached.slot).collect()
     }
 
-    fn evict(&mut self, capacity: usize) -> Option<Entry<S>> {
+    fn evict(&mut self, capacity: usize) -> Option<QuerySlots<S>> {
         while self.entries.len() > capacity {
             let oldest = self.oldest_first.pop_front()?;
-            if !std::mem::take(&mut self.entries.get_mut(&oldest)?.is_used) {
+            let entry = self.entries.get_mut(&oldest)?;
+            if !entry.is_used {
                 return self.entries.remove(&oldest);
             }
+            entry.is_used = false;
             self.oldest_first.push_back(oldest);
         }
         None

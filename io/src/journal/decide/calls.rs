@@ -6,7 +6,7 @@ use strandline_core::{OwnedDraft, Position, Scope, Seq};
 
 use super::folded::{decide_on, read_state};
 use super::loaded::{Loaded, decide};
-use super::running::{Running, Waits, as_rule, finish};
+use super::running::{Running, Waits, as_rule, run_blocking};
 use super::sets::StateSet;
 use super::states::State;
 use crate::journal::EventJournal;
@@ -50,7 +50,7 @@ impl EventJournal {
         mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
         let host = Running::new(self, Waits::AsThread).map_err(DecideError::from)?;
-        finish(decide_on(&host, states, |values| as_rule(|| rule(values))))
+        run_blocking(decide_on(&host, states, |values| as_rule(|| rule(values))))
     }
 
     /// Works like [`decide_on`](Self::decide_on) without blocking the thread. The folds and the rule run in the task.
@@ -79,7 +79,7 @@ impl EventJournal {
         &self,
         state: State<S>,
     ) -> Result<(S, Position), DecideError> {
-        finish(read_state(&Running::new(self, Waits::AsThread)?, state))
+        run_blocking(read_state(&Running::new(self, Waits::AsThread)?, state))
     }
 
     /// Works like [`read_state`](Self::read_state) without blocking the thread.
@@ -130,7 +130,7 @@ impl EventJournal {
         query: impl Into<Scope>,
         rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
-        finish(decide((self, Waits::AsThread), query.into(), rule))
+        run_blocking(decide(self, Waits::AsThread, query.into(), rule))
     }
 
     /// Works like [`decide`](Self::decide) without blocking the thread. The rule runs in the task. If the future is
@@ -143,6 +143,6 @@ impl EventJournal {
         query: impl Into<Scope>,
         rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
-        decide((self, Waits::AsTask), query.into(), rule).await
+        decide(self, Waits::AsTask, query.into(), rule).await
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use strandline_core::decide::{Caller, Defeats, Retry, Seen};
 use strandline_core::{EventFraming, Framing as _, OwnedDraft, Position, Seq};
 
-use super::host::{Host, Turn, Wait, perform};
+use super::host::{CallerTurn, Host, Performed, Wait, perform};
 use super::member::{Member, Needs};
 use super::sets::StateSet;
 use super::states::State;
@@ -22,7 +22,7 @@ pub async fn decide_on<T: StateSet, E: From<DecideError>>(
     states: T,
     rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
 ) -> Result<Range<Seq>, E> {
-    let (decision, shape) = Decision::new(host, states);
+    let (decision, shape) = FoldedDecision::new(host, states);
     run::<T, _, E>(decision, shape, rule).await
 }
 
@@ -34,18 +34,25 @@ pub async fn read_state<S: Clone + Send + Sync + 'static>(
     host: &impl Host,
     state: State<S>,
 ) -> Result<(S, Position), DecideError> {
-    let (mut decision, ()) = Decision::new(host, state);
+    let (mut decision, ()) = FoldedDecision::new(host, state);
+
     // A read covers all events that were accepted before it. It folds only written ones, which no full disk discards.
     let query = decision.members[0].state.query();
     let wait = perform(host, |journal| {
         journal.wait = journal.core.last_unwritten_commit(query).map(Wait::Acknowledged);
     });
-    _ = wait.await?;
+    wait.await?;
+
     loop {
-        let value = decision.update(Purpose::Read).await.map(|()| decision.members[0].value::<S>().clone());
+        // Even an error is returned only after the confirmation, because a discarded event may have caused it.
+        let value = match decision.update(Purpose::Read).await {
+            Ok(()) => Ok(decision.members[0].value::<S>().clone()),
+            Err(error) => Err(error),
+        };
         decision.release();
-        // A decision may have folded unwritten events into the cached value.
-        // A request to sync an unwritten event would postpone the syncs that other callers wait for.
+
+        // A decision may have folded unwritten events into the cached value. Wait until they are acknowledged before
+        // requesting a sync, because an earlier request would postpone the syncs that other callers wait for.
         if decision.confirm(Until::Acknowledged).await?.is_some()
             && let Some(position) = decision.confirm(Until::Durable).await?
         {
@@ -68,15 +75,16 @@ enum Until {
     Durable,
 }
 
-struct Decision<'a, H: Host> {
+/// One call of `decide_on` or `read_state`, through all its attempts.
+struct FoldedDecision<'a, H: Host> {
     members: Vec<Member>,
-    turn: Turn<'a, H>,
+    turn: CallerTurn<'a, H>,
     /// The state with the newest event on which the answer of this attempt depends.
     basis: Seen,
     defeats: Defeats,
 }
 
-impl<H: Host> Steps for Decision<'_, H> {
+impl<H: Host> Steps for FoldedDecision<'_, H> {
     type Error = DecideError;
 
     fn members(&self) -> &[Member] {
@@ -108,16 +116,22 @@ impl<H: Host> Steps for Decision<'_, H> {
             }
             Ok(())
         });
-        note.await?.0
+        note.await?.result
     }
 }
 
-impl<'a, H: Host> Decision<'a, H> {
+impl<'a, H: Host> FoldedDecision<'a, H> {
     fn new<T: StateSet>(host: &'a H, states: T) -> (Self, T::Shape) {
-        let (mut members, mut turn) = (Vec::new(), Turn::new(host));
+        let mut members = Vec::new();
+        let mut turn = CallerTurn::new(host);
         let shape = states.flatten(host.id(), &mut members);
-        members.iter().for_each(|member| turn.caller.add(member.state.query()));
-        (Self { members, turn, basis: Seen::after(Position::START), defeats: Defeats::default() }, shape)
+        for member in &members {
+            turn.caller.add(member.state.query());
+        }
+
+        let decision =
+            Self { members, turn, basis: Seen::after(Position::START), defeats: Defeats::default() };
+        (decision, shape)
     }
 
     /// Takes the turns, and brings all states to the same moment.
@@ -128,26 +142,16 @@ impl<'a, H: Host> Decision<'a, H> {
             Purpose::Decide => Needs::Accepted,
             Purpose::Read => Needs::WrittenBefore(written_end),
         };
+
         loop {
-            let look = self.turn.perform(|journal, caller| {
-                if needs == Needs::Accepted && journal.core.is_closing() {
-                    return Err(DecideError::Append(AppendError::Closed));
-                }
-                if needs == Needs::Accepted {
-                    journal.core.check_local_write().map_err(AppendError::from)?;
-                }
-                self.members.iter_mut().try_for_each(|it| it.look(journal, needs))?;
-                if self.members.iter().any(Member::has_long_fold) {
-                    journal.turns.prolong(caller, journal.now);
-                }
-                Ok(())
-            });
-            look.await?.0?;
+            self.collect_unseen(needs).await?;
             if !self.members.iter().any(|member| member.is_behind) {
                 self.basis = self.members.iter().map(|member| member.seen).fold(self.basis, Seen::newest);
                 return self.fold().await;
             }
-            // New events have already left the memory. The caller keeps its turn, or that would happen again.
+
+            // Other writers have appended so much since the load that some of their events have left the memory. Load
+            // these without ending the turn, or other decisions could outrun this caller again.
             self.release();
             if needs == Needs::Accepted {
                 self.note_defeat().await?;
@@ -158,14 +162,36 @@ impl<'a, H: Host> Decision<'a, H> {
         }
     }
 
+    /// Takes the turns. Then fetches all values, and the events that they lack, under one lock.
+    async fn collect_unseen(&mut self, needs: Needs) -> Result<(), DecideError> {
+        let collect = self.turn.perform(|journal, caller| {
+            if needs == Needs::Accepted {
+                if journal.core.is_closing() {
+                    return Err(DecideError::Append(AppendError::Closed));
+                }
+                journal.core.check_local_write().map_err(AppendError::from)?;
+            }
+
+            for member in &mut self.members {
+                member.collect_unseen(journal, needs)?;
+            }
+            if self.members.iter().any(Member::has_long_fold) {
+                journal.turns.prolong(caller, journal.now);
+            }
+            Ok(())
+        });
+        collect.await?.result
+    }
+
+    /// Folds the collected events into the values, without the lock.
     async fn fold(&mut self) -> Result<(), DecideError> {
         let is_prolonged = self.members.iter().any(Member::has_long_fold);
         for member in &mut self.members {
             member.fold(|| self.turn.prolong())?;
         }
         if is_prolonged {
-            // A rule can block, so it gets a turn of the usual length.
-            _ = self.turn.perform(|_, _| ()).await?;
+            // A rule can block, so it must not keep a prolonged turn. An empty step restores the usual length.
+            self.turn.perform(|_, _| ()).await?;
         }
         Ok(())
     }
@@ -174,17 +200,23 @@ impl<'a, H: Host> Decision<'a, H> {
     async fn preload(&mut self) -> Result<Seq, DecideError> {
         let host = self.turn.host;
         let (written_end, _) = host.lock(|journal| {
-            self.members.iter_mut().for_each(|member| member.check_cache(journal));
+            for member in &mut self.members {
+                member.check_cache(journal);
+            }
             journal.core.view().written_end()
         })?;
+
         for member in &mut self.members {
-            let mut turn = Turn::new(host);
+            let mut turn = CallerTurn::new(host);
             if !member.shares_load() {
                 load(&mut turn, member, &mut self.basis).await?;
                 continue;
             }
+
+            // Loads have turns of their own, so that only one caller reads the files. After the wait for that turn, the
+            // cache may already have the state.
             turn.caller = Caller::loading(member.state.query());
-            _ = turn.perform(|journal, _| member.check_cache(journal)).await?;
+            turn.perform(|journal, _| member.check_cache(journal)).await?;
             member.set_loading(member.is_behind);
             load(&mut turn, member, &mut self.basis).await?;
             member.set_loading(false);
@@ -192,8 +224,11 @@ impl<'a, H: Host> Decision<'a, H> {
         Ok(written_end)
     }
 
+    /// Drops the references to the values, so that the next caller can fold them without a clone.
     fn release(&mut self) {
-        self.members.iter_mut().for_each(|member| member.state.release());
+        for member in &mut self.members {
+            member.state.release();
+        }
     }
 
     /// Offers the events, ends the turn, and waits for their acknowledgement.
@@ -206,10 +241,15 @@ impl<'a, H: Host> Decision<'a, H> {
                 let parts = drafts.iter().map(OwnedDraft::parts);
                 let result =
                     journal.core.append_decided(host.timestamp(), states, parts).map_err(AppendError::from);
-                journal.wait = result.ok().flatten().map(|accepted| Wait::Acknowledged(accepted.commit));
+
+                if let Ok(Some(accepted)) = result {
+                    journal.wait = Some(Wait::Acknowledged(accepted.commit));
+                }
                 match result {
+                    // Too many bytes are pending. Keep the turn, and offer the events again when there is room.
                     Err(AppendError::Full { .. }) => journal.wait_for_next_commit(),
-                    // The states lack the unwritten events, and the new events would share their fate.
+                    // After a rollback, states leave out unwritten events, so another attempt would be outdated too.
+                    // Wait for the commit of those events. If it is rolled back, this decision gets its error.
                     Ok(None) if journal.core.expects_rollback() => {
                         journal.turns.leave(caller, journal.now);
                         journal.wait_for_next_commit();
@@ -218,73 +258,99 @@ impl<'a, H: Host> Decision<'a, H> {
                 }
                 result
             });
-            return Ok(match offer.await? {
-                (Err(AppendError::Full { .. }), _) => continue,
-                (Err(error), _) => Offer::Refused(error.into()),
-                (Ok(None), waited) => waited.map(|()| Offer::Outdated)?,
-                (Ok(Some(accepted)), waited) => {
-                    waited?;
-                    Offer::Stored(batch_range(accepted.seq, drafts.len()))
-                }
+
+            let Performed { result, waited } = offer.await?;
+            let accepted = match result {
+                Err(AppendError::Full { .. }) => continue,
+                Err(error) => return Ok(Offer::Refused(error.into())),
+                Ok(accepted) => accepted,
+            };
+            waited?;
+            return Ok(match accepted {
+                Some(accepted) => Offer::Stored(batch_range(accepted.seq, drafts.len())),
+                None => Offer::Outdated,
             });
         }
     }
 
     /// Ends the turn, and waits until an answer without new events may be given. Returns `None` after a rollback.
     async fn confirm(&mut self, until: Until) -> Result<Option<Position>, DecideError> {
+        // The caller of `read_state` may save the position, so its events must survive a power loss.
         let is_saved = until == Until::Durable;
         let confirm = perform(self.turn.host, |journal| {
             journal.turns.leave(&mut self.turn.caller, journal.now);
             let confirmation = journal.core.confirm(self.basis, journal.history, is_saved)?;
-            journal.wait = confirmation.commit.map(if is_saved { Wait::Durable } else { Wait::Acknowledged });
+            journal.wait = match until {
+                Until::Acknowledged => confirmation.commit.map(Wait::Acknowledged),
+                Until::Durable => confirmation.commit.map(Wait::Durable),
+            };
             Some(confirmation.position)
         });
-        let (position, waited) = confirm.await?;
-        Ok(position.filter(|_| waited.is_ok()))
+
+        let Performed { result: position, waited } = confirm.await?;
+        if waited.is_err() {
+            return Ok(None);
+        }
+        Ok(position)
     }
 }
 
 /// If a state is behind, folds the events that are written now. Each part is cached at once, and renews the turn. So
 /// other callers do not repeat the work, even if this one is cancelled.
+///
+/// If the fold fails, its error is the answer of the attempt. `basis` then gets the events on which it depends.
 async fn load(
-    turn: &mut Turn<'_, impl Host>,
+    turn: &mut CallerTurn<'_, impl Host>,
     member: &mut Member,
     basis: &mut Seen,
 ) -> Result<(), DecideError> {
+    // The first round fixes the end, so that the load finishes even while other writers append.
     let mut goal = None;
     while member.is_behind {
         let select = turn.perform(|journal, _| {
             let end = *goal.get_or_insert(journal.core.view().written_end());
             member.seen = member.state.fetch(journal)?;
-            Ok::<_, DecideError>((journal.core.select_unseen(member.state.query(), member.seen, end), end))
+            let cursor = journal.core.select_unseen(member.state.query(), member.seen, end);
+            Ok::<_, DecideError>((cursor, end))
         });
-        let (cursor, end) = select.await?.0?;
+        let (cursor, end) = select.await?.result?;
         let (frames, is_complete) = turn.host.read(cursor).await?;
-        if member.is_shared && !frames.is_empty() && !resume_load(turn, member).await? {
+
+        let changes_cache = member.is_shared && !frames.is_empty();
+        if changes_cache && !resume_load(turn, member).await? {
+            // Discard the frames, and continue from the value that is cached now.
             member.is_behind = !member.seen.reaches(end);
             member.state.release();
             continue;
         }
+
         let last = frames.last().and_then(|frame| EventFraming::stated_seq(frame));
-        member.seen.note_read(last, if is_complete { end } else { last.map_or(Seq::ZERO, Seq::next) });
+        let read_end = if is_complete { end } else { last.map_or(Seq::ZERO, Seq::next) };
+        member.seen.note_read(last, read_end);
         member.unseen = frames;
         member.is_behind = !is_complete;
-        member.fold(|| turn.prolong()).inspect_err(|_| *basis = member.seen)?;
+        if let Err(error) = member.fold(|| turn.prolong()) {
+            *basis = member.seen;
+            return Err(error);
+        }
         member.state.release();
     }
     Ok(())
 }
 
-/// Takes the turn for a fold, and fetches the value again, because the turn may have expired during the read. Returns
-/// whether the events that were read still continue the value.
-async fn resume_load(turn: &mut Turn<'_, impl Host>, member: &mut Member) -> Result<bool, DecideError> {
+/// Takes the turn for a fold, and fetches the value again. Returns whether the events that were read still continue
+/// the value. They do not after this race:
+///
+/// 1. This caller reads slowly, and its turn expires.
+/// 2. Another caller takes the turn, folds the same events, and caches the result.
+/// 3. This caller fetches that newer value, which already contains the events.
+async fn resume_load(turn: &mut CallerTurn<'_, impl Host>, member: &mut Member) -> Result<bool, DecideError> {
     let selected = member.seen;
     member.state.release();
     let fetch = turn.perform(|journal, caller| {
         journal.turns.prolong(caller, journal.now);
         member.state.fetch(journal)
     });
-    let (fetched, _) = fetch.await?;
-    member.seen = fetched?;
+    member.seen = fetch.await?.result?;
     Ok(member.seen.ends_like(&selected))
 }

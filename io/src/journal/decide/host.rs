@@ -1,4 +1,7 @@
 //! The access to a journal that a decision needs.
+//!
+//! To use the journal, a decision passes a short closure, `step`, which runs under the journal's lock. That closure never
+//! blocks. It sets [`Locked::wait`] instead, and [`perform`] waits after it has released the lock.
 
 use bytes::Bytes;
 use strandline_core::decide::{Caller, CallerId, Turns};
@@ -53,7 +56,7 @@ pub struct Locked<'a> {
 }
 
 impl Locked<'_> {
-    /// Waits for the oldest unwritten commit, if there is one.
+    /// Requests a wait for the oldest unwritten commit, if there is one.
     pub(super) fn wait_for_next_commit(&mut self) {
         let next = self.core.view().written_end();
         self.wait = (next < self.core.next_seq()).then(|| Wait::Acknowledged(self.core.commit_of(next)));
@@ -71,26 +74,35 @@ pub enum Wait {
     Durable(CommitId),
 }
 
-/// Runs a step and its wait. Returns the result of the step, and the error of a rollback.
+/// The outcome of a step and of its wait.
+pub(super) struct Performed<R> {
+    /// The value that the step has returned.
+    pub(super) result: R,
+    /// An error if the step has waited for a commit that was rolled back.
+    pub(super) waited: Result<(), AppendError>,
+}
+
+/// Runs a step under the lock, and then waits as the step has requested. Fails only if the journal is poisoned.
 pub(super) async fn perform<R>(
     host: &impl Host,
     step: impl FnOnce(&mut Locked<'_>) -> R,
-) -> Result<(R, Result<(), AppendError>), AppendError> {
+) -> Result<Performed<R>, AppendError> {
     let (result, waiting) = host.lock(step)?;
-    let Some(waiting) = waiting else { return Ok((result, Ok(()))) };
+    let Some(waiting) = waiting else { return Ok(Performed { result, waited: Ok(()) }) };
     match host.wait(waiting).await {
         Err(poisoned @ AppendError::Poisoned(_)) => Err(poisoned),
-        waited => Ok((result, waited)),
+        waited => Ok(Performed { result, waited }),
     }
 }
 
 /// The turn of one caller. Dropping it lets the next caller in, also after a panic or a cancellation.
-pub(super) struct Turn<'a, H: Host> {
+pub(super) struct CallerTurn<'a, H: Host> {
     pub(super) host: &'a H,
+    /// The entities whose turns the caller needs. Without any, it never waits for a turn.
     pub(super) caller: Caller,
 }
 
-impl<'a, H: Host> Turn<'a, H> {
+impl<'a, H: Host> CallerTurn<'a, H> {
     pub(super) fn new(host: &'a H) -> Self {
         Self { host, caller: Caller::default() }
     }
@@ -107,7 +119,7 @@ impl<'a, H: Host> Turn<'a, H> {
     pub(super) async fn perform<R>(
         &mut self,
         mut step: impl FnMut(&mut Locked<'_>, &mut Caller) -> R,
-    ) -> Result<(R, Result<(), AppendError>), AppendError> {
+    ) -> Result<Performed<R>, AppendError> {
         let takes_turns = self.host.takes_turns();
         loop {
             let attempt = perform(self.host, |journal| {
@@ -117,14 +129,15 @@ impl<'a, H: Host> Turn<'a, H> {
                 }
                 Some(step(journal, &mut self.caller))
             });
-            if let (Some(result), waited) = attempt.await? {
-                return Ok((result, waited));
+            let Performed { result, waited } = attempt.await?;
+            if let Some(result) = result {
+                return Ok(Performed { result, waited });
             }
         }
     }
 }
 
-impl<H: Host> Drop for Turn<'_, H> {
+impl<H: Host> Drop for CallerTurn<'_, H> {
     fn drop(&mut self) {
         if self.caller.has_asked() {
             // A poisoned journal has no turns.

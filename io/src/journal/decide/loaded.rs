@@ -5,7 +5,7 @@ use std::ops::{Deref, Range};
 use strandline_core::decide::Caller;
 use strandline_core::{Condition, ConditionError, OwnedDraft, Position, Query, Scope, Seq};
 
-use super::host::{Host as _, Locked, Turn, Wait, perform};
+use super::host::{CallerTurn, Host as _, Locked, Performed, Wait, perform};
 use super::running::{Running, Waits, as_rule};
 use crate::journal::EventJournal;
 use crate::journal::append::batch_range;
@@ -48,24 +48,31 @@ impl<'a> IntoIterator for &'a Loaded {
 
 /// Runs [`EventJournal::decide`].
 ///
-/// It sees only durable events, so its turn can last for a whole sync. Therefore its first attempt needs a turn only
-/// for the moment of the append, and it never takes the turn of an entity that no writer changes.
+/// The rule sees only durable events, so a turn that covers the load can last for a whole sync. Therefore the first
+/// attempt takes turns only for its append. After a conflict, the next attempt takes them before it loads, but only for
+/// the entities that this caller or another writer changes.
 pub(super) async fn decide<E: From<AppendError>>(
-    (journal, waits): (&EventJournal, Waits),
+    journal: &EventJournal,
+    waits: Waits,
     scope: Scope,
     mut rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
 ) -> Result<Range<Seq>, E> {
-    let (host, (query, after)) = (Running::unchecked(journal, waits), scope.into_parts());
+    let host = Running::unchecked(journal, waits);
+    let (query, after) = scope.into_parts();
     let loaded = Loaded { events: Vec::new(), position: after.unwrap_or(Position::START) };
-    let mut decision = Decision { turn: Turn::new(&host), query, loaded, is_indexed: false };
+    let mut decision = LoadedDecision { turn: CallerTurn::new(&host), query, loaded, is_indexed: false };
+
     loop {
         decision.load().await.map_err(|error| journal.shared().unless_forked(error))?;
-        let (new, last_seen) = (as_rule(|| rule(&decision.loaded))?, decision.loaded.position.seq());
+        let new = as_rule(|| rule(&decision.loaded))?;
+        let last_seen = decision.loaded.position.seq();
         if new.is_empty() {
             return Ok(batch_range(last_seen, 0));
         }
+
         match decision.append(&new).await {
-            // No condition can state that the event 0 was read, so a conflict with that event would repeat for ever.
+            // Try again after a conflict with a new event. A conflict with the event 0 is returned instead. It would
+            // repeat for ever, because no condition can state that this event was read.
             Err(AppendError::Conflict { seq }) if seq > last_seen => {}
             appended => return Ok(batch_range(appended?, new.len())),
         }
@@ -73,43 +80,56 @@ pub(super) async fn decide<E: From<AppendError>>(
 }
 
 /// The state of a decision between its attempts.
-struct Decision<'a> {
-    turn: Turn<'a, Running<'a>>,
+struct LoadedDecision<'a> {
+    turn: CallerTurn<'a, Running<'a>>,
     query: Query,
     loaded: Loaded,
     /// Whether the journal had an index before the last load.
     is_indexed: bool,
 }
 
-impl Decision<'_> {
-    /// Adds the events that are not loaded yet.
-    async fn load(&mut self) -> Result<(), AppendError> {
+impl LoadedDecision<'_> {
+    /// Waits until the matching events that the rule must see are durable.
+    async fn sync_matches(&mut self) -> Result<(), AppendError> {
         let mut sync = |journal: &mut Locked<'_>, caller: &mut Caller| {
             journal.core.check_local_write()?;
-            // The previous turn has ended before its events were written.
-            let unwritten = caller.has_asked().then(|| journal.core.sync_unwritten_matches(&self.query));
-            let commit = unwritten.flatten().or_else(|| journal.core.sync_matches(&self.query));
+            // A caller with a turn also waits for unwritten events, because the previous caller has ended its turn as
+            // soon as its events were accepted.
+            let unwritten =
+                if caller.has_asked() { journal.core.sync_unwritten_matches(&self.query) } else { None };
+            let commit = unwritten.or_else(|| journal.core.sync_matches(&self.query));
             journal.wait = commit.map(Wait::Durable);
             self.is_indexed = journal.core.view().is_indexed();
             Ok::<_, AppendError>(())
         };
+
         loop {
-            let (allowed, synced) = self.turn.perform(&mut sync).await?;
-            allowed?;
-            // The rollback of other writers is not a failure of this one.
-            if synced.is_ok() {
-                break;
+            let Performed { result, waited } = self.turn.perform(&mut sync).await?;
+            result?;
+            // If the events of other writers were rolled back, this caller has not failed, and looks again.
+            if waited.is_ok() {
+                return Ok(());
             }
         }
+    }
+
+    /// Adds the events that are not loaded yet.
+    async fn load(&mut self) -> Result<(), AppendError> {
+        self.sync_matches().await?;
         let Running { journal, waits } = *self.turn.host;
         if waits == Waits::AsTask && !self.is_indexed {
             journal.ensure_index_async().await?;
         }
-        let mut selection = journal.matching(self.query.clone().after(self.loaded.position));
+
+        let selection = journal.matching(self.query.clone().after(self.loaded.position));
         self.loaded.position = selection.position();
         let events = &mut self.loaded.events;
         match waits {
-            Waits::AsThread => selection.try_for_each(|event| event.map(|event| events.push(event)))?,
+            Waits::AsThread => {
+                for event in selection {
+                    events.push(event?);
+                }
+            }
             Waits::AsTask => events.extend(journal.collect_async(selection).await?),
         }
         Ok(())
@@ -117,29 +137,35 @@ impl Decision<'_> {
 
     /// Offers the events, ends the turn, and waits for the outcome. Returns the last number.
     async fn append(&mut self, drafts: &[OwnedDraft]) -> Result<Seq, AppendError> {
-        let (host, query, last_seen) = (self.turn.host, &self.query, self.loaded.position.seq());
+        let host = self.turn.host;
+        let query = &self.query;
+        let last_seen = self.loaded.position.seq();
         if !self.is_indexed {
             host.ensure_index().await?;
         }
+
         // The condition searches only the events since the load, so it holds the lock briefly.
         let condition = Condition::unmatched(query.clone(), last_seen);
-        // Their index may have moved into a file while the rule ran.
-        let to_search = host.journal.shared().index_memory.is_some().then_some(&condition);
+        // While the rule ran, the index of these events may have moved into a file. Search that without the lock.
+        let has_index_in_files = host.journal.shared().index_memory.is_some();
+        let to_search = has_index_in_files.then_some(&condition);
         let searched = match host.waits {
             Waits::AsThread => host.journal.search_sealed(to_search)?,
             Waits::AsTask => host.journal.search_sealed_async(to_search).await?,
         };
         let condition = searched.condition.as_ref().unwrap_or(&condition);
+
         let offer = |journal: &mut Locked<'_>, caller: &mut Caller| {
             let parts = drafts.iter().map(OwnedDraft::parts);
-            let (result, wait) = match journal.core.append_tagged_if(host.timestamp(), condition, parts) {
-                Ok(accepted) => (Ok(accepted.seq), Some(Wait::Acknowledged(accepted.commit))),
-                Err(error @ ConditionError::Pending { commit, .. }) => {
-                    (Err(AppendError::of_condition(error)), Some(Wait::Durable(commit)))
-                }
-                Err(error) => (Err(AppendError::of_condition(error)), None),
+            let appended = journal.core.append_tagged_if(host.timestamp(), condition, parts);
+            journal.wait = match &appended {
+                Ok(accepted) => Some(Wait::Acknowledged(accepted.commit)),
+                // The next load finds the conflicting event only if it is durable.
+                Err(ConditionError::Pending { commit, .. }) => Some(Wait::Durable(*commit)),
+                Err(_) => None,
             };
-            journal.wait = wait;
+
+            let result = appended.map(|accepted| accepted.seq).map_err(AppendError::of_condition);
             match result {
                 Err(AppendError::Full { .. }) => journal.wait_for_next_commit(),
                 _ => journal.turns.leave(caller, journal.now),
@@ -149,25 +175,29 @@ impl Decision<'_> {
             }
             result
         };
-        // While no other caller has a turn, the entities of the new events do not matter.
+
+        // If no other caller has a turn, offer the events at once, without finding out which entities they change.
         let caller = &mut self.turn.caller;
         let alone = perform(host, |journal| {
             // Asking also measures the rule, so that the next turn of a slow one lasts long enough.
             let is_alone = journal.turns.is_idle() && journal.turns.take(caller, journal.now).is_ok();
-            is_alone.then(|| offer(journal, caller))
+            if is_alone { Some(offer(journal, caller)) } else { None }
         });
-        let alone = alone.await?;
-        if !matches!(alone, (Some(Ok(_)), _)) {
+        let Performed { result, waited } = alone.await?;
+        let is_accepted = matches!(result, Some(Ok(_)));
+        if !is_accepted {
             caller.add_changed(query, drafts);
         }
-        match alone {
-            (None | Some(Err(AppendError::Full { .. })), _) => caller.will_append(drafts),
-            (Some(result), waited) => return waited.and(result),
+        match result {
+            None | Some(Err(AppendError::Full { .. })) => caller.will_append(drafts),
+            Some(result) => return waited.and(result),
         }
+
+        // Wait for the turns of these entities, and repeat the offer until the journal has room.
         loop {
-            match self.turn.perform(offer).await? {
-                (Err(AppendError::Full { .. }), _) => {}
-                (result, waited) => return waited.and(result),
+            let Performed { result, waited } = self.turn.perform(offer).await?;
+            if !matches!(result, Err(AppendError::Full { .. })) {
+                return waited.and(result);
             }
         }
     }

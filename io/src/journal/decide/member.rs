@@ -1,4 +1,8 @@
 //! One state during a decision. Its type is erased, so that states of different types form one list.
+//!
+//! In each attempt, a member *fetches* a reference to the cached value, *folds* the unseen events into it, lends it to
+//! the rule, and *releases* it. A fold stores its result in the cache. It clones the value only if another reference
+//! to it exists.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -22,7 +26,7 @@ const PROLONG_EVENTS: usize = 128;
 /// The events that a state must contain.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Needs {
-    /// All accepted events, so that the journal accepts those of the rule.
+    /// All accepted events. If one were missing, the journal would refuse the events of the rule.
     Accepted,
     /// The events before this number, which were written when the call began. So no writer can defeat a read.
     WrittenBefore(Seq),
@@ -34,6 +38,7 @@ pub struct Member {
     pub(crate) state: Box<dyn AnyState>,
     /// The events that the value contains once `unseen` is folded.
     pub(crate) seen: Seen,
+    /// The frames of the matching events that are still to be folded.
     pub(crate) unseen: Vec<Bytes>,
     /// Whether the state has to read from the files.
     pub(super) is_behind: bool,
@@ -43,12 +48,14 @@ pub struct Member {
 
 impl Member {
     pub(crate) fn new<S: Clone + Send + Sync + 'static>(state: State<S>, journal: u64) -> Self {
-        let ((slot, kind), seen) = (state.into_slot(journal), Seen::after(Position::START));
+        let (slot, kind) = state.into_slot(journal);
+        let seen = Seen::after(Position::START);
         let is_shared = kind.capacity > 0;
-        let state = Box::new(Typed { slot, kind, value: None });
+        let state = Box::new(TypedState { slot, kind, value: None });
         Self { state, seen, unseen: Vec::new(), is_behind: false, is_shared }
     }
 
+    /// Notes whether the cached value is behind, without fetching it.
     pub(super) fn check_cache(&mut self, journal: &Locked<'_>) {
         self.is_behind = !journal.core.is_recent(self.state.cached());
     }
@@ -71,7 +78,7 @@ impl Member {
 
     /// Fetches the value, and the events that it lacks if they are in memory. Otherwise the state is behind, unless
     /// it needs no more events.
-    pub(super) fn look(&mut self, journal: &Locked<'_>, needs: Needs) -> Result<(), ReadError> {
+    pub(super) fn collect_unseen(&mut self, journal: &Locked<'_>, needs: Needs) -> Result<(), ReadError> {
         let seen = self.state.fetch(journal)?;
         let current = match needs {
             Needs::Accepted => journal.core.unseen(self.state.query(), seen)?,
@@ -79,7 +86,10 @@ impl Member {
         };
         let has_enough = matches!(needs, Needs::WrittenBefore(end) if seen.reaches(end));
         self.is_behind = current.is_none() && !has_enough;
-        (self.unseen, self.seen) = current.unwrap_or((Vec::new(), seen));
+
+        let (unseen, seen) = current.unwrap_or((Vec::new(), seen));
+        self.unseen = unseen;
+        self.seen = seen;
         Ok(())
     }
 
@@ -104,6 +114,7 @@ impl Member {
 /// Returns the events that a cached value is still known to contain, or `None` if it is invalid.
 type Check<'a> = dyn Fn(Seen) -> Result<Option<Seen>, ReadError> + 'a;
 
+/// A [`TypedState`] without the type of its value.
 pub(crate) trait AnyState: Send + Sync {
     fn query(&self) -> &Query;
 
@@ -138,13 +149,14 @@ pub(crate) trait AnyState: Send + Sync {
     fn release(&mut self);
 }
 
-struct Typed<S> {
+struct TypedState<S> {
     slot: Arc<Slot<S>>,
     kind: Arc<Kind<S>>,
+    /// The fetched value, until it is released.
     value: Option<Arc<S>>,
 }
 
-impl<S: Clone + Send + Sync + 'static> AnyState for Typed<S> {
+impl<S: Clone + Send + Sync + 'static> AnyState for TypedState<S> {
     fn query(&self) -> &Query {
         &self.slot.key.query
     }

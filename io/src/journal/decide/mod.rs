@@ -1,7 +1,54 @@
 //! Decisions: a rule looks at earlier events, and its own events are appended unless those have changed.
 //!
-//! Each kind of decision is one async function over a [`Host`](host::Host). A thread, a task and the simulator run
-//! that same function, and differ only in how their host waits.
+//! # Terms
+//!
+//! - A *state* is a value that a *fold* computes from the events of a query, such as the balance of an account. Its
+//!   [`Seen`](strandline_core::decide::Seen) records which events the value contains.
+//! - A *rule* is the program's function from states to new events. It can also return no events, or an error.
+//! - An event is first *accepted* in memory, then *written*, and then *durable*. The sync policy chooses which of the
+//!   last two counts as *acknowledged*. On a full disk, a *rollback* discards the events that are not written.
+//! - A *turn* makes other decisions on the same entity wait. It only saves wasted attempts, and it expires. No result
+//!   depends on it, because the append checks the states in any case.
+//!
+//! # The steps of `decide_on`
+//!
+//! 1. **Load.** Find each state in its cache. If it lacks events that are no longer in memory, it is *behind*. Read
+//!    these events from the files, and fold them.
+//! 2. **Catch up.** Take the turns. Lock the journal once, and collect the newest events for all states, so that the
+//!    states are from the same moment. Unlock it, and fold these events.
+//! 3. **Run the rule.** Like a fold, it never runs under the journal's lock.
+//! 4. If the rule has returned events, **offer** them and end the turns. The journal accepts them unless a state has
+//!    changed since step 2. Wait for their acknowledgement. A changed state is a *defeat*: start again, and fail after
+//!    too many defeats.
+//! 5. Otherwise, end the turns and **confirm** the answer: wait until the events in the states are acknowledged. If
+//!    they are rolled back, start again.
+//!
+//! [`steps::run`] is this loop. Its `prepare` does steps 1 and 2, `offer` does step 4, and `settle` does step 5.
+//!
+//! Step 2 includes events that are only accepted. So the next caller need not wait for the disk, and many decisions on
+//! one entity share a sync. That is also why step 5 exists:
+//!
+//! 1. Caller A sells the last ticket. Its event is accepted.
+//! 2. Caller B folds that event, and its rule answers "sold out".
+//! 3. The disk is full, and A's event is rolled back. B's answer is now wrong, so B must not have returned it.
+//!
+//! `read_state` uses steps 1, 2 and 5. It folds only written events, and waits until they are durable. `decide` has no
+//! states and no cache. It passes the durable events themselves to its rule, and appends with a condition.
+//!
+//! # Files, in reading order
+//!
+//! | file | contains |
+//! |---|---|
+//! | [`calls`], [`states`] | the public calls and types |
+//! | [`steps`] | the loop of `decide_on`, which the client of a server runs too |
+//! | [`folded`] | the steps of that loop on a journal, and `read_state` |
+//! | [`member`], [`sets`] | one state during a decision, and the list of all its states |
+//! | [`cache`] | the states between decisions |
+//! | [`host`], [`running`] | how a step locks the journal, and how it waits |
+//! | [`loaded`] | `decide` |
+//!
+//! The steps are async functions over a [`Host`](host::Host). A thread, a task and the simulator run the same
+//! functions, and differ only in how their host waits. [`strandline_core::decide`] has the checks that make them safe.
 
 mod cache;
 mod calls;

@@ -16,7 +16,7 @@ use crate::journal::EventJournal;
 use crate::journal::commit::{Outcome, SharedOutcome};
 use crate::journal::error::AppendError;
 use crate::journal::read::selection::Selection;
-use crate::journal::shared::{State, Wakes, Watch};
+use crate::journal::shared::{JournalState, Wakes, Watch};
 use crate::journal::ticket::{Pending, Ticket};
 
 crate::sync::thread_local! {
@@ -40,8 +40,8 @@ pub(crate) fn is_in_rule() -> bool {
     IS_IN_RULE.with(Cell::get)
 }
 
-/// Runs a decision whose host blocks.
-pub(super) fn finish<R>(decision: impl Future<Output = R>) -> R {
+/// Runs the decision of a thread. Its host blocks in each wait, so the future completes in its first poll.
+pub(super) fn run_blocking<R>(decision: impl Future<Output = R>) -> R {
     match pin!(decision).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
         Poll::Pending => unreachable!("the host of a thread blocks instead of yielding"),
@@ -68,7 +68,9 @@ impl Deciders {
 
     fn wake(&mut self, wakes: &mut Wakes) {
         while let Some(id) = self.turns.poll_woken() {
-            self.waiting.remove(&id).into_iter().for_each(|it| wakes.settle(it, Outcome::Acknowledged));
+            if let Some(waiter) = self.waiting.remove(&id) {
+                wakes.settle(waiter, Outcome::Acknowledged);
+            }
         }
     }
 }
@@ -80,6 +82,7 @@ pub(crate) enum Waits {
     AsTask,
 }
 
+/// The host of one call on an open journal.
 pub(super) struct Running<'a> {
     pub(super) journal: &'a EventJournal,
     pub(super) waits: Waits,
@@ -114,7 +117,8 @@ impl<'a> Running<'a> {
         }
     }
 
-    fn begin(&self, state: &mut State<EventFraming>, wait: Wait) -> Arc<SharedOutcome> {
+    /// Registers a wait under the lock of its step, so that no wake-up can be missed.
+    fn begin(&self, state: &mut JournalState<EventFraming>, wait: Wait) -> Arc<SharedOutcome> {
         match wait {
             Wait::Acknowledged(commit) => Arc::clone(state.note_accepted(commit)),
             Wait::Durable(commit) => state.watch(Watch::Durable(commit)),
@@ -145,36 +149,49 @@ impl Host for Running<'_> {
         &self,
         step: impl FnOnce(&mut Locked<'_>) -> R,
     ) -> Result<(R, Option<Self::Waiting>), AppendError> {
-        let (shared, mut wakes) = (self.journal.shared(), Wakes::default());
+        let shared = self.journal.shared();
+        let mut wakes = Wakes::default();
         let now = shared.clock.monotonic();
         let mut state = shared.try_lock()?;
         let (core, turns) = state.core_and_turns()?;
         core.index_unwritten();
+
         let mut locked = Locked { core, turns, history: &shared.history, now, wait: None };
         let result = step(&mut locked);
         let waiting = locked.wait.map(|wait| (wait, self.begin(&mut state, wait)));
+
         state.deciders.wake(&mut wakes);
         drop(state);
         shared.wake(&mut wakes);
         Ok((result, waiting))
     }
 
-    async fn wait(&self, (wait, outcome): Self::Waiting) -> Result<(), AppendError> {
+    async fn wait(&self, waiting: Self::Waiting) -> Result<(), AppendError> {
+        let (wait, outcome) = waiting;
         let shared = self.journal.shared();
         match (wait, self.waits) {
-            (Wait::Turn(_), Waits::AsThread) => shared.process.check().map(|()| _ = outcome.park())?,
+            (Wait::Turn(_), Waits::AsThread) => {
+                shared.process.check()?;
+                outcome.park();
+            }
             (Wait::Turn(_), Waits::AsTask) => {
                 let woken = std::future::poll_fn(|context| {
                     shared.process.check()?;
-                    outcome
-                        .register(&shared.process, context.waker())
-                        .map_or(Poll::Pending, |_| Poll::Ready(Ok(())))
+                    match outcome.register(&shared.process, context.waker()) {
+                        Some(_) => Poll::Ready(Ok(())),
+                        None => Poll::Pending,
+                    }
                 });
                 return woken.await;
             }
-            (_, Waits::AsThread) => _ = shared.wait(shared.try_lock()?, &outcome).into_result(Seq::ZERO)?,
+            // Wait for the commit as an append does. The number of a record is not needed.
+            (_, Waits::AsThread) => {
+                let state = shared.try_lock()?;
+                shared.wait(state, &outcome).into_result(Seq::ZERO)?;
+            }
             (_, Waits::AsTask) => {
-                _ = Ticket::new(Arc::clone(shared), Pending::stored(Seq::ZERO, outcome)).await?;
+                let ticket = Ticket::new(Arc::clone(shared), Pending::stored(Seq::ZERO, outcome));
+                ticket.await?;
             }
         }
         Ok(())
@@ -184,7 +201,7 @@ impl Host for Running<'_> {
         self.ensure_index().await?;
         let shared = self.journal.shared();
         let mut selection = Selection::indexed(Arc::clone(shared), cursor);
-        // Most requests and new entities have no events, and need no worker.
+        // The query for a request id or a new entity usually matches no event, and then needs no worker.
         if self.waits == Waits::AsTask && selection.has_events()? {
             return shared.workers.run(move || selection.first_frames()).await;
         }

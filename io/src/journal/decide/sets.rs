@@ -1,4 +1,7 @@
 //! The shapes in which a decision takes its states.
+//!
+//! `flatten` turns a set into one list of members, on which the steps work. For the rule, `values` takes the members
+//! in the same order, and arranges their values like the set.
 
 use std::slice::Iter;
 

@@ -21,6 +21,7 @@ pub struct States<S> {
     kind: Arc<Kind<S>>,
 }
 
+/// The fold and the cache that a [`States`] shares with its clones, and with each [`State`] that it has named.
 pub(super) struct Kind<S> {
     pub(super) fold: Box<Fold<S>>,
     initial: Arc<Start<S>>,
@@ -86,6 +87,7 @@ impl<S> State<S> {
 }
 
 impl<S> Kind<S> {
+    /// Returns the cached slot of a query with an equal start, or else a new slot.
     fn slot(&self, key: Key, start: &Arc<Start<S>>) -> Arc<Slot<S>> {
         if self.capacity == 0 {
             return Slot::new(Arc::new(key), Arc::clone(start));
@@ -94,26 +96,37 @@ impl<S> Kind<S> {
         if let Some(slot) = cache.get(&key, start) {
             return slot;
         }
-        // Values are compared and dropped without the lock. A second round covers the starts that other callers
-        // have added meanwhile.
+
+        // The program may have built an equal start again. Its `==` and its `Drop` must run without the lock, so other
+        // callers can add starts meanwhile. A second round covers those.
         let mut compared: Vec<Weak<Start<S>>> = Vec::new();
         for _ in 0..2 {
-            let is_new = |other: &Arc<Start<S>>| !compared.iter().any(|it| it.as_ptr() == Arc::as_ptr(other));
+            let is_new =
+                |other: &Arc<Start<S>>| !compared.iter().any(|known| known.as_ptr() == Arc::as_ptr(other));
             let candidates = cache.starts(&key).filter(|other| start.may_equal(other) && is_new(other));
             let candidates: Vec<_> = candidates.cloned().collect();
             if candidates.is_empty() {
                 break;
             }
+
             drop(cache);
-            _ = candidates.iter().find(|other| start.compare(other));
+            // `compare` remembers an equal start, so that `get` finds its slot below.
+            for other in &candidates {
+                if start.compare(other) {
+                    break;
+                }
+            }
             compared.extend(candidates.into_iter().map(|other| Arc::downgrade(&other)));
+
             cache = self.cache.locked();
             if let Some(slot) = cache.get(&key, start) {
                 drop(cache);
                 return slot;
             }
         }
+
         let slot = Slot::new(Arc::new(key), Arc::clone(start));
+        // The evicted values are dropped after the lock.
         let _evicted = cache.insert(&slot, self.capacity);
         drop(cache);
         slot

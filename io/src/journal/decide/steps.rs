@@ -41,7 +41,7 @@ pub(crate) enum Offer<E> {
     Outdated,
 }
 
-/// Runs a rule until its answer stands.
+/// Repeats a rule until its events are stored, or until an answer without new events is confirmed.
 pub(crate) async fn run<T: StateSet, D: Steps, E: From<D::Error>>(
     mut decision: D,
     shape: T::Shape,
@@ -51,6 +51,8 @@ pub(crate) async fn run<T: StateSet, D: Steps, E: From<D::Error>>(
         let prepared = decision.prepare().await.map_err(E::from);
         let answer = prepared.and_then(|()| rule(T::values(&shape, &mut decision.members().iter())));
         decision.end_rule();
+
+        // An empty answer and an error store nothing. They count only after `settle` has confirmed the states.
         let unstored = match answer {
             Ok(drafts) if !drafts.is_empty() => {
                 let offer = decision.offer(drafts).await?;
@@ -63,10 +65,12 @@ pub(crate) async fn run<T: StateSet, D: Steps, E: From<D::Error>>(
                     }
                 }
             }
-            answer => answer.map(drop),
+            Ok(_) => Ok(()),
+            Err(error) => Err(error),
         };
-        // Another attempt from here is not a defeat. After a rollback, it sees only written events while the disk is
-        // full. On a server, it sees fresh states.
+
+        // If the states are not confirmed, the next attempt does not count as a defeat, because the cause does not
+        // repeat. After a rollback, it sees only written events while the disk is full. On a server, it sees fresh states.
         if let Some(position) = decision.settle().await? {
             return unstored.map(|()| batch_range(position.seq(), 0));
         }

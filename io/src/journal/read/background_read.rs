@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use strandline_core::{IoFailure, ReadRequest};
@@ -44,9 +44,10 @@ impl BackgroundRead {
     ) -> Poll<Option<(ReadRequest, Answer)>> {
         // If the read has panicked, so does the poll. The next call must not wait for the same job.
         let Some((request, mut job)) = self.job.take() else { return Poll::Ready(None) };
-        let polled = Pin::new(&mut job).poll(context);
-        self.job = polled.is_pending().then_some((request, job));
-        let (lent, answer) = ready!(polled);
+        let Poll::Ready((lent, answer)) = Pin::new(&mut job).poll(context) else {
+            self.job = Some((request, job));
+            return Poll::Pending;
+        };
         *files = lent;
         Poll::Ready(Some((request, answer)))
     }

@@ -30,7 +30,8 @@ impl<F: Framing> Journal<F> {
         records: impl Iterator<Item = Result<T, ReadError>> + Send + 'static,
     ) -> Result<Vec<T>, ReadError> {
         self.shared().process.check().map_err(|_| forked(Seq::ZERO))?;
-        let (mut rest, mut collected) = (Some(records), Vec::new());
+        let mut rest = Some(records);
+        let mut collected = Vec::new();
         while let Some(mut records) = rest {
             let turn = self.shared().workers.run(move || {
                 let end = collected.len() + RECORDS_PER_TURN;
@@ -38,7 +39,9 @@ impl<F: Framing> Journal<F> {
                     collected.push(record?);
                 }
                 // The worker also drops a finished iterator, because that closes files.
-                Ok::<_, ReadError>(((collected.len() == end).then_some(records), collected))
+                let may_have_more = collected.len() == end;
+                let rest = may_have_more.then_some(records);
+                Ok::<_, ReadError>((rest, collected))
             });
             (rest, collected) = turn.await?;
         }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError};
-use std::task::{Context, Poll, Wake, Waker, ready};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use crate::journal::decide::loaded::Loaded;
 use crate::journal::read::reader::forked;
 use crate::journal::read::record_iter::OwnedEvent;
 use crate::journal::read::selection::PART_BYTES;
-use crate::journal::shared::{Shared, State};
+use crate::journal::shared::{JournalState, Shared};
 use crate::poisoned::Poisoned;
 use crate::sync::{Condvar, Instant, Locked as _, Mutex};
 use crate::threads::workers::Job;
@@ -42,7 +42,7 @@ pub struct Feed {
 }
 
 #[allow(clippy::large_enum_variant, reason = "the value is not stored")]
-enum Step {
+enum BatchStep {
     Read(Part),
     Return(Result<Option<Loaded>, ReadError>),
     Wait,
@@ -65,7 +65,8 @@ impl EventJournal {
     /// }
     /// ```
     pub fn follow(&self, query: impl Into<Scope>) -> Feed {
-        let (shared, (query, after)) = (Arc::clone(self.shared()), query.into().into_parts());
+        let shared = Arc::clone(self.shared());
+        let (query, after) = query.into().into_parts();
         let id = shared.try_lock().map_err(|_| forked(Seq::ZERO)).and_then(|mut state| {
             let (feeds, view) = state.feeds();
             feeds.add((query, after.unwrap_or(Position::START)), view, &shared.history)
@@ -84,15 +85,23 @@ impl Feed {
     ///
     /// Returns [`ReadError::Poisoned`] after the last durable match of a [poisoned](crate::Journal::poisoned) journal.
     pub fn next_batch(&mut self, timeout: Option<Duration>) -> Result<Option<Loaded>, ReadError> {
-        let (id, signal) = (self.id()?, Arc::new(Signal::default()));
+        let id = self.id()?;
+        let signal = Arc::new(Signal::default());
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         self.job = None;
         loop {
             match self.step(id, &Waker::from(Arc::clone(&signal))) {
-                Step::Read(part) => return Ok(Some(self.finish(id, read(&self.shared, part)?))),
-                Step::Return(result) => return result,
-                Step::Wait if signal.wait(deadline) => {}
-                Step::Wait => return Ok(Some(self.batch(id, &mut self.shared.lock(), Vec::new()))),
+                BatchStep::Read(part) => {
+                    let part = read(&self.shared, part)?;
+                    return Ok(Some(self.finish(id, part)));
+                }
+                BatchStep::Return(result) => return result,
+                BatchStep::Wait => {
+                    if !signal.wait(deadline) {
+                        let empty = self.batch(id, &mut self.shared.lock(), Vec::new());
+                        return Ok(Some(empty));
+                    }
+                }
             }
         }
     }
@@ -112,9 +121,9 @@ impl Feed {
         let mut job = match self.job.take() {
             Some(job) => job,
             None => match self.step(id, context.waker()) {
-                Step::Return(result) => return Poll::Ready(result),
-                Step::Wait => return Poll::Pending,
-                Step::Read(mut part) => {
+                BatchStep::Return(result) => return Poll::Ready(result),
+                BatchStep::Wait => return Poll::Pending,
+                BatchStep::Read(mut part) => {
                     let is_indexed = self.shared.lock().view().is_indexed();
                     if is_indexed && matches!(search(&self.shared, &mut part)?, PartStep::Done) {
                         return Poll::Ready(Ok(Some(self.finish(id, part))));
@@ -130,29 +139,35 @@ impl Feed {
                 }
             },
         };
-        let polled = Pin::new(&mut job).poll(context);
-        self.job = polled.is_pending().then_some(job);
-        Poll::Ready(Ok(Some(self.finish(id, ready!(polled)?))))
+
+        let Poll::Ready(part) = Pin::new(&mut job).poll(context) else {
+            self.job = Some(job);
+            return Poll::Pending;
+        };
+        drop(job);
+        let batch = self.finish(id, part?);
+        Poll::Ready(Ok(Some(batch)))
     }
 
     fn id(&self) -> Result<FeedId, ReadError> {
-        self.shared.process.check().map_err(|_| forked(Seq::ZERO)).and(self.id)
+        self.shared.process.check().map_err(|_| forked(Seq::ZERO))?;
+        self.id
     }
 
-    fn step(&self, id: FeedId, waker: &Waker) -> Step {
+    fn step(&self, id: FeedId, waker: &Waker) -> BatchStep {
         // Declared before the lock, so that the old waker is dropped without it.
         let _replaced;
         let mut state = self.shared.lock();
         let now = (!state.is_over()).then(|| self.shared.clock.monotonic());
         let (feeds, view) = state.feeds();
         match feeds.poll(id, view, now) {
-            FeedStep::Read(part) => Step::Read(part),
-            FeedStep::Progress => Step::Return(Ok(Some(self.batch(id, &mut state, Vec::new())))),
-            FeedStep::CaughtUp if now.is_none() => Step::Return(check_closed(&state).map(|()| None)),
+            FeedStep::Read(part) => BatchStep::Read(part),
+            FeedStep::Progress => BatchStep::Return(Ok(Some(self.batch(id, &mut state, Vec::new())))),
+            FeedStep::CaughtUp if now.is_none() => BatchStep::Return(check_closed(&state).map(|()| None)),
             FeedStep::CaughtUp => {
                 _replaced = feeds.wait(id, waker.clone());
                 self.shared.watch_deadline(&mut state);
-                Step::Wait
+                BatchStep::Wait
             }
         }
     }
@@ -164,7 +179,7 @@ impl Feed {
         self.batch(id, &mut state, frames)
     }
 
-    fn batch(&self, id: FeedId, state: &mut State<EventFraming>, frames: Vec<Bytes>) -> Loaded {
+    fn batch(&self, id: FeedId, state: &mut JournalState<EventFraming>, frames: Vec<Bytes>) -> Loaded {
         let (feeds, view) = state.feeds();
         let position = feeds.report(id, (view, &self.shared.history), self.shared.clock.monotonic());
         Loaded { events: frames.into_iter().map(|frame| OwnedEvent { frame }).collect(), position }
@@ -172,7 +187,7 @@ impl Feed {
 }
 
 /// Fails if a journal that is over was not closed, but has stopped after a failure.
-fn check_closed(state: &State<EventFraming>) -> Result<(), ReadError> {
+fn check_closed(state: &JournalState<EventFraming>) -> Result<(), ReadError> {
     match state.poisoned() {
         None => Ok(()),
         Some(Poisoned::Disk(poison) | Poisoned::Subscriptions(poison)) => {
@@ -207,7 +222,12 @@ fn read(shared: &Arc<Shared<EventFraming>>, mut part: Part) -> Result<Part, Read
 
 impl Drop for Feed {
     fn drop(&mut self) {
-        let _waker = self.id.ok().and_then(|id| self.shared.try_lock().ok()?.feeds().0.remove(id));
+        let Ok(id) = self.id else { return };
+        let Ok(mut state) = self.shared.try_lock() else { return };
+        let (feeds, _) = state.feeds();
+        // Dropping a waker runs foreign code, so the lock is released first.
+        let _waker = feeds.remove(id);
+        drop(state);
     }
 }
 
@@ -227,13 +247,13 @@ struct Signal {
 impl Signal {
     /// Returns whether the signal came before the deadline.
     fn wait(&self, deadline: Option<Instant>) -> bool {
-        let (guard, is_unset) = (self.is_set.locked(), |is_set: &mut bool| !*is_set);
+        let guard = self.is_set.locked();
+        let is_unset = |is_set: &mut bool| !*is_set;
         let mut is_set = match deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())) {
             Some(left) => {
-                self.changed
-                    .wait_timeout_while(guard, left, is_unset)
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .0
+                let waited = self.changed.wait_timeout_while(guard, left, is_unset);
+                let (guard, _) = waited.unwrap_or_else(PoisonError::into_inner);
+                guard
             }
             None => self.changed.wait_while(guard, is_unset).unwrap_or_else(PoisonError::into_inner),
         };

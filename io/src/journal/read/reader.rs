@@ -14,7 +14,7 @@ use strandline_core::{
 
 use crate::journal::Journal;
 use crate::journal::read::background_read::BackgroundRead;
-use crate::journal::shared::{Shared, State};
+use crate::journal::shared::{JournalState, Shared};
 use crate::store::inspect::segment_reader::SegmentReader;
 use crate::store::inspect::step::ReadStep;
 use crate::sync::{Instant, MutexGuard};
@@ -115,7 +115,11 @@ impl<F: Framing> Reader<F> {
         let shared = Arc::clone(&self.shared);
         loop {
             let answer = ready!(self.background.poll_take(context, &mut self.files));
-            let read = answer.map_or(Ok(()), |(_, answer)| self.cursor.handle_read(answer));
+            let read = match answer {
+                Some((_, answer)) => self.cursor.handle_read(answer),
+                None => Ok(()),
+            };
+
             let mut state = shared.lock();
             self.cursor.unless_trimmed(read, state.view())?;
             let step = match self.poll_cursor(state.view())? {
@@ -163,9 +167,9 @@ impl<F: Framing> Shared<F> {
     /// Waits until readers may have new records. Returns `None` if the deadline has passed.
     pub(crate) fn wait_for_progress<'a>(
         &'a self,
-        mut state: MutexGuard<'a, State<F>>,
+        mut state: MutexGuard<'a, JournalState<F>>,
         deadline: Option<Instant>,
-    ) -> Option<MutexGuard<'a, State<F>>> {
+    ) -> Option<MutexGuard<'a, JournalState<F>>> {
         let left = match deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())) {
             Some(left) if left.is_zero() => return None,
             left => left,

@@ -53,7 +53,7 @@ impl OwnedEvent {
         self.as_event().seq
     }
 
-    /// Returns the time when the event was appended.
+    /// Returns the time when the event was appended, unless the writer has set another time.
     #[must_use]
     pub fn timestamp(&self) -> Timestamp {
         self.as_event().timestamp
@@ -171,7 +171,7 @@ pub struct RecordIter<F: Framing> {
 impl Journal<EventFraming> {
     /// Iterates over the retained events in a range of sequence numbers, such as `..` or `seq..`. The
     /// iterator ends with the last event that was durable at the time of this call. Events that are trimmed
-    /// before the iterator reaches them are skipped. To wait for new events, use a [`reader`](Self::reader).
+    /// before the iterator reaches them are skipped. To wait for new events, use [`follow`](Self::follow).
     /// To continue after a saved position, use [`matching`](Self::matching), which skips nothing.
     ///
     /// If a bus has lost files in the range, the only item is an error until an operator accepts that loss.
@@ -222,8 +222,10 @@ impl<F: Framing> RecordIter<F> {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => Seq::LAST.next(),
         };
-        let (unchecked, from, end) =
-            (Some(from..end), from.max(journal.first()), end.min(journal.durable_end()));
+
+        let unchecked = Some(from..end);
+        let from = from.max(journal.first());
+        let end = end.min(journal.durable_end());
         let files = OpenJournalFiles::new(Arc::clone(journal.shared()));
         Self {
             files,
@@ -244,7 +246,12 @@ impl<F: Framing> RecordIter<F> {
 
     /// Returns the frame of the next record.
     fn next_frame(&mut self) -> Option<Result<Bytes, ReadError>> {
-        self.read_frame().inspect_err(|_| self.end = Seq::ZERO).transpose()
+        let frame = self.read_frame();
+        if frame.is_err() {
+            // The iterator ends after its first error.
+            self.end = Seq::ZERO;
+        }
+        frame.transpose()
     }
 
     fn read_frame(&mut self) -> Result<Option<Bytes>, ReadError> {

@@ -74,18 +74,29 @@ impl Journal<EventFraming> {
     /// With [`query.after(position)`](crate::Query::after), the selection starts after a saved position. Its first
     /// item is the error of [`resume`](Self::resume) if the events up to there have changed.
     pub fn matching(&self, query: impl Into<Scope>) -> Selection {
-        let (shared, (query, after)) = (Arc::clone(self.shared()), query.into().into_parts());
+        let shared = Arc::clone(self.shared());
+        let (query, after) = query.into().into_parts();
         if shared.is_forked() {
-            let (cursor, failed) = (SelectionCursor::new(query, &empty_view()), Some(forked(Seq::ZERO)));
+            let cursor = SelectionCursor::new(query, &empty_view());
+            let failed = Some(forked(Seq::ZERO));
             return Selection { shared, cursor, file: None, is_indexed: true, failed };
         }
+
         let state = shared.lock();
-        let (mut cursor, is_indexed) = (SelectionCursor::new(query, state.view()), state.view().is_indexed());
+        let mut cursor = SelectionCursor::new(query, state.view());
+        let is_indexed = state.view().is_indexed();
         drop(state);
-        let after = after.map(|position| shared.history.resume(position, cursor.last_seen())).transpose();
-        // The first event can have the number 0.
-        after.into_iter().flatten().filter(|after| *after > Seq::ZERO).for_each(|after| cursor.after(after));
-        Selection { shared, cursor, file: None, is_indexed, failed: after.err() }
+
+        let mut failed = None;
+        if let Some(position) = after {
+            match shared.history.resume(position, cursor.last_seen()) {
+                // The number 0 means the start. It must not leave out a first event with that number.
+                Ok(Seq::ZERO) => {}
+                Ok(seq) => cursor.after(seq),
+                Err(error) => failed = Some(error),
+            }
+        }
+        Selection { shared, cursor, file: None, is_indexed, failed }
     }
 
     /// Returns the position of an event that you have read from this open journal. Save it instead of the number,
@@ -131,7 +142,7 @@ impl Selection {
 
     /// Returns the number of the journal's last durable event when the selection was made, whether it matches
     /// or not. The selection returns no later event. Pass the number to
-    /// [`Condition::unchanged`](crate::Condition::unchanged).
+    /// [`Condition::unmatched`](crate::Condition::unmatched).
     ///
     /// Before the first event, this is 0, or one less than [`Config::first_seq`](crate::Config::first_seq).
     /// [`before`](Self::before) does not change it.
@@ -162,7 +173,8 @@ impl Selection {
 
     /// Returns the frames of the first events, and whether these are all.
     pub(crate) fn first_frames(self) -> Result<(Vec<Bytes>, bool), ReadError> {
-        let (mut frames, mut bytes) = (Vec::new(), 0);
+        let mut frames = Vec::new();
+        let mut bytes = 0;
         for event in self {
             let frame = event?.frame;
             bytes += frame.len();
@@ -179,11 +191,18 @@ impl Selection {
     }
 
     fn next_at(&mut self, end: SelectionEnd) -> Option<Result<OwnedEvent, ReadError>> {
-        self.read_at(end).inspect_err(|_| self.cursor.abandon()).transpose()
+        let event = self.read_at(end);
+        if event.is_err() {
+            self.cursor.abandon();
+        }
+        event.transpose()
     }
 
     fn read_at(&mut self, end: SelectionEnd) -> Result<Option<OwnedEvent>, ReadError> {
-        self.failed.take().map_or(Ok(()), Err)?;
+        if let Some(error) = self.failed.take() {
+            return Err(error);
+        }
+
         loop {
             match self.cursor.poll(end) {
                 SelectionStep::Event(frame) => return Ok(Some(OwnedEvent { frame })),
