@@ -145,7 +145,8 @@ pub fn replay_check<E: Engine>(
     path: impl AsRef<Path>,
     progress: impl FnMut(u64, u64),
 ) -> Result<Checked, ReplayCheckError<E::Error>> {
-    Ok(replay_check_with::<E>(path, &CheckOptions::default(), progress)?.0)
+    let (checked, _coverage) = replay_check_with::<E>(path, &CheckOptions::default(), progress)?;
+    Ok(checked)
 }
 
 /// Works like [`replay_check`], but also reads the trimmed segments in the directory `archive`. A session
@@ -165,7 +166,8 @@ pub fn replay_check_with_archive<E: Engine>(
     progress: impl FnMut(u64, u64),
 ) -> Result<Checked, ReplayCheckError<E::Error>> {
     let options = CheckOptions { archive: Some(archive.as_ref().into()), ..CheckOptions::default() };
-    Ok(replay_check_with::<E>(path, &options, progress)?.0)
+    let (checked, _coverage) = replay_check_with::<E>(path, &options, progress)?;
+    Ok(checked)
 }
 
 /// Works like [`replay_check`], but takes options, and also returns which parts were compared.
@@ -188,12 +190,15 @@ pub fn replay_check_with<E: Engine>(
     };
     judged(&own, || {
         let (checked, coverage) = check_session::<E>(&disk, options, &directory, progress)?;
-        require_commands_of_snapshot(&disk, coverage).map(|()| (checked, coverage))
+        require_commands_of_snapshot(&disk, coverage)?;
+        Ok((checked, coverage))
     })
 }
 
-/// Runs a check, unless a manifest is unusable, which would name the lost commands. Other faults fail only a
-/// check that has passed, because a difference says more.
+/// Runs a check, and reports the faults of the directory.
+///
+/// An unusable manifest prevents the check, because only the manifest names the lost commands. Other faults are
+/// reported only if the check has passed, because a difference is the more useful error.
 fn judged<T, X>(
     disk: &Arc<dyn Disk>,
     check: impl FnOnce() -> Result<T, ReplayCheckError<X>>,
@@ -204,6 +209,7 @@ fn judged<T, X>(
         None => Ok(()),
     };
     refuse(|fault| fault.stops_session() && matches!(fault.kind, FaultKind::Manifest(_)))?;
+
     let events = JournalName::own(EVENTS);
     let checked = check().map_err(|error| match (error, manifest_of(&**disk, &events)) {
         (ReplayCheckError::Check(CheckError::Execution(error)), Some(manifest)) => {
@@ -211,8 +217,10 @@ fn judged<T, X>(
         }
         (error, _) => error,
     })?;
+
     refuse(Fault::stops_session)?;
-    Ok(faults.map(|_| checked)?)
+    faults?;
+    Ok(checked)
 }
 
 /// Returns an error if the check did not reach the snapshot because commands are missing, and not because a
@@ -221,8 +229,13 @@ fn require_commands_of_snapshot<X>(
     disk: &Arc<dyn Disk>,
     coverage: Coverage,
 ) -> Result<(), ReplayCheckError<X>> {
-    let Some(command) = coverage.snapshot.filter(|_| !coverage.is_digest_compared) else { return Ok(()) };
-    let (end, needed) = (scan_journal(disk, INPUT, TRIES)?.report.end, command.next());
+    let Some(command) = coverage.snapshot else { return Ok(()) };
+    if coverage.is_digest_compared {
+        return Ok(());
+    }
+
+    let end = scan_journal(disk, INPUT, TRIES)?.report.end;
+    let needed = command.next();
     if end < needed {
         return Err(ExecutionError::Ahead { side: SessionJournal::Input, end, needed }.into());
     }
@@ -287,7 +300,8 @@ pub fn replay_check_on<E: Engine>(
 ) -> Result<Checked, ReplayCheckError<E::Error>> {
     judged(&disk, || {
         let (checked, coverage) = check_both::<E>(&disk, &CheckOptions::default(), progress)?;
-        require_commands_of_snapshot(&disk, coverage).map(|()| checked)
+        require_commands_of_snapshot(&disk, coverage)?;
+        Ok(checked)
     })
 }
 
@@ -298,8 +312,9 @@ fn check_both<E: Engine>(
     options: &CheckOptions,
     progress: impl FnMut(u64, u64),
 ) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
-    let (Ok((events, _)), Ok((input, _))) = (list(&**disk, &target(EVENTS)), list(&**disk, &target(INPUT)))
-    else {
+    let events = list(&**disk, &target(EVENTS));
+    let input = list(&**disk, &target(INPUT));
+    let (Ok((events, _)), Ok((input, _))) = (events, input) else {
         return check_in_two_passes::<E>(disk, options, TRIES, progress);
     };
     let (origin, scope) = find_start(disk, options)?;
@@ -318,7 +333,9 @@ fn check_running_session<E: Engine>(
     mut progress: impl FnMut(u64, u64),
 ) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
     let input = require_readable(SessionJournal::Input, scan_journal(disk, INPUT, TRIES)?)?;
-    let (mut last_end, mut quiet_checks, mut pause) = (None, 0, PAUSE_MIN);
+    let mut last_end = None;
+    let mut quiet_checks = 0;
+    let mut pause = PAUSE_MIN;
     // Returns whether no process has locked the directory. If the lock cannot be tested, a writer may be
     // active.
     let is_free = || matches!(directory.is_locked(), Ok(false));
@@ -334,9 +351,11 @@ fn check_running_session<E: Engine>(
         };
         let checked = re_execute::<E>(disk, options, &events, &input, has_more, &mut progress);
         let Err(error) = checked else { return checked };
+
         // Between the two tests of the lock, a session may have been opened and closed, so compare the end of
         // the events too.
-        quiet_checks = if last_end == Some(end) && was_free && is_free() { quiet_checks + 1 } else { 0 };
+        let is_quiet = last_end == Some(end) && was_free && is_free();
+        quiet_checks = if is_quiet { quiet_checks + 1 } else { 0 };
         if quiet_checks == QUIET_CHECKS_MAX || !differs_at_end(&error) || pause > PAUSE_MAX {
             return Err(error);
         }
@@ -371,6 +390,7 @@ fn check_in_one_pass<E: Engine>(
         let (commands, total) = check.progress();
         progress(commands, total);
     }
+
     let coverage = check.coverage();
     let Some(Found { input, events, checked: played }) = check.finish() else {
         return check_in_two_passes::<E>(disk, options, tries, progress);
@@ -416,7 +436,8 @@ fn re_execute<E: Engine>(
 ) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
     let total = input.report.records().saturating_sub(1);
     let mut files = SessionFiles::new(disk);
-    let [input, events] = [input, events].map(|found| found.view.clone().as_recovered().with_trimmed());
+    let input = input.view.clone().as_recovered().with_trimmed();
+    let events = events.view.clone().as_recovered().with_trimmed();
     let (origin, scope) = find_start(disk, options)?;
     let digest = DigestThread::after(&origin);
     let mut check = ReplayCheck::<E, _>::start_from(origin, digest).with_scope(scope);
@@ -450,7 +471,10 @@ fn settle<X>(
     first: (View<RecordFraming>, Report),
     tries: usize,
 ) -> Result<(Inspection<RecordFraming>, bool), ReplayCheckError<X>> {
-    let (end, verdict) = (first.1.end, first.1.verdict.clone());
+    let (_, first_report) = &first;
+    let end = first_report.end;
+    let verdict = first_report.verdict.clone();
+
     let name = match side {
         SessionJournal::Input => INPUT,
         SessionJournal::Events => EVENTS,

@@ -9,7 +9,7 @@ use strandline_core::{Engine, Events, ReadRequest, RecordFraming, Seq, View};
 use super::error::guard;
 use super::files::SessionFiles;
 use super::shared_engine::SharedEngine;
-use super::{Inner, SessionStopped};
+use super::{SessionStopped, SharedSession};
 use crate::journal::error::AppendError;
 use crate::sync::Instant;
 
@@ -22,7 +22,7 @@ const EVENT_OVERHEAD: usize = 32;
 
 /// The state of the engine's thread.
 pub(super) struct EngineThread<E: Engine> {
-    inner: Arc<Inner>,
+    inner: Arc<SharedSession>,
     session: Session<SharedEngine<E>>,
     /// The journal `events` as it was when the session was opened. Only these events are compared with the
     /// engine's events.
@@ -47,6 +47,13 @@ pub(super) struct EngineThread<E: Engine> {
     pub(super) commands: u64,
 }
 
+/// Whether the thread waits for new commands after it has answered all durable ones.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WhenIdle {
+    Wait,
+    Return,
+}
+
 /// The next step of the engine's thread.
 enum EngineStep {
     Read(SessionJournal, ReadRequest),
@@ -61,7 +68,7 @@ enum EngineStep {
 }
 
 impl<E: Engine> EngineThread<E> {
-    pub(super) fn new(inner: Arc<Inner>, origin: Origin<SharedEngine<E>>, skip: Option<Seq>) -> Self {
+    pub(super) fn new(inner: Arc<SharedSession>, origin: Origin<SharedEngine<E>>, skip: Option<Seq>) -> Self {
         let files = SessionFiles::new(inner.input.shared().performer.disk());
         Self {
             recorded: inner.events.view(),
@@ -83,9 +90,9 @@ impl<E: Engine> EngineThread<E> {
     pub(super) fn resume(&mut self) -> Result<(), Stop<E>> {
         loop {
             let next = match self.session.engine() {
-                Some(_) => self.next(false)?,
+                Some(_) => self.next(WhenIdle::Return)?,
                 // This step starts the engine.
-                None => guard(Seq::ZERO, || self.next(false)).map_err(Stop::Session)??,
+                None => guard(Seq::ZERO, || self.next(WhenIdle::Return)).map_err(Stop::Session)??,
             };
             match next {
                 EngineStep::Look | EngineStep::End => break,
@@ -99,7 +106,7 @@ impl<E: Engine> EngineThread<E> {
     pub(super) fn run(mut self) {
         let mut stop_on_unwind = StopOnUnwind { inner: Arc::clone(&self.inner), is_done: false };
         let stopped = loop {
-            let done = match self.next(true) {
+            let done = match self.next(WhenIdle::Wait) {
                 Ok(EngineStep::End) => break self.end(),
                 Ok(next) => self.perform(next),
                 Err(stop) => Err(stop),
@@ -119,7 +126,7 @@ impl<E: Engine> EngineThread<E> {
         self.inner.input.poisoned().map_or(SessionStopped::Closed, SessionStopped::Poisoned)
     }
 
-    fn next(&mut self, waits: bool) -> Result<EngineStep, Stop<E>> {
+    fn next(&mut self, when_idle: WhenIdle) -> Result<EngineStep, Stop<E>> {
         let shared = Arc::clone(self.inner.input.shared());
         let state = shared.lock();
         let step = self.session.poll(state.view(), &self.recorded).map_err(Stop::Execution)?;
@@ -135,8 +142,9 @@ impl<E: Engine> EngineThread<E> {
             SessionStep::CaughtUp => {
                 // Do not wait if a commit was rolled back since the last step. Its commands still take room
                 // in the queue, for which producers may be waiting.
-                let rollbacks = std::mem::replace(&mut self.rollbacks, state.rollbacks);
-                if waits && rollbacks == state.rollbacks {
+                let has_rolled_back = self.rollbacks != state.rollbacks;
+                self.rollbacks = state.rollbacks;
+                if when_idle == WhenIdle::Wait && !has_rolled_back {
                     drop(shared.wait_for_progress(state, None));
                 }
                 EngineStep::Look
@@ -176,12 +184,12 @@ impl<E: Engine> EngineThread<E> {
     /// Applies the next command. If the engine panics, this first answers all earlier commands.
     fn apply_guarded(&mut self) -> Result<(), Stop<E>> {
         let command = self.session.command().unwrap_or_default();
-        guard(command, || self.apply()).or_else(|panicked| {
-            self.inner.set_panicked(panicked.clone());
-            // `self.session` still has events of this command, so it must not be polled again.
-            self.commit()?;
-            Err(Stop::Session(panicked))
-        })
+        let Err(panicked) = guard(command, || self.apply()) else { return Ok(()) };
+
+        self.inner.set_panicked(panicked.clone());
+        // `self.session` still has events of this command, so it must not be polled again.
+        self.commit()?;
+        Err(Stop::Session(panicked))
     }
 
     fn skip(&mut self, command: Seq) -> Result<(), Stop<E>> {
@@ -217,18 +225,17 @@ impl<E: Engine> EngineThread<E> {
     /// Appends the gathered events that are not durable yet.
     fn append_gathered(&self) -> Result<(), AppendError> {
         let append = |first: usize| {
-            self.inner
-                .events
-                .append_all((first..self.gathered.len()).filter_map(|event| self.gathered.get(event)))
+            let events = (first..self.gathered.len()).filter_map(|event| self.gathered.get(event));
+            self.inner.events.append_all(events).map(drop).map_err(|error| error.source)
         };
-        match append(self.gathered_appended).map_err(|error| error.source) {
+        match append(self.gathered_appended) {
             // A snapshot that does not fit takes all free space until it is rolled back.
             Err(AppendError::NoSpace) => {
                 let _paused = self.inner.state.pause_if_full().ok_or(AppendError::NoSpace)?;
                 let durable = self.gathered_first.until(self.inner.events.durable_end());
-                append(usize::try_from(durable).unwrap_or(usize::MAX)).map(drop).map_err(|error| error.source)
+                append(usize::try_from(durable).unwrap_or(usize::MAX))
             }
-            appended => appended.map(drop),
+            appended => appended,
         }
     }
 
@@ -237,15 +244,18 @@ impl<E: Engine> EngineThread<E> {
         if self.gathered_appended < self.gathered.len() {
             self.append_gathered().map_err(|error| Stop::Session(SessionStopped::from_append(error)))?;
             self.appended += (self.gathered.len() - self.gathered_appended) as u64;
-            (self.gathered_appended, self.gathered_bytes) = (self.gathered.len(), 0);
+            self.gathered_appended = self.gathered.len();
+            self.gathered_bytes = 0;
         }
         self.gathered_since = None;
+
         let durable_end = self.inner.events.durable_end();
         let answered: Vec<_> = std::iter::from_fn(|| self.session.poll_answered(durable_end)).collect();
         let position = |number: Seq| usize::try_from(self.gathered_first.until(number)).unwrap_or(usize::MAX);
         self.inner.answer(&answered, |Answered { first, end, .. }| {
             self.gathered.copy(position(*first)..position(*end))
         });
+
         // Usually, all commands are answered. Keep the events of a command that was only partly committed.
         let done = answered.last().map_or(0, |last| position(last.end)).min(self.gathered.len());
         if done == self.gathered.len() {
@@ -261,7 +271,7 @@ impl<E: Engine> EngineThread<E> {
 
 /// Stops the session if the engine's thread panics outside of the engine.
 struct StopOnUnwind {
-    inner: Arc<Inner>,
+    inner: Arc<SharedSession>,
     is_done: bool,
 }
 

@@ -57,7 +57,7 @@ use crate::poisoned::Poisoned;
 use crate::sync::thread::{self, JoinHandle, ThreadId};
 use crate::sync::{Condvar, Locked, Mutex, MutexGuard};
 use shared_engine::SharedEngine;
-use state::State;
+use state::StateJournal;
 use ticket::{Slot, Unanswered};
 
 #[doc(hidden)]
@@ -111,16 +111,16 @@ pub const STATE: &str = strandline_core::directory::STATE;
 /// # }
 /// ```
 pub struct Session<E: Engine> {
-    inner: Arc<Inner>,
+    inner: Arc<SharedSession>,
     /// Closes the session when the last handle is dropped.
-    _closer: Arc<Closer>,
+    _closer: Arc<SessionCloser>,
     engine: SharedEngine<E>,
 }
 
-pub(super) struct Inner {
+pub(super) struct SharedSession {
     input: Journal<RecordFraming>,
     events: Journal<RecordFraming>,
-    state: State,
+    state: StateJournal,
     queue: Mutex<Queue>,
     /// Signals that the queue may have room.
     room: Condvar,
@@ -147,11 +147,11 @@ struct Queue {
     engine_thread: Option<ThreadId>,
 }
 
-struct Closer {
-    inner: Arc<Inner>,
+struct SessionCloser {
+    inner: Arc<SharedSession>,
 }
 
-impl Drop for Closer {
+impl Drop for SessionCloser {
     fn drop(&mut self) {
         if self.inner.check_process().is_err() {
             // The handles of the parent's threads are not valid here, so they must not be dropped.
@@ -310,7 +310,7 @@ impl<E: Engine> Session<E> {
     }
 }
 
-impl Inner {
+impl SharedSession {
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.locked()
     }
@@ -343,7 +343,8 @@ impl Inner {
             if queue.unanswered.len() < self.unanswered_max {
                 match append(&self.input) {
                     Ok(ticket) => {
-                        let (commit, slot) = (Arc::clone(ticket.commit()), Arc::default());
+                        let commit = Arc::clone(ticket.commit());
+                        let slot = Arc::default();
                         let unanswered =
                             Unanswered { command: ticket.seq(), commit, slot: Arc::clone(&slot) };
                         queue.unanswered.push_back(unanswered);
@@ -369,8 +370,12 @@ impl Inner {
             // This thread woke a task whose waker closes the session. The thread cannot wait for itself.
             let inner = Arc::clone(self);
             let closer = thread::spawn("strandline-close".into(), move || drop(inner.close()));
-            return closer.map(drop).or_else(|_| self.input.close().map_err(SessionStopped::Poisoned));
+            if closer.is_err() {
+                return self.input.close().map_err(SessionStopped::Poisoned);
+            }
+            return Ok(());
         }
+
         let input = self.input.close();
         {
             // A second caller of `close` also waits here until the threads have ended.
@@ -398,20 +403,27 @@ impl Inner {
     fn answer(&self, answered: &[Answered], events_of: impl Fn(&Answered) -> Events) {
         let slots: Vec<_> = {
             let mut queue = self.lock();
-            queue.answered = answered.last().map_or(queue.answered, |last| last.command);
+            if let Some(last) = answered.last() {
+                queue.answered = last.command;
+            }
             if queue.snapshot_at.is_some_and(|at| at <= queue.answered) {
                 self.snapshot_due.notify_all();
             }
             answered.iter().filter_map(|answered| Some((queue.take(answered.command)?, answered))).collect()
         };
         self.room.notify_all();
-        // If the ticket was dropped, no answer is needed.
+
         let wakers = slots.into_iter().filter_map(|(slot, answered)| {
-            if Arc::strong_count(&slot) == 1 {
+            let is_ticket_dropped = Arc::strong_count(&slot) == 1;
+            if is_ticket_dropped {
                 return slot.take_waker();
             }
-            let (command, first_event) = (answered.command, answered.first);
-            slot.fill(Ok(Answer { command, first_event, events: events_of(answered) }))
+            let answer = Answer {
+                command: answered.command,
+                first_event: answered.first,
+                events: events_of(answered),
+            };
+            slot.fill(Ok(answer))
         });
         wake(wakers.collect());
     }
@@ -438,7 +450,7 @@ impl Inner {
             return false;
         }
         queue.snapshot_at = Some(Seq::new(queue.answered.get().saturating_add(commands)));
-        queue = self.snapshot_due.wait_timeout(queue, timeout).unwrap_or_else(PoisonError::into_inner).0;
+        (queue, _) = self.snapshot_due.wait_timeout(queue, timeout).unwrap_or_else(PoisonError::into_inner);
         queue.snapshot_at = None;
         true
     }
@@ -476,7 +488,13 @@ impl Inner {
         };
         self.room.notify_all();
         self.snapshot_due.notify_all();
-        wake(unanswered.into_iter().filter_map(|command| command.slot.fill(Err(stopped.clone()))).collect());
+
+        let mut wakers = Vec::new();
+        for command in unanswered {
+            let waker = command.slot.fill(Err(stopped.clone()));
+            wakers.extend(waker);
+        }
+        wake(wakers);
     }
 }
 

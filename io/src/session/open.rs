@@ -18,8 +18,8 @@ use super::provenance::open_request;
 use super::settings::SessionSettings;
 use super::shared_engine::SharedEngine;
 use super::snapshots::make_snapshots;
-use super::state::State;
-use super::{Closer, EVENTS, INPUT, Inner, Queue, Session, SessionOpenError, SessionStopped};
+use super::state::StateJournal;
+use super::{EVENTS, INPUT, Queue, Session, SessionCloser, SessionOpenError, SessionStopped, SharedSession};
 use crate::disk::Disk;
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
@@ -59,15 +59,14 @@ impl<E: Engine + Send + 'static> Session<E> {
         let directory = Directory::open(path).map_err(OpenError::from)?;
         let mut settings = SessionSettings::default();
         for (name, config) in [(INPUT, &mut settings.input), (EVENTS, &mut settings.events)] {
-            let manifest =
-                manifest_of(&**directory.disk(), &JournalName::parse(name).map_err(OpenError::from)?);
+            let name = JournalName::parse(name).map_err(OpenError::from)?;
+            let manifest = manifest_of(&**directory.disk(), &name);
             config.keeps_old = manifest.is_some_and(|manifest| manifest.keeps_old);
         }
-        Ok(Self::open_or_create_with(&directory, setup, settings)?.0)
+        let (session, _resumed) = Self::open_or_create_with(&directory, setup, settings)?;
+        Ok(session)
     }
-}
 
-impl<E: Engine + Send + 'static> Session<E> {
     /// Creates a session in a directory that has none.
     ///
     /// # Errors
@@ -78,7 +77,9 @@ impl<E: Engine + Send + 'static> Session<E> {
         setup: &[u8],
         settings: SessionSettings,
     ) -> Result<Self, SessionOpenError<E::Error>> {
-        Ok(Self::start(SessionJournals::create::<E>(directory, setup, &settings)?, &settings)?.0)
+        let journals = SessionJournals::create::<E>(directory, setup, &settings)?;
+        let (session, _resumed) = Self::start(journals, &settings)?;
+        Ok(session)
     }
 
     /// Opens a session and resumes it. The engine starts with the newest snapshot, or with the setup if there
@@ -109,23 +110,25 @@ impl<E: Engine + Send + 'static> Session<E> {
         settings: SessionSettings,
     ) -> Result<(Self, Option<Resumed>), SessionOpenError<E::Error>> {
         let (journals, existed) = SessionJournals::open_or_create::<E>(directory, setup, &settings)?;
-        Self::start(journals, &settings).map(|(session, resumed)| (session, existed.then_some(resumed)))
+        let (session, resumed) = Self::start(journals, &settings)?;
+        Ok((session, existed.then_some(resumed)))
     }
 
     fn start(
         mut journals: SessionJournals<Journal<RecordFraming>>,
         settings: &SessionSettings,
     ) -> Result<(Self, Resumed), SessionOpenError<E::Error>> {
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(SharedSession {
             input: journals.input.clone(),
             events: journals.events.clone(),
-            state: State::new(journals.state.clone()),
+            state: StateJournal::new(journals.state.clone()),
             queue: Mutex::default(),
             room: Condvar::new(),
             snapshot_due: Condvar::new(),
             unanswered_max: settings.unanswered_max.max(1),
             threads: Mutex::default(),
         });
+
         let (engine_thread, opened, setup) =
             journals.resume(|_, origin, skip| execute::<E>(&inner, origin, skip))?;
         let engine = engine_thread.engine().ok_or(SessionOpenError::NoSession)?;
@@ -139,17 +142,20 @@ impl<E: Engine + Send + 'static> Session<E> {
             snapshot: opened.start.snapshot.as_ref().map(|snapshot| snapshot.position.command),
             skipped: opened.start.skipped.clone(),
         };
+
         let thread = thread::spawn("strandline-engine".into(), move || engine_thread.run());
         let thread = thread.map_err(SessionOpenError::Thread)?;
         inner.lock().engine_thread = Some(thread.thread().id());
         inner.add_thread(thread);
-        let closer = Arc::new(Closer { inner: Arc::clone(&inner) });
-        if let (Some(every), Some(setup)) = (settings.snapshot_every.and_then(NonZeroU64::new), setup) {
+        let closer = Arc::new(SessionCloser { inner: Arc::clone(&inner) });
+
+        if let Some(every) = settings.snapshot_every.and_then(NonZeroU64::new)
+            && let Some(setup) = setup
+        {
             let maker = Arc::clone(&inner);
             let run = move || make_snapshots::<E>(&maker, every, setup, &opened);
-            inner.add_thread(
-                thread::spawn("strandline-snapshots".into(), run).map_err(SessionOpenError::Thread)?,
-            );
+            let thread = thread::spawn("strandline-snapshots".into(), run);
+            inner.add_thread(thread.map_err(SessionOpenError::Thread)?);
         }
         Ok((Self { inner, _closer: closer, engine }, resumed))
     }
@@ -172,15 +178,17 @@ pub fn withdraw_snapshot(directory: &Directory) -> Result<Option<Seq>, SessionOp
     let found =
         inspect_within::<RecordFraming>(Arc::clone(directory.disk()), input, ScanOptions::default(), 1);
     let last = found.map_or(Seq::LAST, |found| found.report.end.previous());
+
     let (mut state, stored) = open_state(directory, &SessionSettings::default(), request.has_state)?;
     let snapshot = stored.saved.snapshot;
-    append_state(&mut state, TrimLimit::of(snapshot.as_ref()).withdraw(last).as_slice())?;
-    State::new(state).close();
+    let withdrawal = TrimLimit::of(snapshot.as_ref()).withdraw(last);
+    append_state(&mut state, withdrawal.as_slice())?;
+    StateJournal::new(state).close();
     Ok(snapshot.map(|snapshot| snapshot.position.command))
 }
 
 fn execute<E: Engine>(
-    inner: &Arc<Inner>,
+    inner: &Arc<SharedSession>,
     origin: Origin<SharedEngine<E>>,
     skip: Option<Seq>,
 ) -> Result<EngineThread<E>, SessionOpenError<E::Error>> {

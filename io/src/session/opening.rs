@@ -108,7 +108,8 @@ impl<J: BlockingJournal> SessionJournals<J> {
         &mut self,
         execute: impl FnMut(&mut Self, Origin<E>, Option<Seq>) -> Result<T, SessionOpenError<E::Error>>,
     ) -> Result<(T, Opened, Option<Bytes>), SessionOpenError<E::Error>> {
-        let (request, stored) = (std::mem::take(&mut self.request), std::mem::take(&mut self.stored));
+        let request = std::mem::take(&mut self.request);
+        let stored = std::mem::take(&mut self.stored);
         let mut opening = Opening::new(request, stored, self.input.retained(), self.events.retained())
             .map_err(SessionOpenError::Execution)?;
         let executed = self.start_engine(&mut opening, execute)?;
@@ -117,9 +118,13 @@ impl<J: BlockingJournal> SessionJournals<J> {
         if let Some(state) = &mut self.state {
             state.begin_trim(opened.state_first);
         }
+
         let setup = match &opened.start.snapshot {
             Some(snapshot) => Some(snapshot.setup.clone()),
-            None => self.input.read_range(Seq::ZERO..Seq::new(1)).next().transpose()?.map(|(_, setup)| setup),
+            None => {
+                let first = self.input.read_range(Seq::ZERO..Seq::new(1)).next().transpose()?;
+                first.map(|(_, setup)| setup)
+            }
         };
         Ok((executed, opened, setup))
     }
@@ -139,13 +144,18 @@ impl<J: BlockingJournal> SessionJournals<J> {
         };
         append_state(&mut self.state, &opening.check_skip()?)?;
         opening.check_lost().map_err(SessionOpenError::Execution)?;
+
         let snapshot = opening.snapshot().map(|snapshot| snapshot.position.command);
-        let (skipped, skip) = (opening.skipped().to_vec(), opening.skip());
+        let skipped = opening.skipped().to_vec();
+        let skip = opening.skip();
         let mut error = match execute(self, Origin { restored, skipped: skipped.clone() }, skip) {
             Ok(executed) => return Ok(executed),
             Err(error) => error,
         };
-        if let Some(command) = failed_command(&error).filter(|_| opening.handle_difference()) {
+
+        if let Some(command) = failed_command(&error)
+            && opening.handle_difference()
+        {
             tracing::warn!(
                 "the restored engine fails at command {command}; all commands are applied again to test the snapshot"
             );
@@ -198,8 +208,11 @@ pub(super) fn append_state<X>(
     state: &mut Option<impl BlockingJournal>,
     records: &[Bytes],
 ) -> Result<(), SessionOpenError<X>> {
-    let append = |record: &Bytes| state.as_mut().ok_or(AppendError::Closed)?.append_durably(record);
-    records.iter().try_for_each(append).map_err(SessionOpenError::State)
+    for record in records {
+        let journal = state.as_mut().ok_or(SessionOpenError::State(AppendError::Closed))?;
+        journal.append_durably(record).map_err(SessionOpenError::State)?;
+    }
+    Ok(())
 }
 
 /// Restores the engine of a snapshot. Without one, the execution starts with the setup. `opening` judges the
@@ -217,9 +230,11 @@ pub fn restore_engine<E: Engine>(
         let pieces = snapshot.pieces.clone();
         let mut restorer = Restorer::new(snapshot.clone()).map_err(SessionOpenError::Execution)?;
         for record in state.read_range(pieces) {
-            restorer.add(&record?.1).map_err(SessionOpenError::Execution)?;
+            let (_, piece) = record?;
+            restorer.add(&piece).map_err(SessionOpenError::Execution)?;
         }
-        let saved = opening.map_or(Resaved::Same, |_| restorer.resave());
+
+        let saved = if opening.is_some() { restorer.resave() } else { Resaved::Same };
         let restored = restorer.finish().map_err(SessionOpenError::Execution)?;
         if opening.is_some_and(|opening| !opening.accepts(saved)) {
             let message = match saved {
@@ -237,6 +252,7 @@ pub fn restore_engine<E: Engine>(
         }
         Ok(restored)
     });
+
     match restored {
         Ok(Err(SessionOpenError::Execution(ExecutionError::Restore { command, error }))) => {
             Err(SessionOpenError::NotRestored { command, message: error.to_string().into() })

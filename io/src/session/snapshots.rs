@@ -12,7 +12,7 @@ use strandline_core::{Engine, Seq};
 use super::error::guard;
 use super::files::SessionFiles;
 use super::opening::restore_engine;
-use super::{Inner, SessionOpenError, SessionStopped};
+use super::{SessionOpenError, SessionStopped, SharedSession};
 use crate::journal::error::AppendError;
 
 /// The longest pause before a failed read or write is repeated.
@@ -20,7 +20,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The thread's handle on its session.
 struct SnapshotThread<'a> {
-    inner: &'a Inner,
+    inner: &'a SharedSession,
     every: NonZeroU64,
 }
 
@@ -33,7 +33,12 @@ struct Failed {
 
 /// Makes a snapshot after every `every` commands until the session is closed. After a lasting error, the
 /// session continues without new snapshots.
-pub(super) fn make_snapshots<E: Engine>(inner: &Inner, every: NonZeroU64, setup: Bytes, opened: &Opened) {
+pub(super) fn make_snapshots<E: Engine>(
+    inner: &SharedSession,
+    every: NonZeroU64,
+    setup: Bytes,
+    opened: &Opened,
+) {
     let thread = SnapshotThread { inner, every };
     let made = guard(Seq::ZERO, || thread.make::<E>(setup, opened)).unwrap_or_else(|panic| match panic {
         // The first engine has applied the same commands without a panic.
@@ -43,9 +48,10 @@ pub(super) fn make_snapshots<E: Engine>(inner: &Inner, every: NonZeroU64, setup:
         other => Err(failed(other)),
     });
     let Err(Failed { why, withdraws }) = made else { return };
+
     tracing::error!("the session makes no more snapshots: {why}");
     let answered = inner.lock().answered;
-    if let Some(record) = withdraws.then(|| inner.state.withdraw(answered)).flatten() {
+    if withdraws && let Some(record) = inner.state.withdraw(answered) {
         match thread.append(&record) {
             Ok(_) => tracing::error!("the newest snapshot is withdrawn, so `trim` removes nothing"),
             Err(error) => tracing::error!("the withdrawal of the snapshot is not recorded: {}", error.why),
@@ -56,19 +62,25 @@ pub(super) fn make_snapshots<E: Engine>(inner: &Inner, every: NonZeroU64, setup:
 
 impl SnapshotThread<'_> {
     fn make<E: Engine>(&self, setup: Bytes, opened: &Opened) -> Result<(), Failed> {
-        let (inner, start) = (self.inner, &opened.start);
+        let inner = self.inner;
+        let start = &opened.start;
         let restore = || {
             restore_engine::<E>(inner.state.journal.as_ref(), start.snapshot.as_ref(), &start.skipped, None)
         };
         let origin = self.retry(restore, |error| matches!(error, SessionOpenError::Read(_)))?;
         let mut maker = SnapshotMaker::new(self.every, setup, origin).with_test_until(opened.test_until);
+
         let mut files = SessionFiles::new(inner.input.shared().performer.disk());
-        let (mut input, mut events, mut answered) = (inner.input.view(), inner.events.view(), Seq::ZERO);
+        let mut input = inner.input.view();
+        let mut events = inner.events.view();
+        let mut answered = Seq::ZERO;
         while !inner.lock().closing {
             match maker.poll(&input, &events, answered)? {
                 SnapshotStep::Wait(command) => {
                     let Some(now) = inner.wait_for_answer(command) else { return Ok(()) };
-                    (input, events, answered) = (inner.input.view(), inner.events.view(), now);
+                    input = inner.input.view();
+                    events = inner.events.view();
+                    answered = now;
                 }
                 SnapshotStep::Read(side, request) => {
                     let bytes = self.retry(|| files.read(side, request), |_| true)?;
@@ -77,7 +89,8 @@ impl SnapshotThread<'_> {
                 SnapshotStep::Save => maker.save(|record| self.append(record))?,
                 SnapshotStep::Restore(records) => {
                     let read = || inner.state.records(records.clone()).next().transpose();
-                    maker.restore(&self.retry(read, |_| true)?.unwrap_or_default())?;
+                    let piece = self.retry(read, |_| true)?.unwrap_or_default();
+                    maker.restore(&piece)?;
                 }
                 SnapshotStep::Record => {
                     let Some(snapshot) = maker.snapshot() else { return Ok(()) };
@@ -120,7 +133,9 @@ impl SnapshotThread<'_> {
                 }
                 result => return result.map_err(failed),
             };
-            if !std::mem::replace(&mut has_failed, true) {
+
+            if !has_failed {
+                has_failed = true;
                 tracing::warn!("the next snapshot is delayed: {why}");
             }
             self.inner.state.set_failed(Some(&why));

@@ -13,7 +13,7 @@ use crate::sync::{Locked, Mutex, MutexGuard};
 
 /// The journal `state`, and the position of the newest snapshot in it.
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct StateJournal {
     /// `None` if the session has neither snapshots nor skipped commands, and makes none.
     pub(super) journal: Option<Journal<RecordFraming>>,
     status: Mutex<Status>,
@@ -41,7 +41,7 @@ pub struct Snapshots {
     pub failed: Option<Arc<str>>,
 }
 
-impl State {
+impl StateJournal {
     pub(super) fn new(journal: Option<Journal<RecordFraming>>) -> Self {
         Self { journal, ..Self::default() }
     }
@@ -72,15 +72,18 @@ impl State {
     /// Appends a record and waits until it is durable.
     pub(super) fn append(&self, record: &[u8]) -> Result<Seq, AppendError> {
         let mut is_full = self.is_full.locked();
-        let appended =
-            self.journal.as_ref().map_or(Err(AppendError::Closed), |journal| journal.append(record));
+        let appended = match &self.journal {
+            Some(journal) => journal.append(record),
+            None => Err(AppendError::Closed),
+        };
         *is_full = matches!(appended, Err(AppendError::NoSpace));
         appended
     }
 
     /// Waits for a running append. If the last one found no space, returns a guard that delays the next one.
     pub(super) fn pause_if_full(&self) -> Option<MutexGuard<'_, bool>> {
-        Some(self.is_full.locked()).filter(|is_full| **is_full)
+        let is_full = self.is_full.locked();
+        if *is_full { Some(is_full) } else { None }
     }
 
     /// Records that no engine gets this command.
@@ -91,12 +94,16 @@ impl State {
     /// Removes all records before `record`, which contain the pieces of older snapshots.
     pub(super) fn trim_to(&self, record: Seq) {
         // Ignore a failure, because the next trim removes the same records.
-        let _ = self.journal.as_ref().map(|journal| journal.trim_to(record));
+        if let Some(journal) = &self.journal {
+            let _ = journal.trim_to(record);
+        }
     }
 
     pub(super) fn close(&self) {
         // Ignore a failure, because all appended records are already durable.
-        let _ = self.journal.as_ref().map(Journal::close);
+        if let Some(journal) = &self.journal {
+            let _ = journal.close();
+        }
     }
 
     /// Reads the payloads of these records.

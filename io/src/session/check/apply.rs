@@ -7,7 +7,7 @@ use bytes::Bytes;
 use strandline_core::session::{Audit, EventDigest, FIRST_EVENT, Origin, start_engine};
 use strandline_core::{Engine, Events, RecordFraming, ScanOptions, Seq, Verdict};
 
-use super::start::Start;
+use super::start::{CheckStart, Pieces};
 use super::{ExecutionError, ReplayCheckError, SessionJournal, target};
 use crate::disk::Disk;
 use crate::session::{EVENTS, INPUT};
@@ -42,9 +42,11 @@ pub fn apply_commands<E: Engine>(
     disk: Arc<dyn Disk>,
     visit: impl FnMut(&Applied<'_, E>) -> ControlFlow<()>,
 ) -> Result<(), ReplayCheckError<E::Error>> {
-    let start = Start::find(&disk)?;
-    if let Some(snapshot) = start.snapshot.clone().filter(|_| start.has_history) {
-        check_recorded_events(&disk, &Audit::<E>::new(snapshot, None))?;
+    let start = CheckStart::find(&disk)?;
+    if start.has_history
+        && let Some(snapshot) = &start.snapshot
+    {
+        check_recorded_events(&disk, &Audit::<E>::new(snapshot.clone(), None))?;
     }
     apply_from(disk, &start, visit)
 }
@@ -60,8 +62,12 @@ pub fn apply_commands<E: Engine>(
 /// Panics if the engine panics.
 #[doc(hidden)]
 pub fn check_snapshot<E: Engine>(disk: Arc<dyn Disk>) -> Result<(), ReplayCheckError<E::Error>> {
-    let start = Start::find(&disk)?;
-    let Some(audit) = start.audit::<E>(&disk)? else { return start.origin::<E>(&disk, true).map(drop) };
+    let start = CheckStart::find(&disk)?;
+    let Some(audit) = start.audit::<E>(&disk)? else {
+        start.origin::<E>(&disk, Pieces::MustMatch)?;
+        return Ok(());
+    };
+
     let mut compared = Ok(());
     apply_from(disk, &start, |applied| {
         if applied.seq < audit.snapshot().position.command {
@@ -82,8 +88,9 @@ fn check_recorded_events<E: Engine>(
         Err(InspectError::NoJournal(_)) => return Ok(()),
         reader => reader?,
     };
-    let (mut digest, mut next, end) =
-        (EventDigest::default(), FIRST_EVENT, audit.snapshot().position.next_event);
+    let mut digest = EventDigest::default();
+    let mut next = FIRST_EVENT;
+    let end = audit.snapshot().position.next_event;
     while next < end {
         let ReadStep::Records(batch) = reader.next_batch() else {
             return finish(reader, SessionJournal::Events);
@@ -98,15 +105,16 @@ fn check_recorded_events<E: Engine>(
 
 fn apply_from<E: Engine>(
     disk: Arc<dyn Disk>,
-    start: &Start,
+    start: &CheckStart,
     mut visit: impl FnMut(&Applied<'_, E>) -> ControlFlow<()>,
 ) -> Result<(), ReplayCheckError<E::Error>> {
-    let Origin { restored, skipped } = start.origin::<E>(&disk, false)?;
+    let Origin { restored, skipped } = start.origin::<E>(&disk, Pieces::MayDiffer)?;
     let (mut engine, from) = match restored {
         Some((engine, position)) => (Some(engine), position.command.next()),
         None => (None, Seq::ZERO),
     };
     let mut engine_is_missing = engine.is_none();
+
     let mut events = Events::default();
     let mut apply = |seq: Seq, command: &Bytes| {
         events.clear();
@@ -129,6 +137,7 @@ fn apply_from<E: Engine>(
         let command = if seq == Seq::ZERO { &[][..] } else { command };
         Ok::<_, ReplayCheckError<E::Error>>(visit(&Applied { seq, command, events: &events, engine }))
     };
+
     let input = target(INPUT);
     let mut reader = match from {
         Seq::ZERO => VerifyingReader::<RecordFraming>::start_whole(disk, input)?,
@@ -138,7 +147,8 @@ fn apply_from<E: Engine>(
         match reader.next_batch() {
             ReadStep::Records(mut batch) => {
                 if engine_is_missing && batch.first() > Seq::ZERO {
-                    let (first, needed) = (batch.first(), Seq::ZERO);
+                    let first = batch.first();
+                    let needed = Seq::ZERO;
                     return Err(ExecutionError::Trimmed { side: SessionJournal::Input, first, needed }.into());
                 }
                 engine_is_missing = false;

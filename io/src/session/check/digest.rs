@@ -114,8 +114,10 @@ impl Worker {
     /// Exchanges a full block for an empty one. If the thread has panicked, [`join`](Self::join) reports
     /// that.
     fn exchange(&self, full: Vec<u8>) -> Vec<u8> {
-        let sent = self.full.send(full);
-        sent.ok().and_then(|()| self.empty.recv().ok()).unwrap_or_default()
+        if self.full.send(full).is_err() {
+            return Vec::new();
+        }
+        self.empty.recv().unwrap_or_default()
     }
 
     fn join(self) -> std::thread::Result<EventDigest> {

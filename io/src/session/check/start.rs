@@ -18,7 +18,7 @@ use crate::store::inspect::verifying_reader::VerifyingReader;
 use crate::store::inspect::{InspectError, TRIES, list};
 
 /// The start of a check.
-pub(super) struct Start {
+pub(super) struct CheckStart {
     /// The snapshot with which opening the session would start.
     pub(super) snapshot: Option<Snapshot>,
     /// Whether the files contain everything before this snapshot, so that the check starts with the setup.
@@ -27,12 +27,24 @@ pub(super) struct Start {
     pub(super) provenance: Provenance,
 }
 
-impl Start {
+/// Whether a restored engine must save the same pieces as its snapshot has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pieces {
+    MustMatch,
+    MayDiffer,
+}
+
+impl CheckStart {
     pub(super) fn find<X>(disk: &Arc<dyn Disk>) -> Result<Self, ReplayCheckError<X>> {
-        let (provenance, mut stored) =
-            (provenance(&**disk).map_err(InspectError::from)?, StoredState::default());
+        let provenance = provenance(&**disk).map_err(InspectError::from)?;
+        let mut stored = StoredState::default();
         read_state(disk, Seq::ZERO, |record, payload| stored.add(record, payload))?;
-        let snapshot = stored.newest().filter(|_| stored.withdrawn.is_none() || is_trimmed(disk)).cloned();
+
+        let snapshot = match stored.newest() {
+            // A trimmed session has to start with its snapshot, even if that was withdrawn.
+            Some(newest) if stored.withdrawn.is_none() || is_trimmed(disk) => Some(newest.clone()),
+            _ => None,
+        };
         let skipped = stored.saved.skipped;
         let has_history = snapshot
             .as_ref()
@@ -47,10 +59,12 @@ impl Start {
     pub(super) fn origin<E: Engine>(
         &self,
         disk: &Arc<dyn Disk>,
-        needs_same_pieces: bool,
+        pieces: Pieces,
     ) -> Result<Origin<E>, ReplayCheckError<E::Error>> {
-        let snapshot = self.snapshot.as_ref().filter(|_| !self.has_history);
-        let restored = snapshot.map(|snapshot| restore(disk, snapshot, needs_same_pieces)).transpose()?;
+        let restored = match &self.snapshot {
+            Some(snapshot) if !self.has_history => Some(restore(disk, snapshot, pieces)?),
+            _ => None,
+        };
         Ok(Origin { restored, skipped: self.skipped.clone() })
     }
 
@@ -59,8 +73,12 @@ impl Start {
         &self,
         disk: &Arc<dyn Disk>,
     ) -> Result<Option<Audit<E>>, ReplayCheckError<E::Error>> {
-        let Some(snapshot) = self.snapshot.as_ref().filter(|_| self.has_history) else { return Ok(None) };
-        let restored = match catch_unwind(AssertUnwindSafe(|| restore(disk, snapshot, false))) {
+        let Some(snapshot) = &self.snapshot else { return Ok(None) };
+        if !self.has_history {
+            return Ok(None);
+        }
+
+        let restored = match catch_unwind(AssertUnwindSafe(|| restore(disk, snapshot, Pieces::MayDiffer))) {
             // Opening would start with the setup instead.
             Err(_)
             | Ok(Err(ReplayCheckError::Check(CheckError::Execution(ExecutionError::Restore { .. }))))
@@ -69,7 +87,8 @@ impl Start {
                 None
             }
             Err(panic) => resume_unwind(panic),
-            Ok(restored) => Some(restored?.0),
+            Ok(Err(error)) => return Err(error),
+            Ok(Ok((engine, _position))) => Some(engine),
         };
         Ok(Some(Audit::new(snapshot.clone(), restored)))
     }
@@ -82,17 +101,18 @@ pub(super) fn find_start<E: Engine>(
     disk: &Arc<dyn Disk>,
     options: &CheckOptions,
 ) -> Result<Prepared<E>, ReplayCheckError<E::Error>> {
-    let start = Start::find(disk)?;
-    let origin = start.origin(disk, !options.new_state_format)?;
+    let start = CheckStart::find(disk)?;
+    let pieces = if options.new_state_format { Pieces::MayDiffer } else { Pieces::MustMatch };
+    let origin = start.origin(disk, pieces)?;
     Ok((origin, CheckScope { audit: start.audit(disk)?, provenance: start.provenance }))
 }
 
 fn restore<E: Engine>(
     disk: &Arc<dyn Disk>,
     snapshot: &Snapshot,
-    needs_same_pieces: bool,
+    pieces: Pieces,
 ) -> Result<(E, Position), ReplayCheckError<E::Error>> {
-    let mut restorer = Restorer::new(snapshot.clone())?.with_same_pieces(needs_same_pieces);
+    let mut restorer = Restorer::new(snapshot.clone())?.with_same_pieces(pieces == Pieces::MustMatch);
     read_state(disk, snapshot.pieces.start, |record, payload| {
         // A running session may have trimmed the first pieces meanwhile. `finish` reports that.
         let is_next = record == restorer.missing().start && record < snapshot.pieces.end;
@@ -104,7 +124,7 @@ fn restore<E: Engine>(
 /// Returns whether the session was trimmed, even if files still contain the trimmed records. Reads both
 /// journals completely.
 fn is_trimmed(disk: &Arc<dyn Disk>) -> bool {
-    // A segment of the archive looks like one that was put back, but the session does not have it.
+    // The disk also shows the segments of the archive. If the first segment is only there, the session has trimmed it.
     let setup = JournalName::own(INPUT).segment_file(SegmentId(Seq::ZERO));
     if disk.real_name(&setup) != setup {
         return true;
@@ -130,7 +150,8 @@ fn read_state<X>(
     from: Seq,
     mut take: impl FnMut(Seq, &[u8]) -> Result<(), ExecutionError<X>>,
 ) -> Result<(), ReplayCheckError<X>> {
-    let (disk, options) = (Arc::clone(disk), ScanOptions::default());
+    let disk = Arc::clone(disk);
+    let options = ScanOptions::default();
     let mut reader =
         match VerifyingReader::<RecordFraming>::start(disk, target(STATE), options, Some(from), None) {
             Err(InspectError::NoJournal(_)) => return Ok(()),
