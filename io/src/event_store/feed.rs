@@ -23,21 +23,21 @@ use crate::journal::read::feed::Feed;
 /// five times a second. Store its position too, or a trim of those events will keep you from continuing.
 #[must_use = "a feed returns nothing until you ask for a batch"]
 pub struct StoreFeed {
-    source: Source,
+    source: FeedSource,
 }
 
-enum Source {
+enum FeedSource {
     Local(Feed),
     Remote(Box<Following>),
 }
 
 impl StoreFeed {
     pub(super) const fn local(feed: Feed) -> Self {
-        Self { source: Source::Local(feed) }
+        Self { source: FeedSource::Local(feed) }
     }
 
     pub(super) fn remote(remote: Arc<Remote>, scope: Scope) -> Self {
-        Self { source: Source::Remote(Box::new(Following::new(remote, scope))) }
+        Self { source: FeedSource::Remote(Box::new(Following::new(remote, scope))) }
     }
 
     /// Returns the next batch. If there is none, blocks until there is one, or returns an empty batch after `timeout`.
@@ -48,8 +48,8 @@ impl StoreFeed {
     /// position, so it never skips an event, and you can ask again.
     pub fn next_batch(&mut self, timeout: Option<Duration>) -> Result<Option<Loaded>, StoreError> {
         match &mut self.source {
-            Source::Local(feed) => feed.next_batch(timeout).map_err(StoreError::of_read),
-            Source::Remote(following) => block_on(following.next_batch(timeout, Waits::AsThread)),
+            FeedSource::Local(feed) => feed.next_batch(timeout).map_err(StoreError::of_read),
+            FeedSource::Remote(following) => block_on(following.next_batch(timeout, Waits::AsThread)),
         }
     }
 
@@ -60,8 +60,8 @@ impl StoreFeed {
     /// Returns the errors of that call.
     pub async fn next_batch_async(&mut self) -> Result<Option<Loaded>, StoreError> {
         match &mut self.source {
-            Source::Local(feed) => feed.next_batch_async().await.map_err(StoreError::of_read),
-            Source::Remote(following) => following.next_batch(None, Waits::AsTask).await,
+            FeedSource::Local(feed) => feed.next_batch_async().await.map_err(StoreError::of_read),
+            FeedSource::Remote(following) => following.next_batch(None, Waits::AsTask).await,
         }
     }
 }

@@ -27,9 +27,9 @@ pub(super) struct Local {
 }
 
 /// The error of a rule or of the store, while a decision passes through the journal.
-struct Refusal<E>(E);
+struct DecisionError<E>(E);
 
-impl<E: From<StoreError>> From<DecideError> for Refusal<E> {
+impl<E: From<StoreError>> From<DecideError> for DecisionError<E> {
     fn from(error: DecideError) -> Self {
         Self(StoreError::of_decision(error).into())
     }
@@ -105,7 +105,7 @@ impl Local {
         mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
         let decided = self.own_journal()?.decide_on(states, |values| checked(rule(values)));
-        decided.map_err(|Refusal(error)| error)
+        decided.map_err(|DecisionError(error)| error)
     }
 
     pub(super) async fn decide_on_async<T: StateSet, E: From<StoreError>>(
@@ -115,7 +115,7 @@ impl Local {
     ) -> Result<Range<Seq>, E> {
         let journal = self.own_journal()?;
         let decided = journal.decide_on_async(states, |values| checked(rule(values))).await;
-        decided.map_err(|Refusal(error)| error)
+        decided.map_err(|DecisionError(error)| error)
     }
 
     pub(super) fn close(&self) -> Result<(), StoreError> {
@@ -136,9 +136,11 @@ impl Local {
 }
 
 /// Refuses the events of a rule that a server would refuse too.
-fn checked<E: From<StoreError>>(answer: Result<Vec<OwnedDraft>, E>) -> Result<Vec<OwnedDraft>, Refusal<E>> {
-    let events = answer.map_err(Refusal)?;
-    check_own_tags(&events).map_err(|error| Refusal(StoreError::invalid(error).into()))?;
+fn checked<E: From<StoreError>>(
+    answer: Result<Vec<OwnedDraft>, E>,
+) -> Result<Vec<OwnedDraft>, DecisionError<E>> {
+    let events = answer.map_err(DecisionError)?;
+    check_own_tags(&events).map_err(|error| DecisionError(StoreError::invalid(error).into()))?;
     Ok(events)
 }
 

@@ -59,11 +59,11 @@ use selection::StoreSelection;
 /// but only all of them.
 #[derive(Clone)]
 pub struct EventStore {
-    place: Place,
+    backend: Backend,
 }
 
 #[derive(Clone)]
-enum Place {
+enum Backend {
     Local(Arc<Local>),
     Remote(Arc<Connected>),
 }
@@ -102,9 +102,9 @@ impl EventStore {
     /// # Errors
     /// Fails if an event is [invalid](StoreError::Invalid), or cannot be stored.
     pub fn append(&self, events: &[OwnedDraft]) -> Result<Range<Seq>, StoreError> {
-        match &self.place {
-            Place::Local(local) => local.append(None, events),
-            Place::Remote(remote) => block_on(remote.append(events, Waits::AsThread)),
+        match &self.backend {
+            Backend::Local(local) => local.append(None, events),
+            Backend::Remote(remote) => block_on(remote.append(events, Waits::AsThread)),
         }
     }
 
@@ -113,9 +113,9 @@ impl EventStore {
     /// # Errors
     /// Returns the errors of that call.
     pub async fn append_async(&self, events: &[OwnedDraft]) -> Result<Range<Seq>, StoreError> {
-        match &self.place {
-            Place::Local(local) => local.append_async(None, events).await,
-            Place::Remote(remote) => remote.append(events, Waits::AsTask).await,
+        match &self.backend {
+            Backend::Local(local) => local.append_async(None, events).await,
+            Backend::Remote(remote) => remote.append(events, Waits::AsTask).await,
         }
     }
 
@@ -130,9 +130,11 @@ impl EventStore {
         unmatched: impl Into<Scope>,
         events: &[OwnedDraft],
     ) -> Result<Range<Seq>, StoreError> {
-        match &self.place {
-            Place::Local(local) => local.append(Some(unmatched.into()), events),
-            Place::Remote(remote) => block_on(remote.append_if(read_of(unmatched), events, Waits::AsThread)),
+        match &self.backend {
+            Backend::Local(local) => local.append(Some(unmatched.into()), events),
+            Backend::Remote(remote) => {
+                block_on(remote.append_if(read_of(unmatched), events, Waits::AsThread))
+            }
         }
     }
 
@@ -145,9 +147,9 @@ impl EventStore {
         unmatched: impl Into<Scope>,
         events: &[OwnedDraft],
     ) -> Result<Range<Seq>, StoreError> {
-        match &self.place {
-            Place::Local(local) => local.append_async(Some(unmatched.into()), events).await,
-            Place::Remote(remote) => remote.append_if(read_of(unmatched), events, Waits::AsTask).await,
+        match &self.backend {
+            Backend::Local(local) => local.append_async(Some(unmatched.into()), events).await,
+            Backend::Remote(remote) => remote.append_if(read_of(unmatched), events, Waits::AsTask).await,
         }
     }
 
@@ -159,9 +161,9 @@ impl EventStore {
 
     /// Follows the events that match a query, from the start or [after a position](crate::Query::after).
     pub fn follow(&self, query: impl Into<Scope>) -> StoreFeed {
-        match &self.place {
-            Place::Local(local) => StoreFeed::local(local.journal.follow(query)),
-            Place::Remote(remote) => StoreFeed::remote(Arc::clone(remote), query.into()),
+        match &self.backend {
+            Backend::Local(local) => StoreFeed::local(local.journal.follow(query)),
+            Backend::Remote(remote) => StoreFeed::remote(Arc::clone(remote), query.into()),
         }
     }
 
@@ -196,9 +198,9 @@ impl EventStore {
         states: T,
         mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
-        match &self.place {
-            Place::Local(local) => local.decide_on(states, rule),
-            Place::Remote(remote) => {
+        match &self.backend {
+            Backend::Local(local) => local.decide_on(states, rule),
+            Backend::Remote(remote) => {
                 block_on(remote.decide_on(states, |values| as_rule(|| rule(values)), Waits::AsThread))
             }
         }
@@ -214,9 +216,9 @@ impl EventStore {
         states: T,
         mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
-        match &self.place {
-            Place::Local(local) => local.decide_on_async(states, rule).await,
-            Place::Remote(remote) => {
+        match &self.backend {
+            Backend::Local(local) => local.decide_on_async(states, rule).await,
+            Backend::Remote(remote) => {
                 remote.decide_on(states, |values| as_rule(|| rule(values)), Waits::AsTask).await
             }
         }
@@ -231,9 +233,9 @@ impl EventStore {
         &self,
         state: State<S>,
     ) -> Result<(S, Position), StoreError> {
-        match &self.place {
-            Place::Local(local) => local.open_journal()?.read_state(state).map_err(StoreError::of_state),
-            Place::Remote(remote) => block_on(remote.read_state(state, Waits::AsThread)),
+        match &self.backend {
+            Backend::Local(local) => local.open_journal()?.read_state(state).map_err(StoreError::of_state),
+            Backend::Remote(remote) => block_on(remote.read_state(state, Waits::AsThread)),
         }
     }
 
@@ -245,11 +247,11 @@ impl EventStore {
         &self,
         state: State<S>,
     ) -> Result<(S, Position), StoreError> {
-        match &self.place {
-            Place::Local(local) => {
+        match &self.backend {
+            Backend::Local(local) => {
                 local.open_journal()?.read_state_async(state).await.map_err(StoreError::of_state)
             }
-            Place::Remote(remote) => remote.read_state(state, Waits::AsTask).await,
+            Backend::Remote(remote) => remote.read_state(state, Waits::AsTask).await,
         }
     }
 
@@ -259,9 +261,9 @@ impl EventStore {
     /// # Errors
     /// Fails if the disk has failed.
     pub fn close(&self) -> Result<(), StoreError> {
-        match &self.place {
-            Place::Local(local) => local.close(),
-            Place::Remote(remote) => remote.close(),
+        match &self.backend {
+            Backend::Local(local) => local.close(),
+            Backend::Remote(remote) => remote.close(),
         }
     }
 
@@ -270,18 +272,18 @@ impl EventStore {
     /// # Errors
     /// Returns the errors of that call.
     pub async fn close_async(&self) -> Result<(), StoreError> {
-        match &self.place {
-            Place::Local(local) => local.close_async().await,
-            Place::Remote(remote) => remote.close(),
+        match &self.backend {
+            Backend::Local(local) => local.close_async().await,
+            Backend::Remote(remote) => remote.close(),
         }
     }
 
     /// Returns the journal of a directory, which can trim events and make backups. `None` on a server or a cluster.
     #[must_use]
     pub fn journal(&self) -> Option<&EventJournal> {
-        match &self.place {
-            Place::Local(local) => Some(&local.journal),
-            Place::Remote(_) => None,
+        match &self.backend {
+            Backend::Local(local) => Some(&local.journal),
+            Backend::Remote(_) => None,
         }
     }
 
@@ -292,9 +294,9 @@ impl EventStore {
 
     /// Performs a request that only reads.
     async fn read(&self, request: Request, waits: Waits) -> Result<Answer, StoreError> {
-        match &self.place {
-            Place::Local(local) => local.read(request, waits).await,
-            Place::Remote(remote) => remote.read(request, waits).await,
+        match &self.backend {
+            Backend::Local(local) => local.read(request, waits).await,
+            Backend::Remote(remote) => remote.read(request, waits).await,
         }
     }
 }
@@ -306,7 +308,7 @@ fn read_of(scope: impl Into<Scope>) -> Read {
 
 impl From<EventJournal> for EventStore {
     fn from(journal: EventJournal) -> Self {
-        Self { place: Place::Local(Local::new(journal, None)) }
+        Self { backend: Backend::Local(Local::new(journal, None)) }
     }
 }
 
@@ -315,16 +317,16 @@ impl EventBus {
     /// [`keep_all`](crate::bus::BusSettings::keep_all), because a decision fails on dropped events.
     #[must_use]
     pub fn store(&self) -> EventStore {
-        EventStore { place: Place::Local(Local::new(self.events().clone(), Some(self.clone()))) }
+        EventStore { backend: Backend::Local(Local::new(self.events().clone(), Some(self.clone()))) }
     }
 }
 
 impl fmt::Debug for EventStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut out = f.debug_tuple("EventStore");
-        match &self.place {
-            Place::Local(local) => out.field(&local.journal),
-            Place::Remote(remote) => out.field(&remote.address()),
+        match &self.backend {
+            Backend::Local(local) => out.field(&local.journal),
+            Backend::Remote(remote) => out.field(&remote.address()),
         };
         out.finish()
     }

@@ -119,10 +119,15 @@ impl StoreSelection {
     async fn read_page(&mut self, waits: Waits) -> Result<(), StoreError> {
         let mut reads = vec![self.read.clone()];
         reads.extend(self.anchor.map(check_of));
-        let answer = self.store.read(Request::reading(reads), waits).await.inspect_err(|_| {
-            self.is_over = true;
-            self.position = None;
-        })?;
+        let answer = match self.store.read(Request::reading(reads), waits).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                self.is_over = true;
+                self.position = None;
+                return Err(error);
+            }
+        };
+
         self.end_before(answer.cursor.seq().next());
         let page = answer.pages.into_iter().next().expect("an answer has a page for each read");
         self.add(page);
@@ -144,7 +149,8 @@ impl StoreSelection {
             self.end_before(oldest.seq());
         }
         if self.position.is_none() {
-            // The first page has checked the start. Later ones must notice a restore of the events after them.
+            // The first page has checked the old anchor. From now on, check the newest end, so that a later page notices
+            // if a restore has replaced the events that were already returned.
             self.anchor = Some(cursor);
             self.position = Some(position);
         }

@@ -35,7 +35,8 @@ impl Remote {
         self.check_open()?;
         let mut members = Vec::new();
         let shape = states.flatten(self.id, &mut members);
-        let decision = Decision::begin(self, members, !is_in_rule(), waits).await;
+        let takes_turns = !is_in_rule();
+        let decision = RemoteDecision::begin(self, members, takes_turns, waits).await;
         run::<T, _, E>(decision, shape, rule).await
     }
 
@@ -47,7 +48,7 @@ impl Remote {
         self.check_open()?;
         let member = Member::new(state, self.id);
         let takes_turns = member.is_shared && !is_in_rule();
-        let mut decision = Decision::begin(self, vec![member], takes_turns, waits).await;
+        let mut decision = RemoteDecision::begin(self, vec![member], takes_turns, waits).await;
         if !decision.standing.are_fresh(decision.states()) {
             decision.catch_up(Freshness::Needed).await?;
         }
@@ -63,7 +64,7 @@ enum Freshness {
     Optional,
 }
 
-struct Decision<'a> {
+struct RemoteDecision<'a> {
     remote: &'a Remote,
     /// Declared before the turn, so that the next caller can fold without a clone.
     members: Vec<Member>,
@@ -78,17 +79,21 @@ struct Decision<'a> {
     has_failed: bool,
 }
 
-impl<'a> Decision<'a> {
+impl<'a> RemoteDecision<'a> {
     /// Waits for the turns of this process, and fetches the cached states.
     async fn begin(remote: &'a Remote, members: Vec<Member>, takes_turns: bool, waits: Waits) -> Self {
         let standing = Standing::new(remote.next_number.load(Ordering::SeqCst));
         let mut caller = Caller::default();
         if takes_turns {
-            members.iter().for_each(|member| caller.add(member.state.query()));
+            for member in &members {
+                caller.add(member.state.query());
+            }
         }
         let mut turn = remote.turns.of_caller(&*remote.link, caller);
-        // While no server answers, each caller must spend its own timeout, and not also those of all earlier ones.
+        // Stop waiting for the turn while no server answers. Otherwise, a caller would wait for the timeouts of all
+        // earlier callers before its own begins.
         turn.take(|| remote.is_failing.load(Ordering::Relaxed)).await;
+
         let turn_id = takes_turns.then(|| remote.new_id());
         let mut decision =
             Self { remote, members, turn, turn_id, standing, waits, is_behind: false, has_failed: false };
@@ -141,14 +146,20 @@ impl<'a> Decision<'a> {
         let ends_turn = is_fresh && self.standing.end_turn();
         let turn = if append.is_some() || ends_turn { self.turn_id } else { None };
         let request = Request { append, turn, is_fresh, ..Request::reading(reads.collect()) };
+
         self.turn.prolong();
         let number = self.remote.new_number();
         let unanswered = match self.remote.send(request, self.waits).await {
             Ok(answer) => return self.fold(answer, number).map(Some),
             Err(unanswered) => unanswered,
         };
+
         let are_cold = self.states().all(|seen| seen.is_cold());
-        if !unanswered.certain_cause().is_some_and(|cause| self.standing.discards_states(cause, are_cold)) {
+        let starts_again = match unanswered.certain_cause() {
+            Some(cause) => self.standing.discards_states(cause, are_cold),
+            None => false,
+        };
+        if !starts_again {
             return Err(unanswered.into());
         }
         self.fetch(Seen::is_cold);
@@ -199,7 +210,7 @@ struct Asked {
     has_changed: bool,
 }
 
-impl Steps for Decision<'_> {
+impl Steps for RemoteDecision<'_> {
     type Error = StoreError;
 
     fn members(&self) -> &[Member] {
@@ -207,8 +218,10 @@ impl Steps for Decision<'_> {
     }
 
     async fn prepare(&mut self) -> Result<(), StoreError> {
-        if self.is_behind || !Standing::are_aligned(self.states()) {
-            self.catch_up(Freshness::Optional).await.inspect_err(|_| self.has_failed = true)?;
+        let needs_read = self.is_behind || !Standing::are_aligned(self.states());
+        if needs_read && let Err(error) = self.catch_up(Freshness::Optional).await {
+            self.has_failed = true;
+            return Err(error);
         }
         // A rule can block, so it gets a turn of the usual length.
         self.turn.renew();

@@ -27,13 +27,19 @@ pub(in crate::event_store) struct Following {
     query: Query,
     cursor: Position,
     /// The request in progress. It waits here, so that a cancelled task loses no work.
-    pending: Option<Pending>,
+    pending: Option<PendingRequest>,
     is_over: bool,
 }
 
-struct Pending {
+struct PendingRequest {
     answer: Boxed<'static, Result<Answer, StoreError>>,
     /// Whether the request was sent after the store was closed. It does not wait then.
+    is_after_close: bool,
+}
+
+/// The outcome of a [`PendingRequest`].
+struct Reply {
+    answer: Result<Answer, StoreError>,
     is_after_close: bool,
 }
 
@@ -61,12 +67,15 @@ impl Following {
             // The request of a cancelled task could wait for longer than the timeout.
             self.pending = None;
         }
+
         let deadline = self.remote.link.now().after(timeout.map_or(u64::MAX, millis));
         while !self.is_over {
             let left_ms = deadline.as_millis().saturating_sub(self.remote.link.now().as_millis());
-            let Some((answer, is_after_close)) = self.answer(left_ms.min(WAIT_MS_MAX), waits).await else {
+            let reply = self.answer(left_ms.min(WAIT_MS_MAX), waits).await;
+            let Some(Reply { answer, is_after_close }) = reply else {
                 continue;
             };
+
             let page = answer?.pages.into_iter().next().expect("an answer has a page for each read");
             let has_news = page.cursor.seq() > self.cursor.seq();
             let has_timed_out = left_ms <= WAIT_MS_MAX && !is_after_close;
@@ -80,32 +89,35 @@ impl Following {
         Ok(None)
     }
 
-    /// Returns the next answer, and whether its request was sent after a close. `None` if a close has ended the wait.
-    async fn answer(&mut self, wait_ms: u64, waits: Waits) -> Option<(Result<Answer, StoreError>, bool)> {
+    /// Returns the next answer, or `None` if a close has ended the wait.
+    async fn answer(&mut self, wait_ms: u64, waits: Waits) -> Option<Reply> {
         if self.pending.is_none() {
             self.pending = Some(self.request(wait_ms, waits));
         }
-        let Pending { answer, is_after_close } = self.pending.as_mut()?;
+        let PendingRequest { answer, is_after_close } = self.pending.as_mut()?;
         let answered = poll_fn(|context| {
             self.remote.feeds.locked().insert(self.number, context.waker().clone());
             if !*is_after_close && self.remote.is_closed.load(Ordering::SeqCst) {
                 return Poll::Ready(None);
             }
-            answer.as_mut().poll(context).map(|answer| Some((answer, *is_after_close)))
+            answer
+                .as_mut()
+                .poll(context)
+                .map(|answer| Some(Reply { answer, is_after_close: *is_after_close }))
         });
         let answered = answered.await;
         self.pending = None;
         answered
     }
 
-    fn request(&self, wait_ms: u64, waits: Waits) -> Pending {
+    fn request(&self, wait_ms: u64, waits: Waits) -> PendingRequest {
         let remote = Arc::clone(&self.remote);
         let is_after_close = remote.is_closed.load(Ordering::SeqCst);
         let read = Read::new(self.query.clone(), After::Position(self.cursor));
         let request =
             Request { wait_ms: if is_after_close { 0 } else { wait_ms }, ..Request::reading(vec![read]) };
         let answer = Box::pin(async move { Ok(remote.send(request, waits).await?) });
-        Pending { answer, is_after_close }
+        PendingRequest { answer, is_after_close }
     }
 }
 

@@ -18,7 +18,7 @@ use strandline_core::remote::{
 use strandline_core::{OwnedDraft, Position, Seq};
 
 use super::error::StoreError;
-use super::{EventStore, Place};
+use super::{Backend, EventStore};
 use crate::journal::decide::running::Waits;
 use crate::journal::shared::next_journal_id;
 use crate::sync::{Locked as _, Mutex};
@@ -106,7 +106,7 @@ pub fn store_on(link: impl Link, timeout: Duration, first_id: u128) -> EventStor
         feeds: Mutex::new(BTreeMap::new()),
     };
     let connected = Connected(Arc::new(remote));
-    EventStore { place: Place::Remote(Arc::new(connected)) }
+    EventStore { backend: Backend::Remote(Arc::new(connected)) }
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -138,17 +138,18 @@ impl Remote {
             let cursor = match known.take() {
                 Some(cursor) => cursor,
                 None => {
-                    self.send(Request { is_fresh: false, ..Request::reading(Vec::new()) }, waits)
-                        .await?
-                        .cursor
+                    let request = Request { is_fresh: false, ..Request::reading(Vec::new()) };
+                    self.send(request, waits).await?.cursor
                 }
             };
+
             let append = Some(append.searched_after(After::Position(cursor)));
-            let unanswered = match self.send(Request { append, ..Request::reading(Vec::new()) }, waits).await
-            {
+            let request = Request { append, ..Request::reading(Vec::new()) };
+            let unanswered = match self.send(request, waits).await {
                 Ok(answer) => return numbers(&answer, events.len()),
                 Err(unanswered) => unanswered,
             };
+
             let is_outdated =
                 matches!(unanswered.certain_cause(), Some(Cause::StalePosition | Cause::MissingEvents));
             if !is_outdated || renewals == RENEWALS_MAX {
@@ -205,12 +206,15 @@ impl Remote {
         if let Err(error) = request.check() {
             return Err(Unanswered { failure: Failure::new(Cause::Invalid, error), may_be_stored: false });
         }
+
         // A close must be able to end the wait of a feed.
         let may_block = waits == Waits::AsThread && request.wait_ms == 0;
         let nodes = self.link.nodes();
-        // Behind one address, only the operator can replace the store.
+        // Several addresses could lead to different stores, so the request names the expected one. Behind a single
+        // address, the store changes only if the operator replaces it.
         let store = (nodes.count > 1).then(|| *self.store.locked());
         let request = Arc::new(Request { store, ..request });
+
         let began = self.link.now();
         let mut attempts = Attempts::new(&request, nodes, self.timeout_ms, began);
         loop {
@@ -249,6 +253,7 @@ impl Remote {
         if !was_failing && let Some(failure) = temporary {
             tracing::warn!("{}; trying again", failure.message);
         }
+
         let answer = answer?;
         if !answer.fits(attempt.request) {
             let message =

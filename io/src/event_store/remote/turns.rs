@@ -11,7 +11,8 @@ use strandline_core::remote::{CallId, KeptTurns, Request};
 use super::link::{Boxed, Timer};
 use crate::sync::{Locked as _, Mutex};
 
-/// A waiting caller sleeps this long for each few callers that wait. So all together check the turns at a steady rate.
+/// Between two checks, a caller sleeps this long for every [`WAITERS_PER_NAP`] callers that wait. So more callers do
+/// not cause more checks.
 const NAP_MS: u64 = 10;
 const WAITERS_PER_NAP: u64 = 4;
 const NAP_MS_MAX: u64 = 500;
