@@ -173,7 +173,7 @@ fn run_workload(flags: &Flags, trace: &mut Trace) -> (String, bool) {
     (total.to_string(), outcome.is_ok())
 }
 
-/// Returns the summary of a run as a row of the tables in `docs/proof.md`.
+/// Returns the summary of a run as a row of the tables in `tests/deep/README.md`.
 fn table_row(total: &str, holds: bool, elapsed: Duration) -> String {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let result = if holds { "no violation" } else { "a violation" };

@@ -28,7 +28,7 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// journal still has. `cat DIR` prints those events.
 ///
 /// Queries and decisions that cover dropped events fail, even for a new entity. If a program decides on this
-/// journal, follow docs/decisions.md#archive-old-events first.
+/// journal, follow docs/store-reference.md#archive-old-events first.
 ///
 /// --max-size drops the oldest segment files until all files fit into SIZE, with space left for a new
 /// segment. The newest segment with events always stays, even if it is larger than SIZE.

@@ -27,7 +27,7 @@ pub(crate) struct Place {
     pub(crate) offset: u64,
 }
 
-/// The index of the events in one segment. `docs/event-sourcing.md` states the memory that it takes.
+/// The index of the events in one segment. `docs/store-reference.md` states the memory that it takes.
 #[derive(Clone, Debug)]
 pub(crate) struct EventIndex {
     /// The first event.
