@@ -14,6 +14,7 @@ mod demo; // The demo: its output, and that it removes its files.
 mod doctor; // The command `doctor`: the cause of every kind of fault.
 mod dropping; // What `compact` counts as dropped, and the advice of refusals.
 mod dumped_tags; // The notations of tags that `import` reads.
+mod echo; // An engine for tests that need a session.
 mod entities; // The command `sub --tag`.
 mod forms; // The forms of input, files as arguments, and the advice to continue.
 mod hostile; // A server under attack: its memory stays small, and other clients are served.

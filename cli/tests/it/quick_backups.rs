@@ -1,6 +1,5 @@
 //! `backup --verify quick`: the bytes that it reads, and the faults that it still finds.
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,8 +11,9 @@ use strandline::tools::{CopyKind, CopyRequest};
 use strandline::{
     Config, Directory, Disk, DiskFile, DiskLayer, EventDraft, EventJournal, RecordJournal, Seq,
 };
-use strandline_core::{Engine, Events, Verify};
+use strandline_core::Verify;
 
+use crate::echo::Echo;
 use crate::program::{Place, Ran};
 
 static PAYLOAD: [u8; 10_000] = [b'7'; 10_000];
@@ -34,21 +34,6 @@ impl DiskLayer for Counting {
         let count = self.disk.read_at(file, offset, buffer)?;
         self.bytes.fetch_add(count as u64, Ordering::Relaxed);
         Ok(count)
-    }
-}
-
-struct Echo;
-
-impl Engine for Echo {
-    const ID: &'static str = "echo/1";
-    type Error = Infallible;
-
-    fn start(_: &[u8]) -> Result<Self, Infallible> {
-        Ok(Self)
-    }
-
-    fn apply(&mut self, _: Seq, command: &[u8], events: &mut Events) {
-        events.push(command);
     }
 }
 

@@ -3,12 +3,13 @@
 
 mod accounts;
 mod connecting;
+#[path = "../it/echo.rs"]
+mod echo;
 mod flags;
 mod procedures;
 mod relaying;
 mod status;
 
-use std::convert::Infallible;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -17,27 +18,13 @@ use std::time::{Duration, Instant};
 use async_nats::jetstream;
 use strandline::bus::EventBus;
 use strandline::session::{Session, SessionSettings};
-use strandline::{Directory, Engine, EventDraft, Events, OwnedDraft, Seq};
+use strandline::{Directory, EventDraft, OwnedDraft, Seq};
 use strandline_cluster::nats::{NatsSettings, connect, connect_options};
 use strandline_http::client::{Client, Received, SubscribeRequest};
 use strandline_testkit::{PATIENCE, Servers, need, wait_until};
 use tempfile::TempDir;
 
-/// Emits each command as an event.
-struct Echo;
-
-impl Engine for Echo {
-    const ID: &'static str = "echo/1";
-    type Error = Infallible;
-
-    fn start(_: &[u8]) -> Result<Self, Infallible> {
-        Ok(Self)
-    }
-
-    fn apply(&mut self, _: Seq, command: &[u8], events: &mut Events) {
-        events.push(command);
-    }
-}
+use echo::Echo;
 
 fn strandline(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_strandline"));
