@@ -157,7 +157,7 @@ pub struct Cursor<F: Framing> {
     next: Seq,
     until: ReadUpTo,
     /// A known offset at or before the record `next`, where the next read can begin. `None` if none is known.
-    place: Option<Place>,
+    place: Option<ReadStart>,
     /// The outstanding read.
     pending_read: Option<PendingRead>,
     /// The minimum length of the next read, because a shorter one did not cover the next record, mark or
@@ -172,7 +172,7 @@ pub struct Cursor<F: Framing> {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct ReadStart {
     segment: SegmentId,
     offset: u64,
     /// The first record at or after the offset.
@@ -181,7 +181,7 @@ struct Place {
 
 #[derive(Clone, Copy, Debug)]
 struct PendingRead {
-    place: Place,
+    place: ReadStart,
     layout: Layout,
     len: usize,
     /// The length of the segment in bytes. If a record would end after it, the length in the record is
@@ -303,7 +303,7 @@ impl<F: Framing> Cursor<F> {
     pub(crate) fn skip_to(&mut self, seq: Seq, segment: SegmentId, offset: u64) {
         debug_assert!(seq >= self.next, "a cursor never moves back");
         self.next = seq;
-        self.place = Some(Place { segment, offset, seq });
+        self.place = Some(ReadStart { segment, offset, seq });
         self.ready = None;
         self.need = 0;
     }
@@ -342,7 +342,7 @@ impl<F: Framing> Cursor<F> {
         let read = self.pending_read.take();
         assert!(read.is_some(), "no read is outstanding");
         let Some(read) = read else { return Ok(()) };
-        let Place { segment, offset, .. } = read.place;
+        let ReadStart { segment, offset, .. } = read.place;
         let expected = self.next;
         let bytes = answer.map_err(|failure| ReadError::Failed { segment, offset, expected, failure })?;
         self.take_frames(&read, &bytes)?;
@@ -371,10 +371,10 @@ impl<F: Framing> Cursor<F> {
         let known = self.place.filter(|place| place.segment == segment.id());
         let place = known.or_else(|| {
             let (seq, offset) = segment.seek(self.next)?;
-            Some(Place { segment: segment.id(), offset, seq })
+            Some(ReadStart { segment: segment.id(), offset, seq })
         });
         // `place` is never `None`, because the index of every segment with records contains its first record.
-        let place = place.unwrap_or(Place { segment: segment.id(), offset: 0, seq: segment.first() });
+        let place = place.unwrap_or(ReadStart { segment: segment.id(), offset: 0, seq: segment.first() });
         debug_assert!(place.seq <= self.next && self.next < limit, "a read covers the next record");
 
         let up_to = |end: u64| usize::try_from(end.saturating_sub(place.offset)).unwrap_or(usize::MAX);
@@ -454,7 +454,7 @@ impl<F: Framing> Cursor<F> {
             }
         }
 
-        self.place = Some(Place { offset: read.place.offset + position as u64, seq, ..read.place });
+        self.place = Some(ReadStart { offset: read.place.offset + position as u64, seq, ..read.place });
         if seq > self.next {
             self.need = 0;
             self.reads_one = false;

@@ -45,10 +45,9 @@ impl Receipt {
     pub fn judge<T: PartialEq>(
         self,
         appended: &[T],
-        stored: (&[(Timestamp, T)], Seq),
+        (found, last): (&[(Timestamp, T)], Seq),
         clock_step_us: i64,
     ) -> Fate {
-        let (found, last) = stored;
         if self.first.until(last.next()) < appended.len() as u64 {
             Fate::NotStored
         } else if found.len() != appended.len() {

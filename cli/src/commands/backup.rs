@@ -71,7 +71,7 @@ pub(crate) struct RestoreFlags {
 }
 
 #[derive(Serialize)]
-struct Line<'a> {
+struct JournalLine<'a> {
     journal: &'a str,
     last: Option<u64>,
     segments: usize,
@@ -184,7 +184,7 @@ fn failure(error: BackupError) -> Failure {
 }
 
 fn print(JournalBackup { journal, report }: &JournalBackup) -> io::Result<()> {
-    print_json(&Line {
+    print_json(&JournalLine {
         journal: journal.as_str(),
         last: report.end.get().checked_sub(1),
         segments: report.segments,

@@ -131,7 +131,7 @@ impl Flags {
 
 /// The effect of the command, or of a dry run.
 #[derive(Serialize)]
-struct Document {
+struct EffectDocument {
     dry_run: bool,
     /// The oldest retained event.
     first: u64,
@@ -164,20 +164,20 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     outcome.once_printed(printed)
 }
 
-fn plan(flags: &Flags) -> Result<(Outcome, Document), Failure> {
+fn plan(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
     let before = OfflineBus::read_to_maintain(&flags.directory)?;
     let request = flags.request();
     if flags.through.is_none()
         && let Some(answer) =
             RunningServer::ask(&flags.directory, async |client| client.compact(&request).await)?
     {
-        return Ok((before.of_faults, Document::from_server(flags, &before, answer)));
+        return Ok((before.of_faults, EffectDocument::from_server(flags, &before, answer)));
     }
     let outcome = before.outcome;
-    Ok((outcome, Document::new(flags, before)?))
+    Ok((outcome, EffectDocument::new(flags, before)?))
 }
 
-fn compact(flags: &Flags) -> Result<(Outcome, Document), Failure> {
+fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
     // Checks first whether the bus exists, because taking the lock would create a missing directory.
     OfflineBus::check_exists(&flags.directory)?;
     let directory = match BusAccess::open(&flags.directory)? {
@@ -192,7 +192,7 @@ fn compact(flags: &Flags) -> Result<(Outcome, Document), Failure> {
             let client = server.client.clone();
             let request = flags.request();
             let answer = server.answer(client.compact(&request))?;
-            return Ok((before.of_faults, Document::from_server(flags, &before, answer)));
+            return Ok((before.of_faults, EffectDocument::from_server(flags, &before, answer)));
         }
     };
 
@@ -200,7 +200,7 @@ fn compact(flags: &Flags) -> Result<(Outcome, Document), Failure> {
     let outcome = before.outcome;
     let has_subscriptions = before.has_subscriptions;
     let events = before.events.clone();
-    let mut document = Document::new(flags, before)?;
+    let mut document = EffectDocument::new(flags, before)?;
     let first = Seq::new(document.first);
 
     let segment_bytes = if flags.max_size.is_some() { flags.occupied()?.segment } else { PIECE_BYTES };
@@ -264,7 +264,7 @@ fn warning(events: &View<EventFraming>, dropped: u64) -> Option<&'static str> {
     (has_tags && dropped > 0).then_some(CompactDocument::TAGS_WARNING)
 }
 
-impl Document {
+impl EffectDocument {
     /// Decides which events to drop, and describes the effect. A server decides in the same way.
     fn new(flags: &Flags, before: OfflineBus) -> Result<Self, Failure> {
         let bytes = Change { before: before.bytes, after: None };

@@ -50,7 +50,7 @@ pub(crate) struct Flags {
 
 /// The last line for each journal.
 #[derive(Serialize)]
-struct Summary<'a> {
+struct JournalSummary<'a> {
     journal: &'a str,
     first: Option<u64>,
     last: Option<u64>,
@@ -65,7 +65,7 @@ struct Summary<'a> {
     changed: u64,
 }
 
-impl<'a> Summary<'a> {
+impl<'a> JournalSummary<'a> {
     fn new(name: &'a JournalName, summary: &SalvageSummary) -> Self {
         let range = Some(&summary.range).filter(|range| !range.is_empty());
         Self {
@@ -135,7 +135,8 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     }
 
     summaries.sort_by(|(one, _), (other, _)| one.cmp(other));
-    let printed = summaries.iter().try_for_each(|(name, summary)| print_json(&Summary::new(name, summary)));
+    let printed =
+        summaries.iter().try_for_each(|(name, summary)| print_json(&JournalSummary::new(name, summary)));
     outcome.once_printed(printed)
 }
 

@@ -36,7 +36,7 @@ pub(crate) struct Flags {
 
 /// The output of `--json`.
 #[derive(Serialize)]
-struct Document {
+struct StatDocument {
     journals: Vec<Description>,
 }
 
@@ -75,7 +75,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let journals: Vec<_> = sources.iter().map(describe_any).collect::<Result<_, _>>()?;
     let is_sound = journals.iter().all(|journal| journal.verdict.outcome() == Outcome::Sound);
     let outcome = if is_sound { outcome } else { Outcome::Problem };
-    let document = Document { journals };
+    let document = StatDocument { journals };
     outcome.once_printed(print_report(&document, flags.json, |out| print_text(&document.journals, out)))
 }
 

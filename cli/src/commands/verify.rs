@@ -44,7 +44,7 @@ pub(crate) struct Flags {
 
 /// The output of `--json`.
 #[derive(Serialize)]
-struct Document<'a> {
+struct VerifyDocument<'a> {
     name: &'a str,
     framing: &'static str,
     segments: Vec<Segment>,
@@ -116,7 +116,7 @@ fn verify<F: Framing>(flags: &Flags, source: &Source) -> Result<Outcome, Failure
         _ => 0,
     };
     let count = report.first.until(report.end);
-    let document = Document {
+    let document = VerifyDocument {
         name: source.name(),
         framing: F::LABEL,
         segments: report.segments.iter().map(|segment| Segment::new(source, segment)).collect(),
@@ -176,7 +176,7 @@ impl Segment {
     }
 }
 
-fn print_text(document: &Document<'_>, report: &Report, out: &mut impl Write) -> io::Result<()> {
+fn print_text(document: &VerifyDocument<'_>, report: &Report, out: &mut impl Write) -> io::Result<()> {
     let heads = ["segment", "version", "records", "diagnosis", "offset", "file", "proof"].map(str::to_string);
     let rows: Vec<_> = std::iter::once(heads).chain(document.segments.iter().map(Segment::cells)).collect();
     if !document.segments.is_empty() {
@@ -185,7 +185,7 @@ fn print_text(document: &Document<'_>, report: &Report, out: &mut impl Write) ->
     if document.not_verified > 0 {
         writeln!(out, "segments not verified: {}", document.not_verified)?;
     }
-    let Document { name, framing, verdict, .. } = document;
+    let VerifyDocument { name, framing, verdict, .. } = document;
     let range = range(document.first, document.last);
     let unproven = unproven(report).map(|unproven| format!("; {unproven}")).unwrap_or_default();
     write!(out, "{}: {name} ({framing}): {} records ({range}){unproven}", verdict.state, document.count)?;

@@ -105,7 +105,7 @@ struct Program {
 /// The output of `--json`.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case", tag = "verdict")]
-enum Document {
+enum CheckDocument {
     Same {
         /// The last command before the snapshot with which the check began.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -208,7 +208,7 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
     steps.finish();
 
     let place = flags.directory.display().to_string();
-    let state_differs = |command: Seq, reason| Document::StateDiffers { command: command.get(), reason };
+    let state_differs = |command: Seq, reason| CheckDocument::StateDiffers { command: command.get(), reason };
     let (document, failure) = match checked {
         Ok(Ok((checked, coverage))) => {
             require_whole_archive(flags, checked.after, &checked.skipped)?;
@@ -216,7 +216,7 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
             return Ok(Outcome::Sound);
         }
         Ok(Err(error)) => match (error.difference(), error.wrong_snapshot()) {
-            (Some(difference), _) => (Document::of(difference), Failure::problem(error)),
+            (Some(difference), _) => (CheckDocument::of(difference), Failure::problem(error)),
             (_, Some(command)) => (state_differs(command, error.to_string()), Failure::problem(error)),
             _ => return Err(cannot_check(error).context(place)),
         },
@@ -294,7 +294,14 @@ fn print_result(checked: &Checked, not_compared: Vec<String>, json: bool) -> Res
     let after = Some(after.get()).filter(|after| *after > 0);
     let skipped: Vec<_> = skipped.iter().map(|command| command.get()).collect();
     if json {
-        return Ok(print_json(&Document::Same { after, commands, events, sha256, skipped, not_compared })?);
+        return Ok(print_json(&CheckDocument::Same {
+            after,
+            commands,
+            events,
+            sha256,
+            skipped,
+            not_compared,
+        })?);
     }
 
     let mut out = stdout();
@@ -313,7 +320,7 @@ fn print_result(checked: &Checked, not_compared: Vec<String>, json: bool) -> Res
     Ok(out.flush()?)
 }
 
-impl Document {
+impl CheckDocument {
     fn of(difference: &Difference) -> Self {
         let base64 = |bytes: &[u8]| BASE64_STANDARD.encode(bytes);
         Self::Differs {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::event_cursor::EventStep;
 use super::position::Passed;
-use super::subscription::Phase;
+use super::subscription::DeliveryPhase;
 use super::{ConnectionId, EventBus, GapReason, SubscriptionGap, SubscriptionId};
 use crate::cursor::ReadError;
 use crate::framing::{Batch, Records};
@@ -95,12 +95,12 @@ impl EventBus {
         let Some(current) = &mut subscription.connection else { return Delivery::Ended };
 
         let limit = match current.phase {
-            Phase::Live => events.durable_end(),
-            Phase::Replaying { end, .. } => end,
-            Phase::AwaitingAck { sequence, .. } => return Delivery::AwaitingAck { sequence },
+            DeliveryPhase::Live => events.durable_end(),
+            DeliveryPhase::Replaying { end, .. } => end,
+            DeliveryPhase::AwaitingAck { sequence, .. } => return Delivery::AwaitingAck { sequence },
             // The gap must be durable before the bus reports it.
-            Phase::GapDue if is_durable && !is_recorded => return Delivery::CaughtUp,
-            Phase::GapDue => {
+            DeliveryPhase::GapDue if is_durable && !is_recorded => return Delivery::CaughtUp,
+            DeliveryPhase::GapDue => {
                 let gap = subscription.report_gap(events);
                 return gap.map_or(Delivery::CaughtUp, Delivery::Gap);
             }
@@ -143,7 +143,7 @@ impl EventBus {
     /// Returns whether the next delivery of a subscription is its gap.
     pub(crate) fn is_gap_due(&self, id: SubscriptionId) -> bool {
         let connection = self.subscriptions.get(&id).and_then(|found| found.connection.as_ref());
-        connection.is_some_and(|connection| connection.phase == Phase::GapDue)
+        connection.is_some_and(|connection| connection.phase == DeliveryPhase::GapDue)
     }
 
     /// Takes the result of the last [`Delivery::Read`] of this connection. Returns `Ok(Some(_))` if the read
@@ -183,12 +183,12 @@ impl super::Subscription {
     fn end_of_replay(&mut self) -> Option<Delivery> {
         let Some(current) = &mut self.connection else { return Some(Delivery::Ended) };
         match current.phase {
-            Phase::Replaying { last, .. } if current.awaits_acks => {
-                current.phase = Phase::AwaitingAck { sequence: last, gap: false };
+            DeliveryPhase::Replaying { last, .. } if current.awaits_acks => {
+                current.phase = DeliveryPhase::AwaitingAck { sequence: last, gap: false };
                 Some(Delivery::AwaitingAck { sequence: last })
             }
-            Phase::Replaying { .. } => {
-                current.phase = Phase::Live;
+            DeliveryPhase::Replaying { .. } => {
+                current.phase = DeliveryPhase::Live;
                 self.go_live();
                 None
             }

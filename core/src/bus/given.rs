@@ -45,6 +45,13 @@ impl EventBus {
     }
 }
 
+/// The span of the reported gaps that are not settled.
+#[derive(Clone, Copy, Debug)]
+struct UnsettledGaps {
+    from: Seq,
+    resume_after: Seq,
+}
+
 /// The deliveries to the newest connection of a subscription, which may have ended.
 #[derive(Debug, Default)]
 pub(super) struct Given {
@@ -57,8 +64,7 @@ pub(super) struct Given {
     /// The received events after `last`, once the filter has changed. An older connection may then have
     /// received other events between them.
     events: Option<VecDeque<Seq>>,
-    /// The first event and the `resume_after` of the reported gaps that are not settled.
-    gaps: Option<(Seq, Seq)>,
+    gaps: Option<UnsettledGaps>,
 }
 
 impl Given {
@@ -89,12 +95,12 @@ impl Given {
     pub(super) fn note_gap(&mut self, gap: &SubscriptionGap) {
         // A gap in an empty journal starts after its `resume_after`.
         let from = gap.from.min(gap.resume_after);
-        let earliest = self.gaps.map_or(from, |(earlier, _)| earlier.min(from));
-        self.gaps = Some((earliest, gap.resume_after));
+        let earliest = self.gaps.map_or(from, |gaps| gaps.from.min(from));
+        self.gaps = Some(UnsettledGaps { from: earliest, resume_after: gap.resume_after });
     }
 
     pub(super) fn note_acknowledged(&mut self, sequence: Seq) {
-        if self.gaps.is_some_and(|(_, end)| sequence >= end) {
+        if self.gaps.is_some_and(|gaps| sequence >= gaps.resume_after) {
             self.gaps = None;
         }
     }
@@ -114,12 +120,12 @@ impl Subscription {
             // A repetition skips nothing.
             return Ok(());
         }
-        if took_over && gaps.is_some_and(|(from, _)| sequence >= from) {
+        if took_over && gaps.is_some_and(|gaps| sequence >= gaps.from) {
             return Err(AcknowledgeError::GapAfterTakeover { subscription, sequence });
         }
 
         let is_listed = events.as_ref().is_some_and(|events| events.contains(&sequence));
-        if Some(sequence) <= last || is_listed || gaps.is_some_and(|(_, end)| sequence == end) {
+        if Some(sequence) <= last || is_listed || gaps.is_some_and(|gaps| sequence == gaps.resume_after) {
             return Ok(());
         }
         Err(AcknowledgeError::NotGiven { subscription, sequence })

@@ -4,7 +4,7 @@
 //! moves a position checks that move.
 
 use super::lifecycle::SubscriptionState;
-use super::subscription::Phase;
+use super::subscription::DeliveryPhase;
 use super::{EventBus, Subscription, Unrecorded};
 
 impl EventBus {
@@ -39,11 +39,15 @@ impl Subscription {
         let Some(connection) = &self.connection else { return };
         let phase = connection.phase;
         assert_eq!(connection.number, self.latest_connection, "only the newest connection is open");
-        assert_eq!(self.state == SubscriptionState::Live, phase == Phase::Live, "the state shows the phase");
-        let is_at_gap = matches!(phase, Phase::GapDue | Phase::AwaitingAck { gap: true, .. });
+        assert_eq!(
+            self.state == SubscriptionState::Live,
+            phase == DeliveryPhase::Live,
+            "the state shows the phase"
+        );
+        let is_at_gap = matches!(phase, DeliveryPhase::GapDue | DeliveryPhase::AwaitingAck { gap: true, .. });
         assert_eq!(connection.undelivered.is_some(), is_at_gap, "delivery stops at missed events");
         assert!(!is_at_gap || self.gap.is_some(), "a gap stays until the subscriber has it");
-        let waits = matches!(phase, Phase::AwaitingAck { .. });
+        let waits = matches!(phase, DeliveryPhase::AwaitingAck { .. });
         assert!(!waits || connection.awaits_acks, "delivery waits only for a subscriber that acknowledges");
     }
 }

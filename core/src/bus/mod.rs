@@ -188,7 +188,7 @@ pub struct EventBus {
     /// subscription was removed.
     frees_segment: bool,
     snapshot: SnapshotProgress,
-    shared: shared::Shared,
+    shared: shared::ClusterRelation,
 }
 
 impl EventBus {

@@ -7,7 +7,7 @@
 use super::event_cursor::EventCursor;
 use super::gap::{GapReason, Matches, RecordedGap, add_counts};
 use super::lifecycle::Trigger;
-use super::subscription::{Phase, Subscription, Undelivered, Unrecorded};
+use super::subscription::{DeliveryPhase, Subscription, Undelivered, Unrecorded};
 use crate::{EventFraming, Seq, Timestamp, View};
 
 /// A resume position: the first event that a subscriber may still need.
@@ -90,7 +90,7 @@ impl Subscription {
     /// Returns whether the subscriber gets events before it has confirmed its gap.
     fn is_receiving(&self) -> bool {
         let phase = self.connection.as_ref().map(|connection| connection.phase);
-        !matches!(phase, None | Some(Phase::GapDue | Phase::AwaitingAck { gap: true, .. }))
+        !matches!(phase, None | Some(DeliveryPhase::GapDue | DeliveryPhase::AwaitingAck { gap: true, .. }))
     }
 
     /// Adds the dropped events in `from..to` to the recorded gap. A connection gets a report only of those that it
@@ -130,10 +130,10 @@ impl Subscription {
                 let lost = add_counts(before.lost, more.exact());
                 connection.undelivered = Some(Undelivered { lost, ..before });
             }
-            if !unseen.any() || connection.phase == Phase::GapDue {
+            if !unseen.any() || connection.phase == DeliveryPhase::GapDue {
                 return;
             }
-            connection.phase = Phase::GapDue;
+            connection.phase = DeliveryPhase::GapDue;
         }
 
         if needed.any() {

@@ -7,7 +7,7 @@ use super::gap::{GapReason, RecordedGap};
 use super::position::Passed;
 use super::record::{Record, Recorded};
 use super::retention::{Ages, SnapshotProgress};
-use super::shared::Shared;
+use super::shared::ClusterRelation;
 use super::subscription::{Subscription, SubscriptionId, Unrecorded};
 use super::{BusConfig, EventBus, RecordId, RestoreError};
 use crate::directory::Manifest;
@@ -32,7 +32,7 @@ pub struct Restore {
     /// The newest branch point of the journal `subscriptions`. It branches when it is copied or loses its end.
     branched_at: Seq,
     has_lost_names: bool,
-    shared: Box<Shared>,
+    shared: Box<ClusterRelation>,
 }
 
 /// Keeps the connection numbers of different openings apart. After an opening, the numbers start at this

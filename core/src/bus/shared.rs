@@ -27,7 +27,7 @@ const PAST_END: Seq = Seq::new(1 << 62);
 
 /// One change of one subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum ChangeStep {
     Acknowledge(Seq),
     /// An acknowledgement of an event that the log did not have yet.
     Refuse(Seq),
@@ -63,7 +63,7 @@ pub(crate) struct Applying<'a> {
 
 /// The relation of a bus to its cluster.
 #[derive(Debug, Default)]
-pub(super) struct Shared {
+pub(super) struct ClusterRelation {
     /// `None` if the bus has recorded no place.
     pub(super) place: Option<LogPlace>,
     /// The names that were changed without the cluster, and whether the cluster may know each.
@@ -79,11 +79,13 @@ pub(super) struct Shared {
     is_attached: bool,
     /// Whether the place has to be recorded.
     is_due: bool,
-    /// The records and bytes since the place was recorded.
-    unrecorded: (usize, usize),
+    /// The records since the place was recorded.
+    unrecorded_records: usize,
+    /// The size of those records.
+    unrecorded_bytes: usize,
 }
 
-impl Shared {
+impl ClusterRelation {
     /// Returns the record of the place if it is due. It must follow the records of all changes.
     pub(super) fn next_record(&mut self, end: Seq) -> Option<Record> {
         if !self.is_due {
@@ -91,14 +93,14 @@ impl Shared {
         }
         let place = self.place?;
         self.is_due = false;
-        self.unrecorded = (0, 0);
+        self.unrecorded_records = 0;
+        self.unrecorded_bytes = 0;
         Some(Record::Applied { end, place, joined_in: self.joined_in, has_outside: !self.outside.is_empty() })
     }
 
     /// Makes the place due if it has moved. Returns whether it is due.
     pub(super) const fn record_place(&mut self) -> bool {
-        let (records, _bytes) = self.unrecorded;
-        self.is_due |= records > 0;
+        self.is_due |= self.unrecorded_records > 0;
         self.is_due
     }
 
@@ -174,7 +176,7 @@ impl EventBus {
     }
 
     /// Returns the steps that give the other nodes what this bus knows.
-    pub(crate) fn steps_to_share(&mut self) -> Vec<(Box<str>, Step)> {
+    pub(crate) fn steps_to_share(&mut self) -> Vec<(Box<str>, ChangeStep)> {
         self.shared.doubts = None;
         let names: BTreeSet<_> = self.names.keys().chain(self.shared.outside.keys()).collect();
         names.into_iter().map(|name| (name.clone(), self.step_to_share(name))).collect()
@@ -243,17 +245,17 @@ impl EventBus {
         own.is_some_and(Subscription::has_past_end_gap)
     }
 
-    fn step_to_share(&self, name: &str) -> Step {
+    fn step_to_share(&self, name: &str) -> ChangeStep {
         let Some(own) = self.find(name).and_then(|id| self.subscriptions.get(&id)) else {
-            return Step::Remove;
+            return ChangeStep::Remove;
         };
         // The resume position depends on the retention of this node, so it is not shared.
         let after = if self.is_past_end(name) { PAST_END } else { own.acknowledged };
         let filter = Filter::clone(&own.filter);
         if self.shared.outside.contains_key(name) {
-            Step::Replace(filter, after)
+            ChangeStep::Replace(filter, after)
         } else {
-            Step::Merge(filter, after)
+            ChangeStep::Merge(filter, after)
         }
     }
 
@@ -269,7 +271,7 @@ impl EventBus {
 
     /// Notes that a subscription is about to change, unless the change comes from the log.
     pub(super) fn note_outside(&mut self, name: &str) {
-        let Shared { place, outside, is_attached, .. } = &self.shared;
+        let ClusterRelation { place, outside, is_attached, .. } = &self.shared;
         if place.is_some() && !is_attached && !outside.contains_key(name) {
             self.record_outside(name, self.names.contains_key(name));
         }
@@ -301,11 +303,10 @@ impl EventBus {
         let shared = &mut self.shared;
         // Doubts are not recorded. So the bus keeps its old place while it has any, and finds them again after a crash.
         if shared.is_attached && shared.doubts.is_none() {
-            let (unrecorded_records, unrecorded_bytes) = &mut shared.unrecorded;
-            *unrecorded_records += 1;
-            *unrecorded_bytes = unrecorded_bytes.saturating_add(bytes);
-            let is_at_limit =
-                *unrecorded_records >= UNRECORDED_RECORDS_MAX || *unrecorded_bytes >= UNRECORDED_BYTES_MAX;
+            shared.unrecorded_records += 1;
+            shared.unrecorded_bytes = shared.unrecorded_bytes.saturating_add(bytes);
+            let is_at_limit = shared.unrecorded_records >= UNRECORDED_RECORDS_MAX
+                || shared.unrecorded_bytes >= UNRECORDED_BYTES_MAX;
             shared.place = Some(place);
             shared.is_due |= has_changes || is_at_limit;
         }
@@ -319,7 +320,7 @@ impl EventBus {
     pub(crate) fn apply_step(
         &mut self,
         name: &str,
-        step: Step,
+        step: ChangeStep,
         at: Applying<'_>,
     ) -> Result<(), ChangeRefused> {
         if self.shared.is_attached && self.shared.outside.contains_key(name) {
@@ -331,22 +332,22 @@ impl EventBus {
         let unknown = || ChangeRefused::UnknownName(name.into());
         match step {
             // These may be for an earlier subscription, if the log has lost the creation of this one.
-            Step::Acknowledge(_) | Step::Remove if is_doubted && !at.is_own => Ok(()),
-            Step::Acknowledge(sequence) => {
+            ChangeStep::Acknowledge(_) | ChangeStep::Remove if is_doubted && !at.is_own => Ok(()),
+            ChangeStep::Acknowledge(sequence) => {
                 let id = self.find(name).ok_or_else(unknown)?;
                 self.force_acknowledge(at.wall, id, sequence, at.events).map_err(ChangeRefused::Acknowledge)
             }
-            Step::Refuse(sequence) => {
+            ChangeStep::Refuse(sequence) => {
                 let subscription = self.find(name).ok_or_else(unknown)?;
                 let end = at.place.first;
                 Err(ChangeRefused::Acknowledge(AcknowledgeError::PastEnd { subscription, sequence, end }))
             }
-            Step::Remove => {
+            ChangeStep::Remove => {
                 let existed = self.remove(name);
                 if existed { Ok(()) } else { Err(unknown()) }
             }
-            Step::Connect(filter, after) => self.connect_at(name, filter, after, at),
-            Step::Merge(filter, after) => {
+            ChangeStep::Connect(filter, after) => self.connect_at(name, filter, after, at),
+            ChangeStep::Merge(filter, after) => {
                 if let Some(doubts) = &mut self.shared.doubts {
                     doubts.remove(name);
                 }
@@ -356,13 +357,13 @@ impl EventBus {
                     self.merge(name, filter, after, at)
                 }
             }
-            Step::Replace(filter, after) => self.replace(name, filter, after, at),
+            ChangeStep::Replace(filter, after) => self.replace(name, filter, after, at),
         }
     }
 
     /// Ignores a step for a subscription that was changed without the cluster.
-    fn keep_own_version(&mut self, name: &str, step: &Step, at: Applying<'_>) {
-        let is_own_version = at.is_own && matches!(step, Step::Replace(..));
+    fn keep_own_version(&mut self, name: &str, step: &ChangeStep, at: Applying<'_>) {
+        let is_own_version = at.is_own && matches!(step, ChangeStep::Replace(..));
         // If a copy of this directory has shared the same version, this node must not share it again.
         if is_own_version || *step == self.step_to_share(name) {
             self.shared.outside.remove(name);
@@ -405,7 +406,7 @@ impl EventBus {
         match self.named(name) {
             None => self.create_at(&SubscribeRequest::durable(name).filter(filter), after, at),
             Some(own) if can_advance(own, after, at) && after > own.acknowledged => {
-                self.apply_step(name, Step::Acknowledge(after), at)
+                self.apply_step(name, ChangeStep::Acknowledge(after), at)
             }
             Some(_) => Ok(()),
         }

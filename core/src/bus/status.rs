@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use super::EventBus;
 use super::gap::SubscriptionGap;
 use super::lifecycle::SubscriptionState;
-use super::subscription::{ConnectionId, Phase, Subscription, SubscriptionId};
+use super::subscription::{ConnectionId, DeliveryPhase, Subscription, SubscriptionId};
 use crate::{EventFraming, Filter, Seq, Timestamp, View};
 
 /// The status of one subscription.
@@ -60,7 +60,7 @@ impl EventBus {
     pub fn connection_status(&self, id: ConnectionId) -> Option<ConnectionStatus> {
         let subscription = self.subscriptions.get(&id.subscription)?;
         let connection = subscription.connection.as_ref().filter(|current| current.number == id.number)?;
-        let is_gap_due = connection.phase == Phase::GapDue;
+        let is_gap_due = connection.phase == DeliveryPhase::GapDue;
         let next = if is_gap_due { subscription.resume_from.get() } else { connection.cursor.next_seq() };
         Some(ConnectionStatus { passed: next.previous(), is_gap_due, given_up: connection.given_up })
     }

@@ -9,7 +9,7 @@ use super::given::Given;
 use super::lifecycle::{SubscriptionState, Trigger, next_state};
 use super::position::{Passed, ResumePoint};
 use super::record::Record;
-use super::subscription::{Connection, Phase, Undelivered, Unrecorded};
+use super::subscription::{Connection, DeliveryPhase, Undelivered, Unrecorded};
 use super::{ConnectionId, EventBus, RecordId, SubscribeError, Subscription, SubscriptionId};
 use crate::{EventFraming, Filter, Framing as _, HistoryId, Seq, Timestamp, View};
 
@@ -165,8 +165,10 @@ impl EventBus {
         assert!(from >= Some(first) || matches!(missed, MissedEvents::Gap(_)), "dropped events are a gap");
         subscription.connect(number, awaits_acks, missed, end, from.unwrap_or(end));
 
-        let is_live =
-            subscription.connection.as_ref().is_some_and(|connection| connection.phase == Phase::Live);
+        let is_live = subscription
+            .connection
+            .as_ref()
+            .is_some_and(|connection| connection.phase == DeliveryPhase::Live);
         let trigger = if is_live { Trigger::Subscribe } else { Trigger::SubscribeBehind };
         if known.is_some() {
             subscription.change(trigger, wall);
@@ -501,14 +503,14 @@ impl Subscription {
 
     fn connect(&mut self, number: u64, awaits_acks: bool, missed: MissedEvents, end: Seq, from: Seq) {
         let (phase, undelivered) = match missed {
-            MissedEvents::None => (Phase::Live, None),
-            MissedEvents::Replay { last } => (Phase::Replaying { end, last }, None),
+            MissedEvents::None => (DeliveryPhase::Live, None),
+            MissedEvents::Replay { last } => (DeliveryPhase::Replaying { end, last }, None),
             MissedEvents::Gap(gap) => {
                 if self.gap != Some(gap) {
                     self.gap = Some(gap);
                     self.touch(Unrecorded::Everything);
                 }
-                (Phase::GapDue, Some(Undelivered { from: gap.from, lost: gap.count, reported: None }))
+                (DeliveryPhase::GapDue, Some(Undelivered { from: gap.from, lost: gap.count, reported: None }))
             }
         };
         if undelivered.is_none() && self.gap.is_some() {

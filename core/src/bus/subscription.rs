@@ -101,7 +101,7 @@ pub(super) struct Subscription {
 pub(super) struct Connection {
     pub(super) number: u64,
     pub(super) cursor: EventCursor,
-    pub(super) phase: Phase,
+    pub(super) phase: DeliveryPhase,
     /// Whether delivery waits for an acknowledgement after a gap and after a replay.
     pub(super) awaits_acks: bool,
     /// The part of the recorded gap that the bus reports on this connection. `None` if there is no gap, or
@@ -124,7 +124,7 @@ pub(super) struct Undelivered {
 
 /// The delivery phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum DeliveryPhase {
     /// The connection gets the missed events before `end`. `last` is the last one that matches the filter.
     Replaying { end: Seq, last: Seq },
     /// The bus has to report a gap.
@@ -229,11 +229,11 @@ impl Subscription {
         let kept = self.after_gap();
         let Some(connection) = &self.connection else { return self.gap.is_none().then_some(kept) };
         match connection.phase {
-            Phase::GapDue => None,
-            Phase::AwaitingAck { sequence, gap: true } => Some(sequence.next()),
+            DeliveryPhase::GapDue => None,
+            DeliveryPhase::AwaitingAck { sequence, gap: true } => Some(sequence.next()),
             // A subscriber can request older events again, which it then needs until they are delivered.
-            Phase::Replaying { .. } => Some(kept.min(connection.cursor.next_seq())),
-            Phase::AwaitingAck { .. } | Phase::Live => Some(kept),
+            DeliveryPhase::Replaying { .. } => Some(kept.min(connection.cursor.next_seq())),
+            DeliveryPhase::AwaitingAck { .. } | DeliveryPhase::Live => Some(kept),
         }
     }
 
@@ -273,7 +273,7 @@ impl Subscription {
     /// If the gap has grown since its report, the bus ignores the acknowledgement and reports the whole gap
     /// again.
     pub(super) fn acknowledge(&mut self, sequence: Seq, now: Timestamp) -> Acknowledged {
-        let is_due = |connection: &Connection| connection.phase == Phase::GapDue;
+        let is_due = |connection: &Connection| connection.phase == DeliveryPhase::GapDue;
         if sequence > self.delivered && self.connection.as_ref().is_some_and(is_due) {
             return Acknowledged::Stored;
         }
@@ -292,16 +292,19 @@ impl Subscription {
         let phase = self.connection.as_ref().map(|connection| connection.phase);
         let covers_gap = self.gap.is_some_and(|gap| self.has_passed(gap, sequence));
         let settles_gap = match phase {
-            Some(Phase::GapDue) => false,
-            Some(Phase::AwaitingAck { sequence: end, gap: true }) => sequence >= end,
-            None | Some(Phase::Live | Phase::AwaitingAck { .. } | Phase::Replaying { .. }) => covers_gap,
+            Some(DeliveryPhase::GapDue) => false,
+            Some(DeliveryPhase::AwaitingAck { sequence: end, gap: true }) => sequence >= end,
+            None
+            | Some(
+                DeliveryPhase::Live | DeliveryPhase::AwaitingAck { .. } | DeliveryPhase::Replaying { .. },
+            ) => covers_gap,
         };
         let resumes = match phase {
             None => self.state == SubscriptionState::Expired && covers_gap,
-            Some(Phase::GapDue | Phase::Live) => false,
-            Some(Phase::AwaitingAck { sequence: end, .. } | Phase::Replaying { last: end, .. }) => {
-                sequence >= end
-            }
+            Some(DeliveryPhase::GapDue | DeliveryPhase::Live) => false,
+            Some(
+                DeliveryPhase::AwaitingAck { sequence: end, .. } | DeliveryPhase::Replaying { last: end, .. },
+            ) => sequence >= end,
         };
 
         if settles_gap && let Some(gap) = self.gap.take() {
@@ -319,7 +322,7 @@ impl Subscription {
             return Acknowledged::Stored;
         }
         if let Some(connection) = &mut self.connection {
-            connection.phase = Phase::Live;
+            connection.phase = DeliveryPhase::Live;
         }
         self.change(Trigger::AcknowledgeEnd, now);
         Acknowledged::Resumes
@@ -348,11 +351,11 @@ impl Subscription {
         connection.cursor = EventCursor::new(report.resume_after.next());
         connection.undelivered = Some(Undelivered { from, lost: count, reported: Some(report.resume_after) });
         if connection.awaits_acks {
-            connection.phase = Phase::AwaitingAck { sequence: report.resume_after, gap: true };
+            connection.phase = DeliveryPhase::AwaitingAck { sequence: report.resume_after, gap: true };
             return Some(report);
         }
 
-        connection.phase = Phase::Live;
+        connection.phase = DeliveryPhase::Live;
         connection.undelivered = None;
         self.reported_gap = Some(report.resume_after);
         self.go_live();

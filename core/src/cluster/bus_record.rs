@@ -105,8 +105,11 @@ pub fn encode_event(draft: EventDraft<'_>, timestamp: Timestamp) -> Bytes {
 
 /// Returns the bytes of an event in the log. If `continues`, another event of its atomic batch follows.
 #[must_use]
-pub fn encode_in_batch(event: (EventDraft<'_>, Tags<'_>), timestamp: Timestamp, continues: bool) -> Bytes {
-    let (draft, tags) = event;
+pub fn encode_in_batch(
+    (draft, tags): (EventDraft<'_>, Tags<'_>),
+    timestamp: Timestamp,
+    continues: bool,
+) -> Bytes {
     let EventDraft { domain, event_type, source, payload, timestamp: own } = draft;
     let template = match (tags.is_empty(), continues) {
         (true, false) => EVENT,

@@ -14,7 +14,7 @@ use super::outbox::{Identify, Outbox, Taken, Token, Tokens, needs_judge};
 use super::position::LogEnd;
 use super::record::{Checked, LogRecord, Role, Status};
 use super::support::Support;
-use super::tail::{ALIVE_FOR, CHECK_AFTER, Next, ReplicaError, STATUS_EVERY, Tail};
+use super::tail::{ALIVE_FOR, CHECK_AFTER, LogTail, Next, ReplicaError, STATUS_EVERY};
 use crate::sbe::SbeError;
 use crate::{Monotonic, Seq};
 
@@ -38,13 +38,13 @@ const RECALL_AFTER: u64 = 500;
 pub struct BusReplica {
     pub(super) node: Box<str>,
     instance: u64,
-    tail: Tail,
+    tail: LogTail,
     pub(super) outbox: Outbox,
     pub(super) support: Support,
     status_due: Monotonic,
     /// The end of this node's own journal of events.
     pub(super) journal_end: Seq,
-    others: BTreeMap<Box<str>, Other>,
+    others: BTreeMap<Box<str>, Peer>,
     /// Whether another process has appeared since this was reset.
     pub(super) has_newcomer: bool,
     /// Whether another node was faster than this one since its last successful append.
@@ -63,7 +63,7 @@ pub struct BusReplica {
 }
 
 #[derive(Debug)]
-struct Other {
+struct Peer {
     instance: u64,
     journal_end: Seq,
     is_waiting: bool,
@@ -111,17 +111,16 @@ impl BusReplica {
     /// The caller then passes the retained events to [`remember`](Self::remember).
     #[must_use]
     pub fn new(
-        process: (&str, u64),
+        (node, instance): (&str, u64),
         identify: Identify,
         log: LogEnd,
         journal_end: Seq,
         now: Monotonic,
     ) -> Self {
-        let (node, instance) = process;
         Self {
             node: node.into(),
             instance,
-            tail: Tail::new(log),
+            tail: LogTail::new(log),
             outbox: Outbox::new(identify),
             support: Support::default(),
             status_due: now,
@@ -141,7 +140,7 @@ impl BusReplica {
     /// Continues after `log`, because the log has lost records. `journal_end` is the end of the journal after
     /// the caller has recorded everything that this node has read.
     pub fn restart(&mut self, log: LogEnd, journal_end: Seq) {
-        self.tail = Tail::new(log);
+        self.tail = LogTail::new(log);
         self.journal_end = journal_end;
         self.outbox.put_back();
         self.steps.clear();
@@ -198,7 +197,7 @@ impl BusReplica {
     /// the log has lost them. Then the other node must append them first.
     fn may_append(&self, now: Monotonic) -> bool {
         let end = self.journal_end.max(self.tail.end.next_command);
-        let is_ahead = |other: &Other| other.journal_end > end && now < other.heard.after(ALIVE_FOR);
+        let is_ahead = |other: &Peer| other.journal_end > end && now < other.heard.after(ALIVE_FOR);
         let yields = now < self.yields_until && self.another_waits(now);
         now >= self.append_due && !yields && !self.others.values().any(is_ahead)
     }
@@ -265,7 +264,7 @@ impl BusReplica {
         // A message can be late. A journal never gets shorter, unless the node starts again with another one.
         let known = self.others.get(&status.node).filter(|known| known.instance == status.instance);
         self.has_newcomer |= known.is_none();
-        let other = Other {
+        let other = Peer {
             instance: status.instance,
             journal_end: known.map_or(status.journal_end, |known| known.journal_end.max(status.journal_end)),
             is_waiting: status.role == Role::WaitingPeer,
@@ -296,10 +295,9 @@ impl BusReplica {
     pub fn handle_appended(
         &mut self,
         now: Monotonic,
-        appended: (RecordId, &[Bytes]),
+        (after, records): (RecordId, &[Bytes]),
         outcome: &Result<(), AppendFailure>,
     ) -> Result<(), ReplicaError> {
-        let (after, records) = appended;
         let is_current = self.tail.handle_appended(now, after, records, outcome);
         if is_current && matches!(outcome, Err(AppendFailure::Unknown(_))) {
             self.handle_unavailable(now);

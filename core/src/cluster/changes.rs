@@ -8,7 +8,7 @@ use super::bus_record::{EventBlock, SubscriptionChange};
 use super::outbox::Token;
 use crate::bus::EventBus;
 use crate::bus::record::LogPlace;
-use crate::bus::shared::{Applying, ChangeRefused, Step};
+use crate::bus::shared::{Applying, ChangeRefused, ChangeStep};
 use crate::sbe::SbeError;
 use crate::{EventFraming, Timestamp, View};
 
@@ -65,25 +65,25 @@ impl ReadBlock {
 }
 
 /// Returns the steps of a record in the order in which they apply, each with the index of its change.
-fn steps(block: &EventBlock) -> Result<Vec<(usize, Box<str>, Step)>, SbeError> {
+fn steps(block: &EventBlock) -> Result<Vec<(usize, Box<str>, ChangeStep)>, SbeError> {
     let mut acknowledgements = Vec::new();
     let mut others = Vec::new();
     for (index, change) in block.changes.iter().enumerate() {
         match SubscriptionChange::decode(change)? {
             SubscriptionChange::Acknowledged { name, sequence } => {
-                let step = if sequence < block.first { Step::Acknowledge } else { Step::Refuse };
+                let step = if sequence < block.first { ChangeStep::Acknowledge } else { ChangeStep::Refuse };
                 acknowledgements.push((index, name, step(sequence)));
             }
-            SubscriptionChange::Removed { name } => others.push((index, name, Step::Remove)),
+            SubscriptionChange::Removed { name } => others.push((index, name, ChangeStep::Remove)),
             SubscriptionChange::Subscribed { name, filter, after, connects } => {
                 // A removal directly before a subscription without a connection means a replacement.
-                let removal =
-                    others.pop_if(|(_, other, step)| !connects && *other == name && *step == Step::Remove);
+                let removal = others
+                    .pop_if(|(_, other, step)| !connects && *other == name && *step == ChangeStep::Remove);
                 let after = after.unwrap_or(block.first.previous());
                 let step = match removal {
-                    Some(_) => Step::Replace(filter, after),
-                    None if connects => Step::Connect(filter, after),
-                    None => Step::Merge(filter, after),
+                    Some(_) => ChangeStep::Replace(filter, after),
+                    None if connects => ChangeStep::Connect(filter, after),
+                    None => ChangeStep::Merge(filter, after),
                 };
                 others.push((index, name, step));
             }
@@ -94,7 +94,7 @@ fn steps(block: &EventBlock) -> Result<Vec<(usize, Box<str>, Step)>, SbeError> {
 }
 
 /// Returns the changes that lead to a step if they are in one record.
-pub(super) fn changes_of(name: Box<str>, step: Step) -> Vec<SubscriptionChange> {
+pub(super) fn changes_of(name: Box<str>, step: ChangeStep) -> Vec<SubscriptionChange> {
     let subscribed = |filter, after, connects| SubscriptionChange::Subscribed {
         name: name.clone(),
         filter,
@@ -102,14 +102,14 @@ pub(super) fn changes_of(name: Box<str>, step: Step) -> Vec<SubscriptionChange> 
         connects,
     };
     match step {
-        Step::Acknowledge(sequence) | Step::Refuse(sequence) => {
+        ChangeStep::Acknowledge(sequence) | ChangeStep::Refuse(sequence) => {
             vec![SubscriptionChange::Acknowledged { name, sequence }]
         }
-        Step::Connect(filter, after) => vec![subscribed(filter, after, true)],
-        Step::Merge(filter, after) => vec![subscribed(filter, after, false)],
-        Step::Replace(filter, after) => {
+        ChangeStep::Connect(filter, after) => vec![subscribed(filter, after, true)],
+        ChangeStep::Merge(filter, after) => vec![subscribed(filter, after, false)],
+        ChangeStep::Replace(filter, after) => {
             vec![SubscriptionChange::Removed { name: name.clone() }, subscribed(filter, after, false)]
         }
-        Step::Remove => vec![SubscriptionChange::Removed { name }],
+        ChangeStep::Remove => vec![SubscriptionChange::Removed { name }],
     }
 }

@@ -110,11 +110,10 @@ pub fn recall_commands(own: &impl OwnCommands, range: Range<Seq>) -> Result<Vec<
 /// Returns an error if the caller has to try again.
 pub async fn begin_session_log<L: SharedLog>(
     log: &L,
-    session: (Option<&impl OwnCommands>, &[u8]),
+    (own, setup): (Option<&impl OwnCommands>, &[u8]),
     first: Result<Seq, LogUnavailable>,
     replaces: bool,
 ) -> Result<(bool, Bytes), LogUnavailable> {
-    let (own, setup) = session;
     let start = |first: Seq| {
         let first = if replaces { first.previous().max(Seq::new(1)) } else { first };
         let next_command = match own {

@@ -16,11 +16,11 @@ use super::join::Joining;
 use super::judge::{BatchRefused, Judge};
 use super::log::RecordId;
 use super::monitor::Activity;
-use super::outbox::{Batch, Token, Tokens};
+use super::outbox::{BatchTerms, Token, Tokens};
 use super::record::Status;
 use super::support::Features;
 use crate::bus::record::LogPlace;
-use crate::bus::shared::Step;
+use crate::bus::shared::ChangeStep;
 use crate::bus::{EventBus, SubscribeError, SubscribeRequest};
 use crate::{Condition, EventFraming, Monotonic, Seq, Unmet, View};
 
@@ -33,7 +33,7 @@ const OTHERS_SHARE_FOR: u64 = 1_500;
 pub struct BusMember {
     /// Takes what the log and the other nodes send.
     pub replica: BusReplica,
-    phase: Phase,
+    phase: JoinPhase,
     newest: Token,
     unapplied: VecDeque<Unapplied>,
     /// The outcomes of batches that need no record, each with the end that the journal must reach first.
@@ -41,7 +41,7 @@ pub struct BusMember {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum JoinPhase {
     Reading { until: Token, may_lack: bool },
     SharesAt(Monotonic),
     Sharing { until: Token },
@@ -81,7 +81,7 @@ impl BusMember {
     pub const fn new(replica: BusReplica) -> Self {
         Self {
             replica,
-            phase: Phase::Sharing { until: 0 },
+            phase: JoinPhase::Sharing { until: 0 },
             newest: 0,
             unapplied: VecDeque::new(),
             judged: Vec::new(),
@@ -108,7 +108,7 @@ impl BusMember {
         }
 
         let until = self.change(&SubscriptionChange::nothing());
-        self.phase = Phase::Reading { until, may_lack };
+        self.phase = JoinPhase::Reading { until, may_lack };
     }
 
     /// Continues on a log that no other node reads. All changes count as made without the cluster.
@@ -116,7 +116,7 @@ impl BusMember {
         bus.confirm_loss();
         self.replica.restart(joining.after, journal_end);
         self.replica.support.settle(Features::ALL);
-        self.phase = Phase::Joined;
+        self.phase = JoinPhase::Joined;
     }
 
     /// Notes the features that the journal had used before the node started.
@@ -141,7 +141,7 @@ impl BusMember {
     /// Whether the log has the subscriptions of this node. Clients may change them only then.
     #[must_use]
     pub fn is_joined(&self) -> bool {
-        self.phase == Phase::Joined
+        self.phase == JoinPhase::Joined
     }
 
     /// Returns what the node is doing, as far as the core knows.
@@ -179,7 +179,7 @@ impl BusMember {
 
         self.newest += 1;
         let run = self.newest;
-        self.replica.outbox.push_events(self.newest, run, events, Some(Batch { condition, probe }));
+        self.replica.outbox.push_events(self.newest, run, events, Some(BatchTerms { condition, probe }));
         self.newest
     }
 
@@ -232,7 +232,7 @@ impl BusMember {
         let mut changes = match start {
             // A subscriber that is past the end and starts over needs its position moved back.
             Some(after) if bus.is_past_end(&name) => {
-                changes_of(name.clone(), Step::Replace(filter.clone(), after))
+                changes_of(name.clone(), ChangeStep::Replace(filter.clone(), after))
             }
             _ => Vec::new(),
         };
@@ -285,8 +285,8 @@ impl BusMember {
         }
         self.replica.has_newcomer = false;
         self.phase = match last {
-            Some(until) if !self.is_joined() => Phase::Sharing { until },
-            _ => Phase::Joined,
+            Some(until) if !self.is_joined() => JoinPhase::Sharing { until },
+            _ => JoinPhase::Joined,
         };
     }
 
@@ -295,11 +295,11 @@ impl BusMember {
     pub fn handle_applied(&mut self, now: Monotonic) -> Vec<(Token, Seq)> {
         let Some(Unapplied { first, tokens, .. }) = self.unapplied.pop_front() else { return Vec::new() };
         match self.phase {
-            Phase::Reading { until, may_lack } if tokens.changes.contains(&until) => {
+            JoinPhase::Reading { until, may_lack } if tokens.changes.contains(&until) => {
                 let wait = if may_lack { OTHERS_SHARE_FOR } else { 0 };
-                self.phase = Phase::SharesAt(now.after(wait));
+                self.phase = JoinPhase::SharesAt(now.after(wait));
             }
-            Phase::Sharing { until } if tokens.changes.contains(&until) => self.phase = Phase::Joined,
+            JoinPhase::Sharing { until } if tokens.changes.contains(&until) => self.phase = JoinPhase::Joined,
             _ => {}
         }
         tokens.events.into_iter().zip((first.get()..).map(Seq::new)).collect()
@@ -320,7 +320,7 @@ impl BusMember {
                 return Some(MemberStep::Judge);
             }
             // A node that starts may have lost subscriptions that the log no longer has.
-            let is_due = matches!(self.phase, Phase::SharesAt(due) if now >= due)
+            let is_due = matches!(self.phase, JoinPhase::SharesAt(due) if now >= due)
                 || self.is_joined() && self.replica.has_newcomer;
             return is_due.then_some(MemberStep::Share);
         };

@@ -60,17 +60,19 @@ pub struct Activity {
 
 /// A number that a node should reach soon, and since when.
 #[derive(Debug, Default)]
-struct Goal(Seq, Monotonic);
+struct Goal {
+    number: Seq,
+    since: Monotonic,
+}
 
 impl Goal {
     /// Returns whether the node is late. It gets the `newest` goal once it has reached the one before.
     fn is_late(&mut self, now: Monotonic, reached: Seq, newest: Seq) -> bool {
-        let Self(goal, since) = self;
-        if reached >= newest.min(*goal) {
-            *goal = newest;
-            *since = now;
+        if reached >= newest.min(self.number) {
+            self.number = newest;
+            self.since = now;
         }
-        now >= since.after(PATIENCE)
+        now >= self.since.after(PATIENCE)
     }
 }
 

@@ -39,13 +39,13 @@ pub struct Numbered<E> {
     next_event: Seq,
     events: EventDigest,
     /// The newest commands, in order.
-    newest: VecDeque<Newest>,
+    newest: VecDeque<RecentCommand>,
     /// Whether the first piece of a saved state was restored. It has the clients.
     is_restored: bool,
 }
 
 /// One of the newest commands.
-struct Newest {
+struct RecentCommand {
     command: Seq,
     /// Whether it was repeated, and therefore not applied.
     is_repeated: bool,
@@ -103,7 +103,7 @@ impl<E> Numbered<E> {
         self.newest(command).map(|newest| !newest.is_repeated)
     }
 
-    fn newest(&self, command: Seq) -> Option<&Newest> {
+    fn newest(&self, command: Seq) -> Option<&RecentCommand> {
         let at = self.newest.binary_search_by_key(&command, |newest| newest.command).ok()?;
         self.newest.get(at)
     }
@@ -223,7 +223,7 @@ impl<E: Engine> Engine for Numbered<E> {
         if self.newest.len() == NEWEST {
             self.newest.pop_front();
         }
-        self.newest.push_back(Newest { command: seq, is_repeated, digest: self.events.clone() });
+        self.newest.push_back(RecentCommand { command: seq, is_repeated, digest: self.events.clone() });
     }
 
     fn save(&self, emit: &mut dyn FnMut(&[u8])) {

@@ -26,14 +26,13 @@ pub type Token = u64;
 #[derive(Debug)]
 pub(super) struct Outbox {
     identify: Identify,
-    events: VecDeque<Waiting>,
+    events: VecDeque<WaitingEvents>,
     changes: VecDeque<Change>,
     /// The waiting change that further reads may share, because it has never been in a record.
     pub(super) open_barrier: Option<Token>,
     /// Whether the next event is so long that it needs a record without changes.
     needs_own_record: bool,
-    /// The events and changes of the record that the node appends.
-    sent: (Vec<Waiting>, Vec<Change>),
+    sent: SentRecord,
     /// An identity has several numbers if a node that had dropped its event has accepted a repetition,
     /// or if a store has appended equal payloads.
     known: BTreeSet<(Identity, Seq)>,
@@ -60,12 +59,19 @@ pub(super) struct Taken {
     pub(super) judged: Vec<(Token, Result<Seq, BatchRefused>)>,
 }
 
+/// The events and changes of the record that the node appends.
+#[derive(Debug, Default)]
+struct SentRecord {
+    events: Vec<WaitingEvents>,
+    changes: Vec<Change>,
+}
+
 /// One event, or the events of an atomic batch.
 #[derive(Debug)]
-struct Waiting {
+struct WaitingEvents {
     token: Token,
     events: Vec<WaitingEvent>,
-    batch: Option<Batch>,
+    batch: Option<BatchTerms>,
     /// The features that all nodes must have.
     needs: Features,
     /// The token of the first event of its run. If an event is refused, so is the rest of its run.
@@ -76,7 +82,7 @@ struct Waiting {
 
 /// The terms of an atomic batch.
 #[derive(Debug)]
-pub(super) struct Batch {
+pub(super) struct BatchTerms {
     pub(super) condition: Option<Condition>,
     /// A change without an effect. Once the log has it, the node knows whether the condition's event exists.
     pub(super) probe: Option<Token>,
@@ -102,7 +108,7 @@ impl WaitingEvent {
     }
 }
 
-impl Waiting {
+impl WaitingEvents {
     /// Returns the first number if all events were published before, in this order and without others between
     /// them. Returns an error if only some were, or if two events are equal.
     fn repeats(&self, known: &BTreeSet<(Identity, Seq)>) -> Result<Option<Seq>, BatchRefused> {
@@ -134,7 +140,7 @@ impl Waiting {
 
 /// Returns whether a batch is a request to a store. Its payloads are opaque, so equal ones are not duplicates. Its
 /// condition covers its own call tag, and so refuses a second copy of the batch.
-fn is_store_call(batch: &Batch, events: &[WaitingEvent]) -> bool {
+fn is_store_call(batch: &BatchTerms, events: &[WaitingEvent]) -> bool {
     let has_call_tag =
         |event: &WaitingEvent| decode_tagged(&event.bytes).is_ok_and(|(_, tags)| tags.without_call() != tags);
     batch.condition.is_some() && events.iter().any(has_call_tag)
@@ -189,7 +195,7 @@ impl Outbox {
             changes: VecDeque::new(),
             open_barrier: None,
             needs_own_record: false,
-            sent: (Vec::new(), Vec::new()),
+            sent: SentRecord { events: Vec::new(), changes: Vec::new() },
             known: BTreeSet::new(),
             by_number: VecDeque::new(),
         }
@@ -211,7 +217,7 @@ impl Outbox {
         token: Token,
         run: Token,
         events: impl IntoIterator<Item = Bytes>,
-        batch: Option<Batch>,
+        batch: Option<BatchTerms>,
     ) {
         let identified = |bytes: Bytes| {
             let identity = decode_tagged(&bytes).ok().and_then(|(event, _)| (self.identify)(event.payload));
@@ -226,7 +232,7 @@ impl Outbox {
 
         let needs = if batch.is_some() { Features::BATCHES } else { Features::NONE };
         let needs = events.iter().fold(needs, |needs, event| needs | features_of(&event.bytes));
-        self.events.push_back(Waiting { token, events, batch, needs, run, is_deferred: false });
+        self.events.push_back(WaitingEvents { token, events, batch, needs, run, is_deferred: false });
     }
 
     pub(super) fn push_change(&mut self, token: Token, parts: Vec<Bytes>) {
@@ -268,7 +274,7 @@ impl Outbox {
     /// number of its equal, because its client may have published it through another node meanwhile.
     pub(super) fn forget_before(&mut self, first: Seq) {
         if self.by_number.front().is_some_and(|(oldest, _)| *oldest < first) {
-            let (sent_events, _) = &mut self.sent;
+            let sent_events = &mut self.sent.events;
             let waiting = self.events.iter_mut().chain(sent_events).flat_map(|waiting| &mut waiting.events);
             for event in waiting.filter(|event| event.dropped_as.is_none()) {
                 event.dropped_as = event.number_in(&self.known).filter(|number| *number < first);
@@ -289,7 +295,7 @@ impl Outbox {
         let mut size = Size::default();
         let sent_changes = self.take_changes(&mut size);
         let changes = sent_changes.iter().flat_map(|change| change.parts.iter().cloned()).collect();
-        self.sent = (Vec::new(), sent_changes);
+        self.sent = SentRecord { events: Vec::new(), changes: sent_changes };
 
         let mut taken = Taken { events: Vec::new(), changes, repeated: Vec::new(), judged: Vec::new() };
         self.take_events(settled, judge, size, &mut taken);
@@ -329,10 +335,10 @@ impl Outbox {
         mut size: Size,
         taken: &mut Taken,
     ) {
-        let (sent_events, sent_changes) = &mut self.sent;
+        let SentRecord { events: sent_events, changes: sent_changes } = &mut self.sent;
         let mut identities = BTreeSet::new();
         while let Some(waiting) = self.events.front() {
-            let Waiting { token, needs, run, .. } = *waiting;
+            let WaitingEvents { token, needs, run, .. } = *waiting;
             let ruling = match (waiting.repeats(&self.known), &waiting.batch, &judge) {
                 (.., None) if needs_judge(needs, settled) => break,
                 (Ok(Some(number)), batch, _) => {
@@ -398,7 +404,7 @@ impl Outbox {
 
     /// Returns the tokens of the events and changes that the log has now.
     pub(super) fn confirm(&mut self) -> Tokens {
-        let (events, changes) = mem::take(&mut self.sent);
+        let SentRecord { events, changes } = mem::take(&mut self.sent);
         let (deferred, events): (Vec<_>, Vec<_>) = events.into_iter().partition(|sent| sent.is_deferred);
         for batch in deferred.into_iter().rev() {
             self.events.push_front(batch);
@@ -411,7 +417,7 @@ impl Outbox {
 
     /// Puts the events and changes of the last record back, because the log has another one in its place.
     pub(super) fn put_back(&mut self) {
-        let (events, changes) = mem::take(&mut self.sent);
+        let SentRecord { events, changes } = mem::take(&mut self.sent);
         for event in events.into_iter().rev() {
             self.events.push_front(event);
         }

@@ -12,7 +12,7 @@ use super::by_client::ByClient;
 use super::log::{AppendFailure, RecordId};
 use super::position::LogEnd;
 use super::record::{Block, Checked, LogRecord, NumberedCommand, Role, Status, checksum};
-use super::tail::{ALIVE_FOR, BLOCK_BYTES, Next, RECORDS_MAX, ReplicaError, STATUS_EVERY, Tail};
+use super::tail::{ALIVE_FOR, BLOCK_BYTES, LogTail, Next, RECORDS_MAX, ReplicaError, STATUS_EVERY};
 use crate::{Monotonic, Seq};
 
 /// A leader drops commands of other nodes while so many bytes wait for the log. The nodes send them again.
@@ -33,7 +33,7 @@ const RESEND_AFTER: u64 = 1_000;
 pub struct Replica {
     node: Box<str>,
     instance: u64,
-    tail: Tail,
+    tail: LogTail,
     /// The leader of the current epoch, and its instance.
     leader: Option<(Box<str>, u64)>,
     /// When the leader sent its last message or record. `None` if this node need not wait for a leader.
@@ -45,7 +45,7 @@ pub struct Replica {
     /// The other nodes, with the ends of their journals and the times of their last messages.
     others: BTreeMap<Box<str>, (Seq, Monotonic)>,
     /// Commands of this node's own clients that are not in the log yet.
-    unrecorded: ByClient<Unrecorded>,
+    unrecorded: ByClient<UnrecordedCommand>,
     /// Commands that this node appends while it leads.
     queue: VecDeque<Bytes>,
     queue_bytes: usize,
@@ -59,7 +59,7 @@ pub struct Replica {
 }
 
 #[derive(Debug)]
-struct Unrecorded {
+struct UnrecordedCommand {
     number: u64,
     command: Bytes,
     sent: Monotonic,
@@ -111,7 +111,7 @@ impl Replica {
         Self {
             node: node.into(),
             instance,
-            tail: Tail::new(log),
+            tail: LogTail::new(log),
             leader: None,
             heard: Some(now),
             status_due: now,
@@ -173,7 +173,7 @@ impl Replica {
     /// again until the log has it. A later command of the same client replaces it.
     pub fn submit(&mut self, now: Monotonic, command: Bytes) {
         let Ok(NumberedCommand { client, number, .. }) = NumberedCommand::decode(&command) else { return };
-        let unrecorded = Unrecorded { number, command: command.clone(), sent: now };
+        let unrecorded = UnrecordedCommand { number, command: command.clone(), sent: now };
         self.unrecorded.insert(client, unrecorded);
         self.send(command);
     }
@@ -263,10 +263,9 @@ impl Replica {
     pub fn handle_appended(
         &mut self,
         now: Monotonic,
-        appended: (RecordId, &[Bytes]),
+        (after, records): (RecordId, &[Bytes]),
         outcome: &Result<(), AppendFailure>,
     ) -> Result<(), ReplicaError> {
-        let (after, records) = appended;
         self.tail.handle_appended(now, after, records, outcome);
         if outcome.is_ok() {
             for (position, record) in after.numbered(records) {

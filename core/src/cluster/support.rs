@@ -55,11 +55,11 @@ pub(super) struct Support {
     /// The features that need no more checks, because the log uses them already, or no other node reads it.
     pub(super) settled: Features,
     listens_until: Monotonic,
-    others: BTreeMap<Box<str>, Other>,
+    others: BTreeMap<Box<str>, PeerRelease>,
 }
 
 #[derive(Debug)]
-struct Other {
+struct PeerRelease {
     instance: u64,
     reads: Features,
     counts_until: Monotonic,
@@ -85,7 +85,8 @@ impl Support {
         self.others.retain(|_, other| now < other.counts_until);
         // A message of an earlier process can be late.
         if self.others.get(&status.node).is_none_or(|known| known.instance <= status.instance) {
-            let other = Other { instance: status.instance, reads, counts_until: now.after(REMEMBERED_FOR) };
+            let other =
+                PeerRelease { instance: status.instance, reads, counts_until: now.after(REMEMBERED_FOR) };
             self.others.insert(status.node.clone(), other);
         }
     }
@@ -99,7 +100,7 @@ impl Support {
 
     /// Returns the nodes that can still follow the log, with the features that they read.
     pub(super) fn readers(&self, now: Monotonic) -> Vec<(Box<str>, Features)> {
-        let follows = |other: &Other| other.reads.contains(self.settled) && now < other.counts_until;
+        let follows = |other: &PeerRelease| other.reads.contains(self.settled) && now < other.counts_until;
         self.others
             .iter()
             .filter(|(_, other)| follows(other))

@@ -86,7 +86,7 @@ impl Status {
 /// The end of the log, and the records that this node appends after it. The node appends the same records
 /// until the log has them, or has another one in their place.
 #[derive(Debug)]
-pub(super) struct Tail {
+pub(super) struct LogTail {
     pub(super) end: LogEnd,
     outgoing: Option<Outgoing>,
     /// When to check that the log still has the last record that this node has read. If it lost that record,
@@ -136,7 +136,7 @@ pub(super) struct Next<'a> {
     pub(super) is_own: Option<bool>,
 }
 
-impl Tail {
+impl LogTail {
     pub(super) const fn new(end: LogEnd) -> Self {
         Self { end, outgoing: None, check_due: None, reported: Seq::ZERO }
     }
@@ -287,7 +287,7 @@ mod tests {
     #[test]
     fn only_the_records_that_the_log_has_lost_are_appended_again() {
         let now = Monotonic::from_millis(0);
-        let mut tail = Tail::new(LogEnd::default());
+        let mut tail = LogTail::new(LogEnd::default());
         let mut records = Vec::<Bytes>::new();
         for number in 0..3_usize {
             let previous = number.checked_sub(1).map_or(0, |before| checksum(&records[before]));

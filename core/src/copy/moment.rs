@@ -102,8 +102,11 @@ impl Moment {
 
     /// Whether the cuts of all journals are one moment. The clocks are from before and after the second reading.
     #[must_use]
-    pub fn is_proven<'a>(&self, mut cuts: impl Iterator<Item = &'a Cut>, clocks: (Clocks, Clocks)) -> bool {
-        let (listed, ended) = clocks;
+    pub fn is_proven<'a>(
+        &self,
+        mut cuts: impl Iterator<Item = &'a Cut>,
+        (listed, ended): (Clocks, Clocks),
+    ) -> bool {
         let steps = [(self.began, self.between), (self.between, listed), (listed, ended)];
         let is_steady =
             self.has_come(listed) && !steps.iter().any(|(earlier, later)| later.is_set_back_since(*earlier));

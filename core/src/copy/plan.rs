@@ -1,6 +1,7 @@
 //! Decides which bytes of a journal a backup or a restore copies, and what the copy states about itself.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 
@@ -35,14 +36,13 @@ impl CopyPlan {
     /// # Errors
     /// Returns [`NotRetained`] if no record before `until` is retained.
     pub fn new<F: Framing>(
-        scanned: (&Survey, &View<F>, &Report),
+        (survey, view, report): (&Survey, &View<F>, &Report),
         earlier: &[&Survey],
         until: Option<Seq>,
     ) -> Result<Self, NotRetained> {
-        let (_, view, _) = scanned;
         match until.map(|end| view.batch_start(end)) {
             Some(end) if end <= view.first() => Err(NotRetained { end, first: view.first() }),
-            _ => Self::of_part(scanned, earlier, until),
+            _ => Self::of_part((survey, view, report), earlier, until),
         }
     }
 
@@ -51,11 +51,10 @@ impl CopyPlan {
     /// # Errors
     /// Returns [`NotRetained`] if the journal is trimmed beyond `until`.
     pub fn of_part<F: Framing>(
-        scanned: (&Survey, &View<F>, &Report),
+        (survey, view, report): (&Survey, &View<F>, &Report),
         earlier: &[&Survey],
         until: Option<Seq>,
     ) -> Result<Self, NotRetained> {
-        let (survey, view, report) = scanned;
         let until = until.map(|end| view.batch_start(end));
         if let Some(end) = until.filter(|end| *end < view.first()) {
             return Err(NotRetained { end, first: view.first() });
@@ -93,7 +92,7 @@ impl CopyPlan {
 
         let latest = report.latest.unwrap_or(Timestamp::from_millis(0));
         let mark =
-            kept.last().and_then(|last| closing_mark::<F>(last, len(last), (manifest.trimmed, end), latest));
+            kept.last().and_then(|last| closing_mark::<F>(last, len(last), manifest.trimmed..end, latest));
         let segments = kept.iter().map(|segment| (segment.id(), len(segment))).collect();
         Ok(Self { parts: BackupPlan { segments, mark, end }, manifest })
     }
@@ -110,10 +109,10 @@ impl CopyPlan {
 pub(crate) fn closing_mark<F: Framing>(
     last: &SegmentView,
     offset: u64,
-    bounds: (Seq, Seq),
+    records: Range<Seq>,
     latest: Timestamp,
 ) -> Option<(u64, Bytes)> {
-    let (first, durable_end) = bounds;
+    let Range { start: first, end: durable_end } = records;
     assert!(first <= durable_end, "a copy does not end before its start");
     let mark = Mark { durable_end, salt: last.salt?, offset, first };
     let mut bytes = BytesMut::new();

@@ -34,8 +34,10 @@ pub struct Salvage {
     named_first: Option<Seq>,
     /// Whether trimmed records are still read, so that their loss counts.
     reads_trimmed: bool,
-    /// The first numbers of the current file and of the next one.
-    file: (Seq, Option<Seq>),
+    /// The first number of the current file.
+    file_first: Seq,
+    /// The first number of the next file.
+    next_file_first: Option<Seq>,
     /// The first number of each file with a valid frame.
     starts: Vec<Seq>,
     newest: Option<SegmentId>,
@@ -151,7 +153,8 @@ impl Salvage {
             stated_first: None,
             named_first: None,
             reads_trimmed: manifest.as_ref().is_some_and(|manifest| manifest.keeps_old),
-            file: (manifest.as_ref().map_or(Seq::ZERO, |manifest| manifest.end), None),
+            file_first: manifest.as_ref().map_or(Seq::ZERO, |manifest| manifest.end),
+            next_file_first: None,
             starts: Vec::new(),
             newest: None,
             fingerprints: BTreeMap::new(),
@@ -172,7 +175,8 @@ impl Salvage {
     /// Begins a file with this first number. `next` is the first number of the next file. Returns false if
     /// the file must not be read, because another journal has written it.
     pub fn begin_file(&mut self, first: Seq, salt: Option<u64>, next: Option<Seq>) -> bool {
-        self.file = (first, next);
+        self.file_first = first;
+        self.next_file_first = next;
         self.fingerprints = self.fingerprints.split_off(&first);
         let known = self.manifest.as_ref().zip(salt);
         let is_foreign = known.is_some_and(|(manifest, salt)| manifest.is_foreign(SegmentId(first), salt));
@@ -199,8 +203,7 @@ impl Salvage {
         let missing = self.next.until(seq);
         let placeholders = self.lose_until(seq)?;
         assert!(placeholders == missing || self.summary.rebuilt_from.is_some(), "a copy keeps its number");
-        let (_, next_file) = self.file;
-        if next_file.is_some_and(|next| next <= seq) {
+        if self.next_file_first.is_some_and(|next| next <= seq) {
             self.fingerprints.insert(seq, F::fingerprint(record, tags));
         }
 
@@ -218,8 +221,7 @@ impl Salvage {
     /// Ends a file of `len` bytes. `left_out` is the number of its valid records that repeat a number.
     pub fn end_file<F: Framing>(&mut self, len: u64, found: SalvagedSegment, left_out: u64) {
         self.summary.left_out += left_out;
-        let (file_first, _) = self.file;
-        let id = SegmentId(file_first);
+        let id = SegmentId(self.file_first);
         let is_valid = found.records + found.marks > 0;
         if is_valid || !self.manifest.as_ref().is_some_and(|manifest| manifest.is_tagged(id)) {
             self.newest = Some(id);
@@ -229,7 +231,7 @@ impl Salvage {
             return;
         }
 
-        self.starts.push(file_first);
+        self.starts.push(self.file_first);
         self.start();
         if found.marks > 0 {
             self.stated_first = self.stated_first.max(Some(found.journal_first.max(F::FIRST_SEQ)));
@@ -329,8 +331,7 @@ impl Salvage {
     /// Returns the first record of the new journal: that of the first file with a valid frame.
     fn start(&mut self) -> Seq {
         if self.first.is_none() {
-            let (file_first, _) = self.file;
-            self.next = file_first.min(Seq::LAST);
+            self.next = self.file_first.min(Seq::LAST);
             if let Some(from) = self.rebuilds_from.filter(|from| *from < self.next) {
                 self.next = from;
             }

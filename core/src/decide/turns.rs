@@ -188,7 +188,7 @@ pub struct Turns {
     lines: BTreeMap<u64, Line>,
     /// How often each prefix occurs among the callers that have asked.
     prefixes: BTreeMap<u64, usize>,
-    waiters: BTreeMap<CallerId, Waiter>,
+    waiters: BTreeMap<CallerId, WaitingCaller>,
     /// Includes each entity that has both a holder and a waiter. A tick checks only these for expiry.
     contested: Vec<u64>,
     /// Includes each waiter that is woken but has not come yet. A tick checks only these for absence.
@@ -199,11 +199,17 @@ pub struct Turns {
     is_closed: bool,
 }
 
+/// The caller that has the turn, and when the turn expires.
+#[derive(Clone, Copy, Debug)]
+struct TurnHolder {
+    id: CallerId,
+    expiry: Monotonic,
+}
+
 /// The callers of one entity.
 #[derive(Debug, Default)]
 struct Line {
-    /// The caller that has the turn, and when the turn expires.
-    holder: Option<(CallerId, Monotonic)>,
+    holder: Option<TurnHolder>,
     /// Whether the last holder has decided on the entity. Callers that only append must not keep each other in line.
     is_read: bool,
     waiting: BTreeSet<CallerId>,
@@ -212,7 +218,7 @@ struct Line {
 impl Line {
     /// Ends the turn if this caller has it.
     fn release(&mut self, id: CallerId) {
-        if self.holder.is_some_and(|(holder, _)| holder == id) {
+        if self.holder.is_some_and(|holder| holder.id == id) {
             self.holder = None;
         }
     }
@@ -223,7 +229,7 @@ impl Line {
 }
 
 #[derive(Debug)]
-struct Waiter {
+struct WaitingCaller {
     entities: Vec<u64>,
     since: Monotonic,
     woken_at: Option<Monotonic>,
@@ -269,7 +275,7 @@ impl Turns {
         self.waiters.remove(&id);
         for entity in &caller.entities {
             let line = self.lines.entry(*entity).or_default();
-            line.holder = Some((id, caller.expiry(now)));
+            line.holder = Some(TurnHolder { id, expiry: caller.expiry(now) });
             line.is_read = caller.joined.binary_search(entity).is_err();
             line.waiting.remove(&id);
             if !line.waiting.is_empty() {
@@ -288,7 +294,7 @@ impl Turns {
 
         caller.running_since = None;
         let grace_ms = TICK_MS << caller.misses;
-        let waiter = Waiter { entities: caller.entities.clone(), since, woken_at: None, grace_ms };
+        let waiter = WaitingCaller { entities: caller.entities.clone(), since, woken_at: None, grace_ms };
         self.waiters.insert(id, waiter);
 
         for entity in &caller.entities {
@@ -310,10 +316,10 @@ impl Turns {
         let Some((id, _)) = caller.asked else { return };
         caller.running_since = Some(now);
         for entity in &caller.entities {
-            if let Some(Line { holder: Some((holder, expiry)), .. }) = self.lines.get_mut(entity)
-                && *holder == id
+            if let Some(Line { holder: Some(holder), .. }) = self.lines.get_mut(entity)
+                && holder.id == id
             {
-                *expiry = now.after(*TURN_MS.end());
+                holder.expiry = now.after(*TURN_MS.end());
             }
         }
     }
@@ -456,8 +462,8 @@ impl Turns {
     fn is_free(&self, id: CallerId, entities: &[u64], now: Monotonic) -> bool {
         let mut lines = entities.iter().filter_map(|entity| self.lines.get(entity));
         lines.all(|line| match line.holder {
-            Some((holder, _)) if holder == id => true,
-            Some((_, expiry)) if now < expiry => false,
+            Some(holder) if holder.id == id => true,
+            Some(holder) if now < holder.expiry => false,
             _ => !self.must_yield(id, line, now),
         })
     }

@@ -154,10 +154,9 @@ pub fn keeps_all(
 pub fn check_bus(
     events: &View<EventFraming>,
     subscriptions: &Survey,
-    sizes: (&Budget, BusLimits),
+    (budget, limits): (&Budget, BusLimits),
     may_drop: bool,
 ) -> Result<(), BusRefusal> {
-    let (budget, limits) = sizes;
     let is_plain = subscriptions.files.is_empty() && subscriptions.manifest.is_none();
     let retention = budget.config.retention;
     // A plain journal has no limit, so a default must not take effect with the next event.

@@ -60,14 +60,14 @@ impl Intent {
 
 /// What a journal means to the program that opens it.
 #[derive(Clone, Copy)]
-struct Purpose {
+struct JournalRole {
     /// Whether it belongs to a session.
     is_session: bool,
     /// Whether the program can continue without its old records.
     is_expendable: bool,
 }
 
-impl Purpose {
+impl JournalRole {
     fn of(own: &Survey, intent: Intent) -> Self {
         let is_session = intent.is_session || own.is_session();
         let is_expendable = match own.name.as_str() {
@@ -129,7 +129,7 @@ impl Opening {
         let mut faults = judge(&all);
         // A session decides itself whether it has the records that it needs, because it can rebuild some.
         faults.retain(|fault| fault.journal == own.name && !matches!(fault.kind, FaultKind::SessionNeeds(_)));
-        let purpose = Purpose::of(own, intent);
+        let purpose = JournalRole::of(own, intent);
         if let Some(fault) = faults.iter().find(|fault| !may_open(fault, intent.accepts, purpose)) {
             return Err(fault.clone());
         }
@@ -209,7 +209,7 @@ impl Opening {
     }
 
     /// Stores each loss with which the journal opens, because new records or a trim would hide it.
-    fn record_losses(&mut self, accepts: Accepts, end: Seq, purpose: Purpose) {
+    fn record_losses(&mut self, accepts: Accepts, end: Seq, purpose: JournalRole) {
         let makes_again = purpose.is_session && purpose.is_expendable;
         let unaccepted = &mut self.manifest.unaccepted;
         for fault in &self.faults {
@@ -367,8 +367,8 @@ const fn loses_unseen(fault: &Fault) -> bool {
 }
 
 /// Decides whether a journal opens with a fault.
-fn may_open(fault: &Fault, accepts: Accepts, purpose: Purpose) -> bool {
-    let Purpose { is_session, is_expendable } = purpose;
+fn may_open(fault: &Fault, accepts: Accepts, purpose: JournalRole) -> bool {
+    let JournalRole { is_session, is_expendable } = purpose;
     let is_bus = accepts == Accepts::LostEvents;
     let reports_gaps = is_bus && fault.journal.as_str() == EVENT_JOURNAL;
     match fault.kind {

@@ -35,7 +35,7 @@ pub struct FeedId(u64);
 /// The feeds of one journal. `W` wakes the caller of a feed.
 #[derive(Debug)]
 pub struct Feeds<W> {
-    feeds: BTreeMap<FeedId, Feed<W>>,
+    feeds: BTreeMap<FeedId, FeedState<W>>,
     last_id: FeedId,
     /// The queries of the idle feeds.
     idle: Interests<FeedId>,
@@ -45,9 +45,9 @@ pub struct Feeds<W> {
 }
 
 #[derive(Debug)]
-struct Feed<W> {
+struct FeedState<W> {
     query: Query,
-    /// All matches before this number were returned. An idle feed may be further; see [`Feed::next`].
+    /// All matches before this number were returned. An idle feed may be further; see [`FeedState::next`].
     next: Seq,
     /// The value of `next` when the caller last got a position.
     reported: Seq,
@@ -104,7 +104,7 @@ impl<W> Feeds<W> {
             self.idle.insert(self.last_id, &query);
         }
         let feed =
-            Feed { query, next, reported: next, is_behind, due: self.waiting.first_due(), waker: None };
+            FeedState { query, next, reported: next, is_behind, due: self.waiting.first_due(), waker: None };
         self.feeds.insert(self.last_id, feed);
         Ok(self.last_id)
     }
@@ -253,7 +253,7 @@ impl<W> Feeds<W> {
     }
 
     /// Changes a feed, and keeps its place among the waiting feeds correct.
-    fn change<T>(&mut self, id: FeedId, change: impl FnOnce(&mut Feed<W>) -> T) -> T {
+    fn change<T>(&mut self, id: FeedId, change: impl FnOnce(&mut FeedState<W>) -> T) -> T {
         let feed = self.feeds.get_mut(&id).expect(REMOVED);
         self.waiting.remove(id, feed.due);
         let result = change(feed);
@@ -263,12 +263,12 @@ impl<W> Feeds<W> {
         result
     }
 
-    fn feed(&mut self, id: FeedId) -> &mut Feed<W> {
+    fn feed(&mut self, id: FeedId) -> &mut FeedState<W> {
         self.feeds.get_mut(&id).expect(REMOVED)
     }
 }
 
-impl<W> Feed<W> {
+impl<W> FeedState<W> {
     /// Returns the number before which all matches were returned.
     fn next(&self, searched: Seq) -> Seq {
         if self.is_behind { self.next } else { self.next.max(searched) }

@@ -23,9 +23,9 @@ pub(super) enum News {
 /// The feeds that have a waker, by their [`News`].
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
-    unchanged: BTreeSet<Waiter>,
-    advanced: BTreeSet<Waiter>,
-    behind: BTreeSet<Waiter>,
+    unchanged: BTreeSet<WaitingFeed>,
+    advanced: BTreeSet<WaitingFeed>,
+    behind: BTreeSet<WaitingFeed>,
     round_start: Monotonic,
     /// The number of feeds that were woken for progress in this round.
     round_wakes: usize,
@@ -33,7 +33,7 @@ pub(super) struct Waiting {
 
 /// A waiting feed. The feed whose last report is the oldest sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Waiter {
+struct WaitingFeed {
     /// The earliest time to report progress.
     due: Monotonic,
     id: FeedId,
@@ -46,12 +46,12 @@ impl Waiting {
             News::Progress => &mut self.advanced,
             News::Match => &mut self.behind,
         };
-        waiters.insert(Waiter { due, id });
+        waiters.insert(WaitingFeed { due, id });
     }
 
     pub(super) fn remove(&mut self, id: FeedId, due: Monotonic) {
         for waiters in [&mut self.unchanged, &mut self.advanced, &mut self.behind] {
-            waiters.remove(&Waiter { due, id });
+            waiters.remove(&WaitingFeed { due, id });
         }
     }
 

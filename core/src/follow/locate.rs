@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::walk::{Place, read};
+use super::walk::{WalkPlace, read};
 use super::{Files, Setback};
 use crate::directory::Manifest;
 use crate::files::Naming;
@@ -14,24 +14,31 @@ use crate::{
 const PROBE_BYTES: usize = 4096;
 
 /// The files of a journal at one moment.
-pub(super) struct Listed {
+pub(super) struct ListedFiles {
     segments: Vec<SegmentFile>,
     naming: Naming,
     pub(super) manifest: Option<Manifest>,
 }
 
-/// The result of [`Listed::locate`].
+/// How far a segment is known to be written.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WrittenUpTo {
+    pub(super) segment: SegmentId,
+    pub(super) offset: u64,
+}
+
+/// The result of [`ListedFiles::locate`].
 pub(super) struct Located {
     pub(super) segment: SegmentId,
     /// `None` if the segment has no valid beginning.
-    pub(super) place: Option<Place>,
+    pub(super) place: Option<WalkPlace>,
     /// The first needed record that is retained.
     pub(super) first: Seq,
     /// The newest segment, and an offset after which it has a byte that is not zero, or 0.
-    pub(super) written: (SegmentId, u64),
+    pub(super) written: WrittenUpTo,
 }
 
-impl Listed {
+impl ListedFiles {
     pub(super) fn new(listing: Listing, manifest: Option<Manifest>) -> Self {
         Self { segments: listing.files(), naming: listing.naming(), manifest }
     }
@@ -45,8 +52,8 @@ impl Listed {
         &self,
         files: &mut dyn Files,
         segment: SegmentId,
-    ) -> Result<Option<Place>, Setback> {
-        Place::start::<F>(files, segment, self.naming)
+    ) -> Result<Option<WalkPlace>, Setback> {
+        WalkPlace::start::<F>(files, segment, self.naming)
     }
 
     /// Finds a place at or before the record `from`, or else the first retained one. With `even_trimmed`, the
@@ -62,7 +69,7 @@ impl Listed {
         // Shorten the file for the search, which would otherwise read all preallocated zeros. If that hides some
         // marks, the search only finds an earlier place.
         let written_offset = last_written(files, *newest)?;
-        let written = (newest.id, written_offset);
+        let written = WrittenUpTo { segment: newest.id, offset: written_offset };
         newest.len = newest.len.min(written_offset + 2 * PROBE_BYTES as u64);
         let listing = self.listing(segments);
         let start = StartPoint::find_with::<F>(self.manifest.as_ref(), &listing, (from, None), |request| {
@@ -70,15 +77,17 @@ impl Listed {
         });
 
         let containing = self.segments.iter().rfind(|file| file.id.0 <= from);
-        let (segment, offset, seq) = match containing {
-            Some(file) if even_trimmed && start.from() > from => (file.id, 0, from),
-            _ => start.place(),
+        let point = match containing {
+            Some(file) if even_trimmed && start.from() > from => StartPoint::at(file.id, 0, from),
+            _ => start,
         };
+        let segment = point.segment();
+        let offset = point.offset();
         let head = self.start_of::<F>(files, segment)?;
         let first = head.map_or(start.from(), |head| head.seq.max(start.from()));
         let place = match head {
             Some(head) if offset >= head.offset && offset > 0 => {
-                Some(head.after_mark::<F>(files, offset, seq)?)
+                Some(head.after_mark::<F>(files, offset, point.next_record())?)
             }
             head => head,
         };
@@ -87,7 +96,7 @@ impl Listed {
 
     /// Returns the verdict of a scan on the rest of a segment, and on the number of the next one.
     pub(super) fn judge<F: Framing>(&self, files: &mut dyn Files, start: StartPoint) -> Verdict {
-        let (segment, ..) = start.place();
+        let segment = start.segment();
         let segments = self.segments.iter().filter(|file| file.id >= segment).take(2);
         let listing = self.listing(segments.copied().collect());
         let options = ScanOptions { has_writer: true, ..ScanOptions::default() };

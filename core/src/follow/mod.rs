@@ -20,9 +20,9 @@ use core::hash::Hasher as _;
 use core::marker::PhantomData;
 
 use bytes::Bytes;
-use locate::Listed;
+use locate::{ListedFiles, WrittenUpTo};
 use siphasher::sip::SipHasher13;
-use walk::{Chunk, ChunkEnd, Place, add_frame};
+use walk::{Chunk, ChunkEnd, WalkPlace, add_frame};
 
 use crate::directory::Manifest;
 use crate::{
@@ -121,7 +121,7 @@ pub struct Follow<F: Framing> {
 struct Returned {
     first: Seq,
     /// A place at or before `first`.
-    place: Place,
+    place: WalkPlace,
     digest: SipHasher13,
     /// Whether they were read after their proof. Otherwise, the next records join them.
     is_proven: bool,
@@ -130,9 +130,9 @@ struct Returned {
 #[derive(Clone, Copy, Debug)]
 struct Bookmark {
     /// A place at or before the next record.
-    place: Place,
+    place: WalkPlace,
     /// A later place in the same segment, after all valid frames that were seen.
-    scout: Place,
+    scout: WalkPlace,
     /// The highest durable end in the marks that the scout has seen.
     proven: Seq,
     /// The start of the journal according to the newest of these marks.
@@ -140,7 +140,7 @@ struct Bookmark {
     /// The first retained record when the position was searched.
     first: Seq,
     /// A segment, and an offset before which zeros cannot be its end.
-    written: (SegmentId, u64),
+    written: WrittenUpTo,
     /// The returned records as far as they were read again.
     audit: Option<Returned>,
 }
@@ -266,7 +266,7 @@ impl<F: Framing> Follow<F> {
         }
 
         let listing = files.list().ok_or(Setback::Obstacle(Obstacle::Unlisted))?;
-        let listed = Listed::new(listing, manifest);
+        let listed = ListedFiles::new(listing, manifest);
         let position = match self.position {
             Some(known) => Some(known),
             None => self.locate(files, &listed)?,
@@ -307,7 +307,7 @@ impl<F: Framing> Follow<F> {
     }
 
     /// Searches the position by number. Returns `None` if its segment has no complete beginning yet.
-    fn locate(&mut self, files: &mut dyn Files, listed: &Listed) -> Result<Option<Bookmark>, Setback> {
+    fn locate(&mut self, files: &mut dyn Files, listed: &ListedFiles) -> Result<Option<Bookmark>, Setback> {
         let from = self.returned.map_or(self.next, |returned| returned.first);
         let even_trimmed = self.returned.is_some();
         let found = listed.locate::<F>(files, from, even_trimmed)?;
@@ -338,7 +338,7 @@ impl<F: Framing> Follow<F> {
     fn advance(
         &mut self,
         files: &mut dyn Files,
-        listed: &Listed,
+        listed: &ListedFiles,
         position: &mut Bookmark,
     ) -> Result<Option<FollowStep<F>>, Setback> {
         // Events start with 1, so a follower at 0 has missed no record.
@@ -394,8 +394,8 @@ impl<F: Framing> Follow<F> {
         }
 
         let scout = position.scout;
-        let (written_segment, written_offset) = position.written;
-        let has_hole = written_segment == scout.segment && scout.offset < written_offset;
+        let written = position.written;
+        let has_hole = written.segment == scout.segment && scout.offset < written.offset;
         if successor.is_none() && (stop != ChunkEnd::End || has_hole || end < stored_end) {
             self.judge(files, listed, scout.point(), stop)?;
         } else {
@@ -468,7 +468,7 @@ impl<F: Framing> Follow<F> {
     fn enter_next(
         &mut self,
         files: &mut dyn Files,
-        listed: &Listed,
+        listed: &ListedFiles,
         position: &mut Bookmark,
     ) -> Result<Option<FollowStep<F>>, Setback> {
         let rest = position.place.read::<F>(files, position.place.seq)?;
@@ -498,11 +498,12 @@ impl<F: Framing> Follow<F> {
     fn judge(
         &mut self,
         files: &mut dyn Files,
-        listed: &Listed,
+        listed: &ListedFiles,
         start: StartPoint,
         stop: ChunkEnd,
     ) -> Result<(), Setback> {
-        let (segment, offset, _) = start.place();
+        let segment = start.segment();
+        let offset = start.offset();
         let at = (start, stop);
         let polls = match self.doubt {
             Some(doubt) if doubt.at == at => doubt.polls.wrapping_add(1),
@@ -552,7 +553,7 @@ impl Bookmark {
 }
 
 impl Returned {
-    fn new(first: Seq, place: Place) -> Self {
+    fn new(first: Seq, place: WalkPlace) -> Self {
         Self { first, place, digest: SipHasher13::new(), is_proven: true }
     }
 

@@ -46,7 +46,7 @@ fn digest_of(frame: &[u8]) -> u64 {
 
 /// A boundary between two frames that is not inside an atomic batch.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct WalkPlace {
     pub(super) segment: SegmentId,
     pub(super) offset: u64,
     /// The first record after the place.
@@ -77,9 +77,9 @@ pub(super) struct Chunk<F: Framing> {
     /// The records of complete atomic batches.
     pub(super) records: Batch<F>,
     /// The place after these records. Unlike a mark after it, a durable record survives a power loss.
-    pub(super) after_records: Place,
+    pub(super) after_records: WalkPlace,
     /// The place after the marks that follow them.
-    pub(super) after_marks: Place,
+    pub(super) after_marks: WalkPlace,
     pub(super) last_mark: Option<Mark>,
     pub(super) stop: ChunkEnd,
 }
@@ -87,21 +87,21 @@ pub(super) struct Chunk<F: Framing> {
 /// A place that a walk has reached. Its anchor is computed later, because only the last places need one.
 #[derive(Clone, Copy)]
 struct Boundary<'a> {
-    place: Place,
+    place: WalkPlace,
     /// The frame before the place. `None` at the start of the walk, where the place has its anchor already.
     frame: Option<&'a [u8]>,
 }
 
 impl Boundary<'_> {
-    fn anchored(self) -> Place {
+    fn anchored(self) -> WalkPlace {
         match self.frame {
-            Some(frame) => Place { anchor: (frame.len(), digest_of(frame)), ..self.place },
+            Some(frame) => WalkPlace { anchor: (frame.len(), digest_of(frame)), ..self.place },
             None => self.place,
         }
     }
 }
 
-impl Place {
+impl WalkPlace {
     /// Returns the place before the first record of a segment. `None` if the file has no valid beginning.
     pub(super) fn start<F: Framing>(
         files: &mut dyn Files,
@@ -109,13 +109,23 @@ impl Place {
         naming: Naming,
     ) -> Result<Option<Self>, Setback> {
         let bytes = read(files, segment, 0, F::HEADER_LEN + F::MARK_LEN)?;
-        let Some((layout, salt, seq, offset)) = Layout::of_head::<F>(&bytes, segment, naming) else {
+        let Some(valid) = Layout::of_head::<F>(&bytes, segment, naming) else {
             return Ok(None);
         };
+        let offset = valid.records_at;
         let Ok(head_len) = usize::try_from(offset) else { return Ok(None) };
         let Some(head) = bytes.get(..head_len) else { return Ok(None) };
         let anchor = (head.len(), digest_of(head));
-        Ok(Some(Self { segment, offset, seq, layout, salt, anchor, is_behind: false }))
+        let salt = valid.mark.map(|mark| mark.salt);
+        Ok(Some(Self {
+            segment,
+            offset,
+            seq: valid.first,
+            layout: valid.layout,
+            salt,
+            anchor,
+            is_behind: false,
+        }))
     }
 
     /// Returns the place after a later mark of the same segment, which the record `seq` follows. Returns this

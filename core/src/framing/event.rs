@@ -136,8 +136,7 @@ impl Framing for EventFraming {
         Ok(HEADER + draft.event_type.len() + draft.source.len() + draft.payload.len())
     }
 
-    fn measure_tagged(tagged: (EventDraft<'_>, Tags<'_>), max: usize) -> Result<usize, DraftError> {
-        let (draft, tags) = tagged;
+    fn measure_tagged((draft, tags): (EventDraft<'_>, Tags<'_>), max: usize) -> Result<usize, DraftError> {
         let frame = Self::measure(draft, max)?;
         if tags.is_empty() {
             return Ok(frame);
@@ -173,14 +172,12 @@ impl Framing for EventFraming {
     }
 
     fn encode_linked(
-        format: (Layout, Links),
+        (layout, links): (Layout, Links),
         seq: Seq,
         now: Timestamp,
-        tagged: (EventDraft<'_>, Tags<'_>),
+        (draft, Tags(tags)): (EventDraft<'_>, Tags<'_>),
         out: &mut BytesMut,
     ) {
-        let (layout, links) = format;
-        let (draft, Tags(tags)) = tagged;
         debug_assert!(
             tags.is_empty() || layout.has_tags(),
             "an older version would take tags for the source"

@@ -80,22 +80,19 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
 
     /// Like [`measure`](Self::measure), for a record with tags.
     #[doc(hidden)]
-    fn measure_tagged(tagged: (Self::Draft<'_>, Tags<'_>), max: usize) -> Result<usize, DraftError> {
-        let (draft, tags) = tagged;
+    fn measure_tagged((draft, tags): (Self::Draft<'_>, Tags<'_>), max: usize) -> Result<usize, DraftError> {
         if tags.is_empty() { Self::measure(draft, max) } else { Err(DraftError::TagsUnsupported) }
     }
 
     /// Like [`encode`](Self::encode), for a record of an atomic batch or with tags.
     #[doc(hidden)]
     fn encode_linked(
-        format: (Layout, Links),
+        (layout, _): (Layout, Links),
         seq: Seq,
         now: Timestamp,
-        tagged: (Self::Draft<'_>, Tags<'_>),
+        (draft, _): (Self::Draft<'_>, Tags<'_>),
         out: &mut BytesMut,
     ) {
-        let (layout, _) = format;
-        let (draft, _) = tagged;
         Self::encode(layout, seq, now, draft, out);
     }
 

@@ -95,15 +95,12 @@ impl Framing for RecordFraming {
     }
 
     fn encode_linked(
-        format: (Layout, Links),
+        (_, links): (Layout, Links),
         seq: Seq,
         _: Timestamp,
-        tagged: (&[u8], Tags<'_>),
+        (draft, _): (&[u8], Tags<'_>),
         out: &mut BytesMut,
     ) {
-        let (_, links) = format;
-        let (draft, _) = tagged;
-
         let length = links.join(draft.len());
         let start = out.len();
         let mut head = [0; PAYLOAD_AT];

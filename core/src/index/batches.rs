@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::numbers::{Packed, blocks};
-use super::sections::{Fields, Parts, Tier};
+use super::sections::{Parts, Tier, UndecodedFields};
 use super::{SegmentView, View};
 use crate::{Framing, Seq};
 
@@ -29,7 +29,7 @@ impl Batches {
     }
 
     /// Reads the bits of a segment with this many records.
-    pub(super) fn decode(fields: &mut Fields, records: u64) -> Option<Self> {
+    pub(super) fn decode(fields: &mut UndecodedFields, records: u64) -> Option<Self> {
         let words = Packed::decode(Tier::Batches, fields)?;
         if words.len() as u64 > records.div_ceil(64) {
             return None;

@@ -149,7 +149,7 @@ pub(super) struct Growing {
     seed: u64,
     /// All texts without separators.
     bytes: Vec<u8>,
-    entries: Vec<Entry>,
+    entries: Vec<TextEntry>,
     /// The indexes of `entries`, by the hash of the text. There are several tables, so that none becomes [`large`].
     by_hash: Vec<HashTable<u32>>,
     /// The [`ending`] and the index of recently added texts. Most events repeat one of a few texts, and comparing
@@ -158,7 +158,7 @@ pub(super) struct Growing {
 }
 
 #[derive(Clone, Debug)]
-struct Entry {
+struct TextEntry {
     /// The range of the text in `bytes`.
     text: Range<usize>,
     hash: u64,
@@ -260,7 +260,7 @@ impl Growing {
         large::reserve(&mut self.bytes, new.len());
         large::reserve(&mut self.entries, 1);
         self.bytes.extend_from_slice(new);
-        self.entries.push(Entry { text, hash, positions: Positions::Run(at..at) });
+        self.entries.push(TextEntry { text, hash, positions: Positions::Run(at..at) });
 
         let entries = &self.entries;
         self.by_hash.resize_with(TABLES, HashTable::new);

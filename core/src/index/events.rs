@@ -8,7 +8,7 @@ use core::ops::Range;
 
 use super::column::Column;
 use super::numbers::Numbers;
-use super::positions::{List, Matches, Set, Stored};
+use super::positions::{List, PositionsInRange, Set, Stored};
 use super::sections::FromFile;
 use super::{SegmentView, View};
 use crate::query::Wanted;
@@ -223,10 +223,10 @@ impl EventIndex {
         from: Seq,
         to: Seq,
         fetched: FromFile<'a>,
-    ) -> Matches<'a> {
+    ) -> PositionsInRange<'a> {
         let range = self.range(from, to);
         let items = wanted.items().filter_map(|(filter, tags)| self.item(filter, tags, &range, fetched));
-        Matches { set: items.fold(Set::EMPTY, Set::or), range }
+        PositionsInRange { set: items.fold(Set::EMPTY, Set::or), range }
     }
 
     /// Returns the events in `range` that pass a filter and have all the tags. `None` if there can be none.

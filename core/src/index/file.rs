@@ -8,7 +8,7 @@ use bytes::{BufMut as _, Bytes};
 use super::EventIndex;
 use super::batches::Batches;
 use super::blocks::{BLOCK_LEN, Blocks};
-use super::sections::{Fields, Parts, Section, Tier, Tiers};
+use super::sections::{Parts, Section, Tier, Tiers, UndecodedFields};
 use crate::{ReadRequest, SegmentId, Seq};
 
 /// The magic and the version of a file with one checksum. It can only be read as a whole.
@@ -20,7 +20,7 @@ const HEAD_LEN: usize = 42 * 8;
 
 /// The start of a segment that an index describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Described {
+pub(super) struct DescribedPrefix {
     pub(super) first: Seq,
     /// The length of the segment when the index was made.
     pub(super) bytes: u64,
@@ -30,7 +30,7 @@ pub(super) struct Described {
 /// The fields that both versions have.
 #[derive(Clone, Debug)]
 pub(super) struct Body {
-    pub(super) segment: Described,
+    pub(super) segment: DescribedPrefix,
     pub(super) events: EventIndex,
     pub(super) batches: Batches,
 }
@@ -76,20 +76,20 @@ impl Body {
 
     pub(super) fn decode_version_2(file: &Bytes) -> Option<Self> {
         let (covered, checksum) = file.split_last_chunk()?;
-        let mut fields = Fields { numbers: file.slice_ref(covered), tiers: None };
+        let mut fields = UndecodedFields { numbers: file.slice_ref(covered), tiers: None };
         if fields.number()? != VERSION_2 || crc32c::crc32c(covered) != u32::from_le_bytes(*checksum) {
             return None;
         }
         Self::of(fields)
     }
 
-    fn of(mut fields: Fields) -> Option<Self> {
+    fn of(mut fields: UndecodedFields) -> Option<Self> {
         let first = Seq::new(fields.number()?);
         let bytes = fields.number()?;
         let salt = fields.number()?;
         let events = EventIndex::decode(&mut fields, first)?;
         let batches = Batches::decode(&mut fields, events.len())?;
-        let segment = Described { first, bytes, salt };
+        let segment = DescribedPrefix { first, bytes, salt };
         fields.numbers.is_empty().then_some(Self { segment, events, batches })
     }
 }
@@ -109,7 +109,8 @@ struct Head {
 impl Head {
     /// Reads the first block of a file.
     fn decode(file: &[u8]) -> Option<Self> {
-        let mut fields = Fields { numbers: Bytes::copy_from_slice(file.get(..HEAD_LEN)?), tiers: None };
+        let mut fields =
+            UndecodedFields { numbers: Bytes::copy_from_slice(file.get(..HEAD_LEN)?), tiers: None };
         if fields.number()? != VERSION_3 {
             return None;
         }
@@ -130,7 +131,7 @@ impl Head {
     }
 
     fn body(&self, tiers: Tiers<Section>) -> Option<Body> {
-        Body::of(Fields { numbers: self.numbers.clone(), tiers: Some(tiers) })
+        Body::of(UndecodedFields { numbers: self.numbers.clone(), tiers: Some(tiers) })
     }
 
     /// The content that opening a journal needs.

@@ -9,7 +9,7 @@ use core::ops::Range;
 use bytes::{Buf as _, BufMut as _};
 
 use super::large;
-use super::sections::{Fields, FromFile, Parts, Section, Tier};
+use super::sections::{FromFile, Parts, Section, Tier, UndecodedFields};
 
 /// The numbers of one block.
 pub(super) const BLOCK: usize = 256;
@@ -85,7 +85,7 @@ pub(super) struct Packed {
 
 /// The description of a block.
 #[derive(Clone, Copy)]
-struct Line {
+struct BlockLine {
     base: u64,
     /// The rise over a whole block.
     rise: u64,
@@ -95,7 +95,7 @@ struct Line {
     width: u8,
 }
 
-impl Line {
+impl BlockLine {
     const ZERO: Self = Self { base: 0, rise: 0, start: 0, width: 0 };
 
     /// Returns the highest line with this rise that lies at or below all numbers.
@@ -186,7 +186,7 @@ impl Packed {
             if block.is_empty() {
                 break;
             }
-            Line::fit(&block).write(&block, &mut lines, &mut bits);
+            BlockLine::fit(&block).write(&block, &mut lines, &mut bits);
             len += block.len();
         }
 
@@ -206,12 +206,12 @@ impl Packed {
 
     /// Iterates over the numbers of a range that is in one block.
     pub(super) fn part(&self, range: Range<usize>) -> impl Iterator<Item = u64> {
-        let line = self.line(range.start, None).unwrap_or(Line::ZERO);
+        let line = self.line(range.start, None).unwrap_or(BlockLine::ZERO);
         let end = range.end.min(self.len);
         (range.start..end).map(move |at| line.number(&self.bits, at % BLOCK, None))
     }
 
-    fn line(&self, at: usize, fetched: FromFile<'_>) -> Option<Line> {
+    fn line(&self, at: usize, fetched: FromFile<'_>) -> Option<BlockLine> {
         let bytes: &[u8; LINE_LEN] =
             self.lines.get(at / BLOCK * LINE_LEN, LINE_LEN, fetched)?.first_chunk()?;
         if at >= self.len {
@@ -223,7 +223,7 @@ impl Packed {
         let rise = fields.get_u64_le();
         let start = fields.get_u32_le();
         let width = fields.get_u8();
-        Some(Line { base, rise, start, width })
+        Some(BlockLine { base, rise, start, width })
     }
 
     pub(super) fn encode(&self, tier: Tier, out: &mut Parts) {
@@ -232,7 +232,7 @@ impl Packed {
         out.section(tier, &self.bits);
     }
 
-    pub(super) fn decode(tier: Tier, fields: &mut Fields) -> Option<Self> {
+    pub(super) fn decode(tier: Tier, fields: &mut UndecodedFields) -> Option<Self> {
         let len = fields.count()?;
         let lines_len = len.div_ceil(BLOCK).checked_mul(LINE_LEN)?;
         let lines = fields.section_of_known_len(tier, lines_len)?;

@@ -11,7 +11,7 @@ use super::column::{hash, number};
 use super::large;
 use super::numbers::Packed;
 use super::positions::{Joined, List, Stored};
-use super::sections::{Fields, FromFile, Parts, Section, Tier};
+use super::sections::{FromFile, Parts, Section, Tier, UndecodedFields};
 
 /// The average number of texts in a bucket.
 const BUCKET_TEXTS: usize = 7;
@@ -145,7 +145,7 @@ impl PackedColumn {
         self.positions.encode(Tier::Lists, out);
     }
 
-    pub(super) fn decode(fields: &mut Fields, events: usize) -> Option<Self> {
+    pub(super) fn decode(fields: &mut UndecodedFields, events: usize) -> Option<Self> {
         let seed = fields.number()?;
         let buckets = fields.section(Tier::Filters)?;
         let entries = fields.section(Tier::Lists)?;

@@ -217,13 +217,13 @@ impl Set<'_> {
 }
 
 /// Iterates over the events of a set in a range.
-pub(super) struct Matches<'a> {
+pub(super) struct PositionsInRange<'a> {
     pub(super) set: Set<'a>,
     /// The positions that are not searched yet.
     pub(super) range: Range<usize>,
 }
 
-impl Iterator for Matches<'_> {
+impl Iterator for PositionsInRange<'_> {
     type Item = usize;
 
     fn next(&mut self) -> Option<usize> {
@@ -233,7 +233,7 @@ impl Iterator for Matches<'_> {
     }
 }
 
-impl DoubleEndedIterator for Matches<'_> {
+impl DoubleEndedIterator for PositionsInRange<'_> {
     fn next_back(&mut self) -> Option<usize> {
         let found = self.set.find(self.range.clone(), SelectionEnd::Newest)?;
         self.range.end = found;

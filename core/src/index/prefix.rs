@@ -7,7 +7,7 @@ use alloc::sync::Arc;
 
 use super::batches::Batches;
 use super::events::digest_of;
-use super::file::{Described, IndexFile};
+use super::file::{DescribedPrefix, IndexFile};
 use super::{EventIndex, SegmentView, StoredIndex};
 use crate::framing::{Frame, Front, front};
 use crate::{Framing, Layout, PAYLOAD_BYTES_MAX, ReadRequest, SegmentId, Seq, Timestamp};
@@ -15,7 +15,7 @@ use crate::{Framing, Layout, PAYLOAD_BYTES_MAX, ReadRequest, SegmentId, Seq, Tim
 /// The index of all events that a segment had at some time.
 #[derive(Clone, Debug)]
 pub struct IndexedPrefix {
-    segment: Described,
+    segment: DescribedPrefix,
     /// The exclusive end of the events.
     end: Seq,
     last_offset: u64,
@@ -84,7 +84,7 @@ impl IndexedPrefix {
             }
         };
         Some(Self {
-            segment: Described { first: segment.first, bytes: segment.bytes, salt: segment.salt? },
+            segment: DescribedPrefix { first: segment.first, bytes: segment.bytes, salt: segment.salt? },
             end: segment.end,
             last_offset,
             last_digest,

@@ -44,7 +44,7 @@ pub(super) struct IndexPiece<'a> {
 
 /// The reason why a search has stopped in a file.
 #[derive(Debug)]
-enum Obstacle {
+enum SearchObstacle {
     /// This range of the content was not read yet.
     Unread(Range<usize>),
     Bad,
@@ -56,7 +56,7 @@ pub(crate) struct Search {
     /// The file to which the other fields refer.
     file: Option<IndexFileId>,
     excerpts: Vec<Excerpt>,
-    obstacle: Option<Obstacle>,
+    obstacle: Option<SearchObstacle>,
 }
 
 impl Search {
@@ -102,10 +102,10 @@ impl Search {
             let at = end.next_of(&mut matches);
             let bytes = at.and_then(|at| piece.index.bytes_of(at, piece_bytes, Some(&fetched)));
             if let Some(miss) = fetched.miss() {
-                break Obstacle::Unread(read_around(miss, self.excerpts.len()));
+                break SearchObstacle::Unread(read_around(miss, self.excerpts.len()));
             }
             let Some(at) = at else { return ControlFlow::Continue(()) };
-            let Some(bytes) = bytes else { break Obstacle::Bad };
+            let Some(bytes) = bytes else { break SearchObstacle::Bad };
             let seq = piece.index.seq(at);
             end.pass(left, seq..seq.next());
             take(Hit { seq, segment: piece.segment, bytes })?;
@@ -119,19 +119,19 @@ impl Search {
     /// Returns what the search waits for.
     pub(crate) fn need(&self) -> Option<IndexNeed> {
         match self.obstacle.as_ref()? {
-            Obstacle::Unread(range) => Some(IndexNeed::Read(self.file?.request(range))),
-            Obstacle::Bad => Some(IndexNeed::Rebuild(self.file?)),
+            SearchObstacle::Unread(range) => Some(IndexNeed::Read(self.file?.request(range))),
+            SearchObstacle::Bad => Some(IndexNeed::Rebuild(self.file?)),
         }
     }
 
     /// Takes the answer to the [need](Self::need). After a rebuild, the search must continue in a newer view.
     pub(crate) fn handle(&mut self, answer: &[u8]) {
-        let Some(Obstacle::Unread(range)) = self.obstacle.take() else { return };
+        let Some(SearchObstacle::Unread(range)) = self.obstacle.take() else { return };
         let Some(file) = self.file else { return };
         let range = file.blocks.widen(&range);
         match file.blocks.verify(&range, answer) {
             Some(bytes) => self.excerpts.push(Excerpt { start: range.start, bytes }),
-            None => self.obstacle = Some(Obstacle::Bad),
+            None => self.obstacle = Some(SearchObstacle::Bad),
         }
     }
 }

@@ -165,13 +165,13 @@ impl Parts {
 }
 
 /// The numbers and sections of a file that are not decoded yet, in the order in which [`Parts`] collected them.
-pub(super) struct Fields {
+pub(super) struct UndecodedFields {
     pub(super) numbers: Bytes,
     /// `None` in version 2, which has each section between the numbers.
     pub(super) tiers: Option<Tiers<Section>>,
 }
 
-impl Fields {
+impl UndecodedFields {
     pub(super) fn number(&mut self) -> Option<u64> {
         self.numbers.try_get_u64_le().ok()
     }

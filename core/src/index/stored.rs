@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::file::{Body, Described};
+use super::file::{Body, DescribedPrefix};
 use super::{SegmentView, View};
 use crate::names::FileName;
 use crate::{Framing, JournalName, SegmentId, Seq};
@@ -159,8 +159,8 @@ impl SegmentView {
         Some(Fingerprint { first: self.first, end: self.end, digest })
     }
 
-    pub(super) fn described(&self) -> Option<Described> {
-        Some(Described { first: self.first, bytes: self.bytes, salt: self.salt? })
+    pub(super) fn described(&self) -> Option<DescribedPrefix> {
+        Some(DescribedPrefix { first: self.first, bytes: self.bytes, salt: self.salt? })
     }
 
     /// The bytes that the index file does not describe.

@@ -264,7 +264,7 @@ impl<F: Framing> Journal<F> {
         let mark = self
             .view
             .last()
-            .and_then(|last| closing_mark::<F>(last, last.durable_bytes(), (first, end), self.latest()));
+            .and_then(|last| closing_mark::<F>(last, last.durable_bytes(), first..end, self.latest()));
         BackupPlan { segments, mark, end }
     }
 

@@ -30,12 +30,12 @@ pub struct FromScan {
     /// The state of the scan. `None` only while `handle_read` runs.
     step: Option<ScanStep<RecordFraming>>,
     batch: Option<Batch<RecordFraming>>,
-    progress: Progress,
+    progress: ScanProgress,
 }
 
 /// The progress of a scan.
 #[derive(Clone, Copy, Debug)]
-struct Progress {
+struct ScanProgress {
     records: u64,
     bytes: u64,
     bytes_in_all: u64,
@@ -76,7 +76,7 @@ impl FromView {
 impl FromScan {
     /// Creates a source of the records in these files, starting at `from`.
     pub(super) fn new(files: Listing, from: Seq) -> Self {
-        let progress = Progress { records: 0, bytes: 0, bytes_in_all: files.bytes() };
+        let progress = ScanProgress { records: 0, bytes: 0, bytes_in_all: files.bytes() };
         let options = ScanOptions { has_writer: true, ..ScanOptions::default() };
         Self { from, step: Some(Scan::start(files, options)), batch: None, progress }
     }
@@ -133,7 +133,7 @@ impl FromScan {
     }
 }
 
-impl Progress {
+impl ScanProgress {
     /// Estimates the number of all records. Assumes that the unread bytes contain as many records per byte as
     /// the read ones.
     fn guess(self) -> u64 {

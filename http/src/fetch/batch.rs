@@ -19,13 +19,13 @@ pub(crate) const GAP_SOURCE: &str = "/v1/events";
 
 /// An event or a gap in a page.
 #[derive(Debug)]
-pub(super) struct Item {
+pub(super) struct PageItem {
     pub(super) json: String,
     /// The numbers that it stands for.
     covers: RangeInclusive<Seq>,
 }
 
-impl Item {
+impl PageItem {
     pub(super) fn new(found: Found<'_>, tags: Tags<'_>) -> Self {
         match found {
             Found::Event(event) => {
@@ -69,7 +69,7 @@ impl Batch {
 
     /// Adds an event or a gap. Returns `Break` if the page has no room for it.
     pub(crate) fn add(&mut self, found: Found<'_>, tags: Tags<'_>) -> ControlFlow<()> {
-        let item = Item::new(found, tags);
+        let item = PageItem::new(found, tags);
         if !self.reserve(&item) {
             return ControlFlow::Break(());
         }
@@ -86,11 +86,11 @@ impl Batch {
     /// that a client which continues after it neither skips nor repeats an event.
     pub(super) fn end_with_loss(&mut self, from: Seq, resume_after: Seq) {
         let gap = SubscriptionGap { from, to: from, count: None, reason: GapReason::PastEnd, resume_after };
-        self.write(&Item::new(Found::Missing(gap), Tags::NONE));
+        self.write(&PageItem::new(Found::Missing(gap), Tags::NONE));
     }
 
     /// Takes the room for an item. Returns whether there was enough.
-    pub(super) fn reserve(&mut self, item: &Item) -> bool {
+    pub(super) fn reserve(&mut self, item: &PageItem) -> bool {
         // The first item always fits, however long it is.
         let is_too_long = self.bytes > 0 && self.bytes + item.json.len() > self.bytes_max;
         self.is_full |= self.left == 0 || is_too_long;
@@ -102,7 +102,7 @@ impl Batch {
     }
 
     /// Appends an item whose room is reserved.
-    pub(super) fn write(&mut self, item: &Item) {
+    pub(super) fn write(&mut self, item: &PageItem) {
         if self.covers.is_some() {
             self.json.push(',');
         }

@@ -9,13 +9,13 @@ use std::ops::ControlFlow;
 use strandline::bus::{EventQuery, Found};
 use strandline_core::{Query, Seq, Tags};
 
-use super::batch::{Batch, Item, affects_load};
+use super::batch::{Batch, PageItem, affects_load};
 use crate::backend::Backend;
 use crate::problem::Problem;
 
 /// The events and gaps in a range of numbers, unless they are too many.
 struct RangeMatches {
-    items: Vec<Item>,
+    items: Vec<PageItem>,
     bytes: usize,
     /// The range has too many matches if it exceeds one of these limits.
     items_max: usize,
@@ -27,7 +27,7 @@ impl RangeMatches {
         if !affects_load(found) {
             return ControlFlow::Continue(());
         }
-        let item = Item::new(found, tags);
+        let item = PageItem::new(found, tags);
         self.bytes += item.json.len();
         self.items.push(item);
         if self.has_too_many() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

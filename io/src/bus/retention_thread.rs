@@ -20,7 +20,7 @@ use crate::store::files::listing::{entries, files_in};
 use crate::sync::THREADLESS;
 use crate::sync::{Locked, thread};
 use crate::threads::shifts::{Duty, Shifts};
-use crate::threads::standby::Turn;
+use crate::threads::standby::TaskStep;
 
 impl Duty for SharedBus {
     type Progress = ();
@@ -38,21 +38,21 @@ impl Duty for SharedBus {
     /// the thread still records acknowledgements.
     fn run(self: &Arc<Self>) {
         self.lock().retention_thread = Some(thread::current().id());
-        while self.step(RetentionThread::Own) != Turn::Done {}
+        while self.step(RetentionThread::Own) != TaskStep::Done {}
     }
 
-    fn take_turn(self: &Arc<Self>, (): &mut ()) -> Turn {
+    fn take_turn(self: &Arc<Self>, (): &mut ()) -> TaskStep {
         self.step(RetentionThread::Standby)
     }
 }
 
 impl SharedBus {
     /// Waits for the next work of the retention thread, and does it.
-    fn step(self: &Arc<Self>, thread: RetentionThread) -> Turn {
+    fn step(self: &Arc<Self>, thread: RetentionThread) -> TaskStep {
         let Some(alarm) = self.next_alarm() else {
             let _ = self.end();
             self.with_shifts(Shifts::end);
-            return Turn::Done;
+            return TaskStep::Done;
         };
         let inner = Arc::clone(self);
         let resume = Box::new(|shifts: &Shifts| {
@@ -61,7 +61,7 @@ impl SharedBus {
             }
         });
         let turn = self.events.wait_for_retention_work(alarm, thread, resume);
-        if turn == Turn::Worked {
+        if turn == TaskStep::Worked {
             self.make_room();
             while tend_index(&**self.events.shared(), self.budget.side_files_above) {
                 self.make_room();

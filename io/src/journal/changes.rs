@@ -9,7 +9,7 @@ use crate::journal::shared::{JournalState, Resume, Shared};
 use crate::poisoned::Poisoned;
 use crate::sync::{Instant, Locked};
 use crate::threads::shifts::IDLE;
-use crate::threads::standby::Turn;
+use crate::threads::standby::TaskStep;
 
 /// The state of a journal that a thread has seen. The thread passes it to [`Journal::wait_for_change`], which
 /// returns at once if the journal has changed since then.
@@ -95,7 +95,7 @@ impl<F: Framing> Journal<F> {
         alarm: RetentionAlarm,
         thread: RetentionThread,
         resume: Resume,
-    ) -> Turn {
+    ) -> TaskStep {
         let RetentionAlarm { deadline, saw } = alarm;
         let may_block = thread == RetentionThread::Own;
 
@@ -115,12 +115,12 @@ impl<F: Framing> Journal<F> {
         if state.retention.requested || has_news || is_due {
             state.retention.requested = false;
             state.retention.saw = None;
-            Turn::Worked
+            TaskStep::Worked
         } else if deadline.is_some() {
-            Turn::Waits
+            TaskStep::Waits
         } else {
             state.retention.resume = Some(resume);
-            Turn::Done
+            TaskStep::Done
         }
     }
 

@@ -23,7 +23,7 @@ use crate::journal::side_files::{store_last_index, tend_index};
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{Locked, MutexGuard};
 use crate::threads::shifts::{Duty, IDLE, Shifts};
-use crate::threads::standby::{Standby, Turn};
+use crate::threads::standby::{Standby, TaskStep};
 
 /// How long the thread lingers before it starts a commit for which no other thread waits. More records can
 /// join the commit during this time.
@@ -92,15 +92,15 @@ impl<F: Framing> Duty for Shared<F> {
         }
     }
 
-    fn take_turn(self: &Arc<Self>, progress: &mut Progress) -> Turn {
+    fn take_turn(self: &Arc<Self>, progress: &mut Progress) -> TaskStep {
         match self.step(self.lock(), progress) {
-            None => Turn::Done,
-            Some((_, Parked::No)) => Turn::Worked,
+            None => TaskStep::Done,
+            Some((_, Parked::No)) => TaskStep::Worked,
             Some((mut state, Parked::Forever)) if state.may_retire() => {
                 state.retire();
-                Turn::Done
+                TaskStep::Done
             }
-            Some(_) => Turn::Waits,
+            Some(_) => TaskStep::Waits,
         }
     }
 }

@@ -97,7 +97,7 @@ pub(crate) fn store<F: Framing>(
     if !ask(journal, |core| core.reserve_side_file(segment, kind, len)) {
         return false;
     }
-    let is_written = journal.performer().write_side_file((segment, kind), &mut parts);
+    let is_written = journal.performer().write_side_file(segment, kind, &mut parts);
     if !is_written {
         ask(journal, |core| core.reserve_side_file(segment, kind, 0));
     }

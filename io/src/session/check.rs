@@ -471,15 +471,15 @@ fn settle<X>(
     first: (View<RecordFraming>, Report),
     tries: usize,
 ) -> Result<(Inspection<RecordFraming>, bool), ReplayCheckError<X>> {
-    let (_, first_report) = &first;
-    let end = first_report.end;
-    let verdict = first_report.verdict.clone();
+    let (view, report) = first;
+    let end = report.end;
+    let verdict = report.verdict.clone();
 
     let name = match side {
         SessionJournal::Input => INPUT,
         SessionJournal::Events => EVENTS,
     };
-    let found = inspect_after(first, Arc::clone(disk), target(name), ScanOptions::default(), tries)?;
+    let found = inspect_after(view, report, Arc::clone(disk), target(name), ScanOptions::default(), tries)?;
     let found = require_readable(side, found)?;
     let is_unchanged = !found.in_flight && end == found.report.end && verdict == found.report.verdict;
     Ok((found, is_unchanged))

@@ -87,12 +87,12 @@ impl<E: Engine> EngineThread<E> {
     }
 
     /// Re-executes the recorded commands and appends missing events.
-    pub(super) fn resume(&mut self) -> Result<(), Stop<E>> {
+    pub(super) fn resume(&mut self) -> Result<(), EngineStop<E>> {
         loop {
             let next = match self.session.engine() {
                 Some(_) => self.next(WhenIdle::Return)?,
                 // This step starts the engine.
-                None => guard(Seq::ZERO, || self.next(WhenIdle::Return)).map_err(Stop::Session)??,
+                None => guard(Seq::ZERO, || self.next(WhenIdle::Return)).map_err(EngineStop::Session)??,
             };
             match next {
                 EngineStep::Look | EngineStep::End => break,
@@ -113,8 +113,10 @@ impl<E: Engine> EngineThread<E> {
             };
             match done {
                 Ok(()) => {}
-                Err(Stop::Session(stopped)) => break stopped,
-                Err(Stop::Execution(error)) => break SessionStopped::Execution(error.to_string().into()),
+                Err(EngineStop::Session(stopped)) => break stopped,
+                Err(EngineStop::Execution(error)) => {
+                    break SessionStopped::Execution(error.to_string().into());
+                }
             }
         };
         stop_on_unwind.is_done = true;
@@ -126,10 +128,10 @@ impl<E: Engine> EngineThread<E> {
         self.inner.input.poisoned().map_or(SessionStopped::Closed, SessionStopped::Poisoned)
     }
 
-    fn next(&mut self, when_idle: WhenIdle) -> Result<EngineStep, Stop<E>> {
+    fn next(&mut self, when_idle: WhenIdle) -> Result<EngineStep, EngineStop<E>> {
         let shared = Arc::clone(self.inner.input.shared());
         let state = shared.lock();
-        let step = self.session.poll(state.view(), &self.recorded).map_err(Stop::Execution)?;
+        let step = self.session.poll(state.view(), &self.recorded).map_err(EngineStop::Execution)?;
         Ok(match step {
             SessionStep::Read(side, request) => EngineStep::Read(side, request),
             SessionStep::Skip(command) => EngineStep::Skip(command),
@@ -152,7 +154,7 @@ impl<E: Engine> EngineThread<E> {
         })
     }
 
-    fn perform(&mut self, next: EngineStep) -> Result<(), Stop<E>> {
+    fn perform(&mut self, next: EngineStep) -> Result<(), EngineStop<E>> {
         match next {
             EngineStep::Read(side, request) => self.read(side, request),
             EngineStep::Apply => self.apply_guarded(),
@@ -170,9 +172,11 @@ impl<E: Engine> EngineThread<E> {
         }
     }
 
-    fn read(&mut self, side: SessionJournal, request: ReadRequest) -> Result<(), Stop<E>> {
+    fn read(&mut self, side: SessionJournal, request: ReadRequest) -> Result<(), EngineStop<E>> {
         let answer = self.files.read(side, request);
-        self.session.handle_read(side, answer).map_err(|error| Stop::Session(SessionStopped::Read(error)))
+        self.session
+            .handle_read(side, answer)
+            .map_err(|error| EngineStop::Session(SessionStopped::Read(error)))
     }
 
     fn apply(&mut self) {
@@ -182,19 +186,19 @@ impl<E: Engine> EngineThread<E> {
     }
 
     /// Applies the next command. If the engine panics, this first answers all earlier commands.
-    fn apply_guarded(&mut self) -> Result<(), Stop<E>> {
+    fn apply_guarded(&mut self) -> Result<(), EngineStop<E>> {
         let command = self.session.command().unwrap_or_default();
         let Err(panicked) = guard(command, || self.apply()) else { return Ok(()) };
 
         self.inner.set_panicked(panicked.clone());
         // `self.session` still has events of this command, so it must not be polled again.
         self.commit()?;
-        Err(Stop::Session(panicked))
+        Err(EngineStop::Session(panicked))
     }
 
-    fn skip(&mut self, command: Seq) -> Result<(), Stop<E>> {
+    fn skip(&mut self, command: Seq) -> Result<(), EngineStop<E>> {
         let recorded = self.inner.state.skip(command);
-        recorded.map_err(|error| Stop::Session(SessionStopped::from_append(error)))?;
+        recorded.map_err(|error| EngineStop::Session(SessionStopped::from_append(error)))?;
         self.session.handle_skipped();
         Ok(())
     }
@@ -240,9 +244,10 @@ impl<E: Engine> EngineThread<E> {
     }
 
     /// Makes the gathered events durable and answers their commands.
-    fn commit(&mut self) -> Result<(), Stop<E>> {
+    fn commit(&mut self) -> Result<(), EngineStop<E>> {
         if self.gathered_appended < self.gathered.len() {
-            self.append_gathered().map_err(|error| Stop::Session(SessionStopped::from_append(error)))?;
+            self.append_gathered()
+                .map_err(|error| EngineStop::Session(SessionStopped::from_append(error)))?;
             self.appended += (self.gathered.len() - self.gathered_appended) as u64;
             self.gathered_appended = self.gathered.len();
             self.gathered_bytes = 0;
@@ -284,7 +289,7 @@ impl Drop for StopOnUnwind {
 }
 
 /// The reason why the engine's thread stopped.
-pub(super) enum Stop<E: Engine> {
+pub(super) enum EngineStop<E: Engine> {
     Execution(ExecutionError<E::Error>),
     Session(SessionStopped),
 }

@@ -58,7 +58,7 @@ use crate::sync::thread::{self, JoinHandle, ThreadId};
 use crate::sync::{Condvar, Locked, Mutex, MutexGuard};
 use shared_engine::SharedEngine;
 use state::StateJournal;
-use ticket::{Slot, Unanswered};
+use ticket::{OutcomeSlot, UnansweredCommand};
 
 #[doc(hidden)]
 #[allow(deprecated)]
@@ -121,7 +121,7 @@ pub(super) struct SharedSession {
     input: Journal<RecordFraming>,
     events: Journal<RecordFraming>,
     state: StateJournal,
-    queue: Mutex<Queue>,
+    queue: Mutex<CommandQueue>,
     /// Signals that the queue may have room.
     room: Condvar,
     /// Signals that the command for which the next snapshot waits may be answered.
@@ -133,8 +133,8 @@ pub(super) struct SharedSession {
 
 /// The commands in flight: submitted, but not answered yet.
 #[derive(Default)]
-struct Queue {
-    unanswered: VecDeque<Unanswered>,
+struct CommandQueue {
+    unanswered: VecDeque<UnansweredCommand>,
     /// The last answered command.
     answered: Seq,
     /// The command for which the next snapshot waits.
@@ -311,12 +311,12 @@ impl<E: Engine> Session<E> {
 }
 
 impl SharedSession {
-    fn lock(&self) -> MutexGuard<'_, Queue> {
+    fn lock(&self) -> MutexGuard<'_, CommandQueue> {
         self.queue.locked()
     }
 
     /// Takes the lock, unless a forked process would have to wait for it.
-    fn try_lock(&self) -> Result<MutexGuard<'_, Queue>, Poisoned> {
+    fn try_lock(&self) -> Result<MutexGuard<'_, CommandQueue>, Poisoned> {
         self.input.shared().process.try_lock(&self.queue)
     }
 
@@ -346,7 +346,7 @@ impl SharedSession {
                         let commit = Arc::clone(ticket.commit());
                         let slot = Arc::default();
                         let unanswered =
-                            Unanswered { command: ticket.seq(), commit, slot: Arc::clone(&slot) };
+                            UnansweredCommand { command: ticket.seq(), commit, slot: Arc::clone(&slot) };
                         queue.unanswered.push_back(unanswered);
                         return Ok(SessionTicket::new(ticket, slot));
                     }
@@ -505,7 +505,7 @@ fn wake(wakers: Vec<Waker>) {
     }
 }
 
-impl Queue {
+impl CommandQueue {
     /// Removes commands that were rolled back, because other commands will get their numbers. Returns whether
     /// there were any.
     fn remove_rolled_back(&mut self) -> bool {
@@ -515,7 +515,7 @@ impl Queue {
     }
 
     /// Removes a command and all older ones. Returns the slot that passes the answer to its ticket.
-    fn take(&mut self, command: Seq) -> Option<Arc<Slot>> {
+    fn take(&mut self, command: Seq) -> Option<Arc<OutcomeSlot>> {
         while let Some(oldest) = self.unanswered.front() {
             if oldest.is_rolled_back() || oldest.command < command {
                 self.unanswered.pop_front();
@@ -529,7 +529,7 @@ impl Queue {
     }
 }
 
-impl Unanswered {
+impl UnansweredCommand {
     fn is_rolled_back(&self) -> bool {
         matches!(self.commit.outcome(), Some(crate::journal::commit::Outcome::RolledBack(_)))
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use strandline_core::session::{FIRST_EVENT, Origin, TrimLimit};
 use strandline_core::{Config, Engine, JournalName, RecordFraming, Report, ScanOptions, Seq};
 
-use super::engine_thread::{EngineThread, Stop};
+use super::engine_thread::{EngineStop, EngineThread};
 use super::files::target;
 use super::opening::{BlockingJournal, SessionJournals, append_state, open_state};
 use super::provenance::open_request;
@@ -19,7 +19,9 @@ use super::settings::SessionSettings;
 use super::shared_engine::SharedEngine;
 use super::snapshots::make_snapshots;
 use super::state::StateJournal;
-use super::{EVENTS, INPUT, Queue, Session, SessionCloser, SessionOpenError, SessionStopped, SharedSession};
+use super::{
+    CommandQueue, EVENTS, INPUT, Session, SessionCloser, SessionOpenError, SessionStopped, SharedSession,
+};
 use crate::disk::Disk;
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
@@ -193,12 +195,12 @@ fn execute<E: Engine>(
     skip: Option<Seq>,
 ) -> Result<EngineThread<E>, SessionOpenError<E::Error>> {
     let answered = origin.restored.as_ref().map_or(Seq::ZERO, |(_, position)| position.command);
-    *inner.lock() = Queue { answered, ..Queue::default() };
+    *inner.lock() = CommandQueue { answered, ..CommandQueue::default() };
     let mut thread = EngineThread::new(Arc::clone(inner), origin, skip);
     match thread.resume() {
         Ok(()) => Ok(thread),
-        Err(Stop::Execution(error)) => Err(SessionOpenError::Execution(error)),
-        Err(Stop::Session(stopped)) => Err(stopped.into()),
+        Err(EngineStop::Execution(error)) => Err(SessionOpenError::Execution(error)),
+        Err(EngineStop::Session(stopped)) => Err(stopped.into()),
     }
 }
 

@@ -16,13 +16,13 @@ use crate::sync::{Locked, Mutex, MutexGuard};
 pub(super) struct StateJournal {
     /// `None` if the session has neither snapshots nor skipped commands, and makes none.
     pub(super) journal: Option<Journal<RecordFraming>>,
-    status: Mutex<Status>,
+    status: Mutex<SnapshotStatus>,
     /// Whether the last append found no space. Each append holds the lock.
     is_full: Mutex<bool>,
 }
 
 #[derive(Default)]
-struct Status {
+struct SnapshotStatus {
     limit: TrimLimit,
     failed: Option<Arc<str>>,
 }

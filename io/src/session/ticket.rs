@@ -32,12 +32,12 @@ pub struct Answer {
 pub struct SessionTicket {
     /// The ticket of the record in the journal `input`.
     input: Ticket<RecordFraming>,
-    slot: Arc<Slot>,
+    slot: Arc<OutcomeSlot>,
 }
 
 /// Holds the outcome of a command for its ticket.
 #[derive(Default)]
-pub(super) struct Slot {
+pub(super) struct OutcomeSlot {
     state: Mutex<SlotState>,
     filled: Condvar,
 }
@@ -51,14 +51,14 @@ struct SlotState {
 }
 
 /// A command in flight.
-pub(super) struct Unanswered {
+pub(super) struct UnansweredCommand {
     pub(super) command: Seq,
     /// The commit of the command. It shows whether the command was rolled back.
     pub(super) commit: Arc<SharedOutcome>,
-    pub(super) slot: Arc<Slot>,
+    pub(super) slot: Arc<OutcomeSlot>,
 }
 
-impl Slot {
+impl OutcomeSlot {
     /// Returns the waker of the task that has waited for the outcome. Dropping it runs foreign code.
     pub(super) fn take_waker(&self) -> Option<Waker> {
         self.state.locked().waker.take()
@@ -78,7 +78,7 @@ impl Slot {
 }
 
 impl SessionTicket {
-    pub(super) const fn new(input: Ticket<RecordFraming>, slot: Arc<Slot>) -> Self {
+    pub(super) const fn new(input: Ticket<RecordFraming>, slot: Arc<OutcomeSlot>) -> Self {
         Self { input, slot }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{Condvar, Locked, Mutex};
-use crate::threads::standby::{Standby, Turn};
+use crate::threads::standby::{Standby, TaskStep};
 
 /// How long a thread waits for more work before it retires.
 pub(crate) const IDLE: Duration = Duration::from_millis(200);
@@ -22,7 +22,7 @@ pub(crate) trait Duty: Send + Sync + 'static {
     fn run(self: &Arc<Self>);
 
     /// Does one step on the standby thread, and does not wait for work.
-    fn take_turn(self: &Arc<Self>, progress: &mut Self::Progress) -> Turn;
+    fn take_turn(self: &Arc<Self>, progress: &mut Self::Progress) -> TaskStep;
 }
 
 /// Starts the shifts of one duty.
@@ -30,12 +30,12 @@ pub(crate) struct Shifts {
     /// `None` once the duty has ended for good.
     standby: Option<Arc<Standby>>,
     standby_thread: ThreadId,
-    running: Arc<Running>,
+    running: Arc<LiveShifts>,
 }
 
 /// Counts the shifts that are not dropped yet. A shift can start before the retired one is gone.
 #[derive(Default)]
-pub(crate) struct Running {
+pub(crate) struct LiveShifts {
     count: Mutex<usize>,
     changed: Condvar,
 }
@@ -46,7 +46,7 @@ struct Shift<D> {
     _counted: Counted,
 }
 
-struct Counted(Arc<Running>);
+struct Counted(Arc<LiveShifts>);
 
 impl Shifts {
     pub(crate) fn new(standby: Arc<Standby>) -> Self {
@@ -61,7 +61,7 @@ impl Shifts {
         let shift = Arc::new(Shift { duty, _counted: Counted(self.running()) });
         let mut progress = D::Progress::default();
         standby.take_over(move || match shift.start_thread() {
-            Ok(()) => Turn::Done,
+            Ok(()) => TaskStep::Done,
             Err(_) => shift.duty.take_turn(&mut progress),
         });
     }
@@ -76,7 +76,7 @@ impl Shifts {
         self.standby_thread == thread::current().id()
     }
 
-    pub(crate) fn running(&self) -> Arc<Running> {
+    pub(crate) fn running(&self) -> Arc<LiveShifts> {
         Arc::clone(&self.running)
     }
 }
@@ -88,7 +88,7 @@ impl<D: Duty> Shift<D> {
     }
 }
 
-impl Running {
+impl LiveShifts {
     /// Waits until no shift refers to the duty.
     pub(crate) fn await_none(&self) {
         drop(self.changed.wait_while(self.count.locked(), |count| *count > 0));

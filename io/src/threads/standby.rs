@@ -34,14 +34,14 @@ impl StartedStandby {
 
 /// The result of one step of a task.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub(crate) enum TaskStep {
     Worked,
     Waits,
     /// The task needs no more turns.
     Done,
 }
 
-type Task = Box<dyn FnMut() -> Turn + Send>;
+type Task = Box<dyn FnMut() -> TaskStep + Send>;
 
 /// Keeps the standby thread running.
 pub(crate) struct Standby {
@@ -96,7 +96,7 @@ impl Standby {
     }
 
     /// Calls `task` in turn with the other tasks, until it is done or panics.
-    pub(crate) fn take_over(&self, task: impl FnMut() -> Turn + Send + 'static) {
+    pub(crate) fn take_over(&self, task: impl FnMut() -> TaskStep + Send + 'static) {
         self.inbox.mail.locked().tasks.push(Box::new(task));
         self.inbox.changed.notify_one();
     }
@@ -116,9 +116,9 @@ impl Inbox {
             let mut has_worked = false;
             tasks.retain_mut(|task| {
                 // The panic hook reports a panic, which must not affect the other tasks.
-                let turn = catch_unwind(AssertUnwindSafe(task)).unwrap_or(Turn::Done);
-                has_worked |= turn == Turn::Worked;
-                turn != Turn::Done
+                let turn = catch_unwind(AssertUnwindSafe(task)).unwrap_or(TaskStep::Done);
+                has_worked |= turn == TaskStep::Worked;
+                turn != TaskStep::Done
             });
 
             let mut mail = self.mail.locked();

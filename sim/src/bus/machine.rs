@@ -46,7 +46,7 @@ pub(crate) struct Machine {
     /// The number of times that subscription records were rolled back for lack of space.
     pub(crate) refusals: u64,
     /// The participants that may have work.
-    awake: Vec<Turn>,
+    awake: Vec<BusParticipant>,
     pub(crate) now: u64,
     /// The difference between the wall clock and the monotonic clock, in milliseconds.
     pub(super) wall_offset: i64,
@@ -65,14 +65,14 @@ enum Caller {
 
 /// A participant that takes turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
+enum BusParticipant {
     Bus,
     Events,
     Records,
     Caller,
 }
 
-impl Turn {
+impl BusParticipant {
     const ALL: [Self; 4] = [Self::Bus, Self::Events, Self::Records, Self::Caller];
 }
 
@@ -175,7 +175,7 @@ impl Machine {
     /// Wakes all participants, because each of them may have work now.
     pub(crate) fn wake(&mut self) {
         self.awake.clear();
-        self.awake.extend(Turn::ALL);
+        self.awake.extend(BusParticipant::ALL);
     }
 
     /// Returns whether no participant has work.
@@ -199,10 +199,10 @@ impl Machine {
         let Some(turn) = self.awake.choose(&mut self.turns).copied() else { return Ok(None) };
         let did = |did: bool| if did { TurnResult::Did } else { TurnResult::Idle };
         let turned = match turn {
-            Turn::Bus => did(self.decide()?),
-            Turn::Records => did(self.step_records()?),
-            Turn::Caller => did(self.report()),
-            Turn::Events => match self.events.step()? {
+            BusParticipant::Bus => did(self.decide()?),
+            BusParticipant::Records => did(self.step_records()?),
+            BusParticipant::Caller => did(self.report()),
+            BusParticipant::Events => match self.events.step()? {
                 Some(Some(output)) => TurnResult::Output(output),
                 step => did(step.is_some()),
             },

@@ -23,7 +23,7 @@ enum Kind {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Subscriber {
+struct TrackedSubscriber {
     name: Option<&'static str>,
     is_picky: bool,
     connection: Option<ConnectionId>,
@@ -33,7 +33,7 @@ struct Subscriber {
     resumes_at: u64,
 }
 
-struct Run {
+struct PositionsRun {
     machine: Machine,
     /// The kind of each event, from event 1 on.
     events: Vec<Kind>,
@@ -42,16 +42,19 @@ struct Run {
     /// For each subscriber, the end of the events that were dropped where the bus could not compare them with its
     /// filter.
     unseen: [u64; 4],
-    subscribers: [Subscriber; 4],
+    subscribers: [TrackedSubscriber; 4],
 }
 
 /// Runs the steps of a seed. A restart is a kill of the process.
 pub(super) fn check(scenario: &BusScenario, disk: &SimDisk) -> Result<(), Stopped> {
     let mut choice = ChaCha8Rng::seed_from_u64(scenario.seed);
     let open = || Machine::open(disk.clone(), scenario.limits, 0, 0);
-    let subscribers = [(Some("all"), false), (Some("rare"), true), (None, false), (None, true)]
-        .map(|(name, is_picky)| Subscriber { name, is_picky, connection: None, next: 1, resumes_at: 1 });
-    let mut run = Run { machine: open()?, events: Vec::new(), dropped: 1, unseen: [0; 4], subscribers };
+    let subscribers =
+        [(Some("all"), false), (Some("rare"), true), (None, false), (None, true)].map(|(name, is_picky)| {
+            TrackedSubscriber { name, is_picky, connection: None, next: 1, resumes_at: 1 }
+        });
+    let mut run =
+        PositionsRun { machine: open()?, events: Vec::new(), dropped: 1, unseen: [0; 4], subscribers };
     (0..subscribers.len()).try_for_each(|who| run.connect(who))?;
     for _ in 0..STEPS {
         let who = choice.random_range(0..subscribers.len());
@@ -82,7 +85,7 @@ pub(super) fn check(scenario: &BusScenario, disk: &SimDisk) -> Result<(), Stoppe
     Ok(())
 }
 
-impl Run {
+impl PositionsRun {
     fn publish(&mut self, kind: Kind) -> Result<(), Stopped> {
         let draft = match kind {
             Kind::Common => EventDraft::new("common", "s", b""),
@@ -110,7 +113,7 @@ impl Run {
 
     fn connect(&mut self, who: usize) -> Result<(), Stopped> {
         self.leave(who)?;
-        let Subscriber { name, is_picky, resumes_at, .. } = self.subscribers[who];
+        let TrackedSubscriber { name, is_picky, resumes_at, .. } = self.subscribers[who];
         let filter = if is_picky { Filter::all().event_type("rare") } else { Filter::all() };
         let last = name.is_none().then(|| seq(resumes_at - 1));
         if name.is_none() {
@@ -124,12 +127,12 @@ impl Run {
             ..Default::default()
         };
         let connection = Some(self.machine.subscribe(request)?);
-        self.subscribers[who] = Subscriber { connection, next: resumes_at, ..self.subscribers[who] };
+        self.subscribers[who] = TrackedSubscriber { connection, next: resumes_at, ..self.subscribers[who] };
         Ok(())
     }
 
     fn receive(&mut self, who: usize, acknowledges: bool) -> Result<(), Stopped> {
-        let Subscriber { connection: Some(connection), name, .. } = self.subscribers[who] else {
+        let TrackedSubscriber { connection: Some(connection), name, .. } = self.subscribers[who] else {
             return Ok(());
         };
         for given in self.machine.next(connection)? {

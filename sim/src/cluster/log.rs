@@ -13,11 +13,11 @@ use strandline_core::cluster::{
 /// A shared log in memory. Clones are handles on the same log.
 #[derive(Clone, Default)]
 pub struct ModelLog {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<LogState>>,
 }
 
 #[derive(Default)]
-struct State {
+struct LogState {
     /// The number of records that were removed from the beginning.
     trimmed: usize,
     records: Vec<Bytes>,
@@ -28,7 +28,7 @@ struct State {
     waiting: Vec<Waker>,
 }
 
-impl State {
+impl LogState {
     fn last(&self) -> usize {
         self.trimmed + self.records.len()
     }
@@ -41,7 +41,7 @@ impl State {
 }
 
 impl ModelLog {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, LogState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

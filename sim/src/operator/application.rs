@@ -31,7 +31,7 @@ fn tick() -> Clocks {
     CLOCKS.replace(Clocks { wall: wall + 300, monotonic: monotonic + 300 })
 }
 
-struct Writer {
+struct ApplicationWriter {
     disk: SimDisk,
     random: ChaCha8Rng,
     journals: Vec<Driven<EventFraming>>,
@@ -48,7 +48,7 @@ fn open(disk: &SimDisk, journal: &str) -> Checked<Driven<EventFraming>> {
     open_journal(&shared(disk), &name(journal), config, Intent::default()).map(Driven::new).map_err(text)
 }
 
-impl Writer {
+impl ApplicationWriter {
     fn write(&mut self) {
         if let Some(new) = JOURNALS
             .get(self.journals.len())
@@ -70,9 +70,9 @@ impl Writer {
     }
 }
 
-struct Busy(SimDisk, Arc<Mutex<Writer>>);
+struct DiskWithWriter(SimDisk, Arc<Mutex<ApplicationWriter>>);
 
-impl DiskLayer for Busy {
+impl DiskLayer for DiskWithWriter {
     fn below(&self) -> &dyn Disk {
         &self.0
     }
@@ -94,7 +94,7 @@ fn back_up_twice(seed: u64) -> Checked<(Vec<Backup>, Vec<Timestamp>)> {
     CLOCKS.set(Clocks { wall: 1 << 40, monotonic: 0 });
     let [live, backup] = [(); 2].map(|()| SimDisk::new(SECTOR_BYTES));
     let random = ChaCha8Rng::seed_from_u64(seed);
-    let writer = Arc::new(Mutex::new(Writer {
+    let writer = Arc::new(Mutex::new(ApplicationWriter {
         disk: live.clone(),
         random,
         journals: Vec::new(),
@@ -105,7 +105,8 @@ fn back_up_twice(seed: u64) -> Checked<(Vec<Backup>, Vec<Timestamp>)> {
     let (lock, mut request) =
         (|| writer.lock().expect("a panic ends the run"), CopyRequest::new(CopyKind::Backup));
     (request.waits_for_writer, request.clocks) = (false, tick);
-    let (busy, mut backups): (Arc<dyn Disk>, _) = (Arc::new(Busy(live, Arc::clone(&writer))), Vec::new());
+    let (busy, mut backups): (Arc<dyn Disk>, _) =
+        (Arc::new(DiskWithWriter(live, Arc::clone(&writer))), Vec::new());
     for _ in 0..2 {
         (0..3).for_each(|_| lock().write());
         let before = lock().times.len();

@@ -65,12 +65,12 @@ impl DiskLayer for Unreliable {
 }
 
 /// The live directory, whose program writes and trims after a number of files were opened.
-struct Busy {
+struct DiskWithProgram {
     disk: SimDisk,
     program: Mutex<(Option<u32>, Run)>,
 }
 
-impl DiskLayer for Busy {
+impl DiskLayer for DiskWithProgram {
     fn below(&self) -> &dyn Disk {
         &self.disk
     }
@@ -125,7 +125,10 @@ impl World<'_> {
         let (before, live) =
             (self.records(&self.live).unwrap_or_default(), SimDisk::from_state(self.live.clone()));
         self.check_quick_update(&before)?;
-        let busy = Arc::new(Busy { program: Mutex::new((during, self.new_run(&live))), disk: live.clone() });
+        let busy = Arc::new(DiskWithProgram {
+            program: Mutex::new((during, self.new_run(&live))),
+            disk: live.clone(),
+        });
         let (disk, is_full) = self.recording(self.backup.clone());
         let to = Arc::new(self.unreliable(&disk));
         let may_fail = is_full || !to.bad_files.is_empty();

@@ -57,7 +57,7 @@ struct Runner<E> {
 
 /// A participant that takes turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
+enum SessionParticipant {
     Input,
     Log,
     State,
@@ -150,16 +150,24 @@ impl<const OMITS_FEE: bool> Machine<Teller<OMITS_FEE>> {
     /// Lets the participants take turns until none of them has work, but at most `turns` times in total.
     /// Calls `answered` for each answered command.
     pub(crate) fn run(&mut self, turns: u32, mut answered: impl FnMut(Answered)) -> Result<(), End> {
-        let all = [Turn::Input, Turn::Log, Turn::State, Turn::Engine, Turn::Maker];
+        let all = [
+            SessionParticipant::Input,
+            SessionParticipant::Log,
+            SessionParticipant::State,
+            SessionParticipant::Engine,
+            SessionParticipant::Maker,
+        ];
         let mut awake = all.to_vec();
         for _ in 0..turns {
             let Some(turn) = awake.choose(&mut self.turns).copied() else { return Ok(()) };
             let did_something = match turn {
-                Turn::Input => self.journals.input.step()?.is_some(),
-                Turn::Log => step_without_rollback(&mut self.journals.events)?,
-                Turn::State => step_without_rollback(self.journals.state.as_mut().expect(HAS_STATE))?,
-                Turn::Engine => self.engine.step(&mut self.journals)?,
-                Turn::Maker => self.step_maker()?,
+                SessionParticipant::Input => self.journals.input.step()?.is_some(),
+                SessionParticipant::Log => step_without_rollback(&mut self.journals.events)?,
+                SessionParticipant::State => {
+                    step_without_rollback(self.journals.state.as_mut().expect(HAS_STATE))?
+                }
+                SessionParticipant::Engine => self.engine.step(&mut self.journals)?,
+                SessionParticipant::Maker => self.step_maker()?,
             };
             self.engine.answer(&self.journals, &mut answered)?;
             if did_something {

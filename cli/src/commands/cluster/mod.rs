@@ -12,11 +12,11 @@ use crate::outcome::{Failure, Outcome};
 #[derive(Args)]
 pub(crate) struct Flags {
     #[command(subcommand)]
-    command: Command,
+    command: ClusterCommand,
 }
 
 #[derive(Subcommand)]
-enum Command {
+enum ClusterCommand {
     Status(StatusFlags),
     Trim(TrimFlags),
 }
@@ -69,8 +69,8 @@ pub(crate) struct StatusFlags {
 /// Runs the command of the flags.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     match &flags.command {
-        Command::Status(flags) => status(flags),
-        Command::Trim(flags) => trim(flags),
+        ClusterCommand::Status(flags) => status(flags),
+        ClusterCommand::Trim(flags) => trim(flags),
     }
 }
 
@@ -112,7 +112,7 @@ fn status(flags: &StatusFlags) -> Result<Outcome, Failure> {
     let login = flags.nats.login(&flags.servers)?;
     let view = runtime.block_on(inspect(&flags.servers, login, &flags.name))?;
 
-    let document = view::Document::new(&view, flags.nodes);
+    let document = view::StatusDocument::new(&view, flags.nodes);
     crate::output::terminal::print_report(&document, flags.json, |out| document.print(out))?;
     document.problems.iter().for_each(crate::outcome::warn);
     Ok(if document.problems.is_empty() { Outcome::Sound } else { Outcome::Problem })

@@ -11,7 +11,7 @@ use crate::output::terminal::{print_table, printable};
 
 /// The output of `status`.
 #[derive(Serialize)]
-pub(super) struct Document {
+pub(super) struct StatusDocument {
     nodes: Vec<Node>,
     /// The nodes that others have heard, and that are silent now.
     missing: BTreeSet<Box<str>>,
@@ -57,7 +57,7 @@ struct Stream {
     replicas: usize,
 }
 
-impl Document {
+impl StatusDocument {
     pub(super) fn new(view: &ClusterReport, expected: Option<usize>) -> Self {
         let nodes = view.nodes.iter().map(|NodeReport { status: node, health, .. }| Node {
             name: node.node.to_string(),

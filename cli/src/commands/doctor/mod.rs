@@ -45,7 +45,7 @@ pub(crate) struct Flags {
 
 /// The output of `--json`.
 #[derive(Serialize)]
-struct Document {
+struct DoctorDocument {
     journals: Vec<Diagnosis>,
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let names = journals(&*disk).map_err(Failure::cannot_run)?;
     let positions = read_positions(&disk)?;
 
-    let mut document = Document { journals: Vec::new() };
+    let mut document = DoctorDocument { journals: Vec::new() };
     for name in names {
         let salvage = JournalSalvage::new(Arc::clone(&disk), &name)?;
         let diagnosis = match salvage.kind() {

@@ -25,7 +25,7 @@ const WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// The appended events, which the command prints at the end.
 #[derive(Debug, Default, Serialize)]
-struct Summary {
+struct ImportSummary {
     first: Option<u64>,
     last: Option<u64>,
     count: u64,
@@ -52,7 +52,7 @@ pub(super) struct Writer {
     existing: Option<RecordIter<EventFraming>>,
     /// The number of input events that the journal already had.
     pub(super) repeated: u64,
-    summary: Summary,
+    summary: ImportSummary,
 }
 
 impl Writer {
@@ -77,7 +77,7 @@ impl Writer {
             waiting_since: None,
             existing: None,
             repeated: 0,
-            summary: Summary::default(),
+            summary: ImportSummary::default(),
         }
     }
 

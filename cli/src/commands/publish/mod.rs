@@ -64,7 +64,7 @@ pub(crate) struct Flags {
 
 /// The published events, which the command prints at the end.
 #[derive(Default, Serialize)]
-struct Summary {
+struct PublishSummary {
     first: Option<u64>,
     last: Option<u64>,
     count: u64,
@@ -93,7 +93,7 @@ struct Sender<'a> {
     flags: &'a Flags,
     runtime: Runtime,
     batcher: Batcher,
-    summary: Summary,
+    summary: PublishSummary,
     /// The time at which this thread noticed a signal.
     signalled: Option<Instant>,
 }
@@ -102,7 +102,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let batcher = Batcher::new(flags.server.client()?);
     log_connection_failures();
     let mut sender =
-        Sender { flags, runtime: runtime()?, batcher, summary: Summary::default(), signalled: None };
+        Sender { flags, runtime: runtime()?, batcher, summary: PublishSummary::default(), signalled: None };
     let input = Input::check(&flags.input, Options::OF_PAYLOADS, !flags.ack)?;
     signals::defer();
     signals::limit_delay();
@@ -245,7 +245,7 @@ impl Sender<'_> {
     }
 }
 
-impl Summary {
+impl PublishSummary {
     fn add(&mut self, numbers: &[u64]) {
         self.first = self.first.or(numbers.first().copied());
         self.last = numbers.last().copied().or(self.last);

@@ -19,7 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The last line on standard output.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct Summary {
+struct RecordSummary {
     first: Option<u64>,
     last: Option<u64>,
     count: u64,
@@ -96,12 +96,12 @@ impl Acknowledger {
     pub(super) fn print_summary(&mut self) -> io::Result<()> {
         let durable_end = self.journal.durable_end().min(self.acknowledged_end);
         let summary = match self.first {
-            Some(first) if first.until(durable_end) > 0 => Summary {
+            Some(first) if first.until(durable_end) > 0 => RecordSummary {
                 first: Some(first.get()),
                 last: Some(durable_end.get() - 1),
                 count: first.until(durable_end),
             },
-            _ => Summary { first: None, last: None, count: 0 },
+            _ => RecordSummary { first: None, last: None, count: 0 },
         };
 
         // Releases the lock of standard output, which this writer holds.

@@ -66,7 +66,7 @@ pub(crate) struct Flags {
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Line<'a> {
+enum DeliveryLine<'a> {
     Event { sequence: u64, event: &'a RawValue },
     Gap { gap: &'a Gap },
 }
@@ -151,13 +151,13 @@ fn print_event(sequence: u64, data: &str) -> Result<(), Failure> {
     let event = serde_json::from_str(&data).map_err(|error| {
         Failure::problem(anyhow::anyhow!("event {sequence}: the data is not valid JSON: {error}"))
     })?;
-    Ok(print_json(&Line::Event { sequence, event })?)
+    Ok(print_json(&DeliveryLine::Event { sequence, event })?)
 }
 
 fn print_gap(gap: &Gap) -> Result<(), Failure> {
     // Usually only a signal ends `sub`, and the exit code must still report the gap.
     signals::as_exit_code(1);
-    Ok(print_json(&Line::Gap { gap })?)
+    Ok(print_json(&DeliveryLine::Gap { gap })?)
 }
 
 /// Stores a position inside a gap, and returns whether the next run continues there. The server has not delivered the

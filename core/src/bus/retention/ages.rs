@@ -8,10 +8,16 @@ use crate::{Monotonic, Seq};
 /// do not affect the age of events.
 #[derive(Debug)]
 pub(in crate::bus) struct Ages {
-    /// Each point is a time and the end of the events that existed then.
-    points: VecDeque<(Monotonic, Seq)>,
+    points: VecDeque<AgePoint>,
     /// Milliseconds between two points. `None` if there is no limit on the age.
     stride: Option<u64>,
+}
+
+/// A time, and the end of the events that existed then.
+#[derive(Debug)]
+struct AgePoint {
+    at: Monotonic,
+    end: Seq,
 }
 
 /// Number of points within the maximum age. Retention may drop an event too late, by at most the time between
@@ -24,7 +30,7 @@ impl Ages {
         let stride = age_ms_max.map(|age| (age / POINTS).max(1));
         let mut points = VecDeque::new();
         if stride.is_some() {
-            points.push_back((now, end));
+            points.push_back(AgePoint { at: now, end });
         }
         Self { points, stride }
     }
@@ -33,10 +39,10 @@ impl Ages {
     pub(in crate::bus) fn observe(&mut self, now: Monotonic, end: Seq) {
         if self.observe_at(now, end).is_some_and(|due| due <= now) {
             debug_assert!(
-                self.points.back().is_none_or(|(at, seq)| *at <= now && *seq < end),
+                self.points.back().is_none_or(|last| last.at <= now && last.end < end),
                 "the points ascend"
             );
-            self.points.push_back((now, end));
+            self.points.push_back(AgePoint { at: now, end });
         }
     }
 
@@ -46,27 +52,27 @@ impl Ages {
         let stride = self.stride?;
         match self.points.back() {
             None => Some(now),
-            Some((at, seq)) if *seq < end => Some(now.max(at.after(stride))),
+            Some(last) if last.end < end => Some(now.max(last.at.after(stride))),
             Some(_) => None,
         }
     }
 
     /// Returns the first event that is at most `age` milliseconds old.
     pub(in crate::bus) fn young(&self, now: Monotonic, age: u64) -> Seq {
-        let old = self.points.partition_point(|(at, _)| at.after(age) < now);
+        let old = self.points.partition_point(|point| point.at.after(age) < now);
         let Some(last_old) = old.checked_sub(1) else { return Seq::ZERO };
-        self.points.get(last_old).map_or(Seq::ZERO, |(_, seq)| *seq)
+        self.points.get(last_old).map_or(Seq::ZERO, |point| point.end)
     }
 
     /// Returns when the next event becomes older than `age` milliseconds.
     pub(in crate::bus) fn next_expiry(&self, now: Monotonic, age: u64) -> Option<Monotonic> {
-        let old = self.points.partition_point(|(at, _)| at.after(age) < now);
-        self.points.get(old).map(|(at, _)| at.after(age).after(1))
+        let old = self.points.partition_point(|point| point.at.after(age) < now);
+        self.points.get(old).map(|point| point.at.after(age).after(1))
     }
 
     /// Removes the points whose events are all trimmed. `first` is the oldest retained event.
     pub(in crate::bus) fn trim(&mut self, first: Seq) {
-        while self.points.front().is_some_and(|(_, seq)| *seq <= first) {
+        while self.points.front().is_some_and(|point| point.end <= first) {
             self.points.pop_front();
         }
     }

@@ -7,7 +7,7 @@ use crate::index::Fingerprint;
 use crate::index::column::Column;
 use crate::index::numbers::{Numbers, Packed, blocks};
 use crate::index::packed_column::PackedColumn;
-use crate::index::sections::{Fields, Parts, Tier};
+use crate::index::sections::{Parts, Tier, UndecodedFields};
 use crate::{EventFraming, Framing as _, LOST_TYPE, Seq, Timestamp};
 
 impl EventIndex {
@@ -64,7 +64,7 @@ impl EventIndex {
     }
 
     /// Reads the index of a segment that begins with `first`.
-    pub(in crate::index) fn decode(fields: &mut Fields, first: Seq) -> Option<Self> {
+    pub(in crate::index) fn decode(fields: &mut UndecodedFields, first: Seq) -> Option<Self> {
         let digest = fields.number()?;
         let last_digest = fields.number()?;
         let earliest = Some(Timestamp::from_millis(fields.number()?.cast_signed()));

@@ -42,7 +42,7 @@ pub(super) struct ProofCriteria {
 /// The caller passes the bytes in order. Consecutive pieces may overlap, so that a mark at the border of two
 /// pieces is complete in the second one.
 #[derive(Debug)]
-pub(super) struct Search {
+pub(super) struct EvidenceSearch {
     pub(super) bad: BadFrame,
     criteria: ProofCriteria,
     file_bytes: u64,
@@ -59,7 +59,7 @@ pub(super) struct Search {
     unmarked: Option<Box<UnmarkedTail>>,
 }
 
-impl Search {
+impl EvidenceSearch {
     pub(super) fn new(bad: BadFrame, criteria: ProofCriteria, file_bytes: u64, block_bytes: u64) -> Self {
         let block_bytes = block_bytes.max(1);
         let needs_tail = !criteria.layout.has_marks() && !bad.checksum_right;

@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 
-use super::evidence::{BadFrame, Search};
+use super::evidence::{BadFrame, EvidenceSearch};
 use super::segment::SegmentWalk;
 use super::verdict::{Action, Diagnosis, Evidence, judge};
 use super::{Proof, Refusal, Scan, ScanStage, ScanStep, SegmentReport, TornTail, Verdict};
@@ -11,14 +11,14 @@ use crate::{Framing, ReadRequest, SegmentFile};
 impl<F: Framing> Scan<F> {
     pub(super) fn begin_search(self: Box<Self>, walk: SegmentWalk, bad: BadFrame) -> ScanStep<F> {
         let file_bytes = self.file().map_or(0, |file| file.len);
-        let search = Search::new(bad, walk.proof_criteria(), file_bytes, self.options.block_bytes);
+        let search = EvidenceSearch::new(bad, walk.proof_criteria(), file_bytes, self.options.block_bytes);
         self.search(walk, search, None)
     }
 
     pub(super) fn search(
         mut self: Box<Self>,
         walk: SegmentWalk,
-        mut search: Search,
+        mut search: EvidenceSearch,
         piece: Option<&[u8]>,
     ) -> ScanStep<F> {
         if let Some(piece) = piece {
@@ -33,7 +33,7 @@ impl<F: Framing> Scan<F> {
         }
     }
 
-    fn judge_search(mut self: Box<Self>, walk: SegmentWalk, search: &Search) -> ScanStep<F> {
+    fn judge_search(mut self: Box<Self>, walk: SegmentWalk, search: &EvidenceSearch) -> ScanStep<F> {
         let next = self.files.get(self.at + 1).copied();
         let expected = walk.expected();
         let meets_successor = next.is_some_and(|next| next.id.0 == expected);

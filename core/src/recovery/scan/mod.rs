@@ -22,7 +22,7 @@ use core::ops::Range;
 pub use ahead::Ahead;
 use bytes::Bytes;
 use carry::Carry;
-use evidence::Search;
+use evidence::EvidenceSearch;
 pub(crate) use report::LastSegment;
 pub use report::{Proof, Refusal, Repair, Report, SegmentReport, TornTail, Verdict};
 use sealed::END_LEN;
@@ -171,7 +171,7 @@ enum ScanStage {
     /// More bytes of a frame or batch that the last read has not completed.
     Carry(SegmentWalk, Carry),
     /// The bytes from an invalid frame to the end of the file, which decide the verdict.
-    Search(SegmentWalk, Search),
+    Search(SegmentWalk, EvidenceSearch),
 }
 
 impl<F: Framing> Scan<F> {

@@ -382,17 +382,17 @@ pub(super) enum SegmentHead {
 
 /// A valid header and first mark.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ValidHead {
+pub(crate) struct ValidHead {
     /// The layout of the frames.
-    pub(super) layout: Layout,
+    pub(crate) layout: Layout,
     /// The sequence number of the first record.
-    pub(super) first: Seq,
+    pub(crate) first: Seq,
     /// The first mark. `None` if the version has no marks.
-    pub(super) mark: Option<Mark>,
+    pub(crate) mark: Option<Mark>,
     /// A time that no event in earlier segments exceeds. `None` if it is unknown.
-    pub(super) latest: Option<Timestamp>,
+    pub(crate) latest: Option<Timestamp>,
     /// The offset of the first record.
-    pub(super) records_at: u64,
+    pub(crate) records_at: u64,
 }
 
 impl ValidHead {

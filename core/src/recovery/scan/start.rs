@@ -62,10 +62,9 @@ impl StartPoint {
     pub fn find_with<F: Framing>(
         manifest: Option<&Manifest>,
         listing: &Listing,
-        needed: (Seq, Option<Timestamp>),
+        (from, since): (Seq, Option<Timestamp>),
         read: impl FnMut(ReadRequest) -> Result<Bytes, IoFailure>,
     ) -> Self {
-        let (from, since) = needed;
         let (Some(manifest), Listing::Segments(files)) = (manifest, listing) else {
             let trust = TrimTrust { undone: Seq::ZERO, stored: Some(Seq::ZERO) };
             return Self::search::<F>(listing, from, None, trust, read);

@@ -21,7 +21,7 @@ use crate::parameters::write_filter;
 
 /// An open stream of events.
 #[derive(Debug)]
-pub(super) struct Connection {
+pub(super) struct OpenStream {
     body: Incoming,
     pub(super) parser: Parser,
     pub(super) messages: VecDeque<Message>,
@@ -33,7 +33,7 @@ pub(super) struct Connection {
     pub(super) history: Option<HistoryId>,
 }
 
-impl Connection {
+impl OpenStream {
     pub(super) fn number(&self) -> Option<u64> {
         self.holder.as_ref().map(|holder| holder.connection)
     }
@@ -69,7 +69,7 @@ impl Subscriber {
         }
     }
 
-    pub(super) async fn connect(&mut self) -> Result<Connection, ClientError> {
+    pub(super) async fn connect(&mut self) -> Result<OpenStream, ClientError> {
         let node = self.route.node();
         if let Some(name) = &self.request.name
             && self.client.nodes.are_several()
@@ -107,7 +107,7 @@ impl Subscriber {
         connection
     }
 
-    async fn open_stream(&mut self, node: usize) -> Result<Connection, ClientError> {
+    async fn open_stream(&mut self, node: usize) -> Result<OpenStream, ClientError> {
         let mut path = format!("/v1/events?{}{}", query(&self.request), self.received_parameter());
         let is_durable = self.request.name.is_some();
         // The server has stored the position of a durable subscriber, unless an acknowledgement was lost.
@@ -138,7 +138,7 @@ impl Subscriber {
             }
             self.has_connected = true;
             self.history = self.history.or(history);
-            return Ok(Connection {
+            return Ok(OpenStream {
                 body,
                 parser: Parser::default(),
                 messages: VecDeque::new(),

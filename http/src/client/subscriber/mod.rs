@@ -20,7 +20,7 @@ use super::sse::Message;
 use super::{Client, no_answer};
 use crate::Gap;
 use crate::follow::message::GapDocument;
-use connection::Connection;
+use connection::OpenStream;
 
 /// A stream is dead if nothing arrives for this time, not even a heartbeat.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
@@ -80,7 +80,7 @@ pub struct Subscriber {
     /// Whether the connection is lost and a warning was logged.
     is_disconnected: bool,
     backoff: Backoff,
-    connection: Option<Connection>,
+    connection: Option<OpenStream>,
     /// Whether to fetch the events of a gap if they are retained.
     fetches_missed: bool,
     /// The newest gap whose events are fetched. It stays here after the last of these events was returned,

@@ -19,10 +19,10 @@ const NAP_MS_MAX: u64 = 500;
 
 /// Turns that threads and tasks share.
 #[derive(Debug, Default)]
-pub struct SharedTurns(Mutex<State>);
+pub struct SharedTurns(Mutex<TurnState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct TurnState {
     turns: Turns,
     kept: KeptTurns,
     waiting: BTreeMap<CallerId, Waker>,
@@ -52,7 +52,7 @@ impl SharedTurns {
     }
 
     /// Runs a step under the lock, and then wakes the callers whose turn has come.
-    fn change<R>(&self, timer: &dyn Timer, step: impl FnOnce(&mut State, Monotonic) -> R) -> R {
+    fn change<R>(&self, timer: &dyn Timer, step: impl FnOnce(&mut TurnState, Monotonic) -> R) -> R {
         let now = timer.now();
         let mut state = self.0.locked();
         state.turns.tick(now);

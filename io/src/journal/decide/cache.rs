@@ -79,11 +79,11 @@ pub(super) struct Slot<S> {
     /// Whether a load from the files has begun and not ended. Later callers then wait for that load.
     pub(super) is_loading: AtomicBool,
     /// No code of the user runs under this lock, not even a `Drop`.
-    newest: Mutex<Newest<S>>,
+    newest: Mutex<NewestValue<S>>,
 }
 
 /// The newest value of a slot, and the events that it contains.
-struct Newest<S> {
+struct NewestValue<S> {
     /// `None` before the first fold, while a caller folds the value, and after a fold has failed.
     value: Option<Arc<S>>,
     seen: Seen,
@@ -105,7 +105,7 @@ impl<S> Drop for ResetOnDrop<'_, S> {
 
 impl<S> Slot<S> {
     pub(super) fn new(key: Arc<Key>, start: Arc<Start<S>>) -> Arc<Self> {
-        let newest = Mutex::new(Newest { value: None, seen: start.seen() });
+        let newest = Mutex::new(NewestValue { value: None, seen: start.seen() });
         Arc::new(Self { key, start, is_loading: AtomicBool::new(false), newest })
     }
 
@@ -122,7 +122,7 @@ impl<S> Slot<S> {
         &self,
         check: impl Fn(Seen) -> Result<Option<Seen>, E>,
     ) -> Result<(Arc<S>, Seen), E> {
-        if let Newest { value: Some(value), seen } = &*self.newest.locked()
+        if let NewestValue { value: Some(value), seen } = &*self.newest.locked()
             && let Some(seen) = check(*seen)?
         {
             return Ok((Arc::clone(value), seen));

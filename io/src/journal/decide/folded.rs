@@ -45,7 +45,7 @@ pub async fn read_state<S: Clone + Send + Sync + 'static>(
 
     loop {
         // Even an error is returned only after the confirmation, because a discarded event may have caused it.
-        let value = match decision.update(Purpose::Read).await {
+        let value = match decision.update(FoldPurpose::Read).await {
             Ok(()) => Ok(decision.members[0].value::<S>().clone()),
             Err(error) => Err(error),
         };
@@ -63,7 +63,7 @@ pub async fn read_state<S: Clone + Send + Sync + 'static>(
 
 /// Why a caller needs its states.
 #[derive(Clone, Copy)]
-enum Purpose {
+enum FoldPurpose {
     Decide,
     Read,
 }
@@ -92,7 +92,7 @@ impl<H: Host> Steps for FoldedDecision<'_, H> {
     }
 
     async fn prepare(&mut self) -> Result<(), DecideError> {
-        self.update(Purpose::Decide).await
+        self.update(FoldPurpose::Decide).await
     }
 
     fn end_rule(&mut self) {
@@ -135,12 +135,12 @@ impl<'a, H: Host> FoldedDecision<'a, H> {
     }
 
     /// Takes the turns, and brings all states to the same moment.
-    async fn update(&mut self, purpose: Purpose) -> Result<(), DecideError> {
+    async fn update(&mut self, purpose: FoldPurpose) -> Result<(), DecideError> {
         self.basis = Seen::after(Position::START);
         let written_end = self.preload().await?;
         let needs = match purpose {
-            Purpose::Decide => Needs::Accepted,
-            Purpose::Read => Needs::WrittenBefore(written_end),
+            FoldPurpose::Decide => Needs::Accepted,
+            FoldPurpose::Read => Needs::WrittenBefore(written_end),
         };
 
         loop {

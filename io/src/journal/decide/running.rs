@@ -25,13 +25,13 @@ crate::sync::thread_local! {
 
 /// Runs a rule. Decisions inside it take no turns, because they could be waiting for this rule.
 pub(crate) fn as_rule<R>(rule: impl FnOnce() -> R) -> R {
-    struct Restore(bool);
-    impl Drop for Restore {
+    struct RestoreRuleFlag(bool);
+    impl Drop for RestoreRuleFlag {
         fn drop(&mut self) {
             IS_IN_RULE.with(|flag| flag.set(self.0));
         }
     }
-    let _restore = Restore(IS_IN_RULE.with(|flag| flag.replace(true)));
+    let _restore = RestoreRuleFlag(IS_IN_RULE.with(|flag| flag.replace(true)));
     rule()
 }
 

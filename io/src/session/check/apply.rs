@@ -7,7 +7,7 @@ use bytes::Bytes;
 use strandline_core::session::{Audit, EventDigest, FIRST_EVENT, Origin, start_engine};
 use strandline_core::{Engine, Events, RecordFraming, ScanOptions, Seq, Verdict};
 
-use super::start::{CheckStart, Pieces};
+use super::start::{CheckStart, PieceCheck};
 use super::{ExecutionError, ReplayCheckError, SessionJournal, target};
 use crate::disk::Disk;
 use crate::session::{EVENTS, INPUT};
@@ -64,7 +64,7 @@ pub fn apply_commands<E: Engine>(
 pub fn check_snapshot<E: Engine>(disk: Arc<dyn Disk>) -> Result<(), ReplayCheckError<E::Error>> {
     let start = CheckStart::find(&disk)?;
     let Some(audit) = start.audit::<E>(&disk)? else {
-        start.origin::<E>(&disk, Pieces::MustMatch)?;
+        start.origin::<E>(&disk, PieceCheck::MustMatch)?;
         return Ok(());
     };
 
@@ -108,7 +108,7 @@ fn apply_from<E: Engine>(
     start: &CheckStart,
     mut visit: impl FnMut(&Applied<'_, E>) -> ControlFlow<()>,
 ) -> Result<(), ReplayCheckError<E::Error>> {
-    let Origin { restored, skipped } = start.origin::<E>(&disk, Pieces::MayDiffer)?;
+    let Origin { restored, skipped } = start.origin::<E>(&disk, PieceCheck::MayDiffer)?;
     let (mut engine, from) = match restored {
         Some((engine, position)) => (Some(engine), position.command.next()),
         None => (None, Seq::ZERO),

@@ -29,7 +29,7 @@ pub(super) struct CheckStart {
 
 /// Whether a restored engine must save the same pieces as its snapshot has.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Pieces {
+pub(super) enum PieceCheck {
     MustMatch,
     MayDiffer,
 }
@@ -59,7 +59,7 @@ impl CheckStart {
     pub(super) fn origin<E: Engine>(
         &self,
         disk: &Arc<dyn Disk>,
-        pieces: Pieces,
+        pieces: PieceCheck,
     ) -> Result<Origin<E>, ReplayCheckError<E::Error>> {
         let restored = match &self.snapshot {
             Some(snapshot) if !self.has_history => Some(restore(disk, snapshot, pieces)?),
@@ -78,7 +78,8 @@ impl CheckStart {
             return Ok(None);
         }
 
-        let restored = match catch_unwind(AssertUnwindSafe(|| restore(disk, snapshot, Pieces::MayDiffer))) {
+        let restored = match catch_unwind(AssertUnwindSafe(|| restore(disk, snapshot, PieceCheck::MayDiffer)))
+        {
             // Opening would start with the setup instead.
             Err(_)
             | Ok(Err(ReplayCheckError::Check(CheckError::Execution(ExecutionError::Restore { .. }))))
@@ -102,7 +103,7 @@ pub(super) fn find_start<E: Engine>(
     options: &CheckOptions,
 ) -> Result<Prepared<E>, ReplayCheckError<E::Error>> {
     let start = CheckStart::find(disk)?;
-    let pieces = if options.new_state_format { Pieces::MayDiffer } else { Pieces::MustMatch };
+    let pieces = if options.new_state_format { PieceCheck::MayDiffer } else { PieceCheck::MustMatch };
     let origin = start.origin(disk, pieces)?;
     Ok((origin, CheckScope { audit: start.audit(disk)?, provenance: start.provenance }))
 }
@@ -110,9 +111,9 @@ pub(super) fn find_start<E: Engine>(
 fn restore<E: Engine>(
     disk: &Arc<dyn Disk>,
     snapshot: &Snapshot,
-    pieces: Pieces,
+    pieces: PieceCheck,
 ) -> Result<(E, Position), ReplayCheckError<E::Error>> {
-    let mut restorer = Restorer::new(snapshot.clone())?.with_same_pieces(pieces == Pieces::MustMatch);
+    let mut restorer = Restorer::new(snapshot.clone())?.with_same_pieces(pieces == PieceCheck::MustMatch);
     read_state(disk, snapshot.pieces.start, |record, payload| {
         // A running session may have trimmed the first pieces meanwhile. `finish` reports that.
         let is_next = record == restorer.missing().start && record < snapshot.pieces.end;

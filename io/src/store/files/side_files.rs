@@ -116,7 +116,8 @@ impl Performer {
     /// Returns whether the file exists now.
     pub(crate) fn write_side_file(
         &self,
-        (segment, kind): (SegmentId, SideFile),
+        segment: SegmentId,
+        kind: SideFile,
         parts: &mut dyn Iterator<Item = Vec<u8>>,
     ) -> bool {
         let mut known = self.side_files.locked();

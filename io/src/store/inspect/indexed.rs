@@ -12,7 +12,7 @@ use strandline_core::{
 
 use super::reread::ATTEMPTS_MAX;
 use super::segment_reader::{SegmentReader, Target};
-use super::{InspectError, Inspection, Listed, Scanner};
+use super::{InspectError, Inspection, ScanInput, Scanner};
 use crate::disk::Disk;
 use crate::store::files::perform::Performer;
 
@@ -146,7 +146,7 @@ impl IndexedInspection {
     fn scan_rest(self, zeros: Zeros) -> Result<Self, InspectError> {
         let Self { inspection, is_continued, name, options } = self;
         let Inspection { view, report, survey: then, disk, target, .. } = inspection;
-        let Listed { warnings, mut survey, .. } = Listed::now(&*disk, &target)?;
+        let ScanInput { warnings, mut survey, .. } = ScanInput::now(&*disk, &target)?;
         if let Some((then, now)) = then.zip(survey.as_mut())
             && let Some(earlier) = EarlierScan::of(&view, &report, &then, now)
         {

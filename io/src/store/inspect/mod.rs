@@ -210,7 +210,8 @@ fn inspect_except<F: Framing>(
 
 /// Completes an inspection whose first scan the caller has already done. The result contains no warnings.
 pub(crate) fn inspect_after<F: Framing>(
-    (view, report): (View<F>, Report),
+    view: View<F>,
+    report: Report,
     disk: Arc<dyn Disk>,
     target: Target,
     options: ScanOptions,
@@ -264,13 +265,13 @@ fn detect_once(disk: &Arc<dyn Disk>, target: &Target) -> Result<Option<FramingKi
 }
 
 /// The files and the manifest with which a scan begins.
-struct Listed {
+struct ScanInput {
     listing: Listing,
     warnings: Vec<ListingWarning>,
     survey: Option<Survey>,
 }
 
-impl Listed {
+impl ScanInput {
     fn now(disk: &dyn Disk, target: &Target) -> Result<Self, InspectError> {
         let journal = if let Target::Journal(name) = target { Some(name) } else { None };
         // The records of a journal can be read without its manifest.
@@ -327,7 +328,7 @@ impl Scanner {
     }
 
     fn scan<F: Framing>(&mut self) -> Result<ScanResult<F>, InspectError> {
-        let Listed { listing, warnings, mut survey } = Listed::now(&*self.disk, &self.target)?;
+        let ScanInput { listing, warnings, mut survey } = ScanInput::now(&*self.disk, &self.target)?;
         let mut step = Scan::<F>::start(listing, self.options);
         let mut verify = self.options.verify;
         if let ScanStep::Read(request, scan) = &mut step

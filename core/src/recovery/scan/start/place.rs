@@ -2,7 +2,7 @@
 
 use super::StartPoint;
 use crate::files::Naming;
-use crate::recovery::scan::segment::{SegmentHead, read_head};
+use crate::recovery::scan::segment::{SegmentHead, ValidHead, read_head};
 use crate::{Framing, Layout, SegmentId, Seq};
 
 impl StartPoint {
@@ -11,21 +11,25 @@ impl StartPoint {
         Self { segment, offset, next, from: next, undone: Seq::ZERO }
     }
 
-    /// Returns the segment, the offset of a mark or 0, and the first record after it.
-    pub(crate) const fn place(&self) -> (SegmentId, u64, Seq) {
-        (self.segment, self.offset, self.next)
+    pub(crate) const fn segment(&self) -> SegmentId {
+        self.segment
+    }
+
+    /// Returns the offset of a frame, or 0 for the beginning of the segment.
+    pub(crate) const fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// Returns the first record after the offset.
+    pub(crate) const fn next_record(&self) -> Seq {
+        self.next
     }
 }
 
 impl Layout {
-    /// Checks the header and the first mark of a file. Returns its layout, its salt, its first record and the
-    /// offset of that record. `None` if they are incomplete or invalid.
-    pub(crate) fn of_head<F: Framing>(
-        head: &[u8],
-        segment: SegmentId,
-        naming: Naming,
-    ) -> Option<(Self, Option<u64>, Seq, u64)> {
+    /// Checks the header and the first mark of a file. Returns `None` if they are incomplete or invalid.
+    pub(crate) fn of_head<F: Framing>(head: &[u8], segment: SegmentId, naming: Naming) -> Option<ValidHead> {
         let Ok(SegmentHead::Valid(head)) = read_head::<F>(head, segment, naming, None) else { return None };
-        Some((head.layout, head.mark.map(|mark| mark.salt), head.first, head.records_at))
+        Some(head)
     }
 }
