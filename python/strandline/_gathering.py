@@ -68,7 +68,8 @@ class _Waiter:
     def find_line(self, previous: _Line[Any] | None) -> Any:
         """Returns an active line to join, or `None`. `previous` is the line of this call's last attempt."""
         if previous and previous.kept_turn:
-            # The call must stay with that turn, because the request of another line may be waiting for it.
+            # The server holds the turn for this retry. Another line may be waiting for that turn, so joining it would
+            # stall both. After `None`, the caller begins a new line, which takes over the turn.
             if previous.is_active() and not self.call.is_alone:
                 return previous
             return None
@@ -252,7 +253,8 @@ class _Relay:
     def run(self, waiter: _ThreadWaiter) -> Answer:
         answer = self.group.answer(waiter.call)
         with self._lock:
-            # After an interrupt in `accept`, the waiter is still current. `_stop` then discards all values.
+            # After an interrupt in `accept`, the waiter is still current. `_stop` then spoils all slots, so that no
+            # half-updated value is cached. The accepted events are still committed.
             if self._current is waiter:
                 self.group.accept(waiter.call, answer)
                 self._ask_next()
@@ -353,6 +355,7 @@ class ThreadLine(_Line[_ThreadWaiter]):
             waiter.forget()
             return False
         finally:
+            # After an interrupt or a timeout, this makes the worker skip the waiter. It is harmless after a success.
             waiter.abandon()
 
     def _start_worker(self) -> bool:

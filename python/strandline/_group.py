@@ -2,14 +2,16 @@
 
 A `Group` is one attempt for its calls. `_gathering.py` chooses these calls, and takes the group through three steps:
 
-1. `load` brings the states of all calls up to date. Calls on the same state share one `Slot`.
+1. `load` brings the states of all calls up to date, or *guesses* that the cached ones are, as is usual on a server.
+   Calls on the same state share one `Slot`, which holds its value for this attempt. The cache has an `Entry` instead.
 2. The rules run one after the other. `answer` runs a rule, and folds its events into the states. `accept` then adds
    that result to the group, so the next rule sees these events, although they are not stored yet.
 3. `commit` appends all events as one atomic batch, under the condition that no other writer has changed a state.
 
 For example, two calls want the last seat. The first rule returns an event. The second rule sees it, and refuses. If the
 append then fails, the seat may still be free. So an answer, even a refusal, becomes the `outcome` of its call only when
-all events that its rule saw are stored. A call that ends without an outcome needs another attempt, in a new group.
+all events that its rule saw are stored, and its states are known to have been current. A call that ends without an
+outcome needs another attempt, in a new group.
 
 Step 2 has two methods because `answer` runs the code of a caller, which can be slow or interrupted. It changes nothing
 on which an earlier answer depends, so the group can commit without it.
@@ -47,7 +49,8 @@ BYTES_MAX = 1 << 20
 class Attempts(NamedTuple):
     """What a call has learned from its earlier attempts."""
 
-    # The number of conflicts. Where no turn protects the call, as on a cluster, each counts less than 1.
+    # The weighted number of conflicts. One counts `1 / NODE_PATIENCE` if a node of a cluster may lack events, and 0 if
+    # the owner of a directory has no turns.
     conflicts: float = 0.0
     # In a directory, the duration of the slowest attempt. The next one asks for a turn that is long enough.
     slowest_seconds: float = 0.0
@@ -314,6 +317,7 @@ class Group(ABC, Generic[S]):
         if call.outcome is not None:
             return
         if self._is_stored or self._is_final_without_append(call):
+            # Without an exception, the outcome stays `None`. The late events are discarded, and the rule runs again.
             call.outcome = answer.refusal
 
     def _is_final_without_append(self, call: Call) -> bool:

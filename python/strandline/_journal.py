@@ -48,7 +48,7 @@ def open(
     verify: Literal["all", "tail", "quick"] | None = None,
     index_cache_bytes: int | None = None,
 ) -> Journal:
-    """Opens the journal in a directory, on a server, or on a cluster. ThreadLine, tasks and forks can share the result.
+    """Opens the journal in a directory, on a server, or on a cluster. Threads, tasks and forks can share the result.
 
     **A directory** and its journal `name` are created if they are missing. In a directory that has other journals, the
     first append creates it. On Unix, other Python processes can use it too, unless `shared` is false. A call waits up

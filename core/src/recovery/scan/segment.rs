@@ -349,7 +349,7 @@ impl SegmentWalk {
         Walked::Bad(BadFrame { offset: self.position, len: None, cut_short: true, checksum_right: false })
     }
 
-    /// Reports that the next frame has a wrong checksum. `len` is `None` if even its length is invalid.
+    /// Reports that the next frame is corrupt. `len` is `None` if even its length is invalid.
     fn corrupt(&self, len: Option<usize>) -> Walked {
         let len = len.map(|len| len as u64);
         Walked::Bad(BadFrame { offset: self.position, len, cut_short: false, checksum_right: false })

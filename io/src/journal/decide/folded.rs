@@ -79,7 +79,8 @@ enum Until {
 struct FoldedDecision<'a, H: Host> {
     members: Vec<Member>,
     turn: CallerTurn<'a, H>,
-    /// The state with the newest event on which the answer of this attempt depends.
+    /// The `Seen` of the state with the newest event. An answer that appends nothing waits only for that event, because
+    /// events are acknowledged in order.
     basis: Seen,
     defeats: Defeats,
 }

@@ -186,6 +186,7 @@ impl LoadedDecision<'_> {
         let Performed { result, waited } = alone.await?;
         let is_accepted = matches!(result, Some(Ok(_)));
         if !is_accepted {
+            // From now on, take the turns of the queried entities that these events change, also for the next load.
             caller.add_changed(query, drafts);
         }
         match result {

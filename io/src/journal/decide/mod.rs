@@ -7,6 +7,8 @@
 //! - A *rule* is the program's function from states to new events. It can also return no events, or an error.
 //! - An event is first *accepted* in memory, then *written*, and then *durable*. The sync policy chooses which of the
 //!   last two counts as *acknowledged*. On a full disk, a *rollback* discards the events that are not written.
+//! - An *entity* is named by the tags of one item of a query, or else by a source, or else by a type. So queries for
+//!   different types with the tag `account:7` have the same entity.
 //! - A *turn* makes other decisions on the same entity wait. It only saves wasted attempts, and it expires. No result
 //!   depends on it, because the append checks the states in any case.
 //!
@@ -31,6 +33,9 @@
 //! 1. Caller A sells the last ticket. Its event is accepted.
 //! 2. Caller B folds that event, and its rule answers "sold out".
 //! 3. The disk is full, and A's event is rolled back. B's answer is now wrong, so B must not have returned it.
+//!
+//! After a rollback, step 2 leaves out unwritten events until the journal writes an event again. Otherwise, each failed
+//! append would invalidate the cached states.
 //!
 //! `read_state` uses steps 1, 2 and 5. It folds only written events, and waits until they are durable. `decide` has no
 //! states and no cache. It passes the durable events themselves to its rule, and appends with a condition.

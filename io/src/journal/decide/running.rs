@@ -152,6 +152,7 @@ impl Host for Running<'_> {
         let shared = self.journal.shared();
         let mut wakes = Wakes::default();
         let now = shared.clock.monotonic();
+        // Unlike `Mutex::try_lock`, this waits for the lock. A forked process gets an error instead of waiting.
         let mut state = shared.try_lock()?;
         let (core, turns) = state.core_and_turns()?;
         core.index_unwritten();

@@ -27,7 +27,7 @@ pub(crate) trait Steps {
     /// rule must run again.
     async fn settle(&mut self) -> Result<Option<Position>, Self::Error>;
 
-    /// Fails if other writers have been faster too often.
+    /// Fails if other writers have been faster too often. On a journal, all defeats during one commit count as one.
     async fn note_defeat(&mut self) -> Result<(), Self::Error>;
 }
 

@@ -44,6 +44,7 @@ impl CopyAttempt<'_> {
     pub(super) fn run(&self, from: &Arc<dyn Disk>) -> Result<StagedCopy, BackupError> {
         let Self { request, to, .. } = *self;
         to.staging().clear().map_err(to.failed())?;
+        // See the original as a writer would after opening it, for example with an interrupted switch finished.
         let from = as_opened(Arc::clone(from))?;
         let names = self.journals_to_copy(&*from)?;
 

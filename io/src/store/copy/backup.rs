@@ -18,6 +18,9 @@
 //!
 //! Steps 2 to 5 are one [attempt](super::attempt), which does not change the earlier backup. The copy takes no
 //! lock on the original, so a writer can make an attempt fail. The attempt is then repeated.
+//!
+//! Opaque records have no times, so no moment can cut their journal. If it changes meanwhile, and the order of
+//! the scans does not keep it consistent with the others, the backup only [warns](super::opaque).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -196,11 +199,12 @@ impl CopyRequest {
     ///
     /// # Errors
     /// Returns a [`BackupError`] if the copy would lose records or not open. An earlier backup is then
-    /// unchanged.
+    /// unchanged. After [`BackupError::Name`], the switch may be stored, so the destination has either the
+    /// earlier copy or the new one.
     pub fn run(&self, from: &Arc<dyn Disk>, to: &Destination) -> Result<CopyOutcome, BackupError> {
         let prepared = to.begin()?;
         // A restore replaces only the journals that an interrupted copy has left.
-        let may_replace = self.is_backup() || prepared.was_interrupted;
+        let may_replace = self.is_backup() || prepared.is_replaceable;
         if !may_replace && let Some(journal) = prepared.journals.first() {
             return Err(BackupError::Exists { path: to.path.clone(), journal: journal.clone() });
         }
@@ -240,7 +244,8 @@ impl CopyRequest {
         attempt: &CopyAttempt<'_>,
     ) -> Result<StagedCopy, BackupError> {
         let mut attempts = 0;
-        // The closure returns `Err` to request another attempt, and wraps a final result in `Ok`.
+        // The closure returns `Err` to request another attempt, and wraps a final result in `Ok`. `reread` gives
+        // up after `TRIES` failures that no change of the directory explains, or after `ATTEMPTS_MAX` in all.
         let last = reread(&**from, || {
             attempts += 1;
             let mut from = Arc::clone(from);

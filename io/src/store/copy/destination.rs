@@ -34,8 +34,10 @@ pub struct Destination {
 pub(super) struct PreparedDestination {
     /// The journals that have segments.
     pub(super) journals: Vec<JournalName>,
-    /// Whether an earlier copy was interrupted while it renamed its files.
-    pub(super) was_interrupted: bool,
+    /// Whether a restore or a salvage may replace these journals: a copy into an empty directory was
+    /// interrupted in its switch, or a release without switches has left [`names::INTERRUPTED`]. The
+    /// interrupted switch of an update does not count.
+    pub(super) is_replaceable: bool,
     /// Whether this copy has marked the directory as incomplete.
     has_marked: bool,
 }
@@ -108,22 +110,23 @@ impl Destination {
 
     /// Completes an interrupted switch, and marks a directory without journals as incomplete.
     pub(super) fn begin(&self) -> Result<PreparedDestination, BackupError> {
-        let has_switched = finish_switch(&*self.disk)?;
+        let was_filling = finish_switch(&*self.disk)?;
         let mut prepared = self.prepare()?;
-        prepared.was_interrupted |= has_switched;
+        prepared.is_replaceable |= was_filling;
         Ok(prepared)
     }
 
-    /// Works like [`begin`](Self::begin), but `was_interrupted` states that the journals are a new copy that
-    /// no program has used. They stay until the next switch, and so does the proof that they are unused.
-    pub(super) fn begin_again(&self) -> Result<PreparedDestination, BackupError> {
+    /// Works like [`begin`](Self::begin) for a salvage, which may replace only an interrupted copy that is no
+    /// backup and that no program has used. `is_replaceable` states that. The proof is the stored switch, which
+    /// a writer would have removed. So this leaves a switch in place, in case this salvage fails too.
+    pub(super) fn begin_salvage(&self) -> Result<PreparedDestination, BackupError> {
         let entries = entries(&*self.disk).map_err(self.failed())?;
         let files = entries.iter().map(|entry| &*entry.name);
         let Some(switch) = pending_switch(&*self.disk)?.filter(|switch| switch.may_be_repeated(files)) else {
-            return Ok(PreparedDestination { was_interrupted: false, ..self.begin()? });
+            return Ok(PreparedDestination { is_replaceable: false, ..self.begin()? });
         };
         finish_unused(&*self.disk, &switch).map_err(self.failed())?;
-        Ok(PreparedDestination { was_interrupted: true, ..self.prepare()? })
+        Ok(PreparedDestination { is_replaceable: true, ..self.prepare()? })
     }
 
     fn prepare(&self) -> Result<PreparedDestination, BackupError> {
@@ -146,7 +149,7 @@ impl Destination {
         sync_directory(&*self.disk).map_err(self.failed())?;
         Ok(PreparedDestination {
             journals,
-            was_interrupted: has(names::INTERRUPTED),
+            is_replaceable: has(names::INTERRUPTED),
             has_marked: marks || self.is_new,
         })
     }

@@ -154,10 +154,10 @@ impl SalvageSource {
         config: &Config,
         notes: Notes<'_>,
     ) -> Result<Vec<Fault>, BackupError> {
-        let found = to.begin_again()?;
+        let found = to.begin_salvage()?;
         let earlier = as_opened(Arc::clone(&to.disk))?;
         let is_replaced = |journal| {
-            found.was_interrupted
+            found.is_replaceable
                 && self.journals.iter().any(|(name, _)| name == journal)
                 && survey(&earlier, journal, ScanOptions::default(), 1)
                     .is_ok_and(|(survey, _)| survey.ends_as_stated())

@@ -86,6 +86,8 @@ impl Stage<'_> {
         source: &mut Inspection<F>,
         plan: &mut CopyPlan,
     ) -> Result<StagedJournal, BackupError> {
+        // The scan is over, so further reads need not pass through `Alongside`. The view must include trimmed
+        // records, because the files that are compared still contain them.
         source.disk = Arc::clone(&self.from);
         source.view = source.view.clone().with_trimmed();
         let name = &survey.name;
@@ -231,6 +233,7 @@ impl Stage<'_> {
                 }
             }
 
+            // This is the fate of the backup's copies, if any. `Remove` lets the original's file replace them.
             let fate = ours.fate_of(&copies);
             if fate == Fate::Remove {
                 bytes += copy_file(&**from, &kept, len, &[], &self.to.staging()).map_err(not_copied)?;
