@@ -46,7 +46,8 @@ fn has_anchor(page: &Path, name: &str) -> bool {
 fn relative_links(text: &str) -> impl Iterator<Item = &str> {
     let inline = text.split("](").skip(1).filter_map(|rest| rest.split([')', ' ']).next());
     let defined = text.lines().filter_map(|line| Some(line.strip_prefix('[')?.split_once("]: ")?.1));
-    inline.chain(defined).filter(|target| !target.contains(':'))
+    let has_scheme = |target: &str| target.split_once(':').is_some_and(|(scheme, _)| !scheme.contains('/'));
+    inline.chain(defined).filter(move |target| !has_scheme(target))
 }
 
 fn resolves(page: &Path, link: &str) -> bool {
