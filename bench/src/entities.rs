@@ -25,6 +25,14 @@ const GROUPS: u32 = 1_000;
 const LONG: u32 = u32::MAX;
 const LONG_EVENTS: usize = 10_000;
 
+const CONTENDERS: [(&str, Kind); 5] = [
+    ("Strandline", Kind::LargeCache),
+    ("Strandline, default cache", Kind::Quick),
+    ("Strandline, no cache of events", Kind::Tail),
+    ("Tephra", Kind::Tephra),
+    ("SQLite", Kind::Sqlite),
+];
+
 /// An event: its entity, and its group.
 type Fact = (u32, u32);
 /// Measures one round on the store, which has these events.
@@ -45,13 +53,12 @@ pub fn rows() -> Vec<Row> {
     for (size, events) in [("100k", 100_000), ("10M", 10_000_000)] {
         let facts = Rc::new(std::cell::LazyCell::new(move || facts(events)));
         for by_tag in [false, true] {
-            let stores = [Kind::Strandline, Kind::Tephra, Kind::Sqlite];
-            let stores = stores.map(|kind| Rc::new((Setup { kind, by_tag }, OnceCell::new())));
+            let stores = CONTENDERS.map(|(_, kind)| Rc::new((Setup { kind, by_tag }, OnceCell::new())));
             for (name, unit, _, work) in works.into_iter().filter(|(_, _, by_source, _)| by_tag || *by_source)
             {
                 let by = if by_tag { "tag" } else { "source" };
                 let mut row = Row::new(format!("{size} events by {by}: {name}"), unit);
-                for (contender, store) in ["Strandline", "Tephra", "SQLite"].into_iter().zip(&stores) {
+                for ((contender, _), store) in CONTENDERS.into_iter().zip(&stores) {
                     let (store, facts) = (Rc::clone(store), Rc::clone(&facts));
                     row = row.with(contender, move |_| {
                         let filled = Filled::once(&store, &facts)?;

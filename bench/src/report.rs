@@ -51,6 +51,8 @@ impl Summary {
         };
         let mut others: Vec<_> = (1..samples.len()).collect();
         others.sort_by(|one, other| figures(*other).rate.median.total_cmp(&figures(*one).rate.median));
+        // Strandline with other settings does not count as another store.
+        others.sort_by_key(|at| row.contenders[*at].0.starts_with("Strandline"));
         let ratios = samples[0].iter().zip(&samples[others[0]]).map(|(ours, best)| ours.rate / best.rate);
         let ratio = Spread::of(ratios).expect("there are rounds");
         Self {

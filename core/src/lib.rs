@@ -109,7 +109,8 @@ pub mod side {
         Identify, Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable,
     };
     pub use crate::index::{
-        Fingerprint, IndexFile, IndexFileId, IndexNeed, IndexedPrefix, SideFile, StoredIndex, TierLoad, large,
+        EventCache, Fingerprint, IndexFile, IndexFileId, IndexNeed, IndexedPrefix, SideFile, StoredIndex,
+        TierLoad, large,
     };
 }
 

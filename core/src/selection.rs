@@ -13,7 +13,7 @@ use bytes::{Buf as _, Bytes};
 
 use crate::framing::{Frame, Front, front};
 use crate::index::missing::Absence;
-use crate::index::{Hit, IndexNeed, ReadSpan, Search};
+use crate::index::{EventCache, Hit, IndexNeed, ReadSpan, Search};
 use crate::{
     EventFraming, History, IoFailure, Layout, OPEN_END, Position, Query, ReadError, ReadRequest, SegmentId,
     Seq, Trims, View,
@@ -22,6 +22,9 @@ use crate::{
 /// The number of events in the first plan. Each later plan has four times as many, up to the maximum. The first
 /// plan of the newest events has only one, because most callers need no more.
 const PLAN_EVENTS: Range<usize> = 16..2_048;
+/// The number of events that are looked up in the cache at once. A read of more events is cheap for each of them, so
+/// it bypasses the cache.
+const CACHED_EVENTS: usize = 16;
 
 /// The end from which a selection takes its next event.
 #[doc(hidden)]
@@ -110,13 +113,23 @@ struct Planned {
     frame: Option<Bytes>,
     /// Whether the buffer of the frame may contain events that do not match.
     is_sparse: bool,
+    /// Whether the cache was asked for the event, and did not have it.
+    is_missed: bool,
 }
 
 impl Planned {
     fn new(hit: Hit<'_>, view: &View<EventFraming>) -> Self {
         let Hit { seq, segment, bytes } = hit;
         let frame = view.frame_in_memory(seq);
-        Self { seq, segment: segment.id(), layout: segment.layout(), bytes, frame, is_sparse: true }
+        Self {
+            seq,
+            segment: segment.id(),
+            layout: segment.layout(),
+            bytes,
+            frame,
+            is_sparse: true,
+            is_missed: false,
+        }
     }
 
     /// Takes the frame, if it is read. A sparse one is copied, so that a caller who keeps it does not keep the events
@@ -327,6 +340,44 @@ impl SelectionCursor {
         let offset = first.bytes.start.min(last.bytes.start);
         let len = usize::try_from(first.bytes.end.max(last.bytes.end) - offset).unwrap_or(usize::MAX);
         Some((ReadRequest { segment: first.segment, offset, len }, count))
+    }
+
+    /// Takes the next events from a cache, after a [`SelectionStep::Read`]. Returns whether the cache had any. The caller
+    /// must then poll again instead of reading.
+    pub fn take_cached(&mut self, end: SelectionEnd, cache: &EventCache) -> bool {
+        let (own, _) = self.plans(end);
+        if own.front().is_none_or(|next| next.is_missed) {
+            return false;
+        }
+        if self.next_read(end).is_some_and(|(_, count)| count > CACHED_EVENTS) {
+            return false;
+        }
+
+        // All lookups come before the copies, so that the processor waits for their memory only once.
+        let (own, _) = self.plans(end);
+        let mut found = [None; CACHED_EVENTS];
+        for (event, frame) in own.iter_mut().zip(&mut found) {
+            if event.frame.is_none() {
+                *frame = cache.get(event.seq);
+                event.is_missed = frame.is_none();
+            }
+        }
+        for (event, frame) in own.iter_mut().zip(found) {
+            if let Some(frame) = frame {
+                event.frame = Some(Bytes::copy_from_slice(frame));
+                event.is_sparse = false;
+            }
+        }
+        found.iter().any(Option::is_some)
+    }
+
+    /// Offers a cache the events that it has missed. Call this after [`handle_read`](Self::handle_read).
+    pub fn offer_read(&mut self, end: SelectionEnd, cache: &mut EventCache) {
+        let (own, _) = self.plans(end);
+        for event in own.iter().take_while(|event| event.is_missed) {
+            let Some(frame) = &event.frame else { return };
+            cache.offer(event.seq, frame);
+        }
     }
 
     /// Takes the result of a [`SelectionStep::Read`] at this end. If it failed, the next plan returns the error.

@@ -28,10 +28,12 @@ pub trait Store: Sync {
 
 #[derive(Clone, Copy)]
 pub enum Kind {
-    /// With the whole index in memory.
-    Strandline,
     /// Strandline as `EventStore::open` opens it.
     Quick,
+    /// The same with as much cache as SQLite.
+    LargeCache,
+    /// Strandline with the whole index in memory, and without a cache of events.
+    Tail,
     Tephra,
     Sqlite,
 }
@@ -46,16 +48,19 @@ pub struct Setup {
 impl Setup {
     pub fn open(self, path: &Path) -> Result<Box<dyn Store>> {
         Ok(match self.kind {
-            Kind::Strandline => {
+            Kind::Tail => {
                 let config = Config { index_events: true, verify: Verify::Tail, ..Config::default() };
                 Box::new(Ours(
                     EventJournal::open_with(&Directory::open(path)?, "events", config)?.0,
                     self.by_tag,
                 ))
             }
-            Kind::Quick => {
-                let journal = EventStore::open(path)?.journal().cloned();
-                Box::new(Ours(journal.expect("a directory has a journal"), self.by_tag))
+            Kind::Quick | Kind::LargeCache => {
+                let journal = EventStore::open(path)?.journal().cloned().expect("a directory has a journal");
+                if let Kind::LargeCache = self.kind {
+                    journal.set_index_cache_bytes(256 << 20);
+                }
+                Box::new(Ours(journal, self.by_tag))
             }
             Kind::Tephra => {
                 // The size of segments is the one of its README.

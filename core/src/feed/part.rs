@@ -105,6 +105,11 @@ impl Part {
         self.cursor.plan(Oldest, view)
     }
 
+    /// Returns the selection that has asked for a [`PartStep::Read`].
+    pub(crate) const fn selection(&mut self) -> &mut SelectionCursor {
+        &mut self.cursor
+    }
+
     /// Takes the result of a [`PartStep::Read`].
     pub fn handle_read(&mut self, answer: Result<Bytes, IoFailure>) {
         self.cursor.handle_read(Oldest, answer);

@@ -13,6 +13,9 @@ use crate::{Framing, ReadRequest};
 /// An index stays in memory after this many rebuilds. Otherwise, a search on a failing disk would never end.
 const REBUILDS_MAX: u8 = 2;
 
+/// The most useful tier is first.
+const TIERS: [Tier; 3] = [Tier::Filters, Tier::Offsets, Tier::Lists];
+
 /// Reads one tier of an index file into memory. It needs no access to the journal.
 #[derive(Debug)]
 pub struct TierLoad {
@@ -53,7 +56,7 @@ impl<F: Framing> View<F> {
         self.release_indexes();
         let mut room = bytes_max;
         let mut next = None;
-        for tier in [Tier::Filters, Tier::Offsets, Tier::Lists] {
+        for tier in TIERS {
             for file in self.segments.iter_mut().rev().filter_map(|segment| segment.file.as_mut()) {
                 let range = file.range(tier);
                 if range.len() <= room {
@@ -68,6 +71,13 @@ impl<F: Framing> View<F> {
             }
         }
         next
+    }
+
+    /// Returns the memory that the tiers of all index files need.
+    #[must_use]
+    pub fn index_file_bytes(&self) -> usize {
+        let files = self.segments.iter().filter_map(|segment| segment.file.as_ref());
+        files.flat_map(|file| TIERS.map(|tier| file.range(tier).len())).fold(0, usize::saturating_add)
     }
 
     /// Returns a clone that a program can keep without keeping the indexes of later segments in memory.

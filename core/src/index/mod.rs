@@ -4,6 +4,7 @@ mod batches;
 mod blocks;
 mod build;
 mod column;
+mod event_cache;
 mod events;
 mod file;
 pub(crate) mod identities;
@@ -32,6 +33,7 @@ use crate::{Framing, Layout, SegmentId, Seq};
 
 use batches::Batches;
 pub use build::IndexBuilder;
+pub use event_cache::EventCache;
 pub use events::EventPlace;
 pub(crate) use events::{EventIndex, Place};
 pub use file::{IndexFile, IndexFileId};

@@ -29,6 +29,21 @@ pub trait Source {
     /// Reads bytes of a segment. `None` if this thread must not wait for the disk.
     fn read(&mut self, request: ReadRequest) -> Option<Result<Bytes, IoFailure>>;
 
+    /// Serves a [`SelectionStep::Read`]. The default is for a journal without a cache.
+    ///
+    /// # Errors
+    /// Fails if this thread must not wait for the disk.
+    fn read_for(
+        &mut self,
+        selection: &mut SelectionCursor,
+        end: SelectionEnd,
+        request: ReadRequest,
+    ) -> Result<(), Stop> {
+        let bytes = self.read(request).ok_or(Stop::NeedsDisk)?;
+        selection.handle_read(end, bytes);
+        Ok(())
+    }
+
     /// Does what the search of an index file needs. The default is for a journal whose index is in memory.
     ///
     /// # Errors
@@ -343,8 +358,7 @@ impl<S: Source> Lookup<'_, S> {
             match part.poll(self.bytes_left) {
                 PartStep::Plan => self.source.with_view(|view| part.plan(view))?,
                 PartStep::Read(request) => {
-                    let bytes = self.source.read(request).ok_or(Stop::NeedsDisk)?;
-                    part.handle_read(bytes);
+                    self.source.read_for(part.selection(), SelectionEnd::Oldest, request)?;
                 }
                 PartStep::Index(need) => part.handle_index(&self.source.serve_index(need)?),
                 PartStep::Done => break,
@@ -399,10 +413,7 @@ impl<S: Source> Lookup<'_, S> {
             match selection.poll(side) {
                 SelectionStep::Event(frame) => return Ok(Some(frame)),
                 SelectionStep::Plan => self.source.with_view(|view| selection.plan(side, view))?,
-                SelectionStep::Read(request) => {
-                    let bytes = self.source.read(request).ok_or(Stop::NeedsDisk)?;
-                    selection.handle_read(side, bytes);
-                }
+                SelectionStep::Read(request) => self.source.read_for(selection, side, request)?,
                 SelectionStep::Index(need) => selection.handle_index(&self.source.serve_index(need)?),
                 SelectionStep::End => return Ok(None),
             }

@@ -1,38 +1,18 @@
 //! The index of events, which conditions and selections need. A missing one is built on first use.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use strandline_core::side::{IndexNeed, TierLoad};
-use strandline_core::{
-    Condition, Config, EventFraming, IndexBuilder, ReadError, ReadRequest, Seq, Verify, View,
-};
+use strandline_core::side::IndexNeed;
+use strandline_core::{Condition, EventFraming, IndexBuilder, ReadError, ReadRequest, Seq, View};
 
 use crate::journal::EventJournal;
 use crate::journal::error::AppendError;
 use crate::journal::read::reader::forked;
 use crate::journal::shared::Shared;
-use crate::journal::side_files::{ask, load_tier, serve_index};
+use crate::journal::side_files::serve_index;
 use crate::poisoned::Poisoned;
 use crate::sync::Locked as _;
-
-/// The default of [`EventJournal::set_index_cache_bytes`].
-const INDEX_CACHE_BYTES: usize = 24 << 20;
-
-/// The budget of a journal that searches its index in files.
-pub(crate) struct IndexMemory {
-    bytes_max: AtomicUsize,
-    /// The number of reads that searches have made.
-    reads: AtomicU64,
-}
-
-impl IndexMemory {
-    pub(crate) fn of(config: &Config) -> Option<Self> {
-        let new = Self { bytes_max: AtomicUsize::new(INDEX_CACHE_BYTES), reads: AtomicU64::new(0) };
-        (config.verify == Verify::Quick).then_some(new)
-    }
-}
 
 /// The result of searching the sealed segments for a condition. Keep it until the journal has checked the condition.
 #[derive(Default)]
@@ -44,16 +24,6 @@ pub(super) struct Searched {
 }
 
 impl EventJournal {
-    /// Sets how many bytes of its index files the journal may keep in memory. The default is 24 MiB. A larger cache
-    /// makes the loads of a large store faster. Without [`Verify::Quick`], the whole index is in memory anyway.
-    pub fn set_index_cache_bytes(&self, bytes: usize) {
-        let shared = self.shared();
-        if let Some(memory) = &shared.index_memory {
-            memory.bytes_max.store(bytes, Ordering::Relaxed);
-            ask(&**shared, |core| core.plan_index_memory(bytes));
-        }
-    }
-
     /// Builds a missing index, and searches the sealed segments for a condition without the lock.
     pub(super) fn search_sealed(&self, condition: Option<&Condition>) -> Result<Searched, AppendError> {
         let Some(condition) = condition else { return Ok(Searched::default()) };
@@ -133,20 +103,6 @@ impl Shared<EventFraming> {
         drop(turn);
         self.tend_indexes();
         answer
-    }
-
-    /// Reads bytes of an index file. Now and then, it also loads more of the index into memory.
-    fn read_index_blocks(&self, request: ReadRequest) -> Bytes {
-        let bytes = self.performer.read_index_blocks(request);
-        let Some(memory) = &self.index_memory else { return bytes };
-        let reads = memory.reads.fetch_add(1, Ordering::Relaxed) + 1;
-        if reads.is_multiple_of(TierLoad::AFTER_READS)
-            && let Err(rebuild) = load_tier(self, memory.bytes_max.load(Ordering::Relaxed))
-        {
-            // Only a search that needs the bad blocks has to fail.
-            _ = self.serve_index(rebuild);
-        }
-        bytes
     }
 
     /// Indexes one segment after the other. After an error, the next call continues with the same segment.

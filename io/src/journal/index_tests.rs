@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::disk::{Disk, DiskFile, DiskLayer};
 use crate::event_store::remote::link::block_on;
-use crate::{AppendError, Directory, EventJournal, EventStore, States, StdDisk, StoreError};
+use crate::{AppendError, Directory, EventJournal, EventStore, OwnedEvent, States, StdDisk, StoreError};
 
 const ACCOUNTS: u64 = 500;
 /// These events fill two segments, and more than 1 MiB of a third one.
@@ -247,6 +247,44 @@ fn a_busy_store_loads_its_index_only_as_far_as_the_cache_allows() {
     assert_eq!(bytes_of_warm_search(), 0);
     journal.set_index_cache_bytes(0);
     assert!(bytes_of_warm_search() >= 3 * 512);
+}
+
+/// Loads an account until the caches are warm. Returns the bytes that the last load has read.
+fn bytes_of_warm_load(bank: &Bank, load: impl Fn() -> Vec<OwnedEvent>) -> u64 {
+    let expected: Vec<_> = (0..EVENTS / ACCOUNTS).map(|round| event(7 + round * ACCOUNTS)).collect();
+    for _ in 0..3_000 {
+        bank.take_bytes_read();
+        let events = load();
+        let payloads = events.iter().map(OwnedEvent::payload);
+        assert!(payloads.eq(expected.iter().map(|event| event.as_draft().payload)));
+    }
+    bank.take_bytes_read()
+}
+
+#[test]
+fn events_get_only_the_part_of_the_cache_that_the_index_leaves() {
+    let bank = Bank::new();
+    let store = bank.open();
+    let journal = store.journal().unwrap();
+    let select = || store.select(account()).map(Result::unwrap).collect();
+    assert_eq!(bytes_of_warm_load(&bank, select), 0);
+
+    // This leaves room for four of the ten events, which have a little more than 1,000 bytes.
+    journal.set_index_cache_bytes(journal.view().index_file_bytes() + 5_000);
+    assert!(bytes_of_warm_load(&bank, select) > 6_000);
+}
+
+#[test]
+fn cached_events_do_not_hide_a_trim() {
+    let bank = Bank::new();
+    let store = bank.open();
+    let journal = store.journal().unwrap();
+    let select = || journal.matching(account()).map(Result::unwrap).collect();
+    assert_eq!(bytes_of_warm_load(&bank, select), 0);
+
+    journal.trim(Seq::new(101)).unwrap();
+    assert!(matches!(store.select(account()).load(), Err(StoreError::MissingEvents { .. })));
+    assert_eq!(journal.matching(account()).skip_trimmed().count(), 9);
 }
 
 #[test]

@@ -11,6 +11,7 @@ pub(crate) mod read;
 mod maintain;
 
 pub(crate) mod backup;
+mod cache;
 pub(crate) mod changes;
 pub(crate) mod commit;
 pub(crate) mod error;

@@ -14,11 +14,11 @@ use strandline_core::{
 };
 
 use crate::clock::Clock;
+use crate::journal::cache::IndexMemory;
 use crate::journal::commit::{CommitCounter, Commits, Outcome, SharedOutcome};
 use crate::journal::decide::running::Deciders;
 use crate::journal::error::AppendError;
 use crate::journal::housekeeping::{Housekeeping, SparePlan};
-use crate::journal::index::IndexMemory;
 use crate::journal::side_files::IndexFiles;
 use crate::poisoned::Poisoned;
 use crate::store::files::directory::Lease;

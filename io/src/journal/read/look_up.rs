@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use strandline_core::remote::{Cause, Failure, Found, Place, Request, Source, Stop, look_up};
 use strandline_core::side::IndexNeed;
-use strandline_core::{EventFraming, History, IoFailure, ReadError, ReadRequest, Seq, View};
+use strandline_core::{
+    EventFraming, History, IoFailure, ReadError, ReadRequest, SelectionCursor, SelectionEnd, Seq, View,
+};
 
 use crate::journal::EventJournal;
 use crate::journal::shared::Shared;
@@ -37,6 +39,22 @@ impl Source for OpenJournal<'_> {
 
     fn read(&mut self, request: ReadRequest) -> Option<Result<Bytes, IoFailure>> {
         self.may_block.then(|| self.shared.performer.read_shared(request, &mut self.file))
+    }
+
+    fn read_for(
+        &mut self,
+        selection: &mut SelectionCursor,
+        end: SelectionEnd,
+        request: ReadRequest,
+    ) -> Result<(), Stop> {
+        if self.shared.take_cached(selection, end) {
+            return Ok(());
+        }
+        if !self.may_block {
+            return Err(Stop::NeedsDisk);
+        }
+        self.shared.read_selected(selection, end, request, &mut self.file);
+        Ok(())
     }
 
     fn serve_index(&mut self, need: IndexNeed) -> Result<Bytes, Stop> {

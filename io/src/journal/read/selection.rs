@@ -212,7 +212,9 @@ impl Selection {
                 }
                 SelectionStep::Plan => self.plan(end)?,
                 SelectionStep::Read(request) => {
-                    self.cursor.handle_read(end, self.shared.performer.read_shared(request, &mut self.file));
+                    if !self.shared.take_cached(&mut self.cursor, end) {
+                        self.shared.read_selected(&mut self.cursor, end, request, &mut self.file);
+                    }
                 }
                 SelectionStep::Index(need) => self.cursor.handle_index(&self.shared.serve_index(need)?),
                 SelectionStep::End => return Ok(None),

@@ -1,0 +1,120 @@
+//! The memory of a journal that searches its index in files. The index comes first, and events get the rest.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{PoisonError, RwLock};
+
+use bytes::Bytes;
+use strandline_core::side::{EventCache, TierLoad};
+use strandline_core::{Config, EventFraming, ReadRequest, SelectionCursor, SelectionEnd, Verify};
+
+use crate::journal::EventJournal;
+use crate::journal::shared::Shared;
+use crate::journal::side_files::{ask, load_tier};
+use crate::store::files::read_files::LastFile;
+
+/// The default of [`EventJournal::set_index_cache_bytes`].
+const CACHE_BYTES: usize = 24 << 20;
+
+/// The budget, and the cached events. The cached parts of the index are in the journal's view.
+pub(crate) struct IndexMemory {
+    bytes_max: AtomicUsize,
+    index_reads: ReadCounter,
+    event_reads: ReadCounter,
+    /// A selection never waits for this lock, because it can read the file instead.
+    events: RwLock<EventCache>,
+}
+
+impl IndexMemory {
+    pub(crate) fn of(config: &Config) -> Option<Self> {
+        (config.verify == Verify::Quick).then(|| Self {
+            bytes_max: AtomicUsize::new(CACHE_BYTES),
+            index_reads: ReadCounter::default(),
+            event_reads: ReadCounter::default(),
+            events: RwLock::default(),
+        })
+    }
+}
+
+/// Lets the cache grow only after many reads, so that a short program caches nothing.
+#[derive(Default)]
+struct ReadCounter(AtomicU64);
+
+impl ReadCounter {
+    /// Counts a read, and returns whether it is time to plan the memory again.
+    fn count(&self) -> bool {
+        let reads = self.0.fetch_add(1, Ordering::Relaxed) + 1;
+        reads.is_multiple_of(TierLoad::AFTER_READS)
+    }
+}
+
+impl EventJournal {
+    /// Sets how many bytes of its index files the journal may keep in memory. If the files are smaller, the rest
+    /// holds events that were loaded and verified. The default is 24 MiB. A larger cache makes the loads of a large
+    /// store faster.
+    ///
+    /// This has an effect only with [`Verify::Quick`]. Otherwise, the whole index is in memory, and loads read the files.
+    pub fn set_index_cache_bytes(&self, bytes: usize) {
+        let shared = self.shared();
+        if let Some(memory) = &shared.index_memory {
+            memory.bytes_max.store(bytes, Ordering::Relaxed);
+            ask(&**shared, |core| core.plan_index_memory(bytes));
+            shared.limit_cached_events(memory);
+        }
+    }
+}
+
+impl Shared<EventFraming> {
+    /// Reads bytes of an index file. Now and then, it also loads more of the index into memory.
+    pub(super) fn read_index_blocks(&self, request: ReadRequest) -> Bytes {
+        let bytes = self.performer.read_index_blocks(request);
+        if let Some(memory) = &self.index_memory
+            && memory.index_reads.count()
+        {
+            self.limit_cached_events(memory);
+            if let Err(rebuild) = load_tier(self, memory.bytes_max.load(Ordering::Relaxed)) {
+                // Only a search that needs the bad blocks has to fail.
+                _ = self.serve_index(rebuild);
+            }
+        }
+        bytes
+    }
+
+    /// Offers the cache to a selection that asks for a read. Returns whether that read is outdated now.
+    pub(super) fn take_cached(&self, selection: &mut SelectionCursor, end: SelectionEnd) -> bool {
+        let Some(memory) = &self.index_memory else { return false };
+        let Ok(cache) = memory.events.try_read() else { return false };
+        selection.take_cached(end, &cache)
+    }
+
+    /// Performs the read of a selection, and offers its events to the cache.
+    pub(super) fn read_selected(
+        &self,
+        selection: &mut SelectionCursor,
+        end: SelectionEnd,
+        request: ReadRequest,
+        file: &mut LastFile,
+    ) {
+        let bytes = self.performer.read_shared(request, file);
+        selection.handle_read(end, bytes);
+
+        let Some(memory) = &self.index_memory else { return };
+        if memory.event_reads.count() {
+            self.limit_cached_events(memory);
+        }
+        if let Ok(mut cache) = memory.events.try_write() {
+            selection.offer_read(end, &mut cache);
+        }
+    }
+
+    /// Gives events the part of the budget that the index cannot need.
+    fn limit_cached_events(&self, memory: &IndexMemory) {
+        // A thread of the original process may have held the lock at the fork.
+        if self.is_forked() {
+            return;
+        }
+        let index_bytes = self.lock().view().index_file_bytes();
+        let mut cache = memory.events.write().unwrap_or_else(PoisonError::into_inner);
+        let bytes_max = memory.bytes_max.load(Ordering::Relaxed);
+        cache.set_bytes_max(bytes_max.saturating_sub(index_bytes));
+    }
+}
