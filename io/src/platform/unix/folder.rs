@@ -143,8 +143,10 @@ impl Folder {
     }
 
     pub(crate) fn open_existing(&self, name: &str, access: Access) -> io::Result<File> {
-        let flags = if access == Access::ReadWrite { OFlags::RDWR } else { OFlags::RDONLY };
-        self.open_file(name, flags)
+        match access {
+            Access::ReadWrite => self.open_file(name, OFlags::RDWR),
+            Access::Read => self.open_file(name, OFlags::RDONLY).inspect(skip_access_times),
+        }
     }
 
     pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -183,6 +185,15 @@ pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().mode(DIRECTORY_MODE).create(path)?;
     fs::set_permissions(path, Permissions::from_mode(DIRECTORY_MODE))
 }
+
+/// Saves each read the check of the file's access time. Only the owner of the file may ask for that.
+#[cfg(target_os = "linux")]
+fn skip_access_times(file: &File) {
+    _ = rustix::fs::fcntl_setfl(file, OFlags::NOATIME);
+}
+
+#[cfg(not(target_os = "linux"))]
+fn skip_access_times(_: &File) {}
 
 /// Looks up the file that a name refers to, without its timestamps.
 #[cfg(target_os = "linux")]
