@@ -195,7 +195,7 @@ mod tests {
     use strandline::bus::EventBus;
 
     use super::*;
-    use crate::publish::publish;
+    use crate::publish::{RequestHead, publish};
     use crate::server::ServerState;
 
     #[tokio::test]
@@ -206,7 +206,7 @@ mod tests {
         let (turns, free) = (&server.bodies.turns, || server.bodies.memory.free.load(Ordering::Relaxed));
         let (all, others) = (free(), turns.try_acquire_many(PARSED_BYTES_MAX - 1).unwrap());
         let kind = (CONTENT_TYPE, "application/cloudevents-batch+json".parse().unwrap());
-        let head = Box::new((HeaderMap::from_iter([kind]), Uri::default()));
+        let head = Box::new(RequestHead { headers: HeaderMap::from_iter([kind]), uri: Uri::default() });
         let body =
             " ".repeat(SHORT_BYTES_MAX) + r#"[{"specversion":"1.0","id":"1","source":"s","type":"t"}]"#;
         let mut request = pin!(publish(&server, head, body.into()));
