@@ -1,5 +1,7 @@
 //! Selections, and the index that a running journal builds for them, compared with a plain list.
 
+mod cached;
+
 use std::collections::VecDeque;
 
 use bytes::Bytes;

@@ -89,7 +89,12 @@ impl Writer {
             match cursor.poll(end) {
                 SelectionStep::Event(frame) => return Ok(Some(seq_of(&frame))),
                 SelectionStep::Plan => cursor.plan(end, self.opened.core.view_to_search())?,
-                SelectionStep::Read(request) => cursor.handle_read(end, self.read(request)),
+                SelectionStep::Read(request) => {
+                    if !cursor.take_cached(end, &self.cache) {
+                        cursor.handle_read(end, self.read(request));
+                        cursor.offer_read(end, &mut self.cache);
+                    }
+                }
                 SelectionStep::Index(need) => cursor.handle_index(&self.serve_late(need)),
                 SelectionStep::End => return Ok(None),
             }

@@ -9,7 +9,7 @@ use strandline::tools::{
     Opened, Unshared, adopt_side_files, load_tier, open_journal, serve_index, store_index, store_last_index,
 };
 use strandline_core::directory::Intent;
-use strandline_core::side::IndexNeed;
+use strandline_core::side::{EventCache, IndexNeed};
 use strandline_core::{
     Config, EventDraft, EventFraming, Filter, IoFailure, JournalName, OwnedDraft, Query, ReadRequest, Seq,
     Timestamp, View,
@@ -21,12 +21,16 @@ use crate::decisions::machine::JOURNAL;
 use crate::decisions::pick;
 use crate::disk::SimDisk;
 
+/// So few events fit that the cache often refuses some, and starts again.
+const CACHE_BYTES: usize = 2_000;
+
 pub(super) struct Writer {
     disk: SimDisk,
     config: Config,
     pub(super) opened: Opened<EventFraming>,
     pub(super) random: ChaCha8Rng,
     pub(super) corrupter: Corrupter,
+    pub(super) cache: EventCache,
     /// `None` after an append.
     scan: Option<FullScan>,
     /// Whether anything happens during a search.
@@ -54,12 +58,15 @@ impl Writer {
                 "F7: event {seq} has another batch"
             );
         }
+        let mut cache = EventCache::default();
+        cache.set_bytes_max(CACHE_BYTES);
         Self {
             disk: disk.clone(),
             config: config.clone(),
             opened,
             random: ChaCha8Rng::seed_from_u64(seed),
             corrupter,
+            cache,
             scan: Some(scan),
             is_disturbed: true,
             reads: 0,

@@ -1,0 +1,81 @@
+//! Selections that share a cache of events.
+
+use strandline_core::SelectionEnd::{self, Newest, Oldest};
+use strandline_core::side::EventCache;
+use strandline_core::{EventFraming, Framing as _, ReadError, SelectionStep, Seq};
+
+use super::{EVENT_BYTES, World, indexed};
+
+fn cache() -> EventCache {
+    let mut cache = EventCache::default();
+    cache.set_bytes_max(1 << 20);
+    cache
+}
+
+/// Selects the events 1 to `last`. Returns the number of events in each read.
+fn reads(
+    world: &World,
+    cache: &mut EventCache,
+    last: u64,
+    end: SelectionEnd,
+) -> Result<Vec<usize>, ReadError> {
+    let mut cursor = world.source("a");
+    cursor.before(Seq::new(last + 1));
+    let mut expected = 1..=last;
+    let mut reads = Vec::new();
+    for _ in 0..1_000 {
+        match cursor.poll(end) {
+            SelectionStep::Event(frame) => {
+                let next = if end == Oldest { expected.next() } else { expected.next_back() };
+                assert_eq!(EventFraming::decode(&frame).map(|event| event.seq.get()), next);
+            }
+            SelectionStep::Plan => cursor.plan(end, world.journal.view())?,
+            SelectionStep::Read(request) => {
+                if !cursor.take_cached(end, cache) {
+                    reads.push(request.len / EVENT_BYTES);
+                    cursor.handle_read(end, world.read(request));
+                    cursor.offer_read(end, cache);
+                }
+            }
+            SelectionStep::Index(_) => panic!("the index is in memory"),
+            SelectionStep::End => {
+                assert_eq!(expected.next(), None);
+                return Ok(reads);
+            }
+        }
+    }
+    panic!("the selection makes no progress");
+}
+
+#[test]
+fn a_selection_reads_only_the_events_that_the_cache_lacks() {
+    let world = indexed(80);
+    let mut cache = cache();
+    assert_eq!(reads(&world, &mut cache, 7, Oldest), Ok(vec![1, 2, 4]));
+    assert_eq!(reads(&world, &mut cache, 9, Oldest), Ok(vec![2]));
+    assert_eq!(reads(&world, &mut cache, 9, Newest), Ok(vec![]));
+}
+
+#[test]
+fn a_read_of_more_than_sixteen_events_bypasses_the_cache() {
+    let world = indexed(80);
+    for (last, second_reads) in [(32, vec![]), (33, vec![17])] {
+        let mut cache = cache();
+        reads(&world, &mut cache, last, Oldest).unwrap();
+        assert_eq!(reads(&world, &mut cache, last, Oldest), Ok(second_reads));
+    }
+}
+
+#[test]
+fn a_corrupt_event_never_enters_the_cache() {
+    let mut world = indexed(7);
+    let place = world.journal.view().event_at(Seq::new(5)).unwrap();
+    let file = world.disk.files.get_mut(&place.segment).unwrap();
+    file[usize::try_from(place.offset).unwrap() + EVENT_BYTES - 1] ^= 1;
+
+    let mut cache = cache();
+    for end in [Oldest, Oldest, Newest] {
+        let error = reads(&world, &mut cache, 7, end).unwrap_err();
+        assert!(matches!(error, ReadError::Corrupt { expected, .. } if expected == place.seq), "{error}");
+    }
+}
