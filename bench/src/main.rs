@@ -55,7 +55,8 @@ fn main() -> Result<()> {
     let mut results = Vec::new();
     // A finished row is dropped, and so is a store that no later row needs.
     for row in rows {
-        let result = report::Summary::new(&row, &row.run()?);
+        let samples = row.run(|samples| report::Summary::new(&row, samples).is_consistent())?;
+        let result = report::Summary::new(&row, &samples);
         println!("{result}");
         // The entities and decisions have too many rows for the chart.
         results.extend((!row.name.contains("events by") && row.unit != "decisions/s").then_some(result));

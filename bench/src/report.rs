@@ -63,6 +63,12 @@ impl Summary {
             ratio,
         }
     }
+
+    /// Whether the median of the ratios is within 3% of the ratio of the two medians.
+    pub fn is_consistent(&self) -> bool {
+        let of_medians = self.ours.rate.median / self.others[0].rate.median;
+        (self.ratio.median / of_medians - 1.0).abs() <= 0.03
+    }
 }
 
 fn short(rate: f64) -> String {
@@ -90,7 +96,8 @@ impl fmt::Display for Summary {
             })
             .collect();
         write!(f, "| {name} | {unit} | {ours} | {} {} ", others[0].name, others[0])?;
-        write!(f, "| **{median:.2}** ({low:.2} to {high:.2}) | {} |", rest.join(", "))
+        let doubt = if self.is_consistent() { "" } else { ", unsteady" };
+        write!(f, "| **{median:.2}** ({low:.2} to {high:.2}){doubt} | {} |", rest.join(", "))
     }
 }
 

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
-const ROUNDS: usize = 9;
+const ROUNDS_MIN: usize = 9;
+const ROUNDS_MAX: usize = 45;
 /// The time that a contender runs in a round.
 pub const RUN: Duration = Duration::from_millis(600);
 /// The part of it that is not counted. It fills caches, and lets the log of SQLite reach its final size.
@@ -51,12 +52,12 @@ impl Row {
         self
     }
 
-    /// Returns the samples of each contender, in the order of the rounds.
-    pub fn run(&self) -> Result<Vec<Vec<Sample>>> {
+    /// Returns the samples of each contender, in the order of the rounds. Adds rounds until they are `enough`.
+    pub fn run(&self, enough: impl Fn(&[Vec<Sample>]) -> bool) -> Result<Vec<Vec<Sample>>> {
         let mut samples = vec![Vec::new(); self.contenders.len()];
         let (mut order, mut random): (Vec<_>, _) =
             ((0..samples.len()).collect(), fastrand::Rng::with_seed(1));
-        for _ in 0..ROUNDS {
+        for round in 1..=ROUNDS_MAX {
             random.shuffle(&mut order);
             for &at in &order {
                 let ((name, measure), directory) = (&self.contenders[at], tempfile::tempdir_in(".")?);
@@ -65,6 +66,10 @@ impl Row {
                 // The next contender must not pay for this deletion.
                 directory.close()?;
                 std::fs::File::open(".")?.sync_all()?;
+            }
+            // Only an odd number of rounds has a middle one.
+            if round >= ROUNDS_MIN && round % 2 == 1 && enough(&samples) {
+                break;
             }
         }
         Ok(samples)

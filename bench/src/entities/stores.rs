@@ -32,7 +32,7 @@ pub enum Kind {
     Quick,
     /// The same with as much cache as SQLite.
     LargeCache,
-    /// Strandline with the whole index in memory, and without a cache of events.
+    /// An `EventJournal` with the whole index in memory, and without a cache of events.
     Tail,
     Tephra,
     Sqlite,
@@ -50,17 +50,16 @@ impl Setup {
         Ok(match self.kind {
             Kind::Tail => {
                 let config = Config { index_events: true, verify: Verify::Tail, ..Config::default() };
-                Box::new(Ours(
-                    EventJournal::open_with(&Directory::open(path)?, "events", config)?.0,
-                    self.by_tag,
-                ))
+                let (journal, _) = EventJournal::open_with(&Directory::open(path)?, "events", config)?;
+                Box::new(Ours { journal, store: None, by_tag: self.by_tag })
             }
             Kind::Quick | Kind::LargeCache => {
-                let journal = EventStore::open(path)?.journal().cloned().expect("a directory has a journal");
+                let store = EventStore::open(path)?;
+                let journal = store.journal().cloned().expect("a directory has a journal");
                 if let Kind::LargeCache = self.kind {
                     journal.set_index_cache_bytes(256 << 20);
                 }
-                Box::new(Ours(journal, self.by_tag))
+                Box::new(Ours { journal, store: Some(store), by_tag: self.by_tag })
             }
             Kind::Tephra => {
                 // The size of segments is the one of its README.
@@ -89,11 +88,16 @@ fn group_name(group: u32) -> String {
     format!("group:{group}")
 }
 
-struct Ours(EventJournal, bool);
+struct Ours {
+    journal: EventJournal,
+    /// `None` if the loads use the journal too.
+    store: Option<EventStore>,
+    by_tag: bool,
+}
 
 impl Ours {
     fn draft(&self, (entity, group): Fact) -> OwnedDraft {
-        match self.1 {
+        match self.by_tag {
             true => {
                 OwnedDraft::new("posted", "/bank", record()).tagged([entity_name(entity), group_name(group)])
             }
@@ -102,15 +106,15 @@ impl Ours {
     }
 
     fn query(&self, entity: u32) -> Query {
-        match self.1 {
+        match self.by_tag {
             true => Query::tagged(&entity_name(entity)),
             false => Filter::all().source(&entity_name(entity)).into(),
         }
     }
 }
 
-fn count(
-    mut events: impl Iterator<Item = Result<strandline::OwnedEvent, strandline::ReadError>>,
+fn count<E: std::error::Error + Send + Sync + 'static>(
+    mut events: impl Iterator<Item = Result<strandline::OwnedEvent, E>>,
 ) -> Result<usize> {
     events.try_fold(0, |count, event| Ok(count + usize::from(!black_box(event?.payload()).is_empty())))
 }
@@ -118,23 +122,31 @@ fn count(
 impl Store for Ours {
     fn fill(&self, facts: &[Fact]) -> Result<()> {
         let drafts: Vec<_> = facts.iter().map(|fact| self.draft(*fact)).collect();
-        Ok(self.0.append_tagged(None, &drafts).map(drop)?)
+        Ok(self.journal.append_tagged(None, &drafts).map(drop)?)
     }
 
     fn load(&self, entity: u32, group: Option<u32>) -> Result<usize> {
-        count(
-            self.0
-                .matching(group.into_iter().fold(self.query(entity), |query, it| query.tag(&group_name(it)))),
-        )
+        let mut query = self.query(entity);
+        if let Some(group) = group {
+            query = query.tag(&group_name(group));
+        }
+        match &self.store {
+            Some(store) => count(store.select(query)),
+            None => count(self.journal.matching(query)),
+        }
     }
 
     fn load_last(&self, entity: u32) -> Result<usize> {
-        count(self.0.matching(self.query(entity)).rev().take(1))
+        let query = self.query(entity);
+        match &self.store {
+            Some(store) => count(store.select(query).backwards().limit(1)),
+            None => count(self.journal.matching(query).rev().take(1)),
+        }
     }
 
     fn decide(&self, fact: Fact) -> Result<usize> {
         let mut loaded = 0;
-        self.0.decide(self.query(fact.0), |events| {
+        self.journal.decide(self.query(fact.0), |events| {
             loaded = events.iter().filter(|event| !black_box(event.payload()).is_empty()).count();
             anyhow::Ok(vec![self.draft(fact)])
         })?;
