@@ -282,7 +282,7 @@ fn cached_events_do_not_hide_a_trim() {
     let select = || journal.matching(account()).map(Result::unwrap).collect();
     assert_eq!(bytes_of_warm_load(&bank, select), 0);
 
-    journal.trim(Seq::new(101)).unwrap();
+    journal.trim_to(Seq::new(101)).unwrap();
     assert!(matches!(store.select(account()).load(), Err(StoreError::MissingEvents { .. })));
     assert_eq!(journal.matching(account()).skip_trimmed().count(), 9);
 }

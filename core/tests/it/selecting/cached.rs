@@ -2,7 +2,7 @@
 
 use strandline_core::SelectionEnd::{self, Newest, Oldest};
 use strandline_core::side::EventCache;
-use strandline_core::{EventFraming, Framing as _, ReadError, SelectionStep, Seq};
+use strandline_core::{EventFraming, Filter, Framing as _, ReadError, SelectionStep, Seq};
 
 use super::{EVENT_BYTES, World, indexed};
 
@@ -69,7 +69,7 @@ fn a_read_of_more_than_sixteen_events_bypasses_the_cache() {
 #[test]
 fn a_corrupt_event_never_enters_the_cache() {
     let mut world = indexed(7);
-    let place = world.journal.view().event_at(Seq::new(5)).unwrap();
+    let place = world.journal.view().last_match(&Filter::all(), Seq::ZERO, Seq::new(6)).unwrap();
     let file = world.disk.files.get_mut(&place.segment).unwrap();
     file[usize::try_from(place.offset).unwrap() + EVENT_BYTES - 1] ^= 1;
 
