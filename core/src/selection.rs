@@ -345,8 +345,7 @@ impl SelectionCursor {
     /// Takes the next events from a cache, after a [`SelectionStep::Read`]. Returns whether the cache had any. The caller
     /// must then poll again instead of reading.
     pub fn take_cached(&mut self, end: SelectionEnd, cache: &EventCache) -> bool {
-        let (own, _) = self.plans(end);
-        if own.front().is_none_or(|next| next.is_missed) {
+        if self.has_missed(end) {
             return false;
         }
         if self.next_read(end).is_some_and(|(_, count)| count > CACHED_EVENTS) {
@@ -369,6 +368,12 @@ impl SelectionCursor {
             }
         }
         found.iter().any(Option::is_some)
+    }
+
+    /// Whether the cache did not have the next event.
+    pub fn has_missed(&mut self, end: SelectionEnd) -> bool {
+        let (own, _) = self.plans(end);
+        own.front().is_some_and(|next| next.is_missed)
     }
 
     /// Offers a cache the events that it has missed. Call this after [`handle_read`](Self::handle_read).

@@ -13,7 +13,7 @@ use crate::Seq;
 
 /// Longer events are not cached, because the system call is only a small part of reading them.
 const FRAME_BYTES_MAX: usize = 4096;
-/// The most memory that the table needs for each event.
+/// The memory that the table needs for each event, just after it has doubled.
 const ENTRY_BYTES: usize = 40;
 /// A full cache starts again when it has refused this many times its size.
 const REFUSED_FACTOR: usize = 4;
@@ -47,7 +47,9 @@ impl EventCache {
     }
 
     fn bytes(&self) -> usize {
-        self.frames.len() + self.table.len() * ENTRY_BYTES
+        // An emptied table keeps its memory.
+        let entries = self.table.len().max(self.table.capacity() / 2);
+        self.frames.len() + entries * ENTRY_BYTES
     }
 
     pub(crate) fn get(&self, seq: Seq) -> Option<&[u8]> {
@@ -84,7 +86,10 @@ impl EventCache {
     fn refuse(&mut self, frame: &[u8]) {
         self.refused_bytes = self.refused_bytes.saturating_add(frame.len());
         if self.refused_bytes / REFUSED_FACTOR >= self.bytes() {
-            *self = Self { bytes_max: self.bytes_max, ..Self::default() };
+            self.refused_bytes = 0;
+            self.frames = Vec::new();
+            // With a new table each time, the allocator would end up keeping one for each thread.
+            self.table.clear();
         }
     }
 }

@@ -10,7 +10,6 @@ use strandline_core::{Config, EventFraming, ReadRequest, SelectionCursor, Select
 use crate::journal::EventJournal;
 use crate::journal::shared::Shared;
 use crate::journal::side_files::{ask, load_tier};
-use crate::store::files::read_files::LastFile;
 
 /// The default of [`EventJournal::set_index_cache_bytes`].
 const CACHE_BYTES: usize = 24 << 20;
@@ -20,7 +19,9 @@ pub(crate) struct IndexMemory {
     bytes_max: AtomicUsize,
     index_reads: ReadCounter,
     event_reads: ReadCounter,
-    /// A selection never waits for this lock, because it can read the file instead.
+    /// The limit of `events`, which changes only under their lock.
+    event_bytes_max: AtomicUsize,
+    /// Only a change of the limit waits for this lock. A selection reads the file instead.
     events: RwLock<EventCache>,
 }
 
@@ -30,8 +31,15 @@ impl IndexMemory {
             bytes_max: AtomicUsize::new(CACHE_BYTES),
             index_reads: ReadCounter::default(),
             event_reads: ReadCounter::default(),
+            event_bytes_max: AtomicUsize::new(0),
             events: RwLock::default(),
         })
+    }
+
+    /// Returns the cache of events, unless it has no budget.
+    fn events(&self) -> Option<&RwLock<EventCache>> {
+        let has_budget = self.event_bytes_max.load(Ordering::Relaxed) > 0;
+        has_budget.then_some(&self.events)
     }
 }
 
@@ -81,27 +89,21 @@ impl Shared<EventFraming> {
 
     /// Offers the cache to a selection that asks for a read. Returns whether that read is outdated now.
     pub(super) fn take_cached(&self, selection: &mut SelectionCursor, end: SelectionEnd) -> bool {
-        let Some(memory) = &self.index_memory else { return false };
-        let Ok(cache) = memory.events.try_read() else { return false };
+        let Some(events) = self.index_memory.as_ref().and_then(IndexMemory::events) else { return false };
+        let Ok(cache) = events.try_read() else { return false };
         selection.take_cached(end, &cache)
     }
 
-    /// Performs the read of a selection, and offers its events to the cache.
-    pub(super) fn read_selected(
-        &self,
-        selection: &mut SelectionCursor,
-        end: SelectionEnd,
-        request: ReadRequest,
-        file: &mut LastFile,
-    ) {
-        let bytes = self.performer.read_shared(request, file);
-        selection.handle_read(end, bytes);
-
+    /// Offers the cache the events that a selection has just read from a file.
+    pub(super) fn offer_read(&self, selection: &mut SelectionCursor, end: SelectionEnd) {
         let Some(memory) = &self.index_memory else { return };
         if memory.event_reads.count() {
             self.limit_cached_events(memory);
         }
-        if let Ok(mut cache) = memory.events.try_write() {
+        if let Some(events) = memory.events()
+            && selection.has_missed(end)
+            && let Ok(mut cache) = events.try_write()
+        {
             selection.offer_read(end, &mut cache);
         }
     }
@@ -113,8 +115,11 @@ impl Shared<EventFraming> {
             return;
         }
         let index_bytes = self.lock().view().index_file_bytes();
-        let mut cache = memory.events.write().unwrap_or_else(PoisonError::into_inner);
-        let bytes_max = memory.bytes_max.load(Ordering::Relaxed);
-        cache.set_bytes_max(bytes_max.saturating_sub(index_bytes));
+        let rest = memory.bytes_max.load(Ordering::Relaxed).saturating_sub(index_bytes);
+        if rest != memory.event_bytes_max.load(Ordering::Relaxed) {
+            let mut cache = memory.events.write().unwrap_or_else(PoisonError::into_inner);
+            cache.set_bytes_max(rest);
+            memory.event_bytes_max.store(rest, Ordering::Relaxed);
+        }
     }
 }

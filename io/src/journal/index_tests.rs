@@ -249,16 +249,18 @@ fn a_busy_store_loads_its_index_only_as_far_as_the_cache_allows() {
     assert!(bytes_of_warm_search() >= 3 * 512);
 }
 
-/// Loads an account until the caches are warm. Returns the bytes that the last load has read.
+/// Loads an account until the caches are warm. Returns the fewest bytes that one load has read.
 fn bytes_of_warm_load(bank: &Bank, load: impl Fn() -> Vec<OwnedEvent>) -> u64 {
     let expected: Vec<_> = (0..EVENTS / ACCOUNTS).map(|round| event(7 + round * ACCOUNTS)).collect();
+    let mut fewest = u64::MAX;
     for _ in 0..3_000 {
         bank.take_bytes_read();
         let events = load();
         let payloads = events.iter().map(OwnedEvent::payload);
         assert!(payloads.eq(expected.iter().map(|event| event.as_draft().payload)));
+        fewest = fewest.min(bank.take_bytes_read());
     }
-    bank.take_bytes_read()
+    fewest
 }
 
 #[test]
@@ -271,7 +273,26 @@ fn events_get_only_the_part_of_the_cache_that_the_index_leaves() {
 
     // This leaves room for four of the ten events, which have a little more than 1,000 bytes.
     journal.set_index_cache_bytes(journal.view().index_file_bytes() + 5_000);
-    assert!(bytes_of_warm_load(&bank, select) > 6_000);
+    assert_eq!(bytes_of_warm_load(&bank, select) / 1_000, 6);
+}
+
+#[test]
+fn threads_and_tasks_load_the_right_events_while_the_cache_changes_its_size() {
+    let bank = Bank::new();
+    let store = bank.open();
+    let journal = store.journal().unwrap();
+    let index_bytes = journal.view().index_file_bytes();
+    let as_task = || block_on(store.select(account()).load_async()).unwrap().to_vec();
+    let resizing = || {
+        journal.set_index_cache_bytes(index_bytes + 5_000);
+        journal.set_index_cache_bytes(index_bytes + 50_000);
+        store.select(account()).map(Result::unwrap).collect()
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| bytes_of_warm_load(&bank, as_task));
+        scope.spawn(|| bytes_of_warm_load(&bank, resizing));
+    });
+    assert_eq!(bytes_of_warm_load(&bank, as_task), 0);
 }
 
 #[test]

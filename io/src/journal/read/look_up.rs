@@ -15,11 +15,15 @@ use crate::store::files::read_files::LastFile;
 
 /// A task searches the index itself only for a request with up to this many items.
 const SHORT_ITEMS_MAX: usize = 16;
+/// A task uses the cache only this often. A worker does a longer load, which would delay other tasks.
+const SHORT_READS_MAX: usize = 16;
 
 struct OpenJournal<'a> {
     shared: &'a Shared<EventFraming>,
     may_block: bool,
     file: LastFile,
+    /// The number of reads that the selections have asked for.
+    reads: usize,
 }
 
 impl Source for OpenJournal<'_> {
@@ -47,13 +51,14 @@ impl Source for OpenJournal<'_> {
         end: SelectionEnd,
         request: ReadRequest,
     ) -> Result<(), Stop> {
-        if self.shared.take_cached(selection, end) {
+        self.reads += 1;
+        let may_use_cache = self.may_block || self.reads <= SHORT_READS_MAX;
+        if may_use_cache && self.shared.take_cached(selection, end) {
             return Ok(());
         }
-        if !self.may_block {
-            return Err(Stop::NeedsDisk);
-        }
-        self.shared.read_selected(selection, end, request, &mut self.file);
+        let bytes = self.read(request).ok_or(Stop::NeedsDisk)?;
+        selection.handle_read(end, bytes);
+        self.shared.offer_read(selection, end);
         Ok(())
     }
 
@@ -74,7 +79,7 @@ impl EventJournal {
             // After a failed sync, the durable events are all that the journal has.
             _ = self.sync_written();
         }
-        let mut journal = OpenJournal { shared: self.shared(), may_block: true, file: None };
+        let mut journal = OpenJournal { shared: self.shared(), may_block: true, file: None, reads: 0 };
         match look_up(&mut journal, place, request, stored) {
             Ok(found) => Ok(found),
             Err(Stop::Refused(error)) => {
@@ -101,7 +106,7 @@ impl EventJournal {
         stored: Option<Seq>,
     ) -> Result<Found, Failure> {
         if self.is_ready_for_lookup(place)? && request.items() <= SHORT_ITEMS_MAX {
-            let mut journal = OpenJournal { shared: self.shared(), may_block: false, file: None };
+            let mut journal = OpenJournal { shared: self.shared(), may_block: false, file: None, reads: 0 };
             match look_up(&mut journal, place, request, stored) {
                 Ok(found) => return Ok(found),
                 Err(Stop::Refused(error)) => return Err(error.into()),

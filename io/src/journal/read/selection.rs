@@ -213,7 +213,9 @@ impl Selection {
                 SelectionStep::Plan => self.plan(end)?,
                 SelectionStep::Read(request) => {
                     if !self.shared.take_cached(&mut self.cursor, end) {
-                        self.shared.read_selected(&mut self.cursor, end, request, &mut self.file);
+                        let bytes = self.shared.performer.read_shared(request, &mut self.file);
+                        self.cursor.handle_read(end, bytes);
+                        self.shared.offer_read(&mut self.cursor, end);
                     }
                 }
                 SelectionStep::Index(need) => self.cursor.handle_index(&self.shared.serve_index(need)?),
