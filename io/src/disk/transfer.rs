@@ -7,9 +7,8 @@ use strandline_core::{IoCause, IoFailure, IoOperation, ReadRequest};
 use crate::disk::failure::failed;
 use crate::disk::{Disk, DiskFile};
 
-/// Zeros for preallocated space. Linux caches a file in units as large as the writes that filled it, and each later
-/// commit walks over all blocks of its unit. So longer writes of zeros would make small commits slower.
-static ZEROS: [u8; 32 * 1024] = [0; 32 * 1024];
+/// Zeros for preallocated space. This is zero-initialised memory, which costs nothing until it is used.
+static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
 
 /// Writes all of `data`, also after short writes and interrupts.
 pub(crate) fn write_all(
