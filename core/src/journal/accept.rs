@@ -255,9 +255,9 @@ impl Journal<EventFraming> {
     /// Returns an event that contradicts the condition, but is not written yet and so not in the index.
     fn unwritten_conflict(&mut self, condition: &Condition) -> Result<Option<(Seq, CommitId)>, Unmet> {
         self.index_unwritten();
-        match self.unwritten_matches(condition.query().into(), Seq::ZERO).next() {
+        match self.first_unwritten_match(condition.query().into(), Seq::ZERO) {
             None => Ok(None),
-            Some(Ok((seq, _))) => Ok(Some((seq, self.commit_of(seq)))),
+            Some(Ok(seq)) => Ok(Some((seq, self.commit_of(seq)))),
             Some(Err(lost)) => Err(Unmet::Unknown { through: lost }),
         }
     }

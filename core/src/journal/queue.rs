@@ -24,6 +24,8 @@ pub(super) struct PendingCommit {
     pub(super) frames: BytesMut,
     /// The distances of some records from the first one, in bytes.
     pub(super) points: Vec<(Seq, usize)>,
+    /// That distance for the newest record.
+    pub(super) newest_at: usize,
     /// The atomic batches of several records.
     pub(super) batches: Vec<Range<Seq>>,
     /// The latest time of its records.
@@ -99,6 +101,7 @@ impl Queue {
                 end: seq,
                 frames,
                 points: Vec::new(),
+                newest_at: 0,
                 batches: Vec::new(),
                 latest: None,
             });
@@ -112,6 +115,7 @@ impl Queue {
             if open.points.last().is_none_or(|(_, last)| at - last >= POINT_STRIDE) {
                 open.points.push((open.end, at));
             }
+            open.newest_at = at;
             let links = Links::at(index, count);
             F::encode_linked((layout, links), open.end, now, (draft, tags), &mut open.frames);
             open.end = open.end.next();

@@ -2,6 +2,7 @@
 //! [`crate::decide`] has the rules.
 
 use alloc::vec::Vec;
+use core::ops::ControlFlow;
 
 use bytes::Bytes;
 
@@ -95,10 +96,16 @@ impl Journal<EventFraming> {
         if self.expects_rollback() {
             return Ok(Some((frames, seen)));
         }
-        for found in self.unwritten_matches(query.into(), seen.end) {
-            let (seq, frame) = found.map_err(|lost| ReadError::Lost { from: lost, to: lost })?;
-            frames.push(Bytes::copy_from_slice(frame));
-            seen.matched_end = seq.next();
+        let visited = self.visit_unwritten(query.into(), seen.end, |found| match found {
+            Ok((seq, frame)) => {
+                frames.push(Bytes::copy_from_slice(frame));
+                seen.matched_end = seq.next();
+                ControlFlow::Continue(())
+            }
+            Err(lost) => ControlFlow::Break(lost),
+        });
+        if let ControlFlow::Break(lost) = visited {
+            return Err(ReadError::Lost { from: lost, to: lost });
         }
         Ok(Some((frames, Seen { end: self.next, ..seen })))
     }
@@ -164,6 +171,6 @@ impl Journal<EventFraming> {
     /// Whether an accepted event from `from` on matches, or is trimmed or lost.
     fn may_match(&self, wanted: Wanted<'_>, from: Seq) -> bool {
         self.view.may_match(wanted, from..self.view.written_end())
-            || self.unwritten_matches(wanted, from).next().is_some()
+            || self.first_unwritten_match(wanted, from).is_some()
     }
 }

@@ -4,7 +4,7 @@
 //! searches build it, so plain appends do not pay for it.
 
 use alloc::boxed::Box;
-use core::ops::Range;
+use core::ops::{ControlFlow, Range};
 
 use super::Journal;
 use super::commit::Phase;
@@ -41,6 +41,22 @@ struct UnwrittenCommit<'a> {
     events: Range<Seq>,
     /// The frames, beginning with the first event.
     frames: &'a [u8],
+    /// The newest event, if its offset is known. A decision on a busy entity usually lacks only that one.
+    newest: Option<Place>,
+}
+
+impl<'a> UnwrittenCommit<'a> {
+    /// Iterates over the events from `from` on. The walk to that event begins at `known`, if that is on the way.
+    fn events_from(&self, from: Seq, known: Option<Place>) -> impl Iterator<Item = Encoded<'a>> + use<'a> {
+        let is_on_the_way = |place: &Place| (self.events.start..=from).contains(&place.seq);
+        let nearest = self.newest.filter(is_on_the_way).or(known.filter(is_on_the_way));
+        let start = nearest.unwrap_or(Place { seq: self.events.start, offset: 0 });
+
+        let offset = usize::try_from(start.offset).unwrap_or(usize::MAX);
+        let skipped = usize::try_from(start.seq.until(from)).unwrap_or(usize::MAX);
+        let frames = frames_in::<EventFraming>(self.frames.get(offset..).unwrap_or_default());
+        frames.skip(skipped).map(move |(at, frame)| Encoded { offset: offset + at, frame })
+    }
 }
 
 /// An unwritten event.
@@ -65,51 +81,77 @@ impl Journal<EventFraming> {
         let mut unwritten = self.queue.index.take().unwrap_or_else(|| {
             Box::new(UnwrittenIndex { events: first..first, index: EventIndex::new(self.config.salt_seed) })
         });
-        for Encoded { offset, frame } in self.unwritten_from(from, known) {
-            let Some(event) = EventFraming::decode(frame) else { continue };
-            unwritten.index.note(&event, frame, offset as u64);
-            unwritten.events.end = event.seq.next();
+        for commit in self.unwritten_commits(from) {
+            for Encoded { offset, frame } in commit.events_from(from, known) {
+                let Some(event) = EventFraming::decode(frame) else { continue };
+                unwritten.index.note(&event, frame, offset as u64);
+                unwritten.events.end = event.seq.next();
+            }
         }
         self.queue.index = Some(unwritten);
     }
 
-    /// Iterates over the numbers and frames of the matches from `from` on. A placeholder for a lost event is an error.
-    pub(super) fn unwritten_matches<'a>(
-        &'a self,
-        wanted: Wanted<'a>,
+    /// Passes the matches from `from` on to `take`, until it breaks. A placeholder for a lost event is an error.
+    ///
+    /// Each decision calls this under the journal's lock. An iterator would be large, and slow to move.
+    pub(super) fn visit_unwritten<B>(
+        &self,
+        wanted: Wanted<'_>,
         from: Seq,
-    ) -> impl Iterator<Item = Match<'a>> {
-        self.indexed_matches(wanted, from).chain(self.unindexed_matches(wanted, from))
+        mut take: impl FnMut(Match<'_>) -> ControlFlow<B>,
+    ) -> ControlFlow<B> {
+        let from = from.max(self.view.written_end());
+        if let Some(unwritten) = &self.queue.index
+            && from < unwritten.events.end
+        {
+            for place in unwritten.index.matches_or_lost(wanted, from, unwritten.events.end) {
+                if let Some(found) = self.judge_at(wanted, place) {
+                    take(found)?;
+                }
+            }
+        }
+
+        let from = from.max(self.indexed_end());
+        for commit in self.unwritten_commits(from) {
+            for event in commit.events_from(from, self.last_indexed()) {
+                if let Some(found) = judge(wanted, event.frame) {
+                    take(found)?;
+                }
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Returns the oldest unwritten match from `from` on, or as an error the number of an earlier lost event.
+    pub(super) fn first_unwritten_match(&self, wanted: Wanted<'_>, from: Seq) -> Option<Result<Seq, Seq>> {
+        let first = self.visit_unwritten(wanted, from, |found| ControlFlow::Break(found.map(|(seq, _)| seq)));
+        first.break_value()
     }
 
     /// Returns the newest unwritten match.
     pub(super) fn last_unwritten_match(&self, wanted: Wanted<'_>) -> Option<Seq> {
-        let unindexed = self.unindexed_matches(wanted, Seq::ZERO).flatten().last();
-        let (seq, _) = unindexed.or_else(|| self.indexed_matches(wanted, Seq::ZERO).flatten().next_back())?;
+        let mut last = None;
+        _ = self.visit_unwritten(wanted, self.indexed_end(), |found| {
+            if let Ok((seq, _)) = found {
+                last = Some(seq);
+            }
+            ControlFlow::<()>::Continue(())
+        });
+        last.or_else(|| self.last_indexed_match(wanted))
+    }
+
+    fn last_indexed_match(&self, wanted: Wanted<'_>) -> Option<Seq> {
+        let unwritten = self.queue.index.as_ref()?;
+        let places = unwritten.index.matches_or_lost(wanted, self.view.written_end(), unwritten.events.end);
+        let (seq, _) = places.rev().find_map(|place| self.judge_at(wanted, place)?.ok())?;
         Some(seq)
     }
 
-    fn indexed_matches<'a>(
-        &'a self,
-        wanted: Wanted<'a>,
-        from: Seq,
-    ) -> impl DoubleEndedIterator<Item = Match<'a>> {
-        let from = from.max(self.view.written_end());
-        let places =
-            self.queue.index.iter().flat_map(move |unwritten| {
-                unwritten.index.matches_or_lost(wanted, from, unwritten.events.end)
-            });
-        places.filter_map(move |place| {
-            let commit = self.unwritten_commits(place.seq).next()?;
-            let rest = commit.frames.get(usize::try_from(place.offset).ok()?..)?;
-            let (_, frame) = frames_in::<EventFraming>(rest).next()?;
-            judge(wanted, frame)
-        })
-    }
-
-    fn unindexed_matches<'a>(&'a self, wanted: Wanted<'a>, from: Seq) -> impl Iterator<Item = Match<'a>> {
-        let from = from.max(self.indexed_end());
-        self.unwritten_from(from, self.last_indexed()).filter_map(move |event| judge(wanted, event.frame))
+    /// Works like [`judge`] for an event that the index has found.
+    fn judge_at(&self, wanted: Wanted<'_>, place: Place) -> Option<Match<'_>> {
+        let commit = self.unwritten_commits(place.seq).next()?;
+        let event = commit.events_from(place.seq, Some(place)).next()?;
+        judge(wanted, event.frame)
     }
 
     /// The first unwritten event that is not indexed.
@@ -122,19 +164,6 @@ impl Journal<EventFraming> {
         let unwritten = self.queue.index.as_ref()?;
         let offset = unwritten.index.offset(seq)?;
         Some(Place { seq, offset })
-    }
-
-    /// Iterates over the unwritten events from `from` on. The walk through the first commit begins at `known`, if
-    /// that event is in it.
-    fn unwritten_from(&self, from: Seq, known: Option<Place>) -> impl Iterator<Item = Encoded<'_>> {
-        self.unwritten_commits(from).flat_map(move |commit| {
-            let known = known.filter(|known| commit.events.contains(&known.seq));
-            let start = known.unwrap_or(Place { seq: commit.events.start, offset: 0 });
-            let offset = usize::try_from(start.offset).unwrap_or(usize::MAX);
-            let skipped = usize::try_from(start.seq.until(from)).unwrap_or(usize::MAX);
-            let frames = frames_in::<EventFraming>(commit.frames.get(offset..).unwrap_or_default());
-            frames.skip(skipped).map(move |(at, frame)| Encoded { offset: offset + at, frame })
-        })
     }
 
     /// Returns the commit of an unwritten event, or else the newest written commit.
@@ -160,11 +189,13 @@ impl Journal<EventFraming> {
             id: commit.commit,
             events: commit.first..commit.end,
             frames: commit.records(),
+            newest: None,
         });
         let queued = self.queue.iter_from(from).map(|commit| UnwrittenCommit {
             id: commit.id,
             events: commit.first..commit.end,
             frames: commit.records::<EventFraming>(),
+            newest: Some(Place { seq: commit.end.previous(), offset: commit.newest_at as u64 }),
         });
         in_flight.into_iter().chain(queued)
     }
@@ -208,7 +239,9 @@ mod tests {
         let from = journal.indexed_end();
         let indexed =
             journal.queue.index.iter().flat_map(|it| it.index.matches_or_lost(query.into(), Seq::ZERO, from));
-        indexed.count() + journal.unwritten_from(from, journal.last_indexed()).count()
+        let commits = journal.unwritten_commits(from);
+        let unindexed = commits.flat_map(|commit| commit.events_from(from, journal.last_indexed()));
+        indexed.count() + unindexed.count()
     }
 
     #[test]

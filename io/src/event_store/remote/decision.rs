@@ -36,8 +36,8 @@ impl Remote {
         let mut members = Vec::new();
         let shape = states.flatten(self.id, &mut members);
         let takes_turns = !is_in_rule();
-        let decision = RemoteDecision::begin(self, members, takes_turns, waits).await;
-        run::<T, _, E>(decision, shape, rule).await
+        let mut decision = RemoteDecision::begin(self, members, takes_turns, waits).await;
+        run::<T, _, E>(&mut decision, shape, rule).await
     }
 
     pub(in crate::event_store) async fn read_state<S: Clone + Send + Sync + 'static>(

@@ -22,8 +22,8 @@ pub async fn decide_on<T: StateSet, E: From<DecideError>>(
     states: T,
     rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
 ) -> Result<Range<Seq>, E> {
-    let (decision, shape) = FoldedDecision::new(host, states);
-    run::<T, _, E>(decision, shape, rule).await
+    let (mut decision, shape) = FoldedDecision::new(host, states);
+    run::<T, _, E>(&mut decision, shape, rule).await
 }
 
 /// Runs [`EventJournal::read_state`](crate::EventJournal::read_state) on any host.
@@ -158,7 +158,7 @@ impl<'a, H: Host> FoldedDecision<'a, H> {
                 self.note_defeat().await?;
             }
             for member in &mut self.members {
-                load(&mut self.turn, member, &mut self.basis).await?;
+                Box::pin(load(&mut self.turn, member, &mut self.basis)).await?;
             }
         }
     }
@@ -208,19 +208,10 @@ impl<'a, H: Host> FoldedDecision<'a, H> {
         })?;
 
         for member in &mut self.members {
-            let mut turn = CallerTurn::new(host);
-            if !member.shares_load() {
-                load(&mut turn, member, &mut self.basis).await?;
-                continue;
+            if member.is_behind || member.shares_load() {
+                // The box keeps the future of a decision small. Most decisions load nothing.
+                Box::pin(load_before_turn(host, member, &mut self.basis)).await?;
             }
-
-            // Loads have turns of their own, so that only one caller reads the files. After the wait for that turn, the
-            // cache may already have the state.
-            turn.caller = Caller::loading(member.state.query());
-            turn.perform(|journal, _| member.check_cache(journal)).await?;
-            member.set_loading(member.is_behind);
-            load(&mut turn, member, &mut self.basis).await?;
-            member.set_loading(false);
         }
         Ok(written_end)
     }
@@ -294,6 +285,27 @@ impl<'a, H: Host> FoldedDecision<'a, H> {
         }
         Ok(position)
     }
+}
+
+/// Loads a state without the turn of its entity.
+async fn load_before_turn(
+    host: &impl Host,
+    member: &mut Member,
+    basis: &mut Seen,
+) -> Result<(), DecideError> {
+    let mut turn = CallerTurn::new(host);
+    if !member.shares_load() {
+        return load(&mut turn, member, basis).await;
+    }
+
+    // Loads have turns of their own, so that only one caller reads the files. After the wait for that turn, the
+    // cache may already have the state.
+    turn.caller = Caller::loading(member.state.query());
+    turn.perform(|journal, _| member.check_cache(journal)).await?;
+    member.set_loading(member.is_behind);
+    load(&mut turn, member, basis).await?;
+    member.set_loading(false);
+    Ok(())
 }
 
 /// If a state is behind, folds the events that are written now. Each part is cached at once, and renews the turn. So

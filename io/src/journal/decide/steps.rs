@@ -43,7 +43,7 @@ pub(crate) enum Offer<E> {
 
 /// Repeats a rule until its events are stored, or until an answer without new events is confirmed.
 pub(crate) async fn run<T: StateSet, D: Steps, E: From<D::Error>>(
-    mut decision: D,
+    decision: &mut D,
     shape: T::Shape,
     mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
 ) -> Result<Range<Seq>, E> {
