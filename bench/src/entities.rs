@@ -6,7 +6,7 @@
 pub mod small_tasks;
 mod stores;
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -25,13 +25,13 @@ const GROUPS: u32 = 1_000;
 const LONG: u32 = u32::MAX;
 const LONG_EVENTS: usize = 10_000;
 
-const CONTENDERS: [(&str, Kind); 5] = [
-    ("Strandline", Kind::LargeCache),
-    ("Strandline, default cache", Kind::Quick),
-    ("Strandline, no cache of events", Kind::Tail),
-    ("Tephra", Kind::Tephra),
-    ("SQLite", Kind::Sqlite),
-];
+const STORES: [(&str, Kind); 3] =
+    [("Strandline", Kind::LargeCache), ("Tephra", Kind::Tephra), ("SQLite", Kind::Sqlite)];
+/// Only the rows by tag have these too.
+const OTHER_SETTINGS: [(&str, Kind); 2] =
+    [("Strandline, default cache", Kind::Quick), ("Strandline, no cache of events", Kind::Tail)];
+/// So many rounds of loads fill the caches of a large store. They are not counted.
+const WARM_UP_ROUNDS: usize = 8;
 
 /// An event: its entity, and its group.
 type Fact = (u32, u32);
@@ -41,28 +41,40 @@ type Work = fn(&Filled, &[Fact]) -> Result<Sample>;
 pub fn rows() -> Vec<Row> {
     let works: [(&str, &str, bool, Work); 7] = [
         ("load", "loads/s", true, load),
-        ("open and load", "opens/min", true, reopen),
         ("load 10,000 events", "loads/s", false, load_long),
         ("load the last event", "loads/s", false, load_last),
         ("load by two tags", "loads/s", false, load_both),
-        // These come last, because they add events.
+        // These come last, because they add events or empty the caches.
         ("decide, 1 thread", "appends/s", true, |filled, facts| decide(filled, facts, 1)),
         ("decide, 8 threads", "appends/s", true, |filled, facts| decide(filled, facts, 8)),
+        ("open and load", "opens/min", true, reopen),
     ];
     let mut rows = Vec::new();
     for (size, events) in [("100k", 100_000), ("10M", 10_000_000)] {
         let facts = Rc::new(std::cell::LazyCell::new(move || facts(events)));
         for by_tag in [false, true] {
-            let stores = CONTENDERS.map(|(_, kind)| Rc::new((Setup { kind, by_tag }, OnceCell::new())));
+            let mut contenders = STORES.to_vec();
+            if by_tag {
+                contenders.extend(OTHER_SETTINGS);
+            }
+            let stores: Vec<_> = contenders
+                .iter()
+                .map(|&(_, kind)| Rc::new((Setup { kind, by_tag }, OnceCell::new())))
+                .collect();
             for (name, unit, _, work) in works.into_iter().filter(|(_, _, by_source, _)| by_tag || *by_source)
             {
                 let by = if by_tag { "tag" } else { "source" };
                 let mut row = Row::new(format!("{size} events by {by}: {name}"), unit);
-                for ((contender, _), store) in CONTENDERS.into_iter().zip(&stores) {
+                for ((contender, _), store) in contenders.iter().zip(&stores) {
                     let (store, facts) = (Rc::clone(store), Rc::clone(&facts));
+                    let warms_up = unit == "loads/s" && size == "10M";
+                    let uncounted = Cell::new(if warms_up { WARM_UP_ROUNDS } else { 0 });
                     row = row.with(contender, move |_| {
                         let filled = Filled::once(&store, &facts)?;
                         fill_cache(filled.directory.path())?;
+                        for _ in 0..uncounted.take() {
+                            work(filled, &facts)?;
+                        }
                         work(filled, &facts)
                     });
                 }

@@ -1,7 +1,8 @@
 //! Measures Strandline beside other stores. `docs/performance.md` has the method.
 //!
 //! Run it in `bench/` with `cargo run --release -- [--chart FILE] [WORD]`. It runs the rows
-//! whose names contain the word, in the current directory. It needs a C compiler, `redis-server`,
+//! whose names contain the word, or one of several with `|` between them, in the current directory.
+//! It needs a C compiler, `redis-server`,
 //! Debian's `postgresql` and `nats-server`.
 //! `--growth`, `--small-tasks` and `--index-memory` measure instead how costs grow with use.
 
@@ -49,7 +50,7 @@ fn main() -> Result<()> {
     .into_iter()
     .flatten()
     .collect::<Vec<_>>();
-    rows.retain(|row| row.name.contains(word));
+    rows.retain(|row| word.split('|').any(|part| row.name.contains(part)));
     ensure!(!rows.is_empty(), "no row has {word:?} in its name");
     println!("{}", report::HEAD);
     let mut results = Vec::new();
