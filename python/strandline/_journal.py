@@ -63,7 +63,8 @@ def open(
 
     `verify` chooses the events that opening a directory verifies: "all", those of the newest segment with "tail", or as
     few as possible with "quick". The default is "tail", or "quick" with `read_only`. With "quick", the owner keeps up
-    to `index_cache_bytes` of each index in memory. The first handle of the owner sets both for all other writers.
+    to `index_cache_bytes` of each journal's index and events in memory. The first handle of the owner sets both for
+    all other writers.
     """
     if not isinstance(path, (str, os.PathLike)):
         raise check.wrong("path", "a Path, or a str with a path or with addresses and commas", path)

@@ -72,6 +72,42 @@ fn a_file_that_shrinks_before_it_is_read_is_not_a_torn_write() {
     }
 }
 
+/// Scans a preallocated file in which `step` more bytes appear before each read.
+fn scan_beside_writer(complete: &Disk, step: usize) -> (Verdict, Seq) {
+    let options = ScanOptions { has_writer: true, ..ScanOptions::default() };
+    let mut next = Scan::<RecordFraming>::start(complete.listing(), options);
+    for reads in 1..1_000 {
+        match next {
+            ScanStep::Done(_, report) => return (report.verdict, report.end),
+            ScanStep::Read(ReadRequest { segment, offset, len }, scan) => {
+                let mut now = Disk { files: complete.files.clone(), ..Disk::default() };
+                now.last_file().get_mut(reads * step..).unwrap_or_default().fill(0);
+                next = scan.resume(Ok(now.slice(segment, offset, len)));
+            }
+        }
+    }
+    panic!("the scan does not end");
+}
+
+#[test]
+fn commits_between_two_reads_of_a_scan_are_not_corruption() {
+    let mut disk = write_and_kill(&small(2), &[10; 100]);
+    let middle = disk.last_file().len() / 2;
+    disk.last_file().resize(20_000, 0);
+    for step in 300..400 {
+        let (verdict, end) = scan_beside_writer(&disk, step);
+        assert!(!matches!(verdict, Verdict::Refused(_)), "{step}: {verdict:?}");
+        assert!(end >= Seq::new(98), "{step}: the scan has ended at {end}");
+    }
+
+    disk.last_file()[middle] ^= 1;
+    let (_, at_rest) = scan_all::<RecordFraming>(&disk);
+    assert!(matches!(at_rest.verdict, Verdict::Refused(Refusal::Corrupt { .. })));
+    for step in 300..400 {
+        assert_eq!(scan_beside_writer(&disk, step), (at_rest.verdict.clone(), at_rest.end), "{step}");
+    }
+}
+
 #[test]
 fn a_writer_can_seal_the_last_file_during_a_scan() {
     let sealed = write_and_kill(&small(2), &[100_000; 6]);

@@ -24,6 +24,12 @@ impl<F: Framing> Scan<F> {
         if let Some(piece) = piece {
             search.feed::<F>(piece, self.request.offset);
         }
+        if self.may_be_written_since(&search) {
+            self.reread = Some(search.bad.offset);
+            let position = walk.position();
+            self.stage = ScanStage::Frames(walk);
+            return self.request_read(position, ReadRequest::LEN_MAX);
+        }
         match search.next_offset() {
             Some(offset) => {
                 self.stage = ScanStage::Search(walk, search);
@@ -31,6 +37,19 @@ impl<F: Framing> Scan<F> {
             }
             None => self.judge_search(walk, &search),
         }
+    }
+
+    /// Whether the invalid frame must be read again, because of this race:
+    ///
+    /// 1. The scan reads the zeros after the last commit.
+    /// 2. A writer adds a commit there, and then a mark that proves it durable.
+    /// 3. The search finds that mark.
+    ///
+    /// So beside a writer, a mark proves corruption only for bytes that were read after it.
+    fn may_be_written_since(&self, search: &EvidenceSearch) -> bool {
+        // The offsets must rise, so that the scan ends even if each read returns other bytes.
+        let is_new = self.reread < Some(search.bad.offset);
+        self.may_be_written() && search.proof().is_some() && is_new
     }
 
     fn judge_search(mut self: Box<Self>, walk: SegmentWalk, search: &EvidenceSearch) -> ScanStep<F> {

@@ -139,6 +139,8 @@ pub struct Scan<F: Framing> {
     stage: ScanStage,
     /// The outstanding read.
     request: ReadRequest,
+    /// The offset of the latest invalid frame of the last file that was read a second time.
+    reread: Option<u64>,
     segments: Vec<SegmentReport>,
     last: Option<LastSegment>,
     view: View<F>,
@@ -188,6 +190,7 @@ impl<F: Framing> Scan<F> {
             at: 0,
             stage: ScanStage::Head,
             request: ReadRequest { segment: Listing::BARE, offset: 0, len: 0 },
+            reread: None,
             segments: Vec::new(),
             last: None,
             view: View::empty(start),
@@ -277,11 +280,16 @@ impl<F: Framing> Scan<F> {
         }
     }
 
+    /// Whether a writer may change the current file.
+    fn may_be_written(&self) -> bool {
+        self.options.has_writer && self.at + 1 == self.files.len()
+    }
+
     /// Handles a file that is shorter than listed: it has only `len` bytes. If a writer may have sealed the
     /// file meanwhile, the scan continues with the next frame. Otherwise, it refuses the journal.
     fn shorten_file(mut self: Box<Self>, len: u64) -> ScanStep<F> {
         let segment = self.request.segment;
-        let can_be_sealed = self.options.has_writer && self.at + 1 == self.files.len();
+        let can_be_sealed = self.may_be_written();
         let has_lost_frames = match &self.stage {
             ScanStage::Head => false,
             ScanStage::End(walk)
