@@ -30,7 +30,7 @@ const STORES: [(&str, Kind); 3] =
 /// Only the rows by tag have these too.
 const OTHER_SETTINGS: [(&str, Kind); 2] =
     [("Strandline, default cache", Kind::Quick), ("Strandline, no cache of events", Kind::Tail)];
-/// So many rounds of loads fill the caches of a large store. They are not counted.
+/// The number of rounds of loads that fill the caches of a large store. They are not counted.
 const WARM_UP_ROUNDS: usize = 8;
 
 /// An event: its entity, and its group.

@@ -372,7 +372,7 @@ class ThreadLine(_Line[_ThreadWaiter]):
         # The outer loop covers this race:
         # 1. The worker finds the line empty.
         # 2. A caller adds its waiter. It sees that the lock is held, and so starts no worker.
-        # 3. The worker releases the lock. It must look at the line again, or nobody would serve that caller.
+        # 3. The worker releases the lock. It must look at the line again, or no thread would serve that caller.
         while self._waiting and self._worker.acquire(blocking=False):
             try:
                 self._wait_for_first()

@@ -13,8 +13,9 @@ append then fails, the seat may still be free. So an answer, even a refusal, bec
 all events that its rule saw are stored, and its states are known to have been current. A call that ends without an
 outcome needs another attempt, in a new group.
 
-Step 2 has two methods because `answer` runs the code of a caller, which can be slow or interrupted. It changes nothing
-on which an earlier answer depends, so the group can commit without it.
+Step 2 has two methods because `answer` runs the code of a caller, which can be slow or interrupted. Its folds can
+change the values of slots in place, but only `accept` adds events to the batch. So the group can commit the earlier
+answers while `answer` is still running.
 
 A slot is *spoiled* if its value may differ from the fold of the stored events and the accepted ones. That value is not
 cached, and the group runs no further rule. It still commits the answers that it has.
@@ -49,8 +50,8 @@ BYTES_MAX = 1 << 20
 class Attempts(NamedTuple):
     """What a call has learned from its earlier attempts."""
 
-    # The weighted number of conflicts. One counts `1 / NODE_PATIENCE` if a node of a cluster may lack events, and 0 if
-    # the owner of a directory has no turns.
+    # The weighted number of conflicts. A conflict usually adds 1. It adds `1 / NODE_PATIENCE` if it comes from a
+    # cluster node that may lack events, and 0 if the process that owns the directory is too old to support turns.
     conflicts: float = 0.0
     # In a directory, the duration of the slowest attempt. The next one asks for a turn that is long enough.
     slowest_seconds: float = 0.0
@@ -65,7 +66,7 @@ class Call:
 
     # The numbers of its events, or its exception. `None` as long as it needs another attempt.
     outcome: range | BaseException | None = None
-    # Whether it gets a group of its own from now on.
+    # Whether it gets its own group from now on.
     is_alone = False
     attempts = Attempts()
 

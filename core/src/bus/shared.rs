@@ -468,7 +468,7 @@ impl EventBus {
     }
 }
 
-/// Returns the last event that a subscriber says it has, unless it has none.
+/// Returns the last event that a subscriber reports as received, if any.
 fn stated_position(request: &SubscribeRequest) -> Option<Seq> {
     request.last_sequence.max(request.received).filter(|position| *position > Seq::ZERO)
 }

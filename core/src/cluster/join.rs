@@ -165,7 +165,7 @@ async fn record_with<L: SharedLog>(log: &L, number: Seq) -> Result<Bytes, Positi
 }
 
 /// Searches the first number at which the journal differs from the log. The operator must save the node's own
-/// events or commands from there on. If `found` is no difference, it is returned as it is.
+/// events or commands from there on. If `found` is not a difference, it is returned as it is.
 ///
 /// Two histories share everything up to one number, and then nothing, so a binary search finds it. If the log
 /// lacks the number before the difference, everything from `unproven` on may differ.

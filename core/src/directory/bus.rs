@@ -133,7 +133,7 @@ pub enum BusRefusal {
 }
 
 /// Returns the limits with which a plain journal becomes a bus, unless a size limit is given. It then drops
-/// nothing until somebody sets a size limit.
+/// nothing until a size limit is set.
 #[must_use]
 pub fn keeps_all(
     events: &View<EventFraming>,

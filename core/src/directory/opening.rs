@@ -58,7 +58,7 @@ impl Intent {
     }
 }
 
-/// What a journal means to the program that opens it.
+/// The role of a journal for the program that opens it.
 #[derive(Clone, Copy)]
 struct JournalRole {
     /// Whether it belongs to a session.

@@ -105,7 +105,7 @@ impl Part {
         self.cursor.plan(Oldest, view)
     }
 
-    /// Returns the selection that has asked for a [`PartStep::Read`].
+    /// Returns the selection that has requested a [`PartStep::Read`].
     pub(crate) const fn selection(&mut self) -> &mut SelectionCursor {
         &mut self.cursor
     }

@@ -241,7 +241,7 @@ impl<F: Framing> Follow<F> {
             }
         }
 
-        // A busy writer can remove a segment during each attempt, so a missing file is no error here.
+        // A busy writer can remove a segment during each attempt, so a missing file is not an error here.
         match before {
             Some(obstacle) if !is_removal(&obstacle) => Err(obstacle),
             _ => Ok(FollowStep::CaughtUp),

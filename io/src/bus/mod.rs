@@ -309,7 +309,7 @@ impl EventBus {
         self.inner.events.with_view(|events| state.core.trim_to(first, timestamp(), events));
         drop(state);
 
-        // The records of the gaps may find no space, whichever thread appends them. The next round then trims without
+        // The records of the gaps may not fit, whichever thread appends them. The next round then trims without
         // waiting for them.
         loop {
             match self.inner.apply_retention() {

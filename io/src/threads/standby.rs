@@ -15,7 +15,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// How often an opener tries to lock [`Current`] before it starts another standby thread.
 const LOCK_TRIES: usize = 100;
 
-/// The shared standby thread. No thread waits for this lock, because it stays locked for ever in a process that
+/// The shared standby thread. No thread waits for this lock, because it stays locked forever in a process that
 /// was forked while it was held.
 type Current = StdMutex<StartedStandby>;
 

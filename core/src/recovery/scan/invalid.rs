@@ -45,7 +45,7 @@ impl<F: Framing> Scan<F> {
     /// 2. A writer adds a commit there, and then a mark that proves it durable.
     /// 3. The search finds that mark.
     ///
-    /// So beside a writer, a mark proves corruption only for bytes that were read after it.
+    /// So while a writer is running, a mark proves corruption only for bytes that were read after it.
     fn may_be_written_since(&self, search: &EvidenceSearch) -> bool {
         // The offsets must rise, so that the scan ends even if each read returns other bytes.
         let is_new = self.reread < Some(search.bad.offset);

@@ -223,7 +223,8 @@ impl<'a, H: Host> FoldedDecision<'a, H> {
         }
     }
 
-    /// Offers the events, ends the turn, and waits for their acknowledgement.
+    /// Offers the events, ends the turn, and waits for their acknowledgement. If another caller is deciding on an
+    /// entity that these events change, this first waits for the turn of that entity too.
     async fn append(&mut self, drafts: &[OwnedDraft]) -> Result<Offer<DecideError>, DecideError> {
         let host = self.turn.host;
         self.turn.caller.will_append(drafts);

@@ -72,7 +72,7 @@ pub(super) async fn decide<E: From<AppendError>>(
 
         match decision.append(&new).await {
             // Try again after a conflict with a new event. A conflict with the event 0 is returned instead. It would
-            // repeat for ever, because no condition can state that this event was read.
+            // repeat forever, because no condition can state that this event was read.
             Err(AppendError::Conflict { seq }) if seq > last_seen => {}
             appended => return Ok(batch_range(appended?, new.len())),
         }
@@ -179,7 +179,7 @@ impl LoadedDecision<'_> {
         // If no other caller has a turn, offer the events at once, without finding out which entities they change.
         let caller = &mut self.turn.caller;
         let alone = perform(host, |journal| {
-            // Asking also measures the rule, so that the next turn of a slow one lasts long enough.
+            // `take` also records how long the load and the rule took, so that a slow caller gets a longer turn.
             let is_alone = journal.turns.is_idle() && journal.turns.take(caller, journal.now).is_ok();
             if is_alone { Some(offer(journal, caller)) } else { None }
         });

@@ -37,8 +37,11 @@
 //! After a rollback, step 2 leaves out unwritten events until the journal writes an event again. Otherwise, each failed
 //! append would invalidate the cached states.
 //!
-//! `read_state` uses steps 1, 2 and 5. It folds only written events, and waits until they are durable. `decide` has no
-//! states and no cache. It passes the durable events themselves to its rule, and appends with a condition.
+//! `read_state` first waits for the commit of any unwritten matching events, and then uses steps 1, 2 and 5. It folds
+//! only written events, but the cached value can contain unwritten ones. It returns when all of them are durable.
+//!
+//! `decide` has no states and no cache. It passes the durable events themselves to its rule, and appends with a
+//! condition.
 //!
 //! # Files, in reading order
 //!

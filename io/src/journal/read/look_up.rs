@@ -22,7 +22,7 @@ struct OpenJournal<'a> {
     shared: &'a Shared<EventFraming>,
     may_block: bool,
     file: LastFile,
-    /// The number of reads that the selections have asked for.
+    /// The number of reads that the selections have requested.
     reads: usize,
 }
 

@@ -72,7 +72,8 @@ pub struct JournalBackup {
 ///
 /// # Errors
 /// Returns a [`BackupError`] if a journal is corrupt, or a file cannot be read or copied. These errors do not
-/// change an earlier backup in the destination.
+/// change an earlier backup in the destination. After [`BackupError::Name`], the destination has either the
+/// earlier backup or the new one.
 pub fn backup_directory(
     from: impl AsRef<Path>,
     to: impl AsRef<Path>,
@@ -91,8 +92,8 @@ pub fn backup_directory(
 /// real end.
 ///
 /// # Errors
-/// Returns a [`BackupError`] if the new directory already has one of the journals, a journal is corrupt, or a
-/// file cannot be read or copied.
+/// Returns a [`BackupError`] if a journal is corrupt, or a file cannot be read or copied. It also fails if the
+/// new directory already has any journal, unless an interrupted copy into an empty directory has left it.
 pub fn restore_directory(
     from: impl AsRef<Path>,
     to: impl AsRef<Path>,
@@ -119,10 +120,11 @@ pub enum CopyKind {
 #[derive(Clone, Debug)]
 pub struct CopyRequest {
     pub(super) kind: CopyKind,
-    /// Whether to pause and read again if a writer may have been in the middle of a commit.
+    /// Whether to pause for a writer, and to repeat a scan that may have met an unfinished commit. With `false`,
+    /// a failed attempt is still repeated, but without a pause.
     pub waits_for_writer: bool,
-    /// With any value but [`Verify::All`], an update compares only the ends of the sealed segments that the backup
-    /// already has. It still verifies all that it copies.
+    /// With any value but [`Verify::All`], an update may skip a sealed segment if the backup's file has the same
+    /// length, and the same first and last 4 KiB. It still verifies all that it copies.
     pub verify: Verify,
     /// Reads the clocks of the writer's machine.
     pub clocks: fn() -> Clocks,
@@ -138,7 +140,7 @@ pub struct CopyRequest {
 pub struct CopyOutcome {
     /// The copied journals.
     pub journals: Vec<JournalBackup>,
-    /// The losses of the original.
+    /// The faults of the original that do not prevent a copy, such as oldest files that are gone without a trim.
     pub faults: Vec<Fault>,
     /// Warnings for the user, such as changes of the earlier backup, or a restore that ends early.
     pub notes: Vec<String>,
