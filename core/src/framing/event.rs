@@ -7,7 +7,7 @@
 use bytes::{BufMut, BytesMut};
 
 use super::flipped_bit::{CASTAGNOLI, FlippedBit, ISO_HDLC, find_flipped_bit};
-use super::tags::TAG_START;
+use super::tags::{contains_tag, starts_tag};
 use super::{BATCH_VERSION, Links, TAGS_VERSION, Tags, i64_at, u16_at, u32_at, u64_at};
 use super::{Bounds, Checksum, DraftError, Frame, Framing, LOST_TYPE, Layout, Mark, RESERVED_TYPES};
 use crate::config::{LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX};
@@ -168,7 +168,8 @@ impl Framing for EventFraming {
         if !has_tags(frame) {
             return Tags::NONE;
         }
-        stored_tags(frame).map_or(Tags::NONE, Tags)
+        let Some(labels) = RawLabels::of(frame) else { return Tags::NONE };
+        core::str::from_utf8(labels.tags).map_or(Tags::NONE, Tags)
     }
 
     fn encode_linked(
@@ -390,17 +391,29 @@ fn has_tags(frame: &[u8]) -> bool {
     frame.get(VERSION_AT) == Some(&TAGS_VERSION)
 }
 
-/// Returns the text that follows the source in a frame that can have tags.
-fn stored_tags(frame: &[u8]) -> Option<&str> {
-    let lengths = lengths(frame)?;
-    let field = frame.get(HEADER + lengths.event_type..)?.get(..lengths.source)?;
-    let tags = field.get(source_len(field)..)?;
-    core::str::from_utf8(tags).ok()
+/// The type and the tags of an event, not yet checked as UTF-8. Comparing them is much faster than decoding the event.
+pub(crate) struct RawLabels<'a> {
+    pub(crate) event_type: &'a [u8],
+    tags: &'a [u8],
+}
+
+impl<'a> RawLabels<'a> {
+    pub(crate) fn of(frame: &'a [u8]) -> Option<Self> {
+        let lengths = lengths(frame)?;
+        let (event_type, rest) = frame.get(HEADER..)?.split_at_checked(lengths.event_type)?;
+        let field = rest.get(..lengths.source)?;
+        let tags = if has_tags(frame) { field.get(source_len(field)..)? } else { &[] };
+        Some(Self { event_type, tags })
+    }
+
+    pub(crate) fn has_tag(&self, tag: &str) -> bool {
+        contains_tag(self.tags, tag)
+    }
 }
 
 /// Returns the length of the source in a field that can have tags.
 fn source_len(field: &[u8]) -> usize {
-    field.iter().position(|byte| char::from(*byte) == TAG_START).unwrap_or(field.len())
+    field.iter().position(|byte| starts_tag(*byte)).unwrap_or(field.len())
 }
 
 fn crc_of_version_2(frame: &[u8]) -> bool {

@@ -14,6 +14,7 @@ use bytes::BytesMut;
 use crate::{Seq, Timestamp};
 
 pub use batch::{Batch, Records};
+pub(crate) use event::RawLabels;
 pub use event::{Event, EventDraft, EventFraming};
 pub use record::{OpaqueRecord, RecordFraming};
 pub use tags::{Drafts, OwnedDraft, TAG_BYTES_MAX, TAGS_MAX, Tags, untagged};

@@ -17,7 +17,17 @@ pub const TAGS_MAX: usize = 128;
 pub const TAG_BYTES_MAX: usize = 255;
 
 /// Precedes each stored tag. It is a control character, so no source and no tag contains it.
-pub(super) const TAG_START: char = '\x1f';
+const TAG_START: char = '\x1f';
+
+pub(super) fn starts_tag(byte: u8) -> bool {
+    char::from(byte) == TAG_START
+}
+
+/// Whether one of the stored tags equals `tag`. For such short texts, splitting bytes is faster than splitting a `str`.
+pub(super) fn contains_tag(stored: &[u8], tag: &str) -> bool {
+    let mut tags = stored.split(|byte| starts_tag(*byte)).skip(1);
+    tags.any(|own| own == tag.as_bytes())
+}
 
 /// The tags of an event, in the order in which they were added. A tag names something that the event
 /// concerns, such as `course:c1`.
@@ -36,7 +46,7 @@ impl<'a> Tags<'a> {
     /// Whether one of the tags equals `tag`.
     #[must_use]
     pub fn contains(self, tag: &str) -> bool {
-        self.iter().any(|own| own == tag)
+        contains_tag(self.0.as_bytes(), tag)
     }
 
     /// Whether there are no tags.
@@ -74,7 +84,7 @@ impl<'a> Tags<'a> {
     }
 
     pub(super) fn check(self) -> Result<(), DraftError> {
-        let count = self.iter().count();
+        let count = self.0.bytes().filter(|byte| starts_tag(*byte)).count();
         if count > TAGS_MAX {
             return Err(DraftError::TooManyTags { count, max: TAGS_MAX });
         }
@@ -154,6 +164,7 @@ impl OwnedDraft {
     }
 
     pub(crate) fn push_tag(&mut self, tag: &str) {
+        self.tags.reserve(TAG_START.len_utf8() + tag.len());
         self.tags.push(TAG_START);
         // `TAG_START` inside a tag would divide it into two. Replace it with another control character, so
         // that the append refuses the tag.

@@ -1,6 +1,6 @@
 //! Searches the events that are accepted but not written yet, and so are not in the index of a segment.
 //!
-//! Usually only a few events wait, and a search decodes them all. If many wait, they get an index of their own. Only
+//! Usually only a few events wait, and a search checks them all. If many wait, they get an index of their own. Only
 //! searches build it, so plain appends do not pay for it.
 
 use alloc::boxed::Box;
@@ -8,13 +8,13 @@ use core::ops::{ControlFlow, Range};
 
 use super::Journal;
 use super::commit::Phase;
-use crate::framing::frames_in;
+use crate::framing::{RawLabels, frames_in};
 use crate::index::{EventIndex, Place};
 use crate::query::Wanted;
 use crate::{CommitId, EventFraming, Framing as _, LOST_TYPE, Seq};
 
-/// Decoding this many events for each search costs less than building an index.
-const UNINDEXED_MAX: u64 = 32;
+/// Checking this many events for each search costs less than building an index.
+const UNINDEXED_MAX: u64 = 64;
 
 /// The number and the frame of a match, or the number of a placeholder for a lost event.
 type Match<'a> = Result<(Seq, &'a [u8]), Seq>;
@@ -203,10 +203,17 @@ impl Journal<EventFraming> {
 
 /// Returns `None` if an event does not match, and is not lost.
 fn judge<'a>(wanted: Wanted<'_>, frame: &'a [u8]) -> Option<Match<'a>> {
-    let event = EventFraming::decode(frame)?;
-    if event.event_type == LOST_TYPE {
-        return Some(Err(event.seq));
+    let labels = RawLabels::of(frame)?;
+    if labels.event_type == LOST_TYPE.as_bytes() {
+        return EventFraming::stated_seq(frame).map(Err);
     }
+    // Most events belong to other entities, and need not be decoded.
+    let has_wanted_tags = wanted.items().any(|(_, tags)| tags.iter().all(|tag| labels.has_tag(tag)));
+    if !has_wanted_tags {
+        return None;
+    }
+
+    let event = EventFraming::decode(frame)?;
     let tags = EventFraming::tags(frame);
     wanted.selects(event.domain, event.source, event.event_type, tags).then_some(Ok((event.seq, frame)))
 }
@@ -252,7 +259,7 @@ mod tests {
             let condition = Condition::unmatched(Query::tagged("shop").tag(&tag), Seq::ZERO);
             let event = OwnedDraft::new("t", "s", "").tag("shop").tag(&tag);
             journal.append_tagged_if(NOW, &condition, [event.parts()].into_iter()).unwrap();
-            let expected = if request <= 32 { request + 1 } else { 1 };
+            let expected = if request <= 64 { request + 1 } else { 1 };
             assert_eq!(decoded(&journal, condition.query()), expected);
         }
     }
