@@ -157,29 +157,36 @@ fn publish(bus: &EventBus, events: u64) {
     }
 }
 
+/// Publishes 30,000 events, and returns the lowest of ten samples of the memory in use. The buffers of background
+/// threads raise only some samples, whereas a leak raises all of them.
+fn publish_and_measure(bus: &EventBus) -> usize {
+    let mut lowest = usize::MAX;
+    for _ in 0..10 {
+        publish(bus, 3_000);
+        // A segment takes memory until it is removed in the background.
+        bus.compact().unwrap();
+        wait_until("the dropped segments are removed", || {
+            let view = bus.events().view();
+            view.segments().next().is_some_and(|oldest| oldest.end() > view.first())
+        });
+        lowest = lowest.min(HeapStats::get().curr_bytes);
+    }
+    lowest
+}
+
 #[test]
 fn missed_events_do_not_increase_the_memory_of_a_bus() {
     let _counting = Counting::start();
     let root = TempDir::new().unwrap();
     let directory = Directory::open(root.path()).unwrap();
     let (bus, mut stalled) = bus(&directory, 40);
-    let mut peaks = [0, 0];
-    for peak in &mut peaks {
-        for _ in 0..10 {
-            publish(&bus, 3_000);
-            // A segment takes memory until it is removed in the background.
-            bus.compact().unwrap();
-            wait_until("the dropped segments are removed", || {
-                let view = bus.events().view();
-                view.segments().next().is_some_and(|oldest| oldest.end() > view.first())
-            });
-            *peak = HeapStats::get().curr_bytes.max(*peak);
-        }
-    }
-    let [before, after] = peaks;
-    assert!(after < before + before / 50, "{before} bytes after 30,000 events, {after} after 60,000");
+    // Fill the bus and its memory of recent commits.
+    publish(&bus, 6_000);
+    let before = publish_and_measure(&bus);
+    let after = publish_and_measure(&bus);
+    assert!(after < before + before / 50, "{before} bytes at first, and {after} after 30,000 more events");
     let Received::Gap(gap) = stalled[0].recv(None).unwrap() else { panic!("a gap was expected") };
-    assert_eq!((gap.to, gap.count), (Seq::new(60_000), Some(60_000)));
+    assert_eq!((gap.to, gap.count), (Seq::new(66_000), Some(66_000)));
     drop(stalled);
     bus.close().unwrap();
 }
