@@ -56,8 +56,12 @@ def test_the_position_is_always_between_two_batches(journal):
     assert number(follower.position) == ends[-1]
 
 
-def test_an_append_wakes_only_the_followers_that_it_matches(journal, monkeypatch):
+def test_an_append_wakes_only_the_followers_that_it_matches(journal, place, monkeypatch):
     monkeypatch.setattr(_notices, "RENEWAL", 10**6)
+    if place == "guest":
+        # A late answer of the owner would wake all followers.
+        ask = journal._store.link.ask
+        monkeypatch.setattr(journal._store.link, "ask", lambda request, timeout: ask(request, 600))
     reads = []
     news = journal._store.news
     monkeypatch.setattr(journal._store, "news", lambda *all: reads.append(1) or news(*all))

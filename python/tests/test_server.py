@@ -50,11 +50,16 @@ def test_a_lost_answer_neither_fails_nor_doubles_a_call(served, proxy, near, los
 
 
 def test_without_answers_the_exception_states_whether_events_may_be_stored(alone):
-    with Proxy(alone.address) as proxy, strandline.open(proxy.address, timeout=1) as journal:
+    state = counter()
+    with Proxy(alone.address) as proxy, strandline.open(proxy.address, timeout=600) as journal:
+        # With a cached state, the short timeout applies only to the append.
+        journal.read_state(state)
+        journal._store.client._timeout = 1
         proxy.change = lambda request, answer: b"" if "append" in request else answer
         with pytest.raises(strandline.Unconfirmed, match="may be stored"):
-            journal.decide_on(counter(), sell)
+            journal.decide_on(state, sell)
     with strandline.open(alone.address, timeout=600) as journal:
+        wait_until(lambda: sold(journal))
         assert sold(journal) == [0]
         alone.kill()
         journal._store.client._timeout = 1
