@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::bus_record::{EventBlock, continues};
 use super::log::{LogUnavailable, SharedLog};
-use super::position::{LogEnd, PositionError, begin_log, end_of, find_bus_position};
+use super::position::{LogEnd, PositionError, begin_log, confirm_end, end_of, find_bus_position};
 use super::record::{Block, LogRecord, checksum};
 use super::tail::BLOCK_BYTES;
 use crate::bus::record::LogPlace;
@@ -104,8 +104,10 @@ pub async fn join_bus<L: SharedLog>(
     let find =
         async |end| Ok::<_, JoinError>(find_bus_position(log, end).await?.ok_or_else(LogUnavailable::empty)?);
 
+    let found = find(Seq::new(u64::MAX)).await?;
+    let LogEnd { next_command: log_end, position: last, .. } = confirm_end(log, found).await?;
+
     // The last event that both have tells whether they have the same history.
-    let LogEnd { next_command: log_end, position: last, .. } = find(Seq::new(u64::MAX)).await?;
     let common_end = log_end.min(journal_end);
     let by_events = find(common_end).await?;
     check_salvaged(log, own, log_first..common_end).await?;
@@ -128,8 +130,6 @@ pub async fn join_bus<L: SharedLog>(
     check_appendable(own, log_end)?;
 
     let log_start = if is_trimmed { Seq::ZERO } else { log_first };
-    // A stale answer must not hide a record that was just read.
-    let last = last.max(log.last().await?);
     if let Some(end) = find_place(log, last, place.unwrap_or_default()).await? {
         let after = if end.next_command <= journal_end { end } else { by_events };
         return Ok(Joining { after, resumes_at: None, has_begun, log_end, log_start });

@@ -7,7 +7,9 @@ use bytes::Bytes;
 
 use super::join::{JoinError, earliest_difference};
 use super::log::{LogUnavailable, SharedLog};
-use super::position::{LogEnd, PositionError, begin_log, find_bus_position, find_position, reread};
+use super::position::{
+    LogEnd, PositionError, begin_log, confirm_end, find_bus_position, find_position, reread,
+};
 use super::record::LogRecord;
 use crate::{ReadError, Seq};
 
@@ -46,7 +48,7 @@ async fn find_and_compare<L: SharedLog>(log: &L, own: &impl OwnCommands) -> Resu
     if end.next_command < journal_end {
         // The record after the position may hold the end of the journal.
         match reread(log, end.position.next()).await? {
-            None => _ = recall_commands(own, end.next_command..end.next_command.next())?,
+            None => check_appendable(log, own, end).await?,
             Some(record) => _ = compare_record(own, end.position.next(), record)?,
         }
     }
@@ -62,6 +64,19 @@ async fn find_and_compare<L: SharedLog>(log: &L, own: &impl OwnCommands) -> Resu
         compare_record(own, found, record)?;
     }
     Ok(end)
+}
+
+/// Checks that the journal still has the command after the end of the log.
+async fn check_appendable<L: SharedLog>(
+    log: &L,
+    own: &impl OwnCommands,
+    end: LogEnd,
+) -> Result<(), JoinError> {
+    let Err(refusal) = recall_commands(own, end.next_command..end.next_command.next()) else { return Ok(()) };
+    if confirm_end(log, end).await? != end {
+        return Err(LogUnavailable::new(&"its end changed during a search").into());
+    }
+    Err(refusal)
 }
 
 /// Compares a record with the journal. Returns whether it has commands.

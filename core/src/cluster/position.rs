@@ -126,6 +126,13 @@ async fn find<L: SharedLog>(
     Ok(Some(found))
 }
 
+/// Asks for the end of the log again, and returns the later of the two answers. After one stale answer, the log would
+/// seem to have lost records, and a sound node could refuse to join.
+pub(super) async fn confirm_end<L: SharedLog>(log: &L, found: LogEnd) -> Result<LogEnd, PositionError> {
+    let last = log.last().await?;
+    if last > found.position { end_at(log, last).await } else { Ok(found) }
+}
+
 async fn end_at<L: SharedLog>(log: &L, position: Seq) -> Result<LogEnd, PositionError> {
     let (position, record) = log.fetch(position).await?;
     end_of(position, &record)

@@ -24,6 +24,7 @@ mod history;
 mod idle_feeds;
 mod indexes;
 mod interests;
+mod joining;
 mod losses;
 mod manifest;
 mod marks;
