@@ -58,6 +58,7 @@ fn two_copies_share_the_records_before_the_earlier_branch() {
 fn a_journal_remembers_its_last_thousand_histories() {
     let history = history(&Vec::from_iter((0..=1_000).zip(0..)));
     assert_eq!([0, 1].map(|it| history.shared_end(id(it))), [None, Some(Seq::new(2))]);
+    assert_eq!(history.first(), Some(id(1)));
     assert_eq!(history.current(), Some(id(1_000)));
 }
 

@@ -1,11 +1,11 @@
 //! What a client of a store repeats, and the bounds of a server. `http/tests` and the simulator run both together.
 
-use strandline_core::decide::Turns;
+use strandline_core::decide::{Caller, Seen, Turns};
 use strandline_core::remote::{
-    After, Answer, Append, Attempts, CallId, Cause, Failure, Found, Identity, KeptTurns, Nodes, Place, Read,
-    Request, Serving, Standing, Step, StoreId, Verdict,
+    After, Answer, Append, Attempts, CallId, Cause, Failure, Found, Identity, KeptTurns, Nodes, Page, Place,
+    Read, Request, Serving, Standing, Step, StoreId, Verdict,
 };
-use strandline_core::{Monotonic, OwnedDraft, Position, Query, Seq};
+use strandline_core::{Filter, Monotonic, OwnedDraft, Position, Query, Seq};
 
 const START: Monotonic = Monotonic::from_millis(0);
 const TIMEOUT_MS: u64 = 60_000;
@@ -215,4 +215,46 @@ fn a_failed_lookup_after_a_conflict_is_uncertain_on_a_node() {
     let mut before_offer = Serving::new(Place::Node, START);
     assert_eq!(before_offer.next_step(&request, Err(trimmed.clone()), START), Step::Confirm);
     assert_eq!(before_offer.next_step(&request, Err(trimmed.clone()), START), Step::Refuse(trimmed));
+}
+
+#[test]
+fn the_size_of_a_kept_turn_includes_its_caller_and_each_tag() {
+    let queries = Vec::from_iter((0..128).map(|entity| Query::tagged(&entity.to_string()).tag("b")));
+    let mut kept = KeptTurns::default();
+    let mut turns = Turns::default();
+    for id in 0..256 {
+        let mut caller = Caller::default();
+        for query in &queries {
+            caller.add(query);
+        }
+        kept.keep(CallId(id), caller, &mut turns, START);
+    }
+    assert_eq!(kept.count(), 65_536 / (1 + 2 * 128));
+}
+
+#[test]
+fn a_caller_that_returns_with_a_query_for_all_events_leaves_nothing_behind() {
+    let mut turns = Turns::default();
+    let mut caller = Caller::default();
+    for query in [Query::tagged("a").tag("b"), Filter::all().into()] {
+        caller.add(&query);
+        turns.take(&mut caller, START).unwrap();
+    }
+    turns.leave(&mut caller, START);
+    assert!(turns.is_idle());
+}
+
+#[test]
+fn the_state_from_a_later_request_is_preferred_even_if_it_ends_earlier() {
+    let state = |position: &str, request| {
+        let position = position.parse().unwrap();
+        let page =
+            Page { frames: Vec::new(), position, cursor: position, has_more: false, positions: Vec::new() };
+        Seen::after(Position::START).with_page(&page, true, request)
+    };
+    let original = state("9@1111111111111111", 1);
+    let restored = state("5@2222222222222222", 2);
+    assert!(restored.is_ahead_of(&original));
+    assert!(restored.is_ahead_of(&restored));
+    assert!(!original.is_ahead_of(&restored));
 }

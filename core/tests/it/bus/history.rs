@@ -5,7 +5,7 @@ use strandline_core::directory::{Manifest, ManifestFile};
 use strandline_core::{History, HistoryId, Seq};
 
 use super::harness::{Harness, Seen, gap, settings, wall};
-use crate::disk::drain;
+use crate::disk::{drain, payloads};
 use crate::store::open_after_loss;
 
 const OLD: usize = 1;
@@ -325,4 +325,47 @@ fn a_new_subscriber_from_before_an_unaccepted_loss_gets_a_gap_unless_it_was_told
         let (_, got_gap) = connect(&mut bus, SubscribeRequest::default().after(last), followed);
         assert_eq!(got_gap, has_gap, "{published} {followed:?} {last}");
     }
+}
+
+#[test]
+fn a_new_subscription_from_another_history_starts_at_a_retained_event() {
+    let unnamed = SubscribeRequest::default;
+    for (request, first, expected) in
+        [(SubscribeRequest::durable("new"), 3, 2), (unnamed(), 3, 5), (unnamed(), 8, 7)]
+    {
+        let mut bus = restored();
+        bus.trim(first);
+        let followed = history(OLD).current();
+        let connection =
+            bus.bus.subscribe_in(wall(0), request.after(10), followed, bus.events.view()).unwrap();
+        assert_eq!(bus.status(connection.subscription).acknowledged, Seq::new(expected));
+    }
+}
+
+#[test]
+fn a_position_that_an_operator_sets_after_a_lost_record_gets_no_gap() {
+    let mut bus = acknowledged(5);
+    bus.records.append(wall(0), &[]).unwrap();
+    drain(&mut bus.records, &mut bus.records_disk);
+    let mut bus = reopen(bus, NEW, None);
+    bus.publish(3);
+    bus.bus.force_acknowledge(wall(0), bus.named("billing").id, Seq::new(8), bus.events.view()).unwrap();
+    bus.run();
+    let status = reopen(bus, NEW, None).named("billing");
+    assert_eq!((status.acknowledged, status.gap), (Seq::new(8), None));
+}
+
+#[test]
+fn a_subscription_in_record_0_is_not_older_than_a_loss() {
+    let bus = acknowledged(8);
+    let records = payloads(&bus.records_disk);
+    let has_name = |record: &[u8]| record.windows(7).any(|bytes| bytes == b"billing");
+    let complete_at = records.iter().rposition(|(_, record)| has_name(record)).unwrap();
+    let mut renumbered = Restore::new();
+    for ((_, record), seq) in records[complete_at..].iter().zip(0..) {
+        renumbered.add_record(Seq::new(seq), record).unwrap();
+    }
+    renumbered.set_history(history(NEW), None);
+    let bus = reopen_with(bus, |restore| *restore = renumbered);
+    assert_eq!(bus.named("billing").gap, None);
 }

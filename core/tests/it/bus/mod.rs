@@ -5,6 +5,7 @@ mod history;
 mod model;
 mod positions;
 mod queries;
+mod recorded;
 mod replay;
 mod requests;
 mod retention;

@@ -5,7 +5,7 @@ use strandline_core::directory::{
     Accepts, Budget, BusLimits, BusRefusal, LimitsFrom, Manifest, SizeRules, check_bus, keeps_all,
 };
 use strandline_core::{
-    Config, EventDraft, EventFraming, Journal, RecordFraming, RecoveryPolicy, Retention, Seq,
+    Config, EventDraft, EventFraming, Journal, RecordFraming, RecoveryPolicy, Retention, Seq, Verify,
 };
 
 use super::notation::{Words, surveys};
@@ -182,5 +182,13 @@ fn reopened_subscriptions_get_their_zeros_with_the_first_commit() {
         journal.append(at(1), b"acknowledged").unwrap();
         drain(&mut journal, &mut disk);
         assert_eq!(disk.last_file().len() as u64, config.segment_bytes);
+    }
+}
+
+#[test]
+fn a_bus_verifies_at_least_its_newest_segment() {
+    for (verify, expected) in [(Verify::Quick, Verify::Tail), (Verify::All, Verify::All)] {
+        let events = budget(MIB).unwrap().events_config(&Config { verify, ..small(2) });
+        assert_eq!(events.verify, expected);
     }
 }

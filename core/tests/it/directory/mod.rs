@@ -6,4 +6,5 @@ mod limits;
 mod notation;
 mod opening;
 mod parts;
+mod reading;
 mod survey;
