@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use strandline_core::decide::{Caller, Confirmation, Seen, Turns};
 use strandline_core::{
-    Config, EventDraft, EventFraming, Monotonic, OwnedDraft, Position, ReadError, SelectionEnd, Seq,
-    SyncPolicy, untagged,
+    Config, DraftError, EventDraft, EventFraming, Monotonic, OwnedDraft, Position, ReadError, SelectionEnd,
+    Seq, SyncPolicy, untagged,
 };
 
 use crate::disk::{answer, at, small, take_one};
@@ -276,4 +276,32 @@ fn a_writer_holds_only_the_entities_of_its_query_that_its_events_change() {
 fn an_initial_value_lacks_nothing_in_an_empty_journal() {
     let (store, seen) = (Store::new(""), Seen::after(Position::START));
     assert!(check(&store, seen).unwrap().unwrap().reaches(store.view().written_end()));
+}
+
+#[test]
+fn a_journal_refuses_local_writes_until_its_last_node_is_detached() {
+    let mut journal = Store::new("").journal;
+    let drafts = [EventDraft::new("t", "a", b"")];
+    journal.attach_node();
+    journal.attach_node();
+    for _ in 0..2 {
+        assert_eq!(journal.append_atomic(at(1), &drafts).err(), Some(DraftError::LocalWrite.into()));
+        journal.append_replicated(at(1), untagged::<EventFraming>(&drafts)).unwrap();
+        journal.detach_node();
+    }
+    assert_eq!(journal.append_atomic(at(1), &drafts).unwrap().seq, Seq::new(3));
+}
+
+#[test]
+fn only_a_weak_policy_has_acknowledged_events_between_their_write_and_their_sync() {
+    for (sync, expected) in [(SyncPolicy::Always, false), (SyncPolicy::Never, true)] {
+        let mut store = Store::with(Config { sync, ..indexed() }, "a");
+        store.accept("a");
+        let write = take_one(&mut store.journal);
+        answer(&mut store.journal, &mut store.disk, write);
+        assert_eq!(store.journal.has_unsynced_acknowledgements(), expected);
+        store.journal.request_sync();
+        store.run();
+        assert!(!store.journal.has_unsynced_acknowledgements());
+    }
 }

@@ -259,3 +259,24 @@ fn a_commit_that_is_too_large_for_the_tail_is_not_kept_after_the_search() {
     });
     assert_eq!(is_freed, Some(true));
 }
+
+#[test]
+fn a_feed_that_begins_to_wait_with_unreported_progress_is_woken_without_another_commit() {
+    let mut world = World::new(indexed());
+    let id = world.add(source("a"));
+    assert_eq!(world.progress_at(1_000), [id]);
+    assert_eq!(world.progress_at(1_100), []);
+    world.feeds.wait(id, id);
+    let mut woken = Vec::new();
+    world.feeds.tick(Monotonic::from_millis(1_200), &mut woken);
+    assert_eq!(woken, [id]);
+}
+
+#[test]
+fn a_removed_feed_is_not_woken_for_progress() {
+    let mut world = World::new(indexed());
+    let removed = world.add(source("a"));
+    let kept = world.add(source("a"));
+    world.feeds.remove(removed);
+    assert_eq!(world.progress_at(1_000), [kept]);
+}

@@ -22,6 +22,7 @@ mod framing;
 mod golden;
 mod history;
 mod idle_feeds;
+mod index_files;
 mod indexes;
 mod interests;
 mod joining;

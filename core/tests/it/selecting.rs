@@ -536,3 +536,10 @@ fn an_event_keeps_the_buffer_of_its_read_only_if_all_events_in_it_match() {
         assert_eq!(buffer.as_ptr_range().contains(&frame.as_ptr()), is_kept);
     }
 }
+
+#[test]
+fn a_selection_after_the_newest_event_needs_no_plan() {
+    let mut cursor = indexed(3).source("a");
+    cursor.after(Seq::new(3));
+    assert!(!cursor.needs_plan(SelectionEnd::Oldest));
+}

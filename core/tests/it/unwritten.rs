@@ -12,6 +12,9 @@ use crate::choices::{Choices, matches};
 use crate::disk::{answer, at};
 use crate::store::{Store, indexed, lost, numbers};
 
+/// A condition or a sync indexes the unwritten events if there are more than this.
+const UNINDEXED_MAX: usize = 64;
+
 struct Accepted {
     event: OwnedDraft,
     commit: CommitId,
@@ -114,6 +117,7 @@ impl Model {
 
 #[test]
 fn random_searches_of_unwritten_events_equal_a_full_scan() {
+    let mut indexed_searches = 0;
     for seed in 0..24 {
         let mut choices = Choices::new(seed);
         let commit_bytes_max = [300, 2_000, 1 << 20][choices.below(3)];
@@ -122,7 +126,11 @@ fn random_searches_of_unwritten_events_equal_a_full_scan() {
             Model { store, choices, unwritten: BTreeMap::new(), effect: None, rolled_back_to: None };
         for _ in 0..200 {
             let query = model.choices.query();
-            match model.choices.below(30) {
+            let step = model.choices.below(30);
+            if (15..=21).contains(&step) && model.unwritten.len() > UNINDEXED_MAX {
+                indexed_searches += 1;
+            }
+            match step {
                 0 => model.roll_back(),
                 1..=7 => model.accept(),
                 8..=14 => model.advance(),
@@ -132,4 +140,5 @@ fn random_searches_of_unwritten_events_equal_a_full_scan() {
             }
         }
     }
+    assert!(indexed_searches >= 100, "only {indexed_searches} searches have built or extended an index");
 }

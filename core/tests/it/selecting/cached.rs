@@ -79,3 +79,36 @@ fn a_corrupt_event_never_enters_the_cache() {
         assert!(matches!(error, ReadError::Corrupt { expected, .. } if expected == place.seq), "{error}");
     }
 }
+
+/// Loads one event, and offers it to the cache after a miss. Returns whether the cache had it.
+fn load(world: &World, cache: &mut EventCache, seq: u64) -> bool {
+    let mut cursor = world.source("a");
+    cursor.after(Seq::new(seq - 1));
+    cursor.before(Seq::new(seq + 1));
+    cursor.plan(Oldest, world.journal.view()).unwrap();
+    let SelectionStep::Read(request) = cursor.poll(Oldest) else { panic!("no read") };
+    let is_cached = cursor.take_cached(Oldest, cache);
+    if cursor.has_missed(Oldest) {
+        cursor.handle_read(Oldest, world.read(request));
+        cursor.offer_read(Oldest, cache);
+    }
+    is_cached
+}
+
+#[test]
+fn the_table_of_an_emptied_cache_still_counts_towards_the_limit() {
+    for (short_events, long_bytes, fits) in [(0, 3_500, true), (40, 3_500, false), (40, 2_000, true)] {
+        let mut world = indexed(40);
+        world.append(&[(0, 0)], long_bytes, false);
+        let mut cache = EventCache::default();
+        cache.set_bytes_max(4_000);
+        for seq in 1..=short_events {
+            load(&world, &mut cache, seq);
+        }
+        // This many refusals empty the cache.
+        for _ in 0..10 {
+            load(&world, &mut cache, 41);
+        }
+        assert_eq!(load(&world, &mut cache, 41), fits, "{long_bytes} bytes after {short_events} events");
+    }
+}
