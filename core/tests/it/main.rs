@@ -41,6 +41,7 @@ mod room;
 mod rotation;
 mod round_trip;
 mod salvage;
+mod scan_costs;
 mod scanning;
 mod searching;
 mod selecting;

@@ -11,7 +11,7 @@ use strandline_core::{
 
 use crate::disk::{Disk, at, drain, open, read_from, scan, scan_all, small};
 
-fn write_and_kill(config: &Config, lens: &[usize]) -> Disk {
+pub(crate) fn write_and_kill(config: &Config, lens: &[usize]) -> Disk {
     let mut disk = Disk::default();
     let (mut journal, _) = open::<RecordFraming>(&mut disk, config.clone()).unwrap();
     for len in lens {
