@@ -16,6 +16,7 @@ macro_rules! like_records {
         $(fn $name($($argument: $type),*) $(-> $result)? { RecordFraming::$name($($argument),*) })*
     };
 }
+pub(crate) use like_records;
 
 impl Framing for Own {
     type Draft<'a> = &'a [u8];

@@ -13,6 +13,7 @@ use strandline_core::{
 };
 
 use crate::disk::{Disk, at, close, drain, open, scan_all, small};
+use crate::own_framing::like_records;
 use crate::scanning::write_and_kill;
 
 /// Reads a disk, and counts the reads and their bytes.
@@ -226,13 +227,6 @@ thread_local! {
 /// Reads opaque records, and adds each verified frame to [`VERIFIED_BYTES`].
 #[derive(Clone, Copy, Debug, Default)]
 struct Counting;
-
-macro_rules! like_records {
-    ($(const $name:ident: $type:ty;)*) => { $(const $name: $type = RecordFraming::$name;)* };
-    ($(fn $name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {
-        $(fn $name($($argument: $type),*) $(-> $result)? { RecordFraming::$name($($argument),*) })*
-    };
-}
 
 impl Framing for Counting {
     type Draft<'a> = &'a [u8];
