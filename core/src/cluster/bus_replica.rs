@@ -288,7 +288,8 @@ impl BusReplica {
         self.tail.handle_reread(position, record)
     }
 
-    /// Takes the outcome of [`BusStep::Append`], with the `after` and the `records` of the step.
+    /// Takes the outcome of [`BusStep::Append`], with the `after` and the `records` of the step. After a late
+    /// confirmation, the node continues only when it has read the records in the log.
     ///
     /// # Errors
     /// Returns a [`ReplicaError`] if the node cannot continue.
@@ -302,7 +303,7 @@ impl BusReplica {
         if is_current && matches!(outcome, Err(AppendFailure::Unknown(_))) {
             self.handle_unavailable(now);
         }
-        if outcome.is_ok() {
+        if outcome.is_ok() && is_current && self.tail.trusts_confirmation(now) {
             for (position, record) in after.numbered(records) {
                 self.handle_record(now, position, record)?;
             }

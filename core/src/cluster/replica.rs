@@ -256,7 +256,8 @@ impl Replica {
         self.tail.handle_reread(position, record)
     }
 
-    /// Takes the outcome of [`ReplicaStep::Append`], with the `after` and the `records` of the step.
+    /// Takes the outcome of [`ReplicaStep::Append`], with the `after` and the `records` of the step. After a late
+    /// confirmation, the node continues only when it has read the records in the log.
     ///
     /// # Errors
     /// Returns a [`ReplicaError`] if the node cannot continue.
@@ -266,8 +267,8 @@ impl Replica {
         (after, records): (RecordId, &[Bytes]),
         outcome: &Result<(), AppendFailure>,
     ) -> Result<(), ReplicaError> {
-        self.tail.handle_appended(now, after, records, outcome);
-        if outcome.is_ok() {
+        let is_current = self.tail.handle_appended(now, after, records, outcome);
+        if outcome.is_ok() && is_current && self.tail.trusts_confirmation(now) {
             for (position, record) in after.numbered(records) {
                 self.handle_record(now, position, record)?;
             }

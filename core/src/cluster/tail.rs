@@ -29,6 +29,9 @@ const RETRY_AFTER: u64 = 100;
 /// The time after which a record is appended again if the log confirmed it, but the node has not read it, in
 /// milliseconds. Also the time between two checks that the log still has the last record.
 const REPEAT_AFTER: u64 = 1_000;
+/// For this time after an append was sent, its confirmation counts as a read of its records, in milliseconds. If the
+/// log loses them, the next status of this node still reaches the others while they listen.
+const CONFIRM_WITHIN: u64 = 300;
 
 /// The reason why a node cannot continue.
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
@@ -105,6 +108,8 @@ struct Outgoing {
     read: usize,
     /// When to append them. `None` while an append is outstanding.
     due: Option<Monotonic>,
+    /// When the first attempt was sent.
+    first_sent: Option<Monotonic>,
     /// Whether an append has ended, so that the log may have the records.
     was_tried: bool,
 }
@@ -154,8 +159,14 @@ impl LogTail {
     /// Appends records after the last one. There must be no others to append.
     pub(super) fn append(&mut self, now: Monotonic, records: Vec<Bytes>) {
         debug_assert!(!self.appends(), "a node waits for the outcome of an append before the next one");
-        self.outgoing =
-            Some(Outgoing { after: self.end.id(), records, read: 0, due: Some(now), was_tried: false });
+        self.outgoing = Some(Outgoing {
+            after: self.end.id(),
+            records,
+            read: 0,
+            due: Some(now),
+            first_sent: None,
+            was_tried: false,
+        });
     }
 
     /// Checks at `due`, or earlier, that the log still has the last record.
@@ -215,6 +226,13 @@ impl LogTail {
         true
     }
 
+    /// Whether a confirmation of the current append can replace a read of its records. Before a late one, the log
+    /// may have lost them, and the other nodes may have reused their numbers.
+    pub(super) fn trusts_confirmation(&self, now: Monotonic) -> bool {
+        let first_sent = self.outgoing.as_ref().and_then(|outgoing| outgoing.first_sent);
+        first_sent.is_some_and(|sent| now <= sent.after(CONFIRM_WITHIN))
+    }
+
     /// Takes the next record of the log. Returns `None` if the node has read it already.
     pub(super) fn handle_record<'a>(
         &mut self,
@@ -272,6 +290,7 @@ impl LogTail {
         }
 
         outgoing.due = None;
+        outgoing.first_sent.get_or_insert(now);
         // If the log has lost only the last records, the others are not appended again.
         outgoing.records.drain(..outgoing.read);
         outgoing.read = 0;

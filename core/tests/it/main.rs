@@ -7,6 +7,7 @@ mod batches;
 mod bus;
 mod choices;
 mod commit;
+mod confirmations;
 mod damage;
 mod deciding;
 mod directories;
