@@ -30,7 +30,7 @@ const RETRY_AFTER: u64 = 100;
 /// milliseconds. Also the time between two checks that the log still has the last record.
 const REPEAT_AFTER: u64 = 1_000;
 /// For this time after an append was sent, its confirmation counts as a read of its records, in milliseconds. If the
-/// log loses them, the next status of this node still reaches the others while they listen.
+/// log loses them, this leaves time to record them, and to report that while the other nodes still listen.
 const CONFIRM_WITHIN: u64 = 300;
 
 /// The reason why a node cannot continue.
