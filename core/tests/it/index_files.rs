@@ -204,7 +204,7 @@ fn an_event_of_which_the_build_finds_no_byte_fails_a_condition() {
     let condition = Condition::unchanged(Filter::all().domain(0), Seq::ZERO);
     let view = store.journal.view_to_search();
     let searched = condition.searched_in(view.shared_sealed().unwrap(), |_| None).unwrap().unwrap();
-    assert!(searched.check(view).is_err());
+    assert_eq!(searched.check(view), Err(Unmet::Conflict { seq: Seq::new(2) }));
 }
 
 /// Scans only the events that an index file does not describe.

@@ -339,6 +339,9 @@ fn a_new_subscription_from_another_history_starts_at_a_retained_event() {
         let connection =
             bus.bus.subscribe_in(wall(0), request.after(10), followed, bus.events.view()).unwrap();
         assert_eq!(bus.status(connection.subscription).acknowledged, Seq::new(expected));
+        bus.run();
+        let seen = bus.receive(connection);
+        assert!(matches!(&seen[0], Seen::Gap(gap) if gap.reason == GapReason::PastEnd), "{seen:?}");
     }
 }
 
