@@ -201,7 +201,13 @@ fn check_copy<F: Known>(written: &WrittenJournal, found: &Found, disk: &Arc<Watc
     disk.begin(u64::MAX);
     let to = SimDisk::new(512);
     let config = Config { preallocate_bytes: 0, ..Config::new(1, Timestamp::from_millis(0)) };
-    let source = SalvageSource::new(disk.clone(), vec![name()]).expect("the journal exists");
+    let source = SalvageSource::new(disk.clone(), vec![name()]);
+    // Corruption can turn a header into that of a newer version.
+    if written.files.values().any(|bytes| is_newer(bytes)) {
+        assert!(matches!(source, Err(InspectError::UnknownVersion { .. })), "a newer file is not refused");
+        return;
+    }
+    let source = source.expect("the journal exists");
     let copied = source.copy(&Destination::on(Arc::new(to.clone()), "source"), &config, &mut |_, _| {});
     copied.expect("a disk without faults");
     let copy =
