@@ -30,7 +30,9 @@ import strandline
 
 STORES = ["strandline.eventsourcing", "eventsourcing.sqlite"]
 STATE = b'{"text":"%s"}' % (b"x" * 245)
-ROUNDS, SECONDS = 9, 0.5
+ROUNDS_MIN = 9
+ROUNDS_MAX = 45
+SECONDS = 0.5
 
 SCHEMA = """
     CREATE TABLE balances (account bigint PRIMARY KEY, balance bigint NOT NULL);
@@ -152,13 +154,45 @@ def is_chosen(name: str) -> bool:
     return all(word in name for word in sys.argv[1:])
 
 
+def ratios(ours: list[float], theirs: list[float]) -> list[float]:
+    return [our_rate / their_rate for our_rate, their_rate in zip(ours, theirs, strict=True)]
+
+
+def is_consistent(ours: list[float], theirs: list[float]) -> bool:
+    """Returns whether the median of the ratios is within 3% of the ratio of the two medians."""
+    of_medians = statistics.median(ours) / statistics.median(theirs)
+    return abs(statistics.median(ratios(ours, theirs)) / of_medians - 1) <= 0.03
+
+
+def run_rounds(contenders: int, rate: Callable[[int, int], float]) -> list[list[float]]:
+    """Returns the rates of each contender. `rate` takes the contender, of which 0 is Strandline, and the round."""
+    rates: list[list[float]] = [[] for _ in range(contenders)]
+    ours, *peers = rates
+    for number in range(1, ROUNDS_MAX + 1):
+        for contender in random.sample(range(contenders), contenders):
+            rates[contender].append(rate(contender, number))
+        # Only an odd number of rounds has a middle one.
+        may_end = number >= ROUNDS_MIN and number % 2 == 1
+        if may_end and all(is_consistent(ours, theirs) for theirs in peers):
+            break
+    return rates
+
+
+def rate_cell(rates: list[float]) -> str:
+    return f"{statistics.median(rates):,.0f}"
+
+
+def ratio_cell(ours: list[float], theirs: list[float]) -> str:
+    low, ratio, high = statistics.quantiles(ratios(ours, theirs))
+    doubt = "" if is_consistent(ours, theirs) else ", unsteady"
+    return f"**{ratio:.2f}** ({low:.2f} to {high:.2f}){doubt}"
+
+
 def compare(name: str, rate: Callable[[str], float]) -> None:
     if not is_chosen(name):
         return
-    rounds = [{store: rate(store) for store in random.sample(STORES, 2)} for _ in range(ROUNDS)]
-    ours, theirs = (statistics.median(rates[store] for rates in rounds) for store in STORES)
-    low, ratio, high = statistics.quantiles(rates[STORES[0]] / rates[STORES[1]] for rates in rounds)
-    print(f"| {name} | {ours:,.0f} | {theirs:,.0f} | **{ratio:.2f}** ({low:.2f} to {high:.2f}) |", flush=True)
+    ours, theirs = run_rounds(len(STORES), lambda store, _: rate(STORES[store]))
+    print(f"| {name} | {rate_cell(ours)} | {rate_cell(theirs)} | {ratio_cell(ours, theirs)} |", flush=True)
 
 
 def compare_loads(name: str) -> None:
@@ -276,14 +310,10 @@ def compare_served(name: str, ours: Callable[[str, int], float], theirs: Callabl
     """Each round has new accounts, so that no round begins with the load of a long one."""
     with strandline_server() as address, postgres_server() as settings:
         ways = [functools.partial(ours, address), *(functools.partial(theirs, settings, it) for it in (True, False))]
-        rounds = []
-        for number in range(ROUNDS):
-            rounds.append({way: way(number * QUIET_ACCOUNTS) for way in random.sample(ways, len(ways))})
-    cells = [name, f"{statistics.median(rates[ways[0]] for rates in rounds):,.0f}"]
-    for peer in ways[1:]:
-        rate = statistics.median(rates[peer] for rates in rounds)
-        low, ratio, high = statistics.quantiles(rates[ways[0]] / rates[peer] for rates in rounds)
-        cells.append(f"{rate:,.0f}: **{ratio:.2f}** ({low:.2f} to {high:.2f})")
+        our_rates, *peers = run_rounds(len(ways), lambda way, number: ways[way](number * QUIET_ACCOUNTS))
+    cells = [name, rate_cell(our_rates)]
+    for their_rates in peers:
+        cells.append(f"{rate_cell(their_rates)}: {ratio_cell(our_rates, their_rates)}")
     print(f"| {' | '.join(cells)} |", flush=True)
 
 
