@@ -98,7 +98,16 @@ fn slowest_answer(
     }
     done(session.close());
     done(fs::remove_dir_all(path));
+    wait_for_discards(root);
     (slowest, count)
+}
+
+/// A file system can discard the blocks of deleted files after its next sync, which stalls the disk. The next
+/// measurement must not count that stall as a slow answer.
+fn wait_for_discards(root: &Path) {
+    let file = done(tempfile::tempfile_in(root));
+    done(file.sync_all());
+    thread::sleep(Duration::from_secs(5));
 }
 
 /// Returns the time until all commands are answered.
