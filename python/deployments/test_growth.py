@@ -5,15 +5,12 @@ Needs cargo, a `strandline` with the feature `nats`, and a NATS server in NATS_S
 
 import os
 import shlex
-import sys
-from contextlib import closing, nullcontext
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-
-sys.path.append(str(Path(__file__).parents[1] / "tests"))
 from reader import PYTHON, ROOT, Reader, connected, page, programs, replace_once, stated_output
-from servers import Nats, Served
+from servers import Served
 
 CLONE = shlex.quote(str(ROOT))
 
@@ -49,12 +46,6 @@ def test_the_service_grows_from_a_directory_to_a_cluster(languages, guide, reade
     reader.follow(guide.replace("python sell.py", f"{PYTHON} sell.py"))
     # The page leaves no program running.
     reader.run("jobs -r")
-
-
-@pytest.fixture(params=["server", "cluster"])
-def nats(request, tmp_path):
-    with Nats(tmp_path) if request.param == "cluster" else nullcontext() as nats:
-        yield nats
 
 
 def test_the_recipes_need_only_another_opening_line(nats, guide, reader, tmp_path):

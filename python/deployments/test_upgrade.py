@@ -10,7 +10,7 @@ import pytest
 
 import strandline
 
-RELEASES = ["fcdb7779", "994045b2"]
+RELEASES = ["fcdb7779", "994045b2", "504553d9"]
 NEW = "installed"
 
 WORKER = """

@@ -63,8 +63,9 @@ def is_healthy(monitor):
 class Served(Processes):
     """One `strandline serve`, or three nodes of a new cluster."""
 
-    def __init__(self, folder, nats=None, flags=("--max-size", "none")):
+    def __init__(self, folder, nats=None, flags=("--max-size", "none"), program="strandline"):
         super().__init__()
+        self.program = program
         self.directories = [folder / f"node-{n}" for n in range(3 if nats else 1)]
         self.flags = list(flags)
         if nats:
@@ -83,7 +84,7 @@ class Served(Processes):
         nodes = nodes or range(len(self.directories))
         for node in nodes:
             name = ["--node", f"node-{node}"] * (len(self.directories) > 1)
-            command = ["strandline", "serve", self.directories[node], "--listen", self._ports[node], *name, *self.flags]
+            command = [self.program, "serve", self.directories[node], "--listen", self._ports[node], *name, *self.flags]
             self.processes[node] = self.run(*command, stdout=subprocess.PIPE, text=True)
         for node in nodes:
             assert self.addresses[node] in self.processes[node].stdout.readline()

@@ -20,7 +20,7 @@ import strandline
 PINNED = Path(__file__).resolve().parents[2] / "tests/releases"
 
 
-@pytest.fixture(params=["fcdb7779", "994045b2"])
+@pytest.fixture(params=["fcdb7779", "994045b2", "504553d9"])
 def release(request):
     return request.param
 
@@ -55,8 +55,14 @@ def test_the_programs_of_the_guides_print_what_they_state(release, tmp_path):
     assert programs
     for program in programs:
         (folder := tmp_path / program.stem).mkdir()
-        output = subprocess.check_output([sys.executable, program], cwd=folder, env=os.environ | settings)
-        assert output.decode().splitlines() == re.findall("# prints: (.*)", program.read_text()), program
+        command = [sys.executable, program]
+        stated = re.findall("# prints: (.*)", program.read_text())
+        if program.name == "sell.py":
+            # Its guide shows the argument and the output outside the program.
+            command.append("concert:1")
+            stated = ["sold as event 1"]
+        output = subprocess.check_output(command, cwd=folder, env=os.environ | settings)
+        assert output.decode().splitlines() == stated, program
         assert list(folder.glob("*/*.manifest")), program
 
 
@@ -129,7 +135,7 @@ def test_dcb_events_keep_their_tags_and_decide_conditions(factory):
     assert recorder.append([joined], DCBAppendCondition(course, after=1)) == 3
 
 
-@pytest.mark.parametrize("release", ["994045b2"])
+@pytest.mark.parametrize("release", ["994045b2", "504553d9"])
 @pytest.mark.usefixtures("writer")
 def test_a_long_aggregate_finds_its_late_version_and_keeps_its_disorder():
     ledger = importlib.import_module("ledger")

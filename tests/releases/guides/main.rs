@@ -2,7 +2,13 @@
 //!
 //! The programs from 25d379c on are unchanged. Each is only in the folder of the first release that had it.
 //! Those of 249e39d have only the steps of `docs/upgrading-from-249e39d.md`.
-#![allow(deprecated, unused_variables, clippy::unwrap_used, reason = "released programs cannot be changed")]
+#![allow(
+    deprecated,
+    unused_qualifications,
+    unused_variables,
+    clippy::unwrap_used,
+    reason = "released programs cannot be changed"
+)]
 
 use std::convert::Infallible;
 use std::env;
@@ -124,6 +130,30 @@ fn since_states(name: &str) -> Outcome {
             let journal = EventJournal::open("tickets")?;
             Ok(tokio::runtime::Runtime::new()?.block_on(list_sales(journal, saved))?)
         }),
+        other => since_store(other),
+    }
+}
+
+fn since_store(name: &str) -> Outcome {
+    match name {
+        "store_readme" => guide!("504553d9/readme.rs"),
+        "store_tickets" => guide!("504553d9/tickets.rs", main().map_err(|error| error as _)),
+        "store_bus" => guide!("504553d9/bus.rs"),
+        "store_decide_on" => guide!("504553d9/decide_on.rs", main().map_err(|error| error as _)),
+        "store_decide_on_once" => guide!("504553d9/decide_on_once.rs", main().map_err(|error| error as _)),
+        "store_append_if" => guide!("504553d9/append_if.rs"),
+        "store_follow_query" => guide!("504553d9/follow_query.rs", {
+            let saved = std::env::args().nth(2).unwrap_or_default().parse()?;
+            let store = EventStore::open("tickets")?;
+            Ok(tokio::runtime::Runtime::new()?.block_on(list_sales(store, saved))?)
+        }),
+        "store_sell" => guide!("504553d9/sell.rs"),
+        "store_in_memory" => guide!("504553d9/in_memory.rs"),
+        "store_booking" => guide!("504553d9/booking.rs", main().map_err(|error| error as _)),
+        "store_new_shape" => guide!("504553d9/new_shape.rs"),
+        "store_bad_event" => guide!("504553d9/bad_event.rs"),
+        "store_report" => guide!("504553d9/report.rs", main().map_err(|error| error as _)),
+        "store_start_from" => guide!("504553d9/start_from.rs"),
         other => {
             Err(format!("there is no program {other:?}; tests/releases/guides/main.rs lists them").into())
         }

@@ -5,6 +5,9 @@
 #                                           from fcdb7779 on, also Python 3.11
 #   tests/releases/write/run.sh COMMIT PROGRAM      only the directories of write/PROGRAM.rs
 #   tests/releases/write/run.sh COMMIT --commands   only directories that need no program in Rust and no NATS
+#   tests/releases/write/run.sh COMMIT --store      those, and the stores of a server and a cluster; needs NATS_SERVER
+#
+# With the last two, BUILT can name a folder that has the release's programs in bin/, and its module in python/.
 set -euo pipefail
 release=$1
 program=${2:-}
@@ -14,7 +17,7 @@ data=$here/../data/$release
 work=$(mktemp -d)
 trap 'jobs -p | xargs -r kill; wait; rm -rf "$work"' EXIT
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$work/target}
-PATH=$CARGO_TARGET_DIR/debug:$PATH
+PATH=${BUILT:+$BUILT/bin:}$CARGO_TARGET_DIR/debug:$work/python/bin:$PATH
 
 has_batches() { git -C "$here" merge-base --is-ancestor 648618e7 "$release"; }
 has_tags() { git -C "$here" merge-base --is-ancestor fcdb7779 "$release"; }
@@ -30,9 +33,9 @@ build() (
   mkdir -p "$work/source/cli/src/bin"
   git -C "$here/../../.." archive "$release" | tar -x -m -C "$work/source"
   cd "$work/source"
-  if [ "$program" = --commands ]; then
+  if [[ $program == --* ]]; then
     install_module
-    cargo build -q --locked --package=strandline-{cli,exchange}
+    cargo build -q --locked --package=strandline-{cli,exchange} --features strandline-cli/nats
   elif [ "$release" = 249e39d ] || [ -n "$program" ]; then
     cp "$here/${program:-$release}.rs" cli/src/bin/write-release.rs
     cargo build -q --locked -p strandline-cli
@@ -173,7 +176,7 @@ salvaged() {
 }
 
 # write_with MODULE: calls the function `write` of a Python module in this folder.
-write_with() { PYTHONPATH=$here "$work/python/bin/python" -B -c "import $1; $1.write()"; }
+write_with() { PYTHONPATH=$here:$here/../../../python/tests${BUILT:+:$BUILT/python} python3 -B -c "import $1; $1.write()"; }
 
 # Writes atomic batches, side files, and the manifests and records that only a repair leaves.
 since_batches() {
@@ -234,6 +237,18 @@ with_commands() {
   since_disorder
 }
 
+# Writes an index of version 3, and the stores of a server and of a cluster.
+with_store() {
+  # A segment gets an index only if it is large enough. Small commits fill it, however the input arrives.
+  for first in $(seq 1 20 600); do
+    events "$first" $((first + 19)) | tag | strandline record indexed-store --segment-size 72KiB
+  done
+  start strandline serve indexed-store --max-size none
+  until compgen -G 'indexed-store/*.index'; do sleep 1; done
+  stop -TERM
+  write_with store
+}
+
 # Removes the end of the last record of both journals.
 tear() {
   for journal in event-journal records; do
@@ -241,10 +256,11 @@ tear() {
   done
 }
 
-build
+[ -n "${BUILT:-}" ] || build
 mkdir "$work/data"
 cd "$work/data"
-if [ "$program" = --commands ]; then with_commands >/dev/null; else write-release; fi
+if [[ $program == --* ]]; then with_commands >/dev/null; else write-release; fi
+[ "$program" != --store ] || with_store >/dev/null
 [ -n "$program" ] || others >/dev/null
 if [ -z "$program" ] && has_batches; then since_batches >/dev/null; fi
 if [ -z "$program" ] && has_tags; then since_tags >/dev/null; fi

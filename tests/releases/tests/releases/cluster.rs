@@ -33,7 +33,7 @@ impl Engine for Votes {
     }
 }
 
-fn join(place: &Place, node: &str, stream: &str) -> Cluster<ModelLog, NoNetwork> {
+pub(crate) fn join(place: &Place, node: &str, stream: &str) -> Cluster<ModelLog, NoNetwork> {
     let bytes = |line: &str| {
         (0..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16).unwrap()).collect()
     };

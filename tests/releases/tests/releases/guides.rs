@@ -10,7 +10,7 @@ use crate::place::{PATIENCE, Place};
 fn the_programs_of_the_guides_run_and_continue() {
     const FIRST: &str = "1 order.placed {\"id\":7}\n";
     const SECOND: &str = "2 order.placed {\"id\":7}\n";
-    let runs: [&[(&str, &[&str])]; 11] = [
+    let runs: [&[(&str, &[&str])]; 17] = [
         &[
             ("readme", &["event 1 is durable\n", FIRST]),
             ("journal", &[FIRST, SECOND]),
@@ -29,6 +29,12 @@ fn the_programs_of_the_guides_run_and_continue() {
         &[("cluster_tags", &["30\n"]), ("cluster_token", &["buy 7\n"])],
         &[("tickets", &["event 1 is durable\n"]), ("tickets", &["event 2 is durable\n"])],
         &[("claim", &[]), ("decide_on", &[]), ("decide_on_once", &[]), ("start_from", &[])],
+        &[("store_readme", &["event 1 is durable\n", "1 order.placed {\"cents\":700}\n"])],
+        &[("store_tickets", &[]), ("store_sell", &["sold as event 2\n"])],
+        &[("store_bus", &[FIRST]), ("store_in_memory", &[]), ("store_start_from", &[])],
+        &[("store_decide_on", &[]), ("store_decide_on_once", &[]), ("store_append_if", &[])],
+        &[("store_booking", &[]), ("store_new_shape", &[])],
+        &[("store_bad_event", &[]), ("store_report", &[])],
     ];
     for programs in runs {
         let place = Place::new();
@@ -80,9 +86,11 @@ fn the_follower_of_a_query_gets_only_the_matching_events_after_its_position() {
     journal.append_tagged(None, &sales).unwrap();
     let [saved, last] = [1, 3].map(|seq| journal.position(seq.into()));
     journal.close().unwrap();
-    let follower = place.start(&format!("guide follow_query {saved}"));
-    assert_eq!(follower.line().unwrap(), "3 sold");
-    assert_eq!(follower.line().unwrap(), format!("now at {last}"));
+    for program in ["follow_query", "store_follow_query"] {
+        let follower = place.start(&format!("guide {program} {saved}"));
+        assert_eq!(follower.line().unwrap(), "3 sold");
+        assert_eq!(follower.line().unwrap(), format!("now at {last}"));
+    }
 }
 
 /// Waits until the subscriber in the directory `bus` has acknowledged event 1.

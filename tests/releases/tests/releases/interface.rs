@@ -26,7 +26,8 @@ fn the_interface_is_the_pinned_one() {
     let place = Place::with_data("249e39d");
     let found = probe(&place);
     let mut promised = &pinned("249e39d") - &pinned("249e39d-changed");
-    promised.extend(["25d379c", "648618e7", "fcdb7779", "994045b2", "added"].into_iter().flat_map(pinned));
+    promised.extend(RELEASES.into_iter().skip(1).flat_map(pinned));
+    promised.extend(pinned("added"));
     let mut missing = &promised - &found;
     // A media type stays the same if it states the charset that it always had.
     missing.retain(|fact| !found.contains(&format!("{fact}; charset=utf-8")));

@@ -11,6 +11,7 @@ mod names; // Deprecated Rust names.
 mod place; // Helpers: a copy of the data of a release, and programs that run in it.
 mod positions; // The saved positions.
 mod probe; // Helpers: describes the interface of the programs.
+mod protocol; // The stored requests and answers of a store, and its released client and server.
 mod side_files; // The stored indexes and ids.
 mod stored; // The directories that releases wrote.
 mod tags; // Older releases and tags.

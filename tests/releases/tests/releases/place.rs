@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-pub(crate) const RELEASES: [&str; 5] = ["249e39d", "25d379c", "648618e7", "fcdb7779", "994045b2"];
+pub(crate) const RELEASES: [&str; 6] = ["249e39d", "25d379c", "648618e7", "fcdb7779", "994045b2", "504553d9"];
 /// The maximum time to wait before a test fails.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -8,8 +8,8 @@ use strandline::{Config, Directory, EventStore, Filter, OwnedDraft, Query, Verif
 use strandline_testkit::wait_until;
 
 use crate::clients::with_clients;
-use crate::place::{Place, json_lines};
-use crate::stored::{WRITER_OF_BLOCKS, WRITER_OF_TAGS};
+use crate::place::{Place, files, json_lines};
+use crate::stored::{WRITER_OF_BLOCKS, WRITER_OF_CALLS, WRITER_OF_TAGS};
 
 const SEGMENT: &str = "indexed-bus/event-journal-00000000000000000001.seg";
 /// The number of events that `write/indexed.rs` appends.
@@ -155,8 +155,29 @@ fn a_store_uses_the_stored_indexes_of_both_versions() {
 }
 
 #[test]
+fn a_store_uses_the_index_that_a_released_server_wrote() {
+    let place = Place::with_data(WRITER_OF_CALLS);
+    let directory = place.path("indexed-store");
+    let index = files(&directory).into_iter().find(|file| file.ends_with(".index")).unwrap();
+    let index = directory.join(index);
+    assert!(fs::read(&index).unwrap().starts_with(b"SLIX\x03"));
+    let segment = index.with_extension("");
+    let mut bytes = fs::read(&segment).unwrap();
+    let at = bytes.windows(9).position(|window| window == br#"{"n":200}"#).unwrap();
+    bytes[at] ^= 1;
+    fs::write(&segment, bytes).unwrap();
+
+    let store = EventStore::open(&directory).unwrap();
+    let odd = store.select(Query::tagged("odd")).load().unwrap();
+    assert!(odd.iter().map(|event| event.seq().get()).eq((1..600).step_by(2)));
+    drop(store);
+    fs::remove_file(index).unwrap();
+    assert!(EventStore::open(&directory).is_err());
+}
+
+#[test]
 #[ignore = "needs the programs of the releases: .ci/release"]
-fn the_last_release_continues_a_store_that_has_newer_index_files() {
+fn an_older_release_continues_a_store_that_has_newer_index_files() {
     let place = with_clients("994045b2");
     let config = Config { verify: Verify::Quick, segment_bytes: 2_000_000, ..Config::default() };
     let store = EventStore::open_with(&Directory::open(place.path("shop")).unwrap(), config).unwrap();

@@ -22,9 +22,11 @@ pub(crate) const WRITER_OF_BLOCKS: &str = "cd2277cc";
 pub(crate) const WRITER_OF_TIES: &str = "6e3c7d69";
 /// The release that wrote only a bus, a session, their backups, an accepted loss, and the directories of Python.
 pub(crate) const WRITER_OF_DISORDER: &str = "994045b2";
+/// The release that wrote the same, and the stores of a server and of a cluster.
+pub(crate) const WRITER_OF_CALLS: &str = "504553d9";
 
 /// Returns whether `found` is `expected`, perhaps with more members.
-fn extends(found: &Value, expected: &Value) -> bool {
+pub(crate) fn extends(found: &Value, expected: &Value) -> bool {
     match (found, expected) {
         (Value::Object(found), Value::Object(expected)) => {
             expected.iter().all(|(name, value)| found.get(name).is_some_and(|found| extends(found, value)))
@@ -66,7 +68,14 @@ fn directories(release: &str) -> Vec<String> {
 
 #[test]
 fn no_byte_that_a_release_wrote_has_changed() {
-    let others = [WRITER_OF_BATCHES, WRITER_OF_TAGS, WRITER_OF_TIES, WRITER_OF_DISORDER, WRITER_OF_BLOCKS];
+    let others = [
+        WRITER_OF_BATCHES,
+        WRITER_OF_TAGS,
+        WRITER_OF_TIES,
+        WRITER_OF_DISORDER,
+        WRITER_OF_BLOCKS,
+        WRITER_OF_CALLS,
+    ];
     for release in WRITERS.into_iter().chain(others) {
         let data = source("data").join(release);
         let sums = fs::read_to_string(data.join("SHA256SUMS")).unwrap();
@@ -81,8 +90,13 @@ fn no_byte_that_a_release_wrote_has_changed() {
 
 #[test]
 fn every_directory_has_the_contents_that_its_release_read() {
-    let others =
-        [(WRITER_OF_BATCHES, 2), (WRITER_OF_TAGS, 1), (WRITER_OF_DISORDER, 8), (WRITER_OF_BLOCKS, 1)];
+    let others = [
+        (WRITER_OF_BATCHES, 2),
+        (WRITER_OF_TAGS, 1),
+        (WRITER_OF_DISORDER, 8),
+        (WRITER_OF_BLOCKS, 1),
+        (WRITER_OF_CALLS, 15),
+    ];
     for (release, count) in WRITERS.into_iter().zip([7, 11, 12, 17, 20]).chain(others) {
         let (place, directories) = (Place::with_data(release), directories(release));
         assert_eq!(directories.len(), count);
@@ -148,14 +162,14 @@ fn assert_bus_continues(place: &Place, directory: &str, last: u64) {
 
 #[test]
 fn a_killed_bus_continues_with_its_positions_and_its_gap() {
-    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER]) {
+    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER, WRITER_OF_CALLS]) {
         assert_bus_continues(&Place::with_data(release), "bus", 24);
     }
 }
 
 #[test]
 fn every_backup_is_restored_whole() {
-    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER]) {
+    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER, WRITER_OF_CALLS]) {
         let place = Place::with_data(release);
         for backup in directories(release).iter().filter(|name| name.ends_with("-backup")) {
             fs::rename(place.path(backup), place.path("moved")).unwrap();
@@ -176,7 +190,7 @@ fn every_backup_is_restored_whole() {
 
 #[test]
 fn a_backup_opens_like_its_original() {
-    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER]) {
+    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER, WRITER_OF_CALLS]) {
         let place = Place::with_data(release);
         for backup in directories(release) {
             match &*backup {
@@ -200,6 +214,7 @@ fn a_backup_is_updated_with_new_events() {
         ("fcdb7779", "version-2"),
         ("fcdb7779", "bus"),
         (WRITER_OF_DISORDER, "bus"),
+        (WRITER_OF_CALLS, "bus"),
     ] {
         let place = Place::with_data(release);
         place.feed(&format!("strandline record {directory}"), "\"new\"\n");
@@ -241,8 +256,9 @@ fn a_session_does_not_use_its_withdrawn_snapshot() {
 
 #[test]
 fn a_session_with_its_whole_history_continues_from_its_snapshot() {
-    let place = Place::with_data(WRITER_OF_DISORDER);
-    continue_session(&place, "session", true);
-    let checked = json_lines(&place.run("strandline replay-check session --json"));
-    assert!(extends(&checked[0], &json!({"verdict": "same", "commands": 251})), "{checked:?}");
+    for place in [WRITER_OF_DISORDER, WRITER_OF_CALLS].map(Place::with_data) {
+        continue_session(&place, "session", true);
+        let checked = json_lines(&place.run("strandline replay-check session --json"));
+        assert!(extends(&checked[0], &json!({"verdict": "same", "commands": 251})), "{checked:?}");
+    }
 }

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+pub(crate) use self::server::Answer;
 use crate::place::Place;
 
 pub(crate) type Facts = BTreeSet<String>;

@@ -78,14 +78,14 @@ const STREAMS: [(&str, &str); 5] = [
 ];
 
 /// An answer, as far as it was read.
-pub(super) struct Answer {
+pub(crate) struct Answer {
     stream: BufReader<TcpStream>,
     pub(super) text: String,
 }
 
 impl Answer {
     /// Uses HTTP/1.0, whose answers have no chunks.
-    pub(super) fn request(address: &str, (line, headers, body): (&str, &str, &str)) -> Self {
+    pub(crate) fn request(address: &str, (line, headers, body): (&str, &str, &str)) -> Self {
         let mut stream = TcpStream::connect(address.trim_start_matches("http://")).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let headers: String = headers.split_terminator(", ").flat_map(|header| [header, "\r\n"]).collect();
@@ -110,7 +110,7 @@ impl Answer {
     }
 
     /// Returns the head and the body.
-    pub(super) fn finish(mut self) -> (String, String) {
+    pub(crate) fn finish(mut self) -> (String, String) {
         self.stream.read_to_string(&mut self.text).unwrap();
         let (head, body) = self.text.split_once("\r\n\r\n").unwrap();
         (head.into(), body.into())
