@@ -27,6 +27,9 @@ use crate::threads::workers::Job;
 /// Each batch has a [position](Loaded::position). Store it together with the effects of the events, and pass it to
 /// [`Query::after`](crate::Query::after) to continue. A batch never ends inside an atomic batch.
 ///
+/// Every feed gets every match. So if instances share a database, check in the same transaction that the stored
+/// position is still the one before the batch. If it is not, drop the batch, and follow from the stored position.
+///
 /// The position also advances over events that do not match. To report that, a feed returns an empty batch, at most
 /// five times a second. Store its position too, or a trim of those events will keep you from continuing.
 ///
