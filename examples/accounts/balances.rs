@@ -1,4 +1,7 @@
 //! The read side: a table of all balances, which follows the store.
+//!
+//! Each instance builds its own table in memory. A table that instances share must also store and compare a
+//! position, as "A read model that resumes" in `docs/event-sourcing.md` shows.
 
 use std::collections::BTreeMap;
 

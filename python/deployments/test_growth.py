@@ -1,4 +1,4 @@
-"""Follows all of docs/grow.md, and runs the programs of docs/recipes.md on a server and on a cluster.
+"""Follows all of docs/grow.md, and runs the recipes and the Rust read model on a server and on a cluster.
 
 Needs cargo, a `strandline` with the feature `nats`, and a NATS server in NATS_SERVER.
 """
@@ -9,10 +9,26 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from read_model import assert_counts_each_event_once, guide_program
 from reader import PYTHON, ROOT, Reader, connected, page, programs, replace_once, stated_output
 from servers import Served
 
+import strandline
+
 CLONE = shlex.quote(str(ROOT))
+READ_MODEL_MAIN = """
+fn main() -> Result<(), Error> {
+    let store = strandline_http::connect(&std::env::args().nth(1).ok_or("name a server")?)?;
+    open_model()?;
+    println!("open");
+    let closer = store.clone();
+    std::thread::spawn(move || {
+        std::io::stdin().lines().count();
+        closer.close()
+    });
+    keep_up(&store)
+}
+"""
 
 
 @pytest.fixture
@@ -58,3 +74,13 @@ def test_the_recipes_need_only_another_opening_line(nats, guide, reader, tmp_pat
             with Served(tmp_path / f"{language}-{number}", nats) as served:
                 reader.save(file, connected(program, served.address))
                 reader.run(command, stated_output(program))
+
+
+def test_two_instances_of_the_rust_read_model_count_each_event_once(nats, guide, reader, tmp_path):
+    reader.follow(guide[: guide.index("\n## ")])
+    reader.run("cargo add -q rusqlite@0.44 --features bundled")
+    reader.save("src/main.rs", guide_program("event-sourcing.md", "rust") + READ_MODEL_MAIN)
+    reader.run("cargo build -q")
+    program = Path(os.environ["CARGO_TARGET_DIR"], "debug/shop")
+    with Served(tmp_path, nats) as served, strandline.open(served.address, timeout=600) as journal:
+        assert_counts_each_event_once([program], served.address, journal, tmp_path)

@@ -8,6 +8,7 @@ struct Readme;
 #[doc = include_str!("../../docs/journal-reference.md")]
 struct JournalReference;
 
+// Its read model needs SQLite, so python/deployments/test_growth.py compiles and runs that example.
 #[doc = include_str!("../../docs/event-sourcing.md")]
 struct EventSourcing;
 
