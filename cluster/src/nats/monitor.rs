@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_nats::Client;
 use futures_util::future::join_all;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
@@ -48,8 +48,9 @@ impl Monitors {
 
     /// Returns the reports of the servers that answer and have JetStream.
     pub(super) async fn ask(&self, client: &Client) -> Vec<ServerReport> {
-        let answers = get_all(&self.addresses(client), "/varz").await;
-        answers.iter().filter_map(ServerReport::read).collect()
+        let monitors = self.addresses(client);
+        let requests: Vec<_> = monitors.iter().map(|monitor| ServerReport::request(monitor)).collect();
+        join_all(requests).await.into_iter().flatten().collect()
     }
 }
 
@@ -68,6 +69,19 @@ pub(super) struct ServerReport {
 }
 
 impl ServerReport {
+    async fn request(monitor: &str) -> Option<Self> {
+        let mut report = get_in_time(monitor, "/varz").await?;
+        // A server keeps the settings of its first answer, which lacks those of JetStream if it was very early.
+        if report["jetstream"]["config"].is_null() {
+            let jetstream = get_in_time(monitor, "/jsz").await?;
+            if jetstream["disabled"] == true || jetstream["server_id"] != report["server_id"] {
+                return None;
+            }
+            *report.get_mut("jetstream")? = json!({ "config": jetstream["config"], "stats": jetstream });
+        }
+        Self::read(&report)
+    }
+
     fn read(report: &Value) -> Option<Self> {
         let number = |path| report.pointer(path).and_then(Value::as_u64);
         Some(Self {
@@ -109,10 +123,12 @@ impl ServerReport {
 
 /// Requests a JSON document from all monitors at once. Returns those that arrive in time.
 pub(super) async fn get_all(monitors: &[String], path: &str) -> Vec<Value> {
-    let requests: Vec<_> =
-        monitors.iter().map(|monitor| timeout(MONITOR_TIMEOUT, get(monitor, path))).collect();
-    let in_time = join_all(requests).await.into_iter().filter_map(Result::ok);
-    in_time.flatten().collect()
+    let requests: Vec<_> = monitors.iter().map(|monitor| get_in_time(monitor, path)).collect();
+    join_all(requests).await.into_iter().flatten().collect()
+}
+
+async fn get_in_time(address: &str, path: &str) -> Option<Value> {
+    timeout(MONITOR_TIMEOUT, get(address, path)).await.ok()?
 }
 
 async fn get(address: &str, path: &str) -> Option<Value> {
@@ -134,6 +150,44 @@ fn default_monitors(named: &[String], announced: &[String]) -> Vec<String> {
 mod tests {
     use super::*;
 
+    /// Asks a monitor whose `/varz` lacks the settings of JetStream. A real one does so only after a race.
+    async fn report_with(jsz: Value) -> Option<ServerReport> {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let varz = json!({
+            "server_id": "A", "server_name": "n1", "version": "2.15.1", "max_payload": MESSAGE_MAX, "jetstream": {}
+        });
+        tokio::spawn(async move {
+            while let Ok((mut connection, _)) = listener.accept().await {
+                let mut request = Vec::new();
+                while !request.ends_with(b"\r\n\r\n") {
+                    request.push(connection.read_u8().await.unwrap());
+                }
+                let body = if request.starts_with(b"GET /jsz ") { &jsz } else { &varz };
+                connection.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{body}").as_bytes()).await.unwrap();
+            }
+        });
+        ServerReport::request(&address).await
+    }
+
+    #[tokio::test]
+    async fn a_server_that_was_asked_before_jetstream_started_is_still_checked() {
+        for syncs in [true, false] {
+            let config = json!({ "max_storage": 10, "sync_always": syncs });
+            let report =
+                report_with(json!({ "server_id": "A", "config": config, "storage": 3 })).await.unwrap();
+            assert_eq!(report.check().is_ok(), syncs);
+            assert_eq!(report.free_bytes(), 7);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_settings_of_a_disabled_jetstream_or_another_server_are_ignored() {
+        let config = json!({ "max_storage": 0 });
+        assert!(report_with(json!({ "server_id": "A", "config": config, "disabled": true })).await.is_none());
+        assert!(report_with(json!({ "server_id": "B", "config": config })).await.is_none());
+    }
+
     #[test]
     fn each_named_or_announced_host_has_one_default_monitor() {
         let monitors = default_monitors(&["tls://N1:4222".into()], &["n1:4223".into(), "[::1]:4222".into()]);
@@ -145,9 +199,8 @@ mod tests {
         for (version, is_accepted) in
             [("2.9.25", false), ("2.14.5", false), ("2.15.0-RC.1", true), ("3.0.0", true)]
         {
-            let mut report =
-                serde_json::json!({ "server_name": "n1", "version": version, "max_payload": MESSAGE_MAX });
-            report["jetstream"]["config"] = serde_json::json!({ "max_storage": 1, "sync_always": true });
+            let mut report = json!({ "server_name": "n1", "version": version, "max_payload": MESSAGE_MAX });
+            report["jetstream"]["config"] = json!({ "max_storage": 1, "sync_always": true });
             assert_eq!(ServerReport::read(&report).unwrap().check().is_ok(), is_accepted, "{version}");
         }
     }
