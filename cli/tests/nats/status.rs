@@ -88,3 +88,22 @@ async fn the_trouble_of_the_stream_is_shown() {
     context.delete_stream("shop").await.unwrap();
     expect(&servers, &[], 1, &["was deleted", "ready"]);
 }
+
+/// For some seconds, the leader still reports the last state of a server that has ended or was emptied.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_has_just_ended_is_not_counted() {
+    let mut servers = Servers::start(need!(Nats), "always");
+    let (context, _health) = start(&servers).await;
+    expect(&servers, &[], 0, &["3 of 3 servers"]);
+    let stream = context.get_stream("shop").await.unwrap();
+    let follower = &stream.cached_info().cluster.as_ref().unwrap().replicas[0].name;
+    let follower = follower[1..].parse().unwrap();
+
+    servers.kill(follower);
+    let output =
+        strandline(&["cluster", "status", "shop", "--servers", &servers.addresses()]).output().unwrap();
+    assert!(!String::from_utf8_lossy(&output.stdout).contains("3 of 3"), "{output:?}");
+    assert_eq!(output.status.code(), Some(1));
+    servers.replace(follower);
+    expect(&servers, &[], 0, &["3 of 3 servers"]);
+}

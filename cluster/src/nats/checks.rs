@@ -74,10 +74,10 @@ pub(super) fn check_resilience(found: &stream::Config, expected: &stream::Config
 }
 
 /// Returns the warnings about the state of a stream. They have no changing numbers, because nodes log each
-/// change.
-pub(super) fn warnings(info: &stream::Info) -> Vec<String> {
+/// change. `is_healthy` judges each server other than the leader.
+pub(super) fn warnings(info: &stream::Info, is_healthy: impl Fn(&stream::PeerInfo) -> bool) -> Vec<String> {
     let name = &info.config.name;
-    let lagging = followers(info).iter().filter(|peer| !keeps_up(peer));
+    let lagging = followers(info).iter().filter(|peer| !is_healthy(peer));
     let mut warnings: Vec<_> = lagging
         .map(|peer| {
             format!(
@@ -99,7 +99,7 @@ pub(super) fn warnings(info: &stream::Info) -> Vec<String> {
     warnings
 }
 
-/// Returns whether a server runs and has nearly all records.
+/// Returns whether a server runs and has a small lag. That does not prove [a complete copy](super::copies).
 pub(super) fn keeps_up(peer: &stream::PeerInfo) -> bool {
     is_running(peer) && (peer.current || peer.lag.is_some_and(|lag| lag <= LAG_RECORDS_MAX))
 }

@@ -200,7 +200,7 @@ impl Guard {
     }
 
     fn warnings(&self, info: &Info, known: &Observations) -> Vec<String> {
-        let mut warnings = checks::warnings(info);
+        let mut warnings = checks::warnings(info, checks::keeps_up);
         let checked =
             [checks::check_resilience(&info.config, &self.expected), self.check_coverage(info, known)];
         warnings.extend(checked.into_iter().filter_map(Result::err).map(|error| error.to_string()));

@@ -7,6 +7,7 @@ mod address;
 mod api;
 mod checks;
 mod consumer;
+mod copies;
 mod create;
 mod error;
 mod guard;

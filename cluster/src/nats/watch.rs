@@ -7,7 +7,7 @@ use strandline_core::cluster::{LogRecord, Role, Status};
 use super::address::Addresses;
 use super::api::{ApiError, StreamApi, followers};
 use super::presence::{NodeReport, OBSERVER, listen};
-use super::{NatsError, checks};
+use super::{NatsError, checks, copies};
 
 /// The state of a cluster.
 #[derive(Clone, Debug)]
@@ -30,22 +30,25 @@ pub struct ClusterReport {
     pub end: Seq,
     /// The state and the settings of the stream. `None` if no leader has reported them.
     pub stream: Option<jetstream::stream::Info>,
-    /// The number of servers that run and have the newest records.
+    /// The number of servers that run and have all records from before the inspection.
     pub servers: usize,
     /// The problems of the stream, each with its remedy.
     pub problems: Vec<String>,
 }
 
-/// Reports the health of the cluster `name`.
+/// Reports the health of the cluster `name`. Waits up to about three seconds for a server that is behind.
 ///
 /// # Errors
 /// Returns a [`NatsError`] if no server answers, or if neither a stream nor a node has this cluster's name.
 pub async fn inspect(servers: &str, options: ConnectOptions, name: &str) -> Result<ClusterReport, NatsError> {
-    let Observation { api, nodes, end, stream } = observe(servers, options, name).await?;
+    let api = connect(servers, options, name).await?;
+    let (observed, complete) = tokio::join!(observe(api.clone()), copies::complete_servers(&api));
+    let Observation { nodes, end, stream, .. } = observed?;
+    let is_complete = |peer: &jetstream::stream::PeerInfo| complete.contains(&peer.name);
     let (servers, mut problems) = match &stream {
         Ok(info) => {
-            let current_followers = followers(info).iter().filter(|peer| checks::keeps_up(peer)).count();
-            (1 + current_followers, checks::warnings(info))
+            let complete_followers = followers(info).iter().filter(|peer| is_complete(peer)).count();
+            (1 + complete_followers, checks::warnings(info, is_complete))
         }
         Err(error) => (0, vec![api.failed(error).to_string()]),
     };
@@ -61,7 +64,8 @@ pub async fn inspect(servers: &str, options: ConnectOptions, name: &str) -> Resu
 /// # Errors
 /// Returns a [`NatsError`] if no server answers, or there is no stream with this name.
 pub async fn watch(servers: &str, options: ConnectOptions, name: &str) -> Result<ClusterView, NatsError> {
-    let (_, view) = observe(servers, options, name).await?.into_view()?;
+    let api = connect(servers, options, name).await?;
+    let (_, view) = observe(api).await?.into_view()?;
     Ok(view)
 }
 
@@ -77,7 +81,8 @@ pub async fn trim(
     name: &str,
     keep: u64,
 ) -> Result<(ClusterView, u64), NatsError> {
-    let (api, view) = observe(servers, options, name).await?.into_view()?;
+    let api = connect(servers, options, name).await?;
+    let (api, view) = observe(api).await?.into_view()?;
     if view.nodes.is_empty() {
         return Err(api.failed(&"no node runs; start all nodes before you trim the log"));
     }
@@ -140,9 +145,12 @@ impl Observation {
     }
 }
 
-async fn observe(servers: &str, options: ConnectOptions, name: &str) -> Result<Observation, NatsError> {
-    let api = StreamApi::connect(&Addresses::parse(servers)?, options.name(OBSERVER), name).await?;
-    let (nodes, stream) = listen(api.client(), name, api.info()).await?;
+async fn connect(servers: &str, options: ConnectOptions, name: &str) -> Result<StreamApi, NatsError> {
+    StreamApi::connect(&Addresses::parse(servers)?, options.name(OBSERVER), name).await
+}
+
+async fn observe(api: StreamApi) -> Result<Observation, NatsError> {
+    let (nodes, stream) = listen(api.client(), &api.name, api.info()).await?;
     let end = match &stream {
         Ok(info) => end_at(&api, info.state.last_sequence).await.ok().flatten(),
         Err(ApiError::Deleted) if nodes.is_empty() => {

@@ -45,7 +45,7 @@ pub(crate) struct TrimFlags {
 /// SHA-256 digest that `replay-check` prints, after the command `executed`.
 ///
 /// An event bus has no leader. It needs no digests, because all nodes copy the same events. Nodes that do not
-/// run are not shown.
+/// run are not shown. A NATS server counts only if it has all records from before the command.
 ///
 /// The exit code is 1 if no node leads, or if a node is missing, is not ready, warns or has another digest.
 /// It is also 1 if the stream is deleted or over 80% full, has one replica, or lacks a leader or a server.

@@ -52,7 +52,7 @@ struct Stream {
     bytes: u64,
     max_bytes: Option<u64>,
     leader: Option<String>,
-    /// The servers that have the newest records.
+    /// The servers that have all records from before the command.
     servers: usize,
     replicas: usize,
 }
