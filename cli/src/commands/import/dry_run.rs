@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::line::Fields;
+use super::order::Order;
 use super::tags::TagForms;
 use super::times::ImportedTimes;
 use crate::input::values::explain::excerpt;
@@ -13,6 +14,8 @@ use crate::output::terminal::print_json;
 
 /// The number of values to show.
 const VALUES: usize = 10;
+/// The number of further values whose order is checked.
+const ORDERED_VALUES: usize = 10_000;
 
 #[derive(Serialize)]
 struct Shown<'a> {
@@ -30,6 +33,7 @@ struct Shown<'a> {
 pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure> {
     let mut times = ImportedTimes::new(fields.fills_times);
     let mut tag_forms = TagForms::default();
+    let mut order = Order::default();
     let mut shown = 0;
     let mut outcome = Outcome::Sound;
     let mut form = None;
@@ -51,6 +55,7 @@ pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure>
         match read {
             Ok(None) => {}
             Ok(Some(mut imported)) => {
+                order.note(&imported);
                 times.settle(&mut imported);
                 tag_forms.note(&imported);
                 let (event, tags) = imported.event.parts();
@@ -71,6 +76,10 @@ pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure>
         }
     }
 
+    if shown == VALUES {
+        note_further_values(&mut input, fields, &mut order);
+    }
+    order.report(" before you import it");
     if let Some(name) = &fields.tags_member
         && tag_forms.is_always_absent()
     {
@@ -84,4 +93,19 @@ pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure>
         if has_timeless { "; without --time-field, events get the time of the import" } else { "" };
     warn(format_args!("nothing was stored; the input is {}{timeless}", form.as_deref().unwrap_or("empty")));
     Ok(outcome)
+}
+
+/// Reads on, because a page or an entity can be longer than the shown values. Does not wait for an idle pipe.
+fn note_further_values(input: &mut Input, fields: &Fields, order: &mut Order) {
+    for _ in 0..ORDERED_VALUES {
+        match input.next() {
+            Ok(Step::Value { place, text, is_first }) => {
+                if let Ok(Some(imported)) = fields.parse(place, text, is_first) {
+                    order.note(&imported);
+                }
+            }
+            Ok(Step::Bad(..) | Step::Unreadable { .. }) => {}
+            Ok(Step::Pause | Step::End) | Err(_) => return,
+        }
+    }
 }

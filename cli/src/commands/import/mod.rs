@@ -4,6 +4,7 @@ mod batches;
 mod dry_run;
 pub(crate) mod line;
 mod list_text;
+mod order;
 mod rejected;
 mod tags;
 mod times;
@@ -27,6 +28,7 @@ use crate::outcome::{Failure, Outcome, warn};
 use crate::signals;
 use batches::{OpenBatch, Refused};
 use line::{Fields, Imported};
+use order::Order;
 use rejected::Rejected;
 use tags::TagForms;
 use times::{ImportedTimes, TimeSettings};
@@ -47,7 +49,7 @@ const UNTAGGED_BYTES_MAX: usize = 64 << 20;
 /// Any other JSON becomes the payload of a new event, byte for byte. If you repeat the import, the event is
 /// appended again. A CloudEvents 1.0 object sets the type, the source and the time. For other objects, name
 /// the members that contain the type, the source, the tags and the time. Times cannot be corrected later, so check them with
-/// --dry-run.
+/// --dry-run. Events keep the order of the input, and `import` warns if that seems to be newest first.
 ///
 /// At the end, all events are durable, and one line reports them: {"first":..,"last":..,"count":..}.
 #[derive(Args)]
@@ -128,6 +130,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     let mut import = Import {
         fields,
         times: ImportedTimes::new(flags.fill_times),
+        order: Order::default(),
         tag_forms: TagForms::default(),
         batch: OpenBatch::default(),
         rejected: flags.salvage.map(Rejected::open).transpose()?,
@@ -140,6 +143,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     let written = import.writer.finish();
     let saved = import.rejected.as_ref().map_or(Ok(()), Rejected::finish);
     let printed = import.writer.print_summary();
+    import.order.report(", and import it into a new journal");
 
     // Reports a failed write first, because its line precedes the one at which reading stopped.
     let result = written.and(read).and(saved);
@@ -173,6 +177,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
 struct Import {
     fields: Fields,
     times: ImportedTimes,
+    order: Order,
     tag_forms: TagForms,
     batch: OpenBatch,
     writer: Writer,
@@ -266,6 +271,7 @@ impl Import {
         if let Some(refused) = self.batch.end_before(Some(&event)) {
             self.refuse(&refused)?;
         }
+        self.order.note(&event);
         self.times.settle(&mut event);
         self.tag_forms.note(&event);
         match self.batch.push(event, text) {
