@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+import os
 import re
 from collections.abc import Iterable
 from typing import Any, TypeVar
@@ -97,6 +99,18 @@ def directory(path: str, way_to_server: str) -> str:
     if not path or "\0" in path:
         raise ValueError(f"path must name a directory, not {path!r}")
     return path
+
+
+def warn_if_meant_as_address(path: str) -> None:
+    """For a path that comes with a token. A name such as `events` can be a host or a directory."""
+    if os.path.isabs(path) or path.startswith(".") or os.path.lexists(path):
+        return
+    # The message leaves out the path, which may contain a password.
+    logging.getLogger("strandline").warning(
+        "token is ignored, because path names a new directory in %s; to connect to a server, begin path with "
+        "http:// or https://; for a directory, put ./ before it",
+        os.getcwd(),
+    )
 
 
 def number(name: str, value: object) -> int:

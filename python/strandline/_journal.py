@@ -82,6 +82,8 @@ def open(
         directory = check.directory(os.fsdecode(path), "to connect to a server, pass its address as a str")
         if read_only:
             return Journal(ReadOnlyStore(directory, name, verify, seconds))
+        if token and isinstance(path, str):
+            check.warn_if_meant_as_address(path)
         return Journal(DirectoryStore(directory, name, shared, seconds, settings))
 
     if name != NAME:

@@ -31,6 +31,9 @@ TOKEN = "0123456789abcdef"
         ("http://a..b", {}, "path"),
         ("http://a,unix:b", {}, "path"),
         ("unix:a,http://u:secret@b", {}, "path"),
+        ("[http://a,http://b]", {}, "path"),
+        ("['http://u:secret@a', 'http://b']", {}, "path"),
+        ("events.example:9000", {}, "path"),
         ("unix:", {}, "path"),
         ("http://a", {"name": "bank"}, "name"),
         ("http://a", {"shared": False}, "shared"),
@@ -55,6 +58,21 @@ def test_an_address_that_is_also_a_directory_is_refused(tmp_path, monkeypatch, a
     assert "secret" not in str(raised.value)
     with strandline.open(f"./{address}") as journal:
         assert len(journal.select()) == 1
+
+
+def test_a_token_beside_a_new_directory_that_could_be_a_host_gets_a_warning(tmp_path, monkeypatch, caplog):
+    def warns(path, token):
+        caplog.clear()
+        with strandline.open(path, token=token) as journal:
+            journal.append(EVENT)
+        return "token is ignored" in caplog.text
+
+    monkeypatch.chdir(tmp_path)
+    assert warns("events:9000", TOKEN)
+    assert not warns("events", None)
+    assert not warns("events", TOKEN)
+    assert not warns("./relative", TOKEN)
+    assert not warns(str(tmp_path / "absolute"), TOKEN)
 
 
 def test_only_a_server_gets_a_minute_by_default(path):

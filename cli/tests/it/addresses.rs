@@ -55,6 +55,15 @@ fn every_command_refuses_an_address_and_creates_nothing() {
 }
 
 #[test]
+fn a_pasted_list_or_an_address_without_a_scheme_creates_nothing() {
+    let current = tempfile::tempdir().unwrap();
+    for pasted in ["[http://a,http://b]", r#"["http://a"]"#, "events.example:9000"] {
+        feed(program("record").arg(pasted).current_dir(&current), b"1\n").fails(2, &["is an address"]);
+    }
+    assert_eq!(fs::read_dir(&current).unwrap().count(), 0);
+}
+
+#[test]
 fn every_call_of_the_library_refuses_an_address() {
     let place = Place::new();
     place.record("1\n");

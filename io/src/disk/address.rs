@@ -8,8 +8,8 @@ use std::path::Path;
 pub(crate) const NEXT_STEP: &str = "to reach a server, use `strandline pub` and `strandline sub`, or \
     `strandline_http::connect` in Rust; for a directory with this name, put `./` before it";
 
-/// The port on which a server listens by default.
-const DEFAULT_PORT: u16 = 7878;
+/// The default port of a server, and the usual ones of a proxy. They make an address of any name.
+const KNOWN_PORTS: [u16; 3] = [7878, 8080, 8443];
 
 /// Returns the address in a path, without its credentials. Returns `None` for an ordinary path, and for any path
 /// that exists, because a directory with such a name may contain events.
@@ -18,19 +18,34 @@ const DEFAULT_PORT: u16 = 7878;
 #[must_use]
 pub fn address_in(path: &Path) -> Option<String> {
     let text = path.to_string_lossy();
-    let first_component = text.split(['/', '\\']).next()?;
-    // Some files of environment variables keep the quotes around a value.
-    let is_padding = |c: char| c.is_whitespace() || matches!(c, '"' | '\'');
-    let mut items = first_component.split(',').map(|item| item.trim_matches(is_padding));
-    if !items.any(is_address) || path.symlink_metadata().is_ok() {
+    if !begins_with_address(&text) || path.symlink_metadata().is_ok() {
         return None;
     }
+    // Some files of environment variables keep the quotes around a value.
+    let is_padding = |c: char| c.is_whitespace() || matches!(c, '"' | '\'');
     Some(without_credentials(text.trim_matches(is_padding)))
 }
 
-fn is_address(item: &str) -> bool {
-    let item = item.to_ascii_lowercase();
-    item.starts_with("unix:") || is_scheme(&item) || is_host_and_port(&item)
+/// Whether a word of the first component is an address, whatever quotes, brackets or other words surround it.
+fn begins_with_address(path: &str) -> bool {
+    // The backslash of an escaped quote does not end a component.
+    let path = path.to_ascii_lowercase().replace("\\\"", "\"");
+    let component = path.split(['/', '\\']).next().unwrap_or_default();
+    let words = words_of(component);
+
+    let has_slash = component.len() < path.len();
+    let is_url = words.last().is_some_and(|word| is_scheme(word)) && (has_slash || words.len() == 1);
+    let is_socket = words.iter().any(|word| word.starts_with("unix:"));
+    let endpoints: Vec<_> = words.iter().copied().filter_map(Endpoint::parse).collect();
+    let is_list = endpoints.iter().filter(|endpoint| endpoint.is_plausible()).count() > 1;
+    is_url || is_socket || is_list || endpoints.iter().any(Endpoint::is_server)
+}
+
+/// Splits at each character that cannot be in a scheme, a host or a port. Only IPv6 keeps its closing bracket.
+fn words_of(component: &str) -> Vec<&str> {
+    let is_separator = |c: char| !c.is_alphanumeric() && !"+-._:]".contains(c);
+    let words = component.split(is_separator).map(|word| word.trim_end_matches([']', '.']));
+    words.filter(|word| !word.is_empty()).collect()
 }
 
 /// Whether this is the text before the slashes of a URL. A single letter is a drive of Windows.
@@ -40,19 +55,37 @@ fn is_scheme(item: &str) -> bool {
     name.len() > 1 && name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(is_allowed)
 }
 
-/// Whether this can only be a server. Names such as `tenant:42` and `backup-12:30` remain directories.
-fn is_host_and_port(item: &str) -> bool {
-    let without_user = item.rsplit('@').next().unwrap_or(item);
-    let Some((host, port)) = without_user.rsplit_once(':') else { return false };
-    let Ok(port) = port.parse::<u16>() else { return false };
-    let is_ip = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    is_ip || host == "localhost" || port == DEFAULT_PORT
+/// A word of the form `HOST:PORT`.
+struct Endpoint<'a> {
+    host: &'a str,
+    port: u16,
+}
+
+impl<'a> Endpoint<'a> {
+    fn parse(word: &'a str) -> Option<Self> {
+        let (host, port) = word.rsplit_once(':')?;
+        Some(Self { host: host.trim_end_matches([']', '.']), port: port.parse().ok()? })
+    }
+
+    const fn is_plausible(&self) -> bool {
+        matches!(self.port, 80 | 443 | 1024..)
+    }
+
+    /// Whether this is a server even outside a list. Names such as `tenant:4711` and `backup-12:30` are not.
+    fn is_server(&self) -> bool {
+        let is_machine = self.host == "localhost" || self.host.parse::<IpAddr>().is_ok();
+        let last_label = self.host.rsplit_once('.').map(|(_, label)| label);
+        let is_domain = last_label.is_some_and(|label| label.chars().all(|c| c.is_alphabetic() || c == '-'));
+        is_machine || KNOWN_PORTS.contains(&self.port) || (is_domain && self.is_plausible())
+    }
 }
 
 /// Removes the parameters, and everything before the last `@`. A password can contain any character.
 fn without_credentials(address: &str) -> String {
     let end = address.find(['?', '#', ';']).unwrap_or(address.len());
     match address.rfind('@') {
+        // Several settings were pasted together, and one may be a token.
+        _ if address[..end].contains(['=', '{']) => "the path".to_string(),
         None => address[..end].to_string(),
         Some(at) if at < end => format!("...{}", &address[at..end]),
         Some(_) => "the path".to_string(),
@@ -91,8 +124,42 @@ mod tests {
             "[::1]:9000",
             "a:7878,b:7878",
             "user:secret@localhost:9000",
+            "events.example.com:443",
+            "events.my-shop:9000/store",
+            "events:8080",
+            "node1:7001 node2:7002",
+            "localhost:9000?token=a",
         ] {
             assert!(shown(address).is_some(), "{address}");
+        }
+    }
+
+    #[test]
+    fn an_address_is_recognised_whatever_surrounds_it() {
+        for pattern in [
+            "[%]",
+            "[%,%]",
+            r#"["%", "%"]"#,
+            r#""[\"%\"]""#,
+            "[\n  '%'\n]",
+            "('%',)",
+            "{%}",
+            "<%>",
+            "`%`",
+            "“%”",
+            "b'%'",
+            "- %",
+            "%;%",
+            "STORE=%",
+            "url: %",
+            r#"{"url":"%"}"#,
+            "\u{feff}%",
+            "listening on %",
+        ] {
+            for address in ["https://a", "unix:a", "a:7878", "[::1]:9000", "a.example:9000"] {
+                let path = pattern.replace('%', address);
+                assert!(shown(&path).is_some(), "{path}");
+            }
         }
     }
 
@@ -113,6 +180,13 @@ mod tests {
             "room:a/events",
             "2026-12-31T12:00:00",
             "a,b",
+            "tenant:4711",
+            "orders.v2:2026",
+            "orders.db:1",
+            "example.com",
+            "[old] events (copy)",
+            "notes: march/events",
+            "day=2026-12-31 12:30,13:30",
         ] {
             assert_eq!(shown(path), None, "{path}");
         }
@@ -126,6 +200,7 @@ mod tests {
             ("nats://secret@a,nats://se/c@ret@b", "...@b"),
             ("http://a?token=secret", "http://a"),
             ("http://user:se?cret@a", "the path"),
+            ("url=http://a token=secret", "the path"),
             ("http://a?token=se@cret", "the path"),
         ] {
             assert_eq!(shown(address).unwrap(), expected);
