@@ -21,6 +21,8 @@ pub enum Tool {
     Openssl,
     /// `prlimit` of util-linux.
     Prlimit,
+    /// Python 3.
+    Python,
     /// `script` of util-linux, which gives a program a terminal.
     Script,
     /// `strace`, with the permission to trace.
@@ -43,6 +45,7 @@ impl Tool {
             Self::Script => (&["script"], "install util-linux"),
             Self::Node => (&["node"], "install Node.js"),
             Self::Prlimit => (&["prlimit"], "install util-linux"),
+            Self::Python => (&["python3"], "install Python 3"),
             Self::Strace => (&["strace"], "install strace, and allow it to trace"),
         };
         let trial: &[&str] = match self {
