@@ -1,5 +1,7 @@
 //! Walks the procedures and failures of `docs/cluster.md`.
 
+mod rescue;
+
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -1,0 +1,106 @@
+//! Runs "Save the events of a refused node" from the text of `docs/cluster-reference.md`.
+
+use serde_json::json;
+
+use super::*;
+
+const TOKEN: &str = "0123456789abcdef";
+
+/// Returns the code blocks of the section in one language.
+fn blocks(language: &str) -> Vec<String> {
+    let page = strandline_testkit::page("docs/cluster-reference.md");
+    let (_, section) = page.split_once("### Save the events of a refused node").unwrap();
+    let section = section.split("\n##").next().unwrap();
+    section.split("```").filter_map(|block| block.strip_prefix(language)).map(Into::into).collect()
+}
+
+fn shell(site: &Site, script: &str) -> Output {
+    let programs = Path::new(env!("CARGO_BIN_EXE_strandline")).parent().unwrap();
+    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
+    let mut command = Command::new("sh");
+    command.args(["-c", script]).env("PATH", path).env("no_proxy", "*");
+    command.current_dir(&site.root).output().unwrap()
+}
+
+fn append(node: &Serving, id: u8, events: &Value) {
+    let body = json!({ "append": { "id": format!("{id:032}"), "events": events } }).to_string();
+    let mut stream = TcpStream::connect(&node.url["http://".len()..]).unwrap();
+    let head = "POST /v1/store HTTP/1.0\r\nHost: localhost\r\nContent-Type: application/json";
+    let length = body.len();
+    write!(stream, "{head}\r\nAuthorization: Bearer {TOKEN}\r\nContent-Length: {length}\r\n\r\n{body}")
+        .unwrap();
+    let answer = std::io::read_to_string(stream).unwrap();
+    assert!(answer.contains("\"stored\""), "{answer}");
+}
+
+/// Sends a call and a CloudEvent, as clients do that repeat them at the other side.
+fn send_repeated(site: &Site, node: &Serving) {
+    append(node, 1, &json!([{ "type": "repeated", "source": "/shop" }]));
+    site.run(&format!("pub {} --token-file token", node.url), &(event("repeated") + "\n")).unwrap();
+}
+
+/// Stores the events from 41 on in the directory `bus`, without the cluster.
+fn run_alone(site: &Site) {
+    let alone = site.serve("bus", "--max-size none").unwrap();
+    send_repeated(site, &alone);
+    site.publish(&alone, "only here");
+    let odd_json = r#"{"b": 1.50,"data":"\u00e4ä","n":123456789012345678901234567890}"#;
+    let batch = json!([
+        { "type": "sold", "source": "/ä", "domain": 7, "time": -1, "tags": ["a b%~", "data"], "text": odd_json },
+        { "type": ",\"data\":", "source": "/shop", "time": i64::MAX, "text": "null" },
+        { "type": "scanned", "source": "/shop", "tags": ["seat:1"], "base64": "/wA=" },
+    ]);
+    append(&alone, 2, &batch);
+    append(&alone, 3, &json!([{ "type": "noted", "source": "/shop", "text": " two\nlines\u{2028}" }]));
+    drop(alone);
+    site.run("import bus --time-field t", &"{\"t\":1700000000123}\n".repeat(2)).unwrap();
+}
+
+/// Returns the exported lines without their numbers and the tags of calls.
+fn contents(site: &Site, directory_and_flags: &str) -> Vec<String> {
+    let content = |line: &str| {
+        let (_sequence, rest) = line.split_once(',').unwrap();
+        let Some((before, call)) = rest.split_once("\"strandline.call:") else { return rest.to_owned() };
+        let (_id, after) = call.split_once('"').unwrap();
+        format!("{}{after}", before.trim_end_matches(',')).replace("\"tags\":[],", "")
+    };
+    site.run(&format!("export {directory_and_flags}"), "").unwrap().lines().map(content).collect()
+}
+
+#[test]
+fn an_interrupted_and_repeated_rescue_stores_each_event_once_and_unchanged() {
+    need!(Python);
+    let site = Site::new(need!(Nats));
+    let write = |name, text: &str| fs::write(site.root.path().join(name), text).unwrap();
+    write("token", TOKEN);
+    write("rescue.py", &blocks("python\n")[0]);
+    site.run("record bus", &"1\n".repeat(40)).unwrap();
+    let first = site.join("bus");
+    site.copy("bus", "b");
+    drop(first);
+    run_alone(&site);
+    let b = site.try_join("b", "bus --max-size none --token-file token").unwrap();
+    append(&b, 9, &json!([{ "type": "sold", "source": "/shop" }]));
+    send_repeated(&site, &b);
+    let refusal = site.try_join("bus", "bus").err().unwrap();
+    assert!(refusal.contains("event 41 "), "{refusal}");
+    let expected = contents(&site, "bus --after 42");
+    assert_eq!(expected.len(), 7);
+
+    let [export, rescue] = blocks("sh\n").try_into().unwrap();
+    let rescue = rescue.replace("http://b:7878", &b.url);
+    assert!(shell(&site, &export).status.success());
+    let saved = fs::read_to_string(site.root.path().join("saved.jsonl")).unwrap();
+    // The first run ends inside the batch, and the second between two equal events.
+    for (lines, code, stored) in [(5, 1, 1), (8, 0, 6), (9, 0, 7), (9, 0, 7)] {
+        write("saved.jsonl", &saved.split_inclusive('\n').take(lines).collect::<String>());
+        let output = shell(&site, &rescue);
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        assert_eq!(contents(&site, "b --after 43"), expected[..stored], "{output:?}");
+    }
+
+    // A refusal can name too low a number, so that the first saved events are those of the cluster.
+    write("saved.jsonl", &site.run("export saved --after 30", "").unwrap());
+    assert!(shell(&site, &rescue.replace(" 40 ", " 30 ")).status.success());
+    assert_eq!(contents(&site, "b --after 43"), expected);
+}
