@@ -34,7 +34,7 @@ pub(crate) struct Link<L, N> {
     /// Whether no other node can use the log.
     pub(crate) is_alone: bool,
     node: Arc<str>,
-    network: N,
+    pub(crate) network: N,
     started: Instant,
     /// `None` before the first report.
     reported: Option<Instant>,

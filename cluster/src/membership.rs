@@ -7,7 +7,7 @@ use strandline_core::cluster::{ClusterAddress, Membership, SharedLog};
 use crate::patient::Patient;
 use crate::{Cluster, ClusterOpenError, Network};
 
-fn refused(why: String) -> ClusterOpenError {
+pub(crate) fn refused(why: String) -> ClusterOpenError {
     ClusterOpenError::Membership(why.into())
 }
 
@@ -22,8 +22,8 @@ pub fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> 
 }
 
 #[cfg(not(feature = "nats"))]
-fn running_nodes(_: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
-    Err("this program was built without NATS".into())
+fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
+    strandline::tools::connected_nodes(address)
 }
 
 impl<L: SharedLog, N: Network> Cluster<L, N> {
@@ -39,11 +39,9 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             return write_membership(disk, &stored).map_err(refused);
         }
 
-        if let Some(left_at) = stored.left_at {
+        if let Some(left_at) = stored.left_at.filter(|left_at| *left_at < end) {
             tracing::info!("the directory ran alone from number {left_at}, and returns to its cluster");
-            if left_at < end {
-                self.runtime.run(self.link()?.await_return(left_at));
-            }
+            self.runtime.run(self.link()?.await_return(left_at));
         }
         Ok(())
     }
@@ -65,13 +63,13 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
 
         let is_log_empty = true;
         if !stored.is_left_for(&address, is_log_empty) {
-            stored.left_at.get_or_insert(*number);
+            stored.left_at = Some(stored.first_own(*number));
             // The refusal is the more important error.
             let _ = write_membership(disk, &stored);
         }
     }
 
-    /// Stores this cluster in a directory that belongs to its log.
+    /// Stores this cluster in the directory of a session that belongs to its log.
     pub(crate) fn store_membership(&self, disk: &dyn Disk) -> Result<(), ClusterOpenError> {
         let Some(address) = self.network.address() else { return Ok(()) };
         write_membership(disk, &Membership::new(address)).map_err(refused)

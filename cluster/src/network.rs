@@ -1,7 +1,10 @@
 //! Messages between the nodes.
 
 use bytes::Bytes;
-use strandline_core::cluster::ClusterAddress;
+use futures_util::future::BoxFuture;
+use strandline_core::HistoryId;
+use strandline_core::cluster::{ClusterAddress, LogLabel, LogUnavailable};
+use strandline_core::remote::StoreIdentity;
 
 /// Sends messages to all other nodes. Messages may get lost, or arrive late or twice.
 pub trait Network: Clone + Send + Sync + 'static {
@@ -19,6 +22,24 @@ pub trait Network: Clone + Send + Sync + 'static {
     fn address(&self) -> Option<ClusterAddress> {
         None
     }
+
+    /// Returns the labels of the logs on the same servers. Without them, the nodes state no identity.
+    #[doc(hidden)]
+    fn labels(&self) -> Option<&dyn Labels> {
+        None
+    }
+}
+
+/// The identities that the servers of a log keep for it and for their other logs.
+pub trait Labels: Sync {
+    /// Returns the label of this cluster's log.
+    fn read(&self) -> BoxFuture<'_, Result<LogLabel, LogUnavailable>>;
+
+    /// Stores the identity of this cluster's log.
+    fn write(&self, identity: StoreIdentity) -> BoxFuture<'_, Result<(), LogUnavailable>>;
+
+    /// Returns the other clusters whose logs are known to have this store.
+    fn others_with(&self, store: HistoryId) -> BoxFuture<'_, Vec<ClusterAddress>>;
 }
 
 /// Receives the messages of a [`Network`].

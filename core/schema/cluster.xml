@@ -149,7 +149,7 @@
     <data name="reason" id="5" type="varString"/>
     <data name="warning" id="6" type="varString"/>
   </sbe:message>
-  <!-- The file `cluster-membership` has this message, and then its CRC-32C. -->
+  <!-- The file `cluster-membership` has this message, optionally Lineage, and then the CRC-32C of both. -->
   <sbe:message name="Membership" id="13" blockLength="8">
     <!-- The first number that the directory may have given out alone. The largest number if there is none. -->
     <field name="leftAt" id="1" type="uint64" offset="0"/>
@@ -185,5 +185,18 @@
     <!-- The byte 0x1f and a tag, for each tag in its order. -->
     <data name="tags" id="6" type="varString"/>
     <data name="payload" id="7" type="varBytes"/>
+  </sbe:message>
+  <!-- Can follow Start in the first record of a bus's log, and Membership in its file. Earlier releases ignore it. -->
+  <sbe:message name="Lineage" id="17" blockLength="40">
+    <!-- The id of the store. If it is 0, the next three fields are absent too. -->
+    <field name="store" id="1" type="uint64" offset="0"/>
+    <!-- The history of the directory that began the log. -->
+    <field name="history" id="2" type="uint64" offset="8"/>
+    <!-- Higher for each new log of the cluster. -->
+    <field name="run" id="3" type="uint64" offset="16"/>
+    <!-- A random number that all logs of the cluster share. -->
+    <field name="cluster" id="4" type="uint64" offset="24"/>
+    <!-- The first number that a restore to an earlier point has left out. The largest number if there is none. -->
+    <field name="restoredEnd" id="5" type="uint64" offset="32"/>
   </sbe:message>
 </sbe:messageSchema>

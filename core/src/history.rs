@@ -118,6 +118,25 @@ impl History {
         self.branches.push((HistoryId(random), at));
     }
 
+    /// Makes the journal another store, by giving it a first history that shares no record with the others. Earlier
+    /// positions still fit.
+    pub fn separate(&mut self, random: u64) {
+        // The journal needs room for this history, and for the one that its first writer starts.
+        let excess = self.branches.len().saturating_sub(Self::LEN_MAX - 2);
+        self.branches.drain(..excess);
+        // A journal without a history gets its first one when it opens.
+        if let Some((_, at)) = self.branches.first_mut() {
+            *at = Seq::ZERO;
+            self.branches.insert(0, (HistoryId(random.max(1)), Seq::ZERO));
+        }
+    }
+
+    /// Whether a journal of events was [separated](Self::separate) from its original.
+    #[must_use]
+    pub fn is_separated(&self) -> bool {
+        self.branches.get(1).is_some_and(|(_, at)| *at == Seq::ZERO)
+    }
+
     /// The history to which new records belong.
     #[must_use]
     pub fn current(&self) -> Option<HistoryId> {

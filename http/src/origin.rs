@@ -16,7 +16,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
 /// The headers of answers that a browser would hide from a page of another origin.
-const EXPOSED: &str = "Link, Retry-After, WWW-Authenticate, Strandline-First, Strandline-History, Strandline-Known, Strandline-Last-Seen";
+const EXPOSED: &str = "Link, Retry-After, WWW-Authenticate, Strandline-First, Strandline-History, Strandline-Known, Strandline-Last-Seen, Strandline-Store";
 /// The time for which a browser can reuse the answer to a preflight request, in seconds.
 const PREFLIGHT_SECONDS: u16 = 600;
 

@@ -1,9 +1,11 @@
 //! The parts that the server, the command line and the simulator share with this crate. They work on any disk, leave
-//! no thread running, and their results depend only on their arguments. Programs do not need them.
+//! no thread running, and their results depend only on their arguments, unless they ask a cluster. Programs do not need
+//! them.
 
 pub use strandline_core::directory::LimitsFrom;
 
 pub use crate::bus::identities::{Identities, SharedJournal};
+pub use crate::bus::node::{history_of, state_identity};
 pub use crate::bus::opening::{OpenedBus, open_bus};
 pub use crate::bus::recording::{Recorder, Records};
 pub use crate::bus::retention_thread::other_bytes;
@@ -17,6 +19,7 @@ pub use crate::event_store::remote::store_on;
 pub use crate::event_store::remote::turns::{SharedTurn, SharedTurns};
 pub use crate::journal::decide::folded::{decide_on, read_state};
 pub use crate::journal::decide::host::{Host, Locked, Wait};
+pub use crate::journal::replicate::lift_node_refusal;
 pub use crate::journal::side_files::{
     RunningJournal, Unshared, adopt_side_files, load_tier, serve_index, store_index, store_last_index,
 };
@@ -29,7 +32,8 @@ pub use crate::store::copy::destination::Destination;
 pub use crate::store::copy::salvage::{SalvageNote, SalvageSource};
 pub use crate::store::copy::split::split_at;
 pub use crate::store::files::manifest::manifest_of;
-pub use crate::store::files::membership::{check_no_node, read_membership, write_membership};
+pub use crate::store::files::membership::{check_no_node, read_membership, store_id_of, write_membership};
+pub use crate::store::files::monitors::connected_nodes;
 pub use crate::store::files::side_files::side_files;
 pub use crate::store::inspect::as_opened::as_opened;
 pub use crate::store::inspect::indexed::IndexedInspection;

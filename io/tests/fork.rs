@@ -20,7 +20,7 @@ use std::{io, thread};
 use fork::Fork;
 use strandline::bus::{BusSettings, EventBus, Filter, Received, SubscribeRequest, Subscriber, TrimLimits};
 use strandline::core::Monotonic;
-use strandline::core::remote::{Answer, Failure, Nodes};
+use strandline::core::remote::{Nodes, Reply};
 use strandline::session::{Session, SessionJournal, SessionSettings};
 use strandline::tools::{Attempt, Boxed, Link, Timer, store_on};
 use strandline::{
@@ -299,7 +299,7 @@ impl Link for ParentsLink {
         Nodes { count: 1, preferred: 0 }
     }
 
-    fn attempt<'a>(&'a self, _: Attempt<'a>) -> Boxed<'a, Result<Answer, Failure>> {
+    fn attempt<'a>(&'a self, _: Attempt<'a>) -> Boxed<'a, Reply> {
         panic!("the child repeats an id of its parent");
     }
 }

@@ -1,17 +1,20 @@
 //! One request to a server, without its I/O. The messages, and the choice of what to repeat, are those of the Rust client.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use pyo3::prelude::*;
 use strandline::core::Monotonic;
 use strandline::core::remote::{
-    After, Answer, Append, Attempts, CallId, Cause, Failure as Refusal, InvalidRequest, Nodes, Page, Read,
-    Request, Verdict,
+    self, After, Answer, Append, Attempts, CallId, Cause, Expectation, Failure as Refusal, Heard,
+    InvalidRequest, Nodes, Page, Read, Reply, Request, STORE_HEADER, Verdict,
 };
 use strandline::{EventFraming, Framing as _, Seq};
 
+use crate::binding::Binding;
 use crate::failure::{Failure, Kind};
+use crate::journals::locked;
 use crate::request::{Draft, Item, Row, checked, query_of};
 use crate::wire;
 
@@ -37,7 +40,7 @@ pub struct PageFields(Vec<Row>, bool, u64, String, Vec<u64>, Vec<u64>, BTreeMap<
 
 /// The fields of `Answer` in `strandline/_server/client.py`.
 #[derive(IntoPyObject)]
-pub struct AnswerFields(Vec<PageFields>, String, bool, Option<u64>, Option<u64>, bool, String);
+pub struct AnswerFields(Vec<PageFields>, String, bool, Option<u64>, Option<u64>, bool);
 
 /// A request, and its attempts so far.
 #[pyclass]
@@ -45,6 +48,12 @@ pub struct Exchange {
     request: Request,
     attempts: Attempts,
     began: Instant,
+    binding: Arc<Mutex<remote::Binding>>,
+    /// The expectation of the current attempt.
+    sent: Option<Expectation>,
+    /// The message for the log, if this attempt has moved the handle to another history.
+    #[pyo3(get)]
+    warning: Option<String>,
     /// The seconds to wait before the next attempt.
     #[pyo3(get)]
     pause: f64,
@@ -57,27 +66,36 @@ impl Exchange {
     fn new(
         fields: RequestFields,
         id: u128,
-        store: Option<&str>,
+        binding: &Binding,
         nodes: (usize, usize),
         timeout_ms: u64,
     ) -> Result<Self, Failure> {
         let RequestFields(reads, events, searched_after, turn, is_fresh, wait_ms) = fields;
+        let (count, preferred) = nodes;
+        let binding = Arc::clone(&binding.0);
         let request = Request {
             reads: reads.into_iter().map(read_of).collect::<Result<_, _>>()?,
             append: events.map(|events| append_of(id, &events, searched_after)).transpose()?,
             turn: turn.map(CallId),
             is_fresh,
             wait_ms,
-            store: store.map(|id| id.parse().unwrap_or_default()),
+            store: locked(&binding).member(count),
         };
         request.check().map_err(|error| Kind::ValueError.with(format!("query: {error}")))?;
-        let (count, preferred) = nodes;
         let attempts = Attempts::new(&request, Nodes { count, preferred }, timeout_ms, Monotonic::default());
-        Ok(Self { request, attempts, began: Instant::now(), pause: 0.0 })
+        Ok(Self { request, attempts, began: Instant::now(), binding, sent: None, warning: None, pause: 0.0 })
     }
 
     fn body(&self) -> Vec<u8> {
         wire::request::encode(&self.request)
+    }
+
+    /// Begins an attempt. Returns the line of the header that names the expected store, if one is known.
+    fn begin_attempt(&mut self) -> Vec<u8> {
+        self.warning = None;
+        self.sent = locked(&self.binding).expectation();
+        let line = self.sent.as_ref().map(|expectation| format!("{STORE_HEADER}: {expectation}\r\n"));
+        line.unwrap_or_default().into_bytes()
     }
 
     /// The node of the next attempt.
@@ -103,19 +121,19 @@ impl Exchange {
         node: &str,
         status: u16,
         body: &[u8],
+        identity: &str,
     ) -> Result<Option<AnswerFields>, Failure> {
-        if status != 200 {
-            let refusal = wire::refusal::parse(status, body, |detail| describe(status, detail));
-            self.note(node, refusal)?;
-            return Ok(None);
+        let reply = Reply { answer: self.answer_in(status, body), statement: identity.parse().ok() };
+        let heard = locked(&self.binding).hear(self.sent.as_ref(), reply);
+        match heard {
+            Heard::Answer(answer) => return Ok(Some(fields_of(answer))),
+            Heard::Failure(refusal) => self.note(node, refusal)?,
+            Heard::Moved { warning, may_take_effect } => {
+                self.attempts.note_move(may_take_effect, self.now());
+                self.warning = warning;
+                self.pause = 0.0;
+            }
         }
-        let why = match wire::answer::parse(body) {
-            Ok(answer) if answer.fits(&self.request) => return Ok(Some(fields_of(answer))),
-            Ok(_) => "it does not fit the request".into(),
-            Err(why) => why,
-        };
-        let message = format!("the answer is not that of a store ({why}); check the address");
-        self.note(node, Refusal { cause: Cause::Refused, message, may_take_effect: true })?;
         Ok(None)
     }
 
@@ -135,6 +153,19 @@ impl Exchange {
 impl Exchange {
     fn now(&self) -> Monotonic {
         Monotonic::from_millis(self.began.elapsed().as_millis() as u64)
+    }
+
+    fn answer_in(&self, status: u16, body: &[u8]) -> Result<Answer, Refusal> {
+        if status != 200 {
+            return Err(wire::refusal::parse(status, body, |detail| describe(status, detail)));
+        }
+        let why = match wire::answer::parse(body) {
+            Ok(answer) if answer.fits(&self.request) => return Ok(answer),
+            Ok(_) => "it does not fit the request".into(),
+            Err(why) => why,
+        };
+        let message = format!("the answer is not that of a store ({why}); check the address");
+        Err(Refusal { cause: Cause::Refused, message, may_take_effect: true })
     }
 
     fn note(&mut self, node: &str, refusal: Refusal) -> Result<(), Failure> {
@@ -234,7 +265,6 @@ fn fields_of(answer: Answer) -> AnswerFields {
         answer.stored.map(Seq::get),
         answer.conflict.map(Seq::get),
         answer.has_turn,
-        answer.store.to_string(),
     )
 }
 

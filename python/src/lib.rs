@@ -1,5 +1,6 @@
 //! `strandline._native`, the private half of the Python package. `strandline/_native.pyi` has its types.
 
+mod binding;
 mod calls;
 mod envelope;
 mod events;
@@ -28,6 +29,8 @@ mod _native {
     use pyo3::prelude::*;
     use strandline::{Directory, StdDisk};
 
+    #[pymodule_export]
+    use crate::binding::{Binding, check_store_id, lone_warning};
     use crate::calls::Calls;
     #[pymodule_export]
     use crate::envelope::{pack, unpack};
@@ -47,7 +50,7 @@ mod _native {
     #[pymodule_export]
     use crate::request::{Request, decode};
     #[pymodule_export]
-    use crate::response::usual_body;
+    use crate::response::usual_response;
 
     /// Returns the address that a path is, without its credentials.
     #[pyfunction]

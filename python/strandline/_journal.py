@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import inspect
+import logging
 import math
 import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -18,6 +19,7 @@ from ._errors import Conflict
 from ._gathering import TaskLine, ThreadLine
 from ._group import Call
 from ._loading import Slot
+from ._native import check_store_id, lone_warning
 from ._places import load_fresh, turn_of
 from ._reading import Follower, Selection
 from ._server.store import ServerStore
@@ -47,6 +49,7 @@ def open(
     read_only: bool = False,
     verify: Literal["all", "tail", "quick"] | None = None,
     index_cache_bytes: int | None = None,
+    store_id: str | None = None,
 ) -> Journal:
     """Opens the journal in a directory, on a server, or on a cluster. Threads, tasks and forks can share the result.
 
@@ -57,6 +60,9 @@ def open(
     **A server** has an address such as `http://host:7878`, `https://host` or `unix:PATH`. For a cluster, separate the
     addresses of its nodes by commas. Opening sends nothing. Each call sends the `token`, and gives up if no server
     answers for `timeout` seconds, which is 60 by default.
+
+    A handle keeps to the first store that answers. With `store_id`, which `strandline stat` prints, it accepts only
+    that store. Any other raises `Refused`: a directory at once, and a server at each call.
 
     With `read_only`, appends and decisions raise `Refused`. A directory is then read without a lock, beside any writer,
     and no file is created.
@@ -72,6 +78,7 @@ def open(
     shared = check.instance("shared", shared, bool)
     seconds = check.seconds("timeout", timeout)
     token = None if token is None else check.text("token", token)
+    store_id = None if store_id is None else check.text("store_id", store_id)
     read_only = check.instance("read_only", read_only, bool)
     if verify is None:
         verify = "quick" if read_only else "tail"
@@ -80,17 +87,21 @@ def open(
 
     if not isinstance(path, str) or not check.is_address(path):
         directory = check.directory(os.fsdecode(path), "to connect to a server, pass its address as a str")
+        if store_id is not None:
+            check_store_id(directory, name, store_id)
         if read_only:
             return Journal(ReadOnlyStore(directory, name, verify, seconds))
         if token and isinstance(path, str):
             check.warn_if_meant_as_address(path)
+        if warning := lone_warning(directory):
+            logging.getLogger("strandline").warning("%s: %s", directory, warning)
         return Journal(DirectoryStore(directory, name, shared, seconds, settings))
 
     if name != NAME:
         raise ValueError("name needs a directory, because a server has only one journal; tell events apart by tags")
     if not shared:
         raise ValueError("shared=False needs a directory, because a server accepts every client; leave it out")
-    store = ServerStore(path, token, SERVER_TIMEOUT if timeout is TIMEOUT else seconds)
+    store = ServerStore(path, token, SERVER_TIMEOUT if timeout is TIMEOUT else seconds, store_id)
     store.is_read_only = read_only
     return Journal(store)
 

@@ -148,6 +148,11 @@ class Store(ABC):
     def notices(self) -> Notices:
         """The notices for this process."""
 
+    @property
+    def run(self) -> int | None:
+        """Tells the server that this handle has accepted from others at the same address."""
+        return None
+
     def close(self) -> None:
         self.is_closed = True
         self.tickets.notify_all()

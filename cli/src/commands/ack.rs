@@ -72,7 +72,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     match BusAccess::open(directory)? {
         BusAccess::Files(locked) => {
             let bus = open_to_maintain(&locked)?;
-            leave_cluster(&locked, directory, bus.events().durable_end())?;
+            let _departure = leave_cluster(&locked, directory, bus.events())?;
             let acknowledged = bus.force_acknowledge(name, sequence);
             bus.close().map_err(Failure::problem)?;
             acknowledged.map_err(Failure::problem)?;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde::Serialize;
 use strandline::bus::EVENT_JOURNAL;
-use strandline::tools::{CopyKind, CopyRequest, manifest_of};
+use strandline::tools::{CopyKind, CopyRequest, manifest_of, read_membership, served_at};
 use strandline::{BackupError, JournalBackup, open_to_read};
 use strandline_core::{EventFraming, FramingKind, IoCause, Seq, Timestamp, Verdict};
 
@@ -66,6 +66,9 @@ pub(crate) struct RestoreFlags {
     /// 2026-12-31T12:00:00Z or 1h (an hour ago)
     #[arg(long, value_name = "SEQ|TIME")]
     until: Option<String>,
+    /// Make a separate store, for example for staging: it gets a new id, and belongs to no cluster
+    #[arg(long)]
+    separate: bool,
     #[command(flatten)]
     zone: ZoneFlag,
 }
@@ -83,7 +86,21 @@ struct JournalLine<'a> {
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let mut request = CopyRequest::new(CopyKind::Backup);
     request.verify = flags.verify.into();
-    copy(&request, &flags.directory, &flags.to)
+    let outcome = copy(&request, &flags.directory, &flags.to)?;
+    if is_stopped_node(&flags.directory) {
+        warn(format_args!(
+            "{}: `strandline serve` does not run this node, so the others may have newer events; back up a node that is ready",
+            flags.directory.display()
+        ));
+    }
+    Ok(outcome)
+}
+
+fn is_stopped_node(path: &Path) -> bool {
+    let Ok(disk) = open_to_read(path) else { return false };
+    let Ok(Some(membership)) = read_membership(&*disk) else { return false };
+    let is_node_of_bus = membership.left_at.is_none() && membership.lineage.identity.is_some();
+    is_node_of_bus && served_at(path).is_none()
 }
 
 pub(crate) fn restore(flags: &RestoreFlags) -> Result<Outcome, Failure> {
@@ -92,6 +109,7 @@ pub(crate) fn restore(flags: &RestoreFlags) -> Result<Outcome, Failure> {
         None => CopyKind::Restore(None),
     };
     let mut request = CopyRequest::new(kind);
+    request.separate_as = flags.separate.then(strandline::random_seed);
     request.format_time = |time| rfc3339(time).unwrap_or_else(|| time.to_string());
     copy(&request, &flags.backup, &flags.to)
 }

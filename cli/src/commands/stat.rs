@@ -6,9 +6,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
+use strandline::tools::store_id_of;
 use strandline::{Inspection, IoCause, ReadError, ReadStep};
 use strandline_core::{
-    EventFraming, FramingKind, ReadUpTo, RecordFraming, RecoveryPolicy, Report, Seq, Timestamp,
+    EventFraming, FramingKind, JournalName, ReadUpTo, RecordFraming, RecoveryPolicy, Report, Seq, Timestamp,
 };
 
 use super::verify::range;
@@ -44,6 +45,8 @@ struct StatDocument {
 #[derive(Serialize)]
 struct Description {
     name: String,
+    /// The id of the store, for a journal of events.
+    store_id: Option<String>,
     framing: &'static str,
     /// The format versions of its segments.
     versions: BTreeSet<u8>,
@@ -110,6 +113,7 @@ fn describe<F: Printable>(source: &Source) -> Result<Description, Failure> {
     };
     Ok(Description {
         name: source.name().to_string(),
+        store_id: store_id(source),
         framing: F::LABEL,
         versions: segments.iter().map(|segment| segment.version).collect(),
         segments: segments.len(),
@@ -126,6 +130,11 @@ fn describe<F: Printable>(source: &Source) -> Result<Description, Failure> {
         unproven: inspection.report.unproven(),
         verdict: Finding::new(source, &inspection),
     })
+}
+
+fn store_id(source: &Source) -> Option<String> {
+    let name = JournalName::parse(source.name()).ok()?;
+    store_id_of(source.disk(), &name).map(|id| id.to_string())
 }
 
 fn time_of<F: Printable>(inspection: &Inspection<F>, seq: Seq) -> Result<Option<Timestamp>, Failure> {
@@ -154,6 +163,9 @@ impl Description {
             ["records".to_string(), format!("{} ({})", self.count, range(self.first, self.last))],
             ["next".to_string(), self.next.to_string()],
         ];
+        if let Some(id) = &self.store_id {
+            rows.insert(1, ["store id".to_string(), id.clone()]);
+        }
         if let (Some(first), Some(last)) = (&self.first_time, &self.last_time) {
             rows.push(["time".to_string(), format!("{first} to {last}")]);
         }

@@ -74,7 +74,7 @@ fn remove(directory: &Path, name: &str) -> Result<Outcome, Failure> {
     match BusAccess::open(directory)? {
         BusAccess::Files(locked) => {
             let bus = open_to_maintain(&locked)?;
-            leave_cluster(&locked, directory, bus.events().durable_end())?;
+            let _departure = leave_cluster(&locked, directory, bus.events())?;
             let removed = bus.remove(name);
             bus.close().map_err(Failure::problem)?;
             removed.map_err(Failure::problem)?;

@@ -75,6 +75,13 @@ fn the_directory_of_a_node_opens_as_a_store_only_after_it_has_left_its_cluster()
     drop(directory);
     let refused = EventStore::open(&place.journal).unwrap_err();
     assert!(refused.to_string().contains("belongs to a node"), "{refused}");
+    // A command that stores nothing does not leave the cluster.
+    feed(program("record").arg(&place.journal), b"");
+    assert!(matches!(EventStore::open(&place.journal), Err(StoreError::Locked { .. })));
+    let bus = EventBus::open(&place.journal).unwrap();
+    let refused = bus.publish(strandline::EventDraft::new("t", "/s", b"")).unwrap_err();
+    assert!(refused.to_string().contains("belongs to a node"), "{refused}");
+    drop(bus);
     drop(serve(&place, ANY_PORT, &[]));
     store(&place, 1..=1, "t");
 }

@@ -1,5 +1,6 @@
 //! Walks the procedures and failures of `docs/cluster.md`.
 
+mod forks;
 mod rescue;
 
 use std::fs::{self, File};
@@ -87,9 +88,13 @@ impl Site {
     }
 
     fn serve(&self, node: &str, flags: &str) -> Result<Serving, String> {
+        self.serve_at("127.0.0.1:0", node, flags)
+    }
+
+    fn serve_at(&self, address: &str, node: &str, flags: &str) -> Result<Serving, String> {
         let log = File::create(self.root.path().join(format!("{node}.log"))).unwrap();
         let mut child =
-            self.command(&format!("serve {node} --listen 127.0.0.1:0 {flags}")).stderr(log).spawn().unwrap();
+            self.command(&format!("serve {node} --listen {address} {flags}")).stderr(log).spawn().unwrap();
         let line = BufReader::new(child.stdout.take().unwrap())
             .lines()
             .next()
@@ -100,8 +105,14 @@ impl Site {
     }
 
     fn try_join(&self, node: &str, cluster: &str) -> Result<Serving, String> {
+        self.serve(node, &self.node_flags(node, cluster))
+    }
+
+    fn node_flags(&self, node: &str, cluster: &str) -> String {
         let (servers, monitors) = (self.servers.addresses(), self.servers.monitors().join(","));
-        self.serve(node, &format!("--servers {servers} --monitors {monitors} --node {node} --cluster {cluster} --stream-size 16MiB"))
+        format!(
+            "--servers {servers} --monitors {monitors} --node {node} --cluster {cluster} --stream-size 16MiB"
+        )
     }
 
     fn join(&self, node: &str) -> Serving {
@@ -216,9 +227,7 @@ fn the_events_of_a_node_with_another_history_are_saved() {
             .unwrap();
     }
     site.copy("b", "c");
-    let alone = site.serve("c", "").unwrap();
-    wait_until("the node warns", || site.log("c").contains("comes from a node of a cluster"));
-    drop(alone);
+    assert!(site.serve("c", "").err().unwrap().contains("running (b)"));
     assert_eq!(site.receive(&site.join("c"), "--after 0 --limit 4"), "12xy");
 }
 
@@ -229,6 +238,8 @@ fn a_subscriber_that_comes_from_a_lone_node_gets_the_events_of_the_cluster() {
     site.publish(&a, "1");
     assert_eq!(site.receive(&a, "--durable billing --after 0 --limit 1"), "1");
     drop(a);
+    // With this file, the server would end when the cluster returns.
+    fs::remove_file(site.root.path().join("a/cluster-membership")).unwrap();
     let (alone, b) = (site.serve("a", "").unwrap(), site.join("b"));
     for (node, id) in [(&alone, "x"), (&b, "2"), (&b, "3")] {
         site.publish(node, id);

@@ -1,6 +1,7 @@
 //! An event bus on several machines.
 
 mod backend;
+mod identity;
 mod node;
 mod own;
 mod recorder;
@@ -442,7 +443,6 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         let was_node = bus.with_core(|core, _| core.log_place().is_some());
         let joined = joined.ok_or(ClusterOpenError::Closed)?;
         let (node, link) = joined.inspect_err(|error| self.note_refusal(&**bus.disk(), was_node, error))?;
-        self.store_membership(&**bus.disk())?;
         bus.ignore_history();
 
         let thread = thread::Builder::new().name("strandline-node".into());

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::Stop;
+use super::identity::{admit, adopt};
 use super::own::LocalBus;
 use super::recorder::Work;
 use super::requests::{Request, Requests};
@@ -91,8 +92,16 @@ impl Node {
 
         let log = &link.log.clone();
         let bus = &self.bus.clone();
-        let find = |first| async move { Ok(join_bus(log, &LocalBus(bus), first).await?) };
-        let joining = link.search(find, || self.while_waiting()).await?;
+        let network = &link.network.clone();
+        let find = |first| async move {
+            let joining = join_bus(log, &LocalBus(bus), first).await?;
+            let identity = admit(network, bus, &joining).await?;
+            Ok((joining, identity))
+        };
+        let (joining, identity) = link.search(find, || self.while_waiting()).await?;
+        if !link.is_alone {
+            adopt(network, bus, identity)?;
+        }
         bus.with_core(|core, events| match link.is_alone {
             true => self.member.run_alone(joining, core, events.durable_end()),
             false => self.member.join(link.now(), joining, core, events.durable_end()),

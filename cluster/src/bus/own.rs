@@ -4,8 +4,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use strandline::bus::EventBus;
-use strandline::{ReadError, Seq};
-use strandline_core::cluster::{LogPlace, OwnBus, encode_in_batch};
+use strandline::tools::{history_of, read_membership};
+use strandline::{ReadError, Seq, random_seed};
+use strandline_core::cluster::{Lineage, LogPlace, OwnBus, encode_in_batch};
+
+use crate::session::instance;
 
 /// The bus of this node.
 pub(super) struct LocalBus<'a>(pub(super) &'a EventBus);
@@ -32,8 +35,14 @@ impl OwnBus for LocalBus<'_> {
     }
 
     fn left_at(&self) -> Option<Seq> {
-        let membership = strandline::tools::read_membership(&**self.0.disk()).ok()?;
+        let membership = read_membership(&**self.0.disk()).ok()?;
         membership?.left_at
+    }
+
+    fn lineage_of_new_log(&self) -> Lineage {
+        let membership = read_membership(&**self.0.disk()).unwrap_or_default();
+        let own = membership.map(|membership| membership.lineage).unwrap_or_default();
+        own.of_new_log(history_of(self.0), instance(), random_seed())
     }
 
     fn first_lost(&self, range: Range<Seq>) -> Option<Range<Seq>> {

@@ -65,7 +65,7 @@ impl From<jetstream::Error> for ApiError {
 }
 
 /// The stream with a name. It keeps no state, so it also works after the stream was created again.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) struct StreamApi {
     pub(super) context: Context,
     pub(super) name: Arc<str>,
@@ -133,6 +133,17 @@ impl StreamApi {
             }
         })
         .await
+    }
+
+    /// Sets one entry of the stream's metadata.
+    pub(super) async fn set_metadata(&self, key: &str, value: String) -> Result<(), ApiError> {
+        // As JSON, the settings keep the members that this client does not know.
+        let mut info = self.request(format!("STREAM.INFO.{}", self.name), &json!({})).await?;
+        let config = info.get_mut("config").and_then(|config| config.as_object_mut());
+        let config = config.ok_or(ApiError::Invalid)?;
+        let metadata = config.entry("metadata").or_insert(json!({})).as_object_mut();
+        metadata.ok_or(ApiError::Invalid)?.insert(key.into(), value.into());
+        self.request(format!("STREAM.UPDATE.{}", self.name), &json!(config)).await.map(drop)
     }
 
     pub(super) fn failed(&self, why: &dyn Display) -> NatsError {

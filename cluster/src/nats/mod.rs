@@ -11,6 +11,7 @@ mod copies;
 mod create;
 mod error;
 mod guard;
+mod label;
 mod log;
 mod monitor;
 mod presence;
@@ -32,7 +33,7 @@ use self::address::Addresses;
 use self::api::StreamApi;
 use self::guard::Guard;
 use self::monitor::Monitors;
-use crate::network::{Network, Receiver};
+use crate::network::{Labels, Network, Receiver};
 use crate::{Background, Cluster};
 
 pub use error::NatsError;
@@ -165,7 +166,8 @@ pub async fn open(
     guard.warn_without_login();
     create::allow_batches(&api, info.config).await?;
 
-    let network = NatsNetwork { client, subject: nodes_subject(name), address: Arc::new(address) };
+    let network =
+        NatsNetwork { client, api: api.clone(), subject: nodes_subject(name), address: Arc::new(address) };
     Ok((JetStreamLog::new(api, guard), network))
 }
 
@@ -178,6 +180,7 @@ fn nodes_subject(name: &str) -> String {
 #[derive(Clone, Debug)]
 pub struct NatsNetwork {
     client: async_nats::Client,
+    api: StreamApi,
     subject: String,
     address: Arc<ClusterAddress>,
 }
@@ -198,6 +201,10 @@ impl Network for NatsNetwork {
 
     fn address(&self) -> Option<ClusterAddress> {
         Some(ClusterAddress::clone(&self.address))
+    }
+
+    fn labels(&self) -> Option<&dyn Labels> {
+        Some(self)
     }
 }
 

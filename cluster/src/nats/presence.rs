@@ -1,19 +1,19 @@
 //! Finds out which nodes of a cluster run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_nats::Client;
 use futures_util::StreamExt as _;
-use serde_json::Value;
+use strandline::tools::connected_nodes;
 use strandline_core::cluster::{ClusterAddress, Health, Status};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::address::Addresses;
-use super::{NatsError, connect_options, monitor, nodes_subject};
+use super::{NatsError, connect_options, nodes_subject};
 
 /// The name of a connection that listens to the nodes without being one.
-pub(super) const OBSERVER: &str = "strandline observer";
+pub(super) const OBSERVER: &str = ClusterAddress::OBSERVER;
 /// The time in which every node reports its state several times.
 const WATCHED_FOR: Duration = Duration::from_millis(700);
 /// The time for a connection. It allows for one server that does not answer.
@@ -29,7 +29,7 @@ pub struct NodeReport {
     pub health: Option<Health>,
 }
 
-/// Returns the nodes that run, within about three seconds and without credentials. A node that only a monitor
+/// Returns the nodes that run, within a few seconds and without credentials. A node that only a monitor
 /// reports has the name or the address of its connection.
 ///
 /// # Errors
@@ -75,22 +75,7 @@ pub(super) async fn listen<T>(
 }
 
 async fn ask_monitors(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
-    let answers = monitor::get_all(&address.monitors, "/connz?subs=true&limit=65536").await;
-    let lists: Vec<_> = answers.iter().filter_map(|answer| answer["connections"].as_array()).collect();
-
-    let subject = Value::from(nodes_subject(&address.name));
-    let is_node = |connection: &&Value| {
-        connection["name"] != OBSERVER
-            && connection["subscriptions_list"].as_array().is_some_and(|subjects| subjects.contains(&subject))
-    };
-    let name = |connection: &Value| match connection["name"].as_str() {
-        Some(name) => name.into(),
-        None => format!("{}:{}", connection["ip"].as_str().unwrap_or_default(), connection["port"]).into(),
-    };
-
-    let nodes: BTreeSet<Box<str>> = lists.iter().copied().flatten().filter(is_node).map(name).collect();
-    if nodes.is_empty() && lists.len() < address.monitors.len().max(1) {
-        return Err("no server answers without credentials, and not all monitors answer".into());
-    }
-    Ok(nodes.into_iter().collect())
+    let address = address.clone();
+    let asked = tokio::task::spawn_blocking(move || connected_nodes(&address)).await;
+    asked.map_err(|error| error.to_string())?
 }

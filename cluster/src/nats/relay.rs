@@ -6,7 +6,6 @@ use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::{self, ErrorCode, stream};
 use async_nats::{ConnectOptions, HeaderMap};
 use bytes::Bytes;
-use serde_json::json;
 use strandline_core::{HistoryId, Seq};
 
 use super::address::Addresses;
@@ -134,16 +133,7 @@ impl Relay {
     /// Returns a [`NatsError`] if the stream cannot be changed.
     #[doc(hidden)]
     pub async fn set_history(&self, history: HistoryId) -> Result<(), NatsError> {
-        let update = async {
-            // As JSON, the settings keep the members that this client does not know.
-            let mut info = self.api.request(format!("STREAM.INFO.{}", self.api.name), &json!({})).await?;
-            let config = info.get_mut("config").and_then(|config| config.as_object_mut());
-            let config = config.ok_or(ApiError::Invalid)?;
-            let metadata = config.entry("metadata").or_insert(json!({})).as_object_mut();
-            metadata.ok_or(ApiError::Invalid)?.insert(HISTORY.into(), history.to_string().into());
-            self.api.request(format!("STREAM.UPDATE.{}", self.api.name), &json!(config)).await
-        };
-        update.await.map(drop).map_err(|error| self.failed(&error))
+        self.api.set_metadata(HISTORY, history.to_string()).await.map_err(|error| self.failed(&error))
     }
 
     /// Returns the number of the next event.

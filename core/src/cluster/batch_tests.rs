@@ -196,8 +196,14 @@ fn a_node_that_joins_listens_before_its_first_batch_or_tag() {
         let mut node = Node::new();
         let mut bus = Restore::new().start(BusConfig::default(), node.now, WALL, &View::empty(FIRST));
         let after = node.member.replica.log_end();
-        let joining =
-            Joining { after, resumes_at: Some(FIRST), has_begun: true, log_end: FIRST, log_start: FIRST };
+        let joining = Joining {
+            lineage: crate::cluster::Lineage::default(),
+            after,
+            resumes_at: Some(FIRST),
+            has_begun: true,
+            log_end: FIRST,
+            log_start: FIRST,
+        };
         node.member.join(node.now, joining, &mut bus, FIRST);
         _ = if events.contains(' ') { node.publish_if(events, 0) } else { node.publish(events, None) };
         assert_eq!(node.poll().unwrap(), "");

@@ -4,9 +4,10 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::bus_record::{EventBlock, continues};
+use super::lineage::Lineage;
 use super::log::{LogUnavailable, SharedLog};
 use super::position::{LogEnd, PositionError, begin_log, confirm_end, end_of, find_bus_position};
 use super::record::{Block, LogRecord, checksum};
@@ -38,6 +39,11 @@ pub trait OwnBus {
     /// Returns the first number that the bus may have given out without the cluster.
     fn left_at(&self) -> Option<Seq> {
         None
+    }
+
+    /// Returns the lineage of a log that this bus begins.
+    fn lineage_of_new_log(&self) -> Lineage {
+        Lineage::default()
     }
 
     /// Returns the first placeholders that a salvage has left for lost events in a range.
@@ -85,6 +91,8 @@ pub struct Joining {
     pub(super) log_end: Seq,
     /// The number with which the log began, or 0 if it was trimmed.
     pub(super) log_start: Seq,
+    /// The lineage in the first record, unless it was trimmed.
+    pub(super) lineage: Lineage,
 }
 
 /// Finds out where a node continues. If the log is empty, `first` is the number with which it should begin,
@@ -100,7 +108,7 @@ pub async fn join_bus<L: SharedLog>(
     let journal_end = own.retained().end;
     let (place, recorded_end) = own.place();
     let (has_begun, oldest) = begin_log(log, || first.map(|first| start_record(own, first))).await?;
-    let OldestRecord { first: log_first, is_trimmed } = check_oldest(&oldest, own)?;
+    let OldestRecord { first: log_first, is_trimmed, lineage } = check_oldest(&oldest, own)?;
     let find =
         async |end| Ok::<_, JoinError>(find_bus_position(log, end).await?.ok_or_else(LogUnavailable::empty)?);
 
@@ -132,7 +140,7 @@ pub async fn join_bus<L: SharedLog>(
     let log_start = if is_trimmed { Seq::ZERO } else { log_first };
     if let Some(end) = find_place(log, last, place.unwrap_or_default()).await? {
         let after = if end.next_command <= journal_end { end } else { by_events };
-        return Ok(Joining { after, resumes_at: None, has_begun, log_end, log_start });
+        return Ok(Joining { after, resumes_at: None, has_begun, log_end, log_start, lineage });
     }
 
     // In a copy of a running bus, the subscriptions are older than the events.
@@ -147,7 +155,7 @@ pub async fn join_bus<L: SharedLog>(
     }
     let resumes_at = resumes_at.max(log_first);
     let after = find(resumes_at).await?;
-    Ok(Joining { after, resumes_at: Some(resumes_at), has_begun, log_end, log_start })
+    Ok(Joining { after, resumes_at: Some(resumes_at), has_begun, log_end, log_start, lineage })
 }
 
 fn compare_record(own: &impl OwnBus, record: &LogRecord<'_>) -> Result<(), JoinError> {
@@ -206,7 +214,9 @@ pub(super) async fn earliest_difference<L: SharedLog>(
 
 /// Returns the first event that may differ from the log, as far as the bus knows.
 fn unproven_from(own: &impl OwnBus) -> Seq {
-    own.left_at().unwrap_or(own.retained().start)
+    // A directory that has stored nothing alone differs for another reason.
+    let first_own = own.left_at().filter(|left_at| *left_at < own.retained().end);
+    first_own.unwrap_or(own.retained().start)
 }
 
 /// Refuses a journal with a placeholder for an event that the log has. The node would give a gap for that event,
@@ -261,7 +271,9 @@ async fn find_place<L: SharedLog>(
 fn start_record(own: &impl OwnBus, first: Seq) -> Bytes {
     let next_command = if check_appendable(own, first).is_ok() { first } else { own.retained().end };
     let setup = Setup { engine: ID, setup: &checksum_before(own, next_command) }.encode();
-    LogRecord::Start { next_command, setup: &setup }.encode()
+    let mut record = BytesMut::from(LogRecord::Start { next_command, setup: &setup }.encode());
+    own.lineage_of_new_log().encode(&mut record);
+    record.freeze()
 }
 
 /// Returns the checksum of the event before `end`, or nothing if there is none. The first record of the log
@@ -278,13 +290,16 @@ struct OldestRecord {
     /// The number of the first event in the log.
     first: Seq,
     is_trimmed: bool,
+    lineage: Lineage,
 }
 
 /// Checks that the log belongs to a bus with the same earlier events.
 fn check_oldest(oldest: &Bytes, own: &impl OwnBus) -> Result<OldestRecord, JoinError> {
     let (next, setup) = match LogRecord::decode(oldest).map_err(JoinError::Start)? {
         LogRecord::Start { next_command, setup } => (next_command, setup),
-        LogRecord::Events(block) => return Ok(OldestRecord { first: block.first, is_trimmed: true }),
+        LogRecord::Events(block) => {
+            return Ok(OldestRecord { first: block.first, is_trimmed: true, lineage: Lineage::default() });
+        }
         _ => return Err(JoinError::NoBus),
     };
     let Setup { engine, setup: last } = Setup::decode(setup).map_err(JoinError::Start)?;
@@ -295,7 +310,10 @@ fn check_oldest(oldest: &Bytes, own: &impl OwnBus) -> Result<OldestRecord, JoinE
     if !last.is_empty() && !ours.is_empty() && last != ours {
         return Err(JoinError::Differs(next.previous().min(unproven_from(own))));
     }
-    Ok(OldestRecord { first: next, is_trimmed: false })
+
+    let start_len = LogRecord::Start { next_command: next, setup }.encode().len();
+    let lineage = Lineage::decode(oldest.get(start_len..).unwrap_or_default()).map_err(JoinError::Start)?;
+    Ok(OldestRecord { first: next, is_trimmed: false, lineage })
 }
 
 fn check_appendable(own: &impl OwnBus, mut from: Seq) -> Result<(), JoinError> {

@@ -436,7 +436,14 @@ mod tests {
             let (wall, events) = (Timestamp::from_millis(0), View::empty(first));
             let mut bus = Restore::new().start(BusConfig::default(), START, wall, &events);
             let (after, resumes_at) = (member.replica.log_end(), Some(first));
-            let joining = Joining { after, resumes_at, has_begun, log_end: first, log_start: first };
+            let joining = Joining {
+                lineage: crate::cluster::Lineage::default(),
+                after,
+                resumes_at,
+                has_begun,
+                log_end: first,
+                log_start: first,
+            };
             member.join(START, joining, &mut bus, first);
             for step in steps(&mut member, later) {
                 if let MemberStep::Append(after, records) = step {

@@ -7,10 +7,12 @@ use alloc::vec::Vec;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
+use super::Lineage;
 use super::record::{SCHEMA, checksum};
-use crate::Seq;
 use crate::bus::record::{group, put_group};
+use crate::directory::{EVENT_JOURNAL, INPUT};
 use crate::sbe::{Template, put_data};
+use crate::{JournalName, Seq};
 
 pub(super) const MEMBERSHIP: Template = Template { id: 13, block_len: 8 };
 
@@ -32,8 +34,11 @@ pub struct ClusterAddress {
 pub struct Membership {
     /// The cluster.
     pub address: ClusterAddress,
-    /// The first number that the directory may have given out without the cluster.
+    /// The first number that the directory may have given out without the cluster. In a copy, it is at most the end of
+    /// the copied records.
     pub left_at: Option<Seq>,
+    /// The store of a bus.
+    pub lineage: Lineage,
 }
 
 impl Membership {
@@ -43,7 +48,70 @@ impl Membership {
     /// Returns the membership of a node that has joined a cluster.
     #[must_use]
     pub const fn new(address: ClusterAddress) -> Self {
-        Self { address, left_at: None }
+        Self { address, left_at: None, lineage: Lineage { identity: None, restored_end: None } }
+    }
+
+    /// Whether the log of a cluster numbers the records of this journal.
+    #[must_use]
+    pub fn covers(journal: &JournalName) -> bool {
+        [EVENT_JOURNAL, INPUT].contains(&journal.as_str())
+    }
+
+    /// Returns the membership of a copy that ends at `end`. A copy may be all that is left of its cluster, so it is
+    /// refused only while nodes are seen.
+    #[must_use]
+    pub fn of_copy(&self, end: Seq) -> Self {
+        Self { left_at: Some(self.first_own(end)), ..self.clone() }
+    }
+
+    /// Decides whether any writer but a node may append. `running` is as in [`leave`](Self::leave).
+    ///
+    /// # Errors
+    /// Returns the refusal if a node runs, or if the directory is that of a node and has not left its cluster.
+    pub fn check_writer(
+        &self,
+        running: impl FnOnce() -> Result<Vec<Box<str>>, String>,
+    ) -> Result<(), String> {
+        if self.left_at.is_some() {
+            return self.check_stopped(&running().unwrap_or_default());
+        }
+        Err(format!(
+            "the directory belongs to a node of the cluster `{}`, whose other nodes may have newer events; connect to the addresses of the nodes instead, or start it as a node (`--servers`, `--node`). To leave the cluster for good, stop all nodes, and delete the file `{}`",
+            self.address.name.escape_debug(),
+            Self::FILE
+        ))
+    }
+
+    /// Returns the warning for a program that opens a directory which may be written without its cluster.
+    #[must_use]
+    pub fn lone_warning(&self) -> Option<String> {
+        self.left_at?;
+        Some(format!(
+            "the directory comes from the cluster `{}`, which does not get the events that are stored here; keep all its nodes stopped, or make a separate store with `strandline restore --separate`",
+            self.address.name.escape_debug()
+        ))
+    }
+
+    /// Checks that no node of this cluster is among those that run.
+    ///
+    /// # Errors
+    /// Returns the refusal, which names the flags of a node.
+    pub fn check_stopped(&self, running: &[Box<str>]) -> Result<(), String> {
+        if running.is_empty() {
+            return Ok(());
+        }
+        let name = self.address.name.escape_debug();
+        let servers = self.address.servers.join(",");
+        Err(format!(
+            "the directory belongs to the cluster `{name}`, whose nodes are running ({}), so it would give their numbers to other events; start it as a node (`--servers {servers} --cluster {name} --node NAME`), use a running node, or stop all nodes first. For a separate store, such as one for staging, copy it with `strandline restore --separate`",
+            running.join(", ").escape_debug()
+        ))
+    }
+
+    /// Returns the first number that may be the directory's own, if all from `end` on may be.
+    #[must_use]
+    pub fn first_own(&self, end: Seq) -> Seq {
+        self.left_at.map_or(end, |earlier| earlier.min(end))
     }
 
     /// Returns whether a node that joins `joined` leaves this cluster. Other addresses can lead to the same
@@ -62,20 +130,15 @@ impl Membership {
     /// Returns the refusal if a node runs.
     pub fn leave(&mut self, running: Result<Vec<Box<str>>, String>, end: Seq) -> Result<String, String> {
         let name = self.address.name.escape_debug();
-        let servers = self.address.servers.join(",");
-        let file = Self::FILE;
         let seen = match running {
-            Ok(nodes) if nodes.is_empty() => "none of its nodes runs".into(),
-            Err(why) => format!("its nodes may be running, but cannot be asked ({why})"),
             Ok(nodes) => {
-                return Err(format!(
-                    "the directory belongs to the cluster `{name}` at {servers}, whose nodes are running ({}), so it would give their numbers to other events; start it as a node of that cluster (`--servers`, `--node`), use a running node, or stop all nodes first. To leave the cluster for good, delete the file `{file}`",
-                    nodes.join(", ").escape_debug()
-                ));
+                self.check_stopped(&nodes)?;
+                "none of its nodes runs".into()
             }
+            Err(why) => format!("its nodes may be running, but cannot be asked ({why})"),
         };
 
-        let left_at = self.left_at.map_or(end, |earlier| earlier.min(end));
+        let left_at = self.first_own(end);
         self.left_at = Some(left_at);
         Ok(format!(
             "the directory belongs to the cluster `{name}`, and continues alone from number {left_at}; {seen}. Keep all other nodes stopped, and start this one first when you return"
@@ -92,6 +155,7 @@ impl Membership {
             put_group(addresses.iter().map(String::as_str), &mut out);
         }
         put_data(self.address.name.as_bytes(), &mut out);
+        self.lineage.encode(&mut out);
         out.put_u32_le(checksum(&out));
         out.freeze()
     }
@@ -112,6 +176,7 @@ impl Membership {
         let servers = group(&mut rest, "servers").ok()?;
         let monitors = group(&mut rest, "monitors").ok()?;
         let name = rest.text("name").ok()?.into();
-        Some(Self { address: ClusterAddress { name, servers, monitors }, left_at })
+        let lineage = Lineage::decode(rest.rest).ok()?;
+        Some(Self { address: ClusterAddress { name, servers, monitors }, left_at, lineage })
     }
 }

@@ -27,16 +27,19 @@
 //! | `join_session.rs` | whether a session belongs to a log |
 //! | `changes.rs` | what a record does to the subscriptions |
 //! | `health.rs`, `monitor.rs` | the health of a node, and which node begins an empty log |
-//! | `membership.rs` | whether a directory may be written without its cluster |
+//! | `membership.rs`, `connections.rs` | whether a directory may be written without its cluster |
+//! | `lineage.rs` | which store a log has, and whether joining it would undo a restore |
 
 mod bus_record;
 mod bus_replica;
 mod by_client;
 mod changes;
+mod connections;
 mod health;
 mod join;
 mod join_session;
 mod judge;
+mod lineage;
 mod log;
 mod member;
 mod membership;
@@ -73,6 +76,7 @@ pub use {
     join::{JoinError, Joining, OwnBus, compare, join_bus, recall},
     join_session::{OwnCommands, begin_session_log, compare_commands, join_session, recall_commands},
     judge::BatchRefused,
+    lineage::{Applicant, Lineage, LogLabel},
     member::{BusMember, MemberStep},
     membership::{ClusterAddress, Membership},
     monitor::{Activity, Monitor},

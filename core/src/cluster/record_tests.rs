@@ -135,6 +135,7 @@ fn ids_offsets_and_lengths_match_the_schema() {
         ("ContinuedEvent", super::super::bus_record::CONTINUED_EVENT),
         ("Features", super::super::health::FEATURES),
         ("TaggedEvent", super::super::bus_record::TAGGED_EVENT),
+        ("Lineage", super::super::lineage::LINEAGE),
     ];
     let messages: Vec<_> = root.children().filter(|node| node.tag_name().name() == "message").collect();
     assert_eq!(messages.len(), templates.len());

@@ -9,10 +9,10 @@ use core::iter::from_fn;
 
 /// The text of one valid JSON value, without whitespace around it.
 #[derive(Clone, Copy)]
-pub(super) struct Value<'a>(&'a str);
+pub(crate) struct Value<'a>(&'a str);
 
 impl<'a> Value<'a> {
-    pub(super) const fn json(self) -> &'a str {
+    pub(crate) const fn json(self) -> &'a str {
         self.0
     }
 
@@ -21,13 +21,25 @@ impl<'a> Value<'a> {
     }
 
     /// Returns the text of a string. `None` for another value, or if the string has half a surrogate pair.
-    pub(super) fn text(self) -> Option<Cow<'a, str>> {
+    pub(crate) fn text(self) -> Option<Cow<'a, str>> {
         self.unescaped(None)
     }
 
     /// Works like [`text`](Self::text), but replaces half a surrogate pair with U+FFFD.
     pub(super) fn text_lossy(self) -> Option<Cow<'a, str>> {
         self.unescaped(Some(REPLACEMENT_CHARACTER))
+    }
+
+    /// Returns the items of an array. `None` for another value.
+    pub(crate) fn items(self) -> Option<Vec<Self>> {
+        let mut reader = Members::new(self.0);
+        reader.expect(b'[')?;
+        let mut items = Vec::new();
+        while !reader.take_token(b']') {
+            items.push(reader.value()?);
+            reader.take_token(b',');
+        }
+        Some(items)
     }
 
     fn unescaped(self, replacement: Option<char>) -> Option<Cow<'a, str>> {
@@ -79,18 +91,18 @@ fn escape(bytes: &[u8]) -> Option<(u16, usize)> {
 }
 
 /// A reader of one object. Its methods return `None` if the text is not valid JSON.
-pub(super) struct Members<'a> {
+pub(crate) struct Members<'a> {
     text: &'a str,
     offset: usize,
 }
 
 impl<'a> Members<'a> {
-    pub(super) const fn new(text: &'a str) -> Self {
+    pub(crate) const fn new(text: &'a str) -> Self {
         Self { text, offset: 0 }
     }
 
     /// Calls `each` with the name and the value of every member. Only whitespace may follow the object.
-    pub(super) fn read(mut self, mut each: impl FnMut(Value<'a>, Value<'a>)) -> Option<()> {
+    pub(crate) fn read(mut self, mut each: impl FnMut(Value<'a>, Value<'a>)) -> Option<()> {
         self.expect(b'{')?;
         if !self.take_token(b'}') {
             loop {

@@ -1,7 +1,7 @@
 //! Finds the data in a payload that is a CloudEvent 1.0 in JSON.
 
 mod base64;
-mod json;
+pub(crate) mod json;
 
 use alloc::borrow::Cow;
 

@@ -105,7 +105,7 @@ impl<'a> FileName<'a> {
         match target {
             Self::Segment(..) | Self::Kept(..) | Self::Manifest(_) => true,
             Self::Unproven(name) => matches!(Self::of(name), Self::Segment(..)),
-            other => matches!(other, Self::Plain(FILLING | SWITCH | INTERRUPTED | SOURCE)),
+            other => matches!(other, Self::Plain(FILLING | SWITCH | INTERRUPTED | SOURCE | MEMBERSHIP)),
         }
     }
 }

@@ -71,6 +71,12 @@ impl Failure {
         Self { cause, message: message.to_string(), may_take_effect: false }
     }
 
+    /// Puts the place of the failure before its message.
+    #[must_use]
+    pub fn at(self, place: &impl Display) -> Self {
+        Self { message: alloc::format!("{place}: {}", self.message), ..self }
+    }
+
     /// Returns a temporary failure with an unknown outcome.
     pub fn uncertain(message: impl Display) -> Self {
         Self { may_take_effect: true, ..Self::new(Cause::Temporary, message) }
@@ -219,6 +225,14 @@ impl Attempts {
             // A late attempt can still succeed, for example at another node, or once the disk has space.
             _ => self.repeat(now, random),
         }
+    }
+
+    /// Notes that the handle has [moved](super::Heard::Moved). The next attempt goes to the same node at once.
+    pub fn note_move(&mut self, may_take_effect: bool, now: Monotonic) {
+        if let Some(is_uncertain) = self.is_uncertain.get_mut(self.node) {
+            *is_uncertain |= self.has_append && may_take_effect;
+        }
+        self.began = now;
     }
 
     /// Lets the request end once each node has failed, because the store is closed. If the events may be stored, the

@@ -1,14 +1,17 @@
 //! The decisions of a store on a server, and of its clients. `docs/store-protocol.md` describes their messages.
 //!
-//! Three rules make each call take effect once, and keep its answer current:
+//! Four rules make each call take effect once, and keep its answer current:
 //!
 //! 1. An append carries the tag of its id. The server looks for that tag first, and its condition includes the tag.
 //!    So a client can repeat the request at any node.
 //! 2. After an attempt without an answer, a client believes a refusal only if it comes from that same node, and if
 //!    its reason applies to every attempt.
 //! 3. A cached state is only a guess. An append checks it, and any other answer needs a fresh read.
+//! 4. A request names the identity that its handle knows, and a server with another one does not execute it.
 
+mod admission;
 mod attempts;
+mod binding;
 mod call;
 mod cursor;
 mod identity;
@@ -18,9 +21,13 @@ mod message;
 mod serving;
 mod standing;
 
+pub use admission::{ServedStore, StoreId};
 pub use attempts::{Attempts, Cause, Failure, Nodes, Sender, Verdict};
+pub use binding::{Binding, Heard, Reply, check_store};
 pub use call::CallId;
-pub use identity::{Identity, StoreId};
+pub use identity::{
+    Expectation, InvalidIdentity, STORE_HEADER, Statement, StoreHost, StoreIdentity, parse_store_id,
+};
 pub use kept_turns::KeptTurns;
 pub use look_up::{Found, Place, Source, Stop, look_up};
 pub use message::{

@@ -4,6 +4,7 @@
 
 mod arbitrary_bytes;
 mod batches;
+mod binding;
 mod bus;
 mod choices;
 mod commit;

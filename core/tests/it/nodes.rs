@@ -164,3 +164,34 @@ fn a_directory_leaves_its_cluster_only_if_no_node_is_seen() {
     address.name = "other".into();
     assert!(stored.is_left_for(&address, false));
 }
+
+#[test]
+fn a_lineage_follows_the_membership_that_earlier_releases_read() {
+    let mut stored = Membership::new(ClusterAddress::default());
+    let plain = stored.encode();
+    let identity = "0000000000000001/0000000000000002/0000000000000003/node/0000000000000004";
+    stored.lineage.identity = Some(identity.parse().unwrap());
+    stored.lineage.restored_end = Some(5.into());
+
+    let bytes = stored.encode();
+    let fields = [1_u64, 2, 3, 4, 5].map(u64::to_le_bytes).concat();
+    let expected = [&plain[..plain.len() - 4], b"\x28\0\x11\0\x87\x1c\0\0", &fields].concat();
+    assert_eq!(bytes[..bytes.len() - 4], expected);
+    assert_eq!(Membership::decode(&bytes), Some(stored));
+}
+
+#[test]
+fn only_the_listeners_of_a_cluster_that_are_no_observers_count_as_nodes() {
+    let mut address = ClusterAddress::default();
+    address.name = "bus".into();
+    let answer = r#"{"connections": [
+        {"name": "a", "subscriptions_list": ["_INBOX.1", "bus.nodes"]},
+        {"ip": "10.0.0.2", "port": 7, "subscriptions_list": ["bus.nodes"]},
+        {"name": "strandline observer", "subscriptions_list": ["bus.nodes"]},
+        {"name": "c", "subscriptions_list": ["bus-2.nodes"]},
+        {"name": "d"}
+    ]}"#;
+    assert_eq!(address.nodes_in(answer), Some(vec!["a".into(), "10.0.0.2:7".into()]));
+    assert_eq!(address.nodes_in(r#"{"connections": []}"#), Some(vec![]));
+    assert_eq!(address.nodes_in(&answer[..100]), None);
+}

@@ -2,8 +2,8 @@
 
 use strandline_core::decide::{Caller, Seen, Turns};
 use strandline_core::remote::{
-    After, Answer, Append, Attempts, CallId, Cause, Failure, Found, Identity, KeptTurns, Nodes, Page, Place,
-    Read, Request, Serving, Standing, Step, StoreId, Verdict,
+    After, Answer, Append, Attempts, CallId, Cause, Failure, Found, KeptTurns, Nodes, Page, Place, Read,
+    Request, ServedStore, Serving, Standing, Step, StoreId, Verdict,
 };
 use strandline_core::{Filter, Monotonic, OwnedDraft, Position, Query, Seq};
 
@@ -192,13 +192,13 @@ fn kept_turns_are_bounded_by_their_size_and_their_age() {
 #[test]
 fn a_server_accepts_only_the_clients_of_its_own_store() {
     let [own, other] = ["1", "2"].map(|digit| digit.repeat(16).parse().unwrap());
-    let plain = Identity { first_history: Some(own), was_node: false };
-    let former_node = Identity { was_node: true, ..plain };
+    let plain = ServedStore { first_history: Some(own), ..ServedStore::default() };
+    let former_node = ServedStore { was_node: true, ..plain.clone() };
     let expected = [StoreId::Unknown, StoreId::Directory(own), StoreId::Directory(other), StoreId::Cluster];
-    let accepted = |server: Identity, place| expected.map(|id| server.check(place, id).is_ok());
-    assert_eq!(accepted(plain, Place::Server), [true, true, false, false]);
-    assert_eq!(accepted(former_node, Place::Server), [false; 4]);
-    assert_eq!(accepted(former_node, Place::Node), [true, true, false, true]);
+    let accepted = |server: &ServedStore, place| expected.map(|id| server.check(place, Some(id)).is_ok());
+    assert_eq!(accepted(&plain, Place::Server), [true, true, false, false]);
+    assert_eq!(accepted(&former_node, Place::Server), [false; 4]);
+    assert_eq!(accepted(&former_node, Place::Node), [true, true, false, true]);
 }
 
 #[test]

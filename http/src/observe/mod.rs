@@ -27,7 +27,10 @@ pub(crate) async fn journal<S: Backend>(State(shared): SharedState<S>) -> Respon
 pub(crate) async fn ready<S: Backend>(State(shared): SharedState<S>) -> Result<&'static str, Problem> {
     let shutdown = || shared.streams.shutdown.has_begun().then(|| "the server is shutting down".to_string());
     let shortage = || shared.shortage.now().map(|error| error.to_string());
-    let node = || shared.backend.health()?.trouble().map(str::to_string);
+    let node = || match shared.backend.health() {
+        Some(health) => health.trouble().map(str::to_string),
+        None => shared.store.refusal(),
+    };
     // A failed bus also ends its server. Report the failure first, because it is the cause.
     match shared.backend.stopped().or_else(shutdown).or_else(node).or_else(shortage) {
         None => Ok("ready\n"),

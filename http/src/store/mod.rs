@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use strandline_core::remote::{Answer, Cause, Failure, Request};
+use strandline_core::remote::{Answer, Cause, Expectation, Failure, Reply, Request, STORE_HEADER};
 
 use crate::backend::Backend;
 use crate::body::{CountedBody, Room, SHORT_BYTES_MAX, text};
+use crate::parameters::header;
 use crate::problem::Problem;
 use crate::server::ServerState;
 use service::Outcome;
@@ -25,6 +26,9 @@ const EVENT_BYTES: usize = 512;
 const QUERY_PART_BYTES: usize = 512;
 /// How many copies of the texts in a body can exist at once.
 const TEXT_COPIES: usize = 3;
+
+/// The header with the identity of the store.
+pub(crate) const IDENTITY: HeaderName = HeaderName::from_static(STORE_HEADER);
 
 /// A refusal, with the cause that a client acts on.
 enum Refusal {
@@ -57,6 +61,15 @@ impl Refusal {
         };
         Self::Store(status, failure)
     }
+
+    fn into_response(self) -> Response {
+        match self {
+            Self::Server(problem) => problem.into_response(),
+            Self::Store(status, failure) => {
+                Problem::new(status, failure.message).with_kind(wire::refusal::kind_of(failure.cause))
+            }
+        }
+    }
 }
 
 pub(crate) async fn exchange<S: Backend>(
@@ -64,13 +77,7 @@ pub(crate) async fn exchange<S: Backend>(
     headers: &HeaderMap,
     body: Body,
 ) -> Response {
-    match try_exchange(server, headers, body).await {
-        Ok(response) => response,
-        Err(Refusal::Server(problem)) => problem.into_response(),
-        Err(Refusal::Store(status, failure)) => {
-            Problem::new(status, failure.message).with_kind(wire::refusal::kind_of(failure.cause))
-        }
-    }
+    try_exchange(server, headers, body).await.unwrap_or_else(Refusal::into_response)
 }
 
 async fn try_exchange<S: Backend>(
@@ -89,7 +96,10 @@ async fn try_exchange<S: Backend>(
         len => Box::pin(server.bodies.parse_long(len, move || parse(body))).await?,
     };
 
-    let Outcome { answer, appended } = server.store.serve(&request, &server.streams.shutdown).await;
+    let expectation = expectation_in(headers)?;
+    let Outcome { reply, appended } =
+        server.store.serve(&request, expectation.as_ref(), &server.streams.shutdown).await;
+    let Reply { answer, statement } = reply;
     let count = request.append.as_ref().map_or(0, |append| append.events().len() as u64);
     let metrics = &server.streams.metrics;
     match appended {
@@ -104,9 +114,30 @@ async fn try_exchange<S: Backend>(
         None => {}
     }
 
-    let answer = answer.map_err(|failure| Refusal::of(failure, &request))?;
-    drop(request);
-    Ok(respond(answer, room)?)
+    let compared = expectation.zip(statement.as_ref());
+    let is_unexpected = compared.is_some_and(|(expected, stated)| !expected.is_met_by(&stated.identity));
+    let mut response = match answer {
+        Ok(answer) => {
+            drop(request);
+            respond(answer, room)?
+        }
+        // Each restart causes this refusal, so a proxy must not take it for a fault of the server.
+        Err(failure) if is_unexpected => {
+            Refusal::Store(StatusCode::PRECONDITION_FAILED, failure).into_response()
+        }
+        Err(failure) => Refusal::of(failure, &request).into_response(),
+    };
+    if let Some(statement) = statement
+        && let Ok(value) = HeaderValue::try_from(statement.to_string())
+    {
+        response.headers_mut().insert(IDENTITY, value);
+    }
+    Ok(response)
+}
+
+fn expectation_in(headers: &HeaderMap) -> Result<Option<Expectation>, Problem> {
+    let parsed = header(headers, STORE_HEADER)?.map(str::parse).transpose();
+    parsed.map_err(|error| Problem::bad(format!("the header `Strandline-Store` is not valid: {error}")))
 }
 
 /// A web page of another origin can send other types without the server's consent.

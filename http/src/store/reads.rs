@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use strandline::bus::EventBus;
 use strandline_core::Seq;
-use strandline_core::remote::{Failure, Found, Identity, Place, Request, Wake};
+use strandline_core::remote::{Failure, Found, Place, Request, ServedStore, Wake};
 
 use crate::transport::BoxFuture;
 
@@ -30,8 +30,8 @@ pub trait StoreReads: Send + Sync {
     }
 
     /// Returns what tells this store from others. The default is that of a new store.
-    fn identity(&self) -> Identity {
-        Identity::default()
+    fn served_store(&self) -> ServedStore {
+        ServedStore::default()
     }
 }
 
@@ -65,7 +65,7 @@ impl StoreReads for EventBus {
         Self::has_default_size(self)
     }
 
-    fn identity(&self) -> Identity {
-        Self::identity(self)
+    fn served_store(&self) -> ServedStore {
+        Self::served_store(self)
     }
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use strandline::AppendError;
 use strandline::tools::{Boxed, SharedTurn, SharedTurns, Timer, append_failure};
 use strandline_core::remote::{
-    Answer, Cause, Failure, Identity, KeptTurns, Place, Request, Serving, Step, Wake,
+    Answer, Cause, Expectation, Failure, KeptTurns, Place, Reply, Request, ServedStore, Serving, Statement,
+    Step, Wake,
 };
 use strandline_core::{Condition, Monotonic, Seq};
 use tokio::time::{Instant, sleep};
@@ -43,14 +44,13 @@ pub(crate) struct StoreService<S> {
     /// `None` if the backend has no store.
     reads: Option<Arc<dyn StoreReads>>,
     place: Place,
-    identity: Identity,
     turns: SharedTurns,
     clock: RuntimeClock,
 }
 
 /// The result of a request.
 pub(crate) struct Outcome {
-    pub(crate) answer: Result<Answer, Failure>,
+    pub(crate) reply: Reply,
     /// The result of its append, unless it has made none or has lost to another event.
     pub(crate) appended: Option<Result<(), AppendError>>,
 }
@@ -69,25 +69,28 @@ impl<S: Backend> StoreService<S> {
     pub(crate) fn new(backend: S) -> Self {
         let place = if backend.health().is_some() { Place::Node } else { Place::Server };
         let reads = backend.store_reads();
-        let identity = reads.as_ref().map(|reads| reads.identity()).unwrap_or_default();
-        Self { backend, reads, place, identity, turns: SharedTurns::default(), clock: RuntimeClock::new() }
+        Self { backend, reads, place, turns: SharedTurns::default(), clock: RuntimeClock::new() }
     }
 
-    pub(crate) async fn serve(&self, request: &Arc<Request>, shutdown: &Shutdown) -> Outcome {
+    pub(crate) async fn serve(
+        &self,
+        request: &Arc<Request>,
+        expectation: Option<&Expectation>,
+        shutdown: &Shutdown,
+    ) -> Outcome {
         let Some(reads) = self.reads.as_deref() else {
             let message = "the backend of this server has no store; pass an `EventBus` or a `ReplicatedBus` itself to the server";
-            return Outcome { answer: Err(Failure::new(Cause::Refused, message)), appended: None };
+            return Outcome { reply: Failure::new(Cause::Refused, message).into(), appended: None };
         };
-        if let Some(expected) = request.store
-            && let Err(failure) = self.identity.check(self.place, expected)
-        {
-            return Outcome { answer: Err(failure), appended: None };
-        }
+        let served = match self.admit(reads, request, expectation).await {
+            Ok(served) => served,
+            Err(reply) => return Outcome { reply, appended: None },
+        };
 
         let turn = self.take_turn(request).await;
         let serving = Serving::new(self.place, self.clock.now());
         let mut call = Call { service: self, reads, request, serving, turn, appended: None };
-        let store = self.identity.id(self.place);
+        let store = served.id(self.place);
         let mut answer = call.run(shutdown).await.map(|answer| Answer { store, ..answer });
 
         if let Ok(answer) = &mut answer
@@ -97,7 +100,42 @@ impl<S: Backend> StoreService<S> {
             turn.keep(id);
             answer.has_turn = true;
         }
-        Outcome { answer, appended: call.appended }
+        let statement = served.identity.map(Statement::from);
+        Outcome { reply: Reply { answer, statement }, appended: call.appended }
+    }
+
+    /// Returns the reason why the server refuses every request, if its directory belongs to a cluster.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        self.reads.as_ref()?.served_store().refusal
+    }
+
+    /// Returns the store if it is the one that the client expects, and otherwise the refusal.
+    async fn admit(
+        &self,
+        reads: &dyn StoreReads,
+        request: &Request,
+        expectation: Option<&Expectation>,
+    ) -> Result<ServedStore, Reply> {
+        let served = reads.served_store();
+        served.check(self.place, request.store)?;
+        let Some(unmet) = expectation.filter(|expectation| !served.meets(expectation)) else {
+            return Ok(served);
+        };
+
+        // A node may still lack the client's last event, or the start of a new log.
+        if self.place == Place::Node {
+            let confirmed = Box::pin(self.backend.confirm(Seq::LAST)).await;
+            confirmed.map_err(|error| Failure::new(Cause::Temporary, error))?;
+        }
+        let served = reads.served_store();
+        let Some(identity) = served.identity.filter(|_| !served.meets(unmet)) else { return Ok(served) };
+
+        let mut statement = Statement::from(identity);
+        for &cursor in unmet.cursors() {
+            let found = reads.look_up(self.place, &Arc::new(Statement::search(cursor)), None).await;
+            statement.note_search(cursor, found)?;
+        }
+        Err(Reply { answer: Err(statement.refusal()), statement: Some(statement) })
     }
 
     /// Waits for the turn of an append. Any other request ends the turn that it names.

@@ -48,7 +48,7 @@ mod decide;
 mod error;
 mod history;
 pub(crate) mod identities;
-mod node;
+pub(crate) mod node;
 mod open;
 pub(crate) mod opening;
 mod publish;
@@ -72,6 +72,7 @@ pub use strandline_core::bus::{
 };
 use strandline_core::bus::{Acknowledged, BusRequest, RecordId, Urgency};
 use strandline_core::directory::Budget;
+use strandline_core::remote::ServedStore;
 pub use strandline_core::{Filter, HistoryId, InvalidHistory, Retention, TrimReason};
 
 use crate::clock::timestamp;
@@ -111,6 +112,8 @@ struct SharedBus {
     budget: Budget,
     /// Whether the bus drops old events although no caller has asked for that.
     has_default_size: bool,
+    /// What a server of this bus knows about its store.
+    served: Mutex<ServedStore>,
     state: Mutex<BusState>,
     retention_thread: Mutex<Option<JoinHandle<()>>>,
 }

@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 
-use strandline_core::remote::Identity;
-use strandline_core::{EventFraming, View};
+use strandline_core::remote::{ServedStore, StoreIdentity};
+use strandline_core::{EventFraming, History, View};
 
 use super::{Core, EventBus, EventBusError};
+use crate::clock::random_seed;
 use crate::disk::Disk;
+use crate::journal::EventJournal;
+use crate::store::files::membership::read_membership;
+use crate::sync::Locked as _;
 
 impl EventBus {
     /// Passes the state machine and the events to `work`, under the locks of both.
@@ -36,12 +40,12 @@ impl EventBus {
         self.inner.has_default_size
     }
 
-    /// Returns the identity by which a client with several addresses distinguishes this bus from others.
+    /// Returns what a server of this bus knows about its store.
     #[doc(hidden)]
     #[must_use]
-    pub fn identity(&self) -> Identity {
-        let was_node = self.with_core(|core, _| core.log_place().is_some());
-        Identity { first_history: self.inner.events.shared().history.first(), was_node }
+    pub fn served_store(&self) -> ServedStore {
+        let refusal = self.inner.events.node_refusal();
+        ServedStore { refusal, ..self.inner.served.locked().clone() }
     }
 
     /// Returns the disk with the directory of the bus.
@@ -50,4 +54,32 @@ impl EventBus {
     pub fn disk(&self) -> &Arc<dyn Disk> {
         self.inner.events.shared().performer.disk()
     }
+}
+
+/// Describes a bus that has just opened, and runs without a cluster.
+pub(super) fn served_store(events: &EventJournal, core: &Core) -> ServedStore {
+    let shared = events.shared();
+    // If the file is unreadable, the journal already has the refusal.
+    let membership = read_membership(&**shared.performer.disk()).unwrap_or_default();
+    let is_separate = membership.is_none() && shared.history.is_separated();
+    let lineage = membership.map(|membership| membership.lineage).unwrap_or_default();
+    ServedStore {
+        identity: lineage.of_server(&shared.history, random_seed()),
+        refusal: None,
+        first_history: shared.history.first(),
+        was_node: core.log_place().is_some() && !is_separate,
+    }
+}
+
+/// Returns all histories of the events of a bus.
+#[must_use]
+pub fn history_of(bus: &EventBus) -> &History {
+    &bus.inner.events.shared().history
+}
+
+/// Lets the servers of a bus state the identity of the log that its node has joined.
+pub fn state_identity(bus: &EventBus, identity: Option<StoreIdentity>) {
+    let mut served = bus.inner.served.locked();
+    served.identity = identity;
+    served.was_node = true;
 }

@@ -93,6 +93,7 @@ impl EventBus {
         if settings.may_drop_at_open {
             core.allow_retention();
         }
+        let served = Mutex::new(super::node::served_store(&events, &core));
         let state = Mutex::new(BusState {
             core,
             records: Records::default(),
@@ -107,6 +108,7 @@ impl EventBus {
             records,
             budget,
             has_default_size,
+            served,
             state,
             retention_thread: Mutex::new(None),
         });

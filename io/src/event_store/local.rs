@@ -5,8 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use strandline_core::remote::{Answer, Found, Place, Request, check_own_tags};
-use strandline_core::{Condition, OwnedDraft, Scope, Seq};
+use strandline_core::cluster::Membership;
+use strandline_core::remote::{Answer, Found, Place, Request, check_own_tags, check_store};
+use strandline_core::{Condition, HistoryId, OwnedDraft, Scope, Seq};
 
 use super::error::StoreError;
 use crate::bus::EventBus;
@@ -14,7 +15,7 @@ use crate::journal::EventJournal;
 use crate::journal::decide::running::Waits;
 use crate::journal::decide::sets::StateSet;
 use crate::journal::error::DecideError;
-use crate::store::files::membership::check_no_node;
+use crate::store::files::membership::{check_no_node, read_membership, store_id_of};
 
 pub(super) struct Local {
     pub(super) journal: EventJournal,
@@ -37,8 +38,20 @@ impl<E: From<StoreError>> From<DecideError> for DecisionError<E> {
 
 impl Local {
     pub(super) fn new(journal: EventJournal, bus: Option<EventBus>) -> Arc<Self> {
-        let node_refusal = check_no_node(&**journal.shared().performer.disk()).err();
+        let disk = &**journal.shared().performer.disk();
+        let node_refusal = check_no_node(disk).err();
+        let membership = read_membership(disk).unwrap_or_default();
+        if let Some(warning) = membership.as_ref().and_then(Membership::lone_warning) {
+            tracing::warn!("{warning}");
+        }
         Arc::new(Self { journal, bus, is_closed: AtomicBool::new(false), node_refusal })
+    }
+
+    pub(super) fn expect(&self, store: HistoryId) -> Result<(), StoreError> {
+        let performer = &self.journal.shared().performer;
+        let found = store_id_of(&**performer.disk(), performer.journal());
+        let path = performer.disk().location().unwrap_or_default();
+        check_store(store, found).map_err(|failure| failure.at(&path.display()).into())
     }
 
     /// Returns the journal, unless a cluster decides on its events.

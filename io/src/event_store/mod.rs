@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::remote::{After, Answer, Read, Request};
+use strandline_core::remote::{After, Answer, Cause, Failure, Read, Request, parse_store_id};
 use strandline_core::{Config, Filter, OwnedDraft, Position, Scope, Seq};
 
 use crate::bus::EventBus;
@@ -95,6 +95,29 @@ impl EventStore {
             Ok((journal, _report)) => Ok(journal.into()),
             Err(error) => Err(StoreError::of_opening(&error)),
         }
+    }
+
+    /// Accepts only the store with this id, which `strandline stat` prints. The id stays the same after a restore, and
+    /// when the store moves to a server or a cluster.
+    ///
+    /// A handle always keeps to the first store that answers. With the id, a program also notices a wrong address or a
+    /// missing volume when it starts.
+    ///
+    /// ```no_run
+    /// let store = strandline::EventStore::open("shop")?.expecting("9f3b5c0d12e4a678")?;
+    /// # Ok::<(), strandline::StoreError>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Invalid`] if the text is not an id, and [`StoreError::Refused`] if a directory has another
+    /// store. This call sends nothing, so a server with another store refuses the later calls instead.
+    pub fn expecting(self, store_id: &str) -> Result<Self, StoreError> {
+        let store = parse_store_id(store_id).map_err(|error| Failure::new(Cause::Invalid, error))?;
+        match &self.backend {
+            Backend::Local(local) => local.expect(store)?,
+            Backend::Remote(remote) => remote.expect(store)?,
+        }
+        Ok(self)
     }
 
     /// Stores all events or none, and returns their numbers once they survive a power loss.

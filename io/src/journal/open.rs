@@ -163,6 +163,8 @@ impl<F: Framing> Journal<F> {
             Shared::new(core, performer, history, lease, config, index_files, housekeeping)
         });
         shared.wake_housekeeping(&mut shared.lock());
-        Ok((Self { handle: Arc::new(Handle { shared, name }) }, report))
+        let journal = Self { handle: Arc::new(Handle { shared, name }) };
+        journal.reserve_for_cluster();
+        Ok((journal, report))
     }
 }

@@ -64,6 +64,8 @@ pub(crate) struct Shared<F: Framing> {
     pub(crate) id: u64,
     /// Whether the journal belongs to a bus with a default limit, and no decision has warned about that yet.
     pub(crate) drops_by_default: AtomicBool,
+    /// Why the journal accepts only the records of its cluster, although no node has attached to it.
+    pub(crate) node_refusal: Mutex<Option<String>>,
 }
 
 /// Returns a number that no other journal or store of the process has.
@@ -256,6 +258,7 @@ impl<F: Framing> Shared<F> {
             index_memory: IndexMemory::of(config),
             tending: Mutex::new(()),
             id: next_journal_id(),
+            node_refusal: Mutex::new(None),
             drops_by_default: AtomicBool::new(false),
         }
     }

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from .._connection import check_cancellation
 from .._errors import Broken, Closed, Unavailable, Unconfirmed, unconfirmed
-from .._native import Exchange
+from .._native import Binding, Exchange
 from .._states import now
 from .._store import Draft, Item, Page
 from .addresses import Address
@@ -59,7 +59,6 @@ class Answer(NamedTuple):
     conflict: int | None
     # Whether the server keeps the turn after that conflict.
     has_turn: bool
-    store: str
 
 
 def new_id() -> int:
@@ -70,7 +69,7 @@ def new_id() -> int:
 class Client:
     """The connections of one handle, for all its threads."""
 
-    def __init__(self, addresses: Sequence[Address], timeout: float) -> None:
+    def __init__(self, addresses: Sequence[Address], timeout: float, store_id: str | None) -> None:
         self.name = ",".join(address.name for address in addresses)
         self.is_closed = False
         # After a request has timed out, the time of `_states.now` at which it began. A success resets it to 0.
@@ -78,8 +77,7 @@ class Client:
         self._addresses = addresses
         self._timeout = timeout
         self._preferred = 0
-        # The store that has answered so far. Behind one address, only the operator can replace it.
-        self._store = "unknown" if len(addresses) > 1 else None
+        self.binding = Binding(store_id)
         self._is_failing = False
         self._process = os.getpid()
         self._idle: list[list[Connection]] = [[] for _ in addresses]
@@ -100,10 +98,9 @@ class Client:
         During each wait, `check` can end the request with an exception.
         """
         self.check_open()
-        store = self._store
         nodes = len(self._addresses), self._preferred
         timeout_ms = int(1000 * (timeout or self._timeout))
-        exchange = Exchange(request, new_id(), store, nodes, timeout_ms)
+        exchange = Exchange(request, new_id(), self.binding, nodes, timeout_ms)
 
         asked_at = now()
         deadline = time.monotonic() + self._timeout
@@ -123,11 +120,7 @@ class Client:
 
         page_fields, *other_fields = fields
         pages = [Page(*page) for page in page_fields]
-        answer = Answer(pages, *other_fields)
-        # A late answer to an earlier request must not replace the store that has answered meanwhile.
-        if store and store == self._store:
-            self._store = answer.store
-        return answer
+        return Answer(pages, *other_fields)
 
     def _repeat(self, exchange: Exchange, check: Callable[[], object]) -> Any:
         body = exchange.body()
@@ -135,17 +128,20 @@ class Client:
             node = exchange.node
             name = self._addresses[node].name
             connection = self._connection_to(node)
+            headers = exchange.begin_attempt()
             asked_pause = 0.0
             try:
-                status, content, asked_pause = connection.post(body, exchange.limit, check)
+                status, content, asked_pause, identity = connection.post(headers, body, exchange.limit, check)
             except Broken as broken:
                 self._leave(node, broken)
                 exchange.note_failure(name, str(broken), broken.is_lasting, connection.has_sent)
             else:
-                if fields := exchange.note_response(name, status, content):
+                if fields := exchange.note_response(name, status, content, identity):
                     self._preferred = node
                     self._is_failing = False
                     return fields
+                if exchange.warning:
+                    logging.getLogger("strandline").warning("%s: %s", name, exchange.warning)
             finally:
                 self._put_back(node, connection)
             if self.is_closed:

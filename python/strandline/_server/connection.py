@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from .._connection import is_from_socket
 from .._errors import Broken
-from .._native import usual_body
+from .._native import usual_response
 from .addresses import Address
 
 A = TypeVar("A")
@@ -34,6 +34,8 @@ class Response(NamedTuple):
     body: bytes
     # The seconds of `Retry-After`.
     pause: float
+    # The header `Strandline-Store`, or an empty text.
+    identity: str
 
 
 class Connection(io.RawIOBase):
@@ -69,7 +71,7 @@ class Connection(io.RawIOBase):
         readable.register(self._socket, select.POLLIN)
         return not readable.poll(0)
 
-    def post(self, body: bytes, limit: float, check: Callable[[], object]) -> Response:
+    def post(self, headers: bytes, body: bytes, limit: float, check: Callable[[], object]) -> Response:
         """Raises `Broken` after `limit` seconds of silence. During each wait, `check` can raise its own exception."""
         self.is_idle = False
         self.has_sent = False
@@ -78,7 +80,7 @@ class Connection(io.RawIOBase):
         if not self._socket:
             self._connect(limit)
         try:
-            self._send(b"%s%d\r\n\r\n%s" % (self._address.head, len(body), body))
+            self._send(b"%s%d\r\n%s\r\n%s" % (self._address.head, len(body), headers, body))
         except Broken:
             # A server that refuses a long body need not read it, but its response explains why.
             self._slices_max = 1
@@ -120,12 +122,13 @@ class Connection(io.RawIOBase):
     def _receive(self) -> Response:
         assert self._socket
         self._unread = self._patiently(self._socket.recv, FIRST_BYTES)
-        body = usual_body(self._unread)
-        if body is None:
+        usual = usual_response(self._unread)
+        if usual is None:
             return self._receive_any()
         self._unread = b""
         self.is_idle = True
-        return Response(200, body, 0)
+        body, identity = usual
+        return Response(200, body, 0, identity)
 
     def _receive_any(self) -> Response:
         response = http.client.HTTPResponse(cast(socket.socket, self))
@@ -143,7 +146,7 @@ class Connection(io.RawIOBase):
         self.is_idle = not (response.will_close or self._unread)
         pause = response.getheader("Retry-After", "") if response.status != 200 else ""
         seconds = float(pause) if pause.isascii() and pause.isdigit() else 0
-        return Response(response.status, body, seconds)
+        return Response(response.status, body, seconds, response.getheader("Strandline-Store", ""))
 
     def makefile(self, _mode: str) -> io.BufferedReader:
         return io.BufferedReader(self)

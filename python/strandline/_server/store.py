@@ -31,18 +31,22 @@ end_own_turn: ContextVar[Callable[[], object] | None] = ContextVar("end_own_turn
 class ServerStore(Store):
     """A handle of the journal of a server, or of a cluster. Creating it sends nothing."""
 
-    def __init__(self, text: str, token: str | None, timeout: float) -> None:
+    def __init__(self, text: str, token: str | None, timeout: float, store_id: str | None) -> None:
         super().__init__(timeout)
         nodes = addresses.parse(text, token)
-        self.client = Client(nodes, self.timeout)
+        self.client = Client(nodes, self.timeout, store_id)
         # The addresses include the token, so no handle can use the permission of another.
-        self.key = nodes
+        self.key = nodes, store_id
         self._watch = Watch(self.client)
         # The end of the store in the last answer.
         self._cursor: str | None = None
 
     def __str__(self) -> str:
         return f"at {self.client.name!r}"
+
+    @property
+    def run(self) -> int | None:
+        return self.client.binding.run
 
     @property
     def notices(self) -> Notices:

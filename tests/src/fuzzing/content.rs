@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::value::RawValue;
+use strandline::core::cluster::ClusterAddress;
 use strandline::core::content::content_of;
 use strandline_http::cloud_event::{CloudEvent, Members};
 
@@ -11,10 +12,22 @@ const ATTRIBUTES: &[u8] = br#"{"specversion":"1.0","id":"1","source":"s","type":
 /// Uses the input as a payload, and as the last parts of several CloudEvents.
 pub(super) fn run(bytes: &[u8]) {
     check(bytes);
+    check_connections(&String::from_utf8_lossy(bytes));
     check(&[ATTRIBUTES, bytes, b"}"].concat());
     check(&[ATTRIBUTES, br#""data":"#, bytes, b"}"].concat());
     check(&[ATTRIBUTES, br#""data_base64":""#, bytes, br#""}"#].concat());
     check(&[ATTRIBUTES, br#""datacontenttype":"text/plain","data":""#, bytes, br#""}"#].concat());
+}
+
+/// The same parser reads the connections of a NATS server.
+fn check_connections(text: &str) {
+    let cluster = ClusterAddress::default();
+    for list in [text, &format!(r#"[{{"subscriptions_list":[".nodes"],{text}}}]"#)] {
+        let nodes = cluster.nodes_in(&format!(r#"{{"connections":{list}}}"#));
+        if let Ok(connections) = serde_json::from_str::<Vec<&RawValue>>(list) {
+            assert!(nodes.is_some_and(|nodes| nodes.len() <= connections.len()), "{list}");
+        }
+    }
 }
 
 fn check(payload: &[u8]) {

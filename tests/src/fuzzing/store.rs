@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use strandline::core::remote::{Answer, Found, Page, Place, Read, Request};
+use strandline::core::remote::{Answer, Expectation, Found, Page, Place, Read, Request, Statement};
 use strandline::{
     Config, Directory, EventFraming, EventStore, Filter, Framing as _, OwnedDraft, OwnedEvent, Seq, Timestamp,
 };
@@ -25,6 +25,7 @@ static STORE: LazyLock<(EventStore, Vec<OwnedEvent>)> = LazyLock::new(|| {
 
 pub(super) fn run(bytes: &[u8]) {
     parse_refusal(bytes);
+    check_header(&String::from_utf8_lossy(bytes));
     if let Ok(answer) = parse_answer(bytes) {
         check_round_trip(&answer);
     }
@@ -32,6 +33,19 @@ pub(super) fn run(bytes: &[u8]) {
     let encoded = String::from_utf8(encode_request(&request)).expect("JSON is UTF-8");
     assert_eq!(parse_request(&encoded).as_ref(), Ok(&request));
     check_lookup(&request);
+}
+
+/// Parses the header with the identity, in both directions. A fuzzer would rarely find its first three numbers.
+fn check_header(text: &str) {
+    let id = "0123456789abcdef";
+    for header in [text, &format!("{id}/{id}/{id}{text}")] {
+        if let Ok(expectation) = header.parse::<Expectation>() {
+            assert_eq!(expectation.to_string().parse(), Ok(expectation));
+        }
+        if let Ok(statement) = header.parse::<Statement>() {
+            assert_eq!(statement.to_string().parse(), Ok(statement));
+        }
+    }
 }
 
 /// An answer loses only the tags of requests when it is sent again.

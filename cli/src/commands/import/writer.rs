@@ -12,7 +12,7 @@ use strandline_core::{Config, EventDraft, EventFraming, JournalName, OwnedDraft,
 
 use super::line::Imported;
 use crate::input::lock_flags::LockFlags;
-use crate::input::membership::leave_cluster;
+use crate::input::membership::{Departure, leave_cluster};
 use crate::input::values::place::Place;
 use crate::outcome::Failure;
 use crate::output::terminal::print_json;
@@ -41,6 +41,7 @@ pub(super) struct Writer {
     /// Whether exported events get new numbers.
     renumber: bool,
     journal: Option<EventJournal>,
+    departure: Option<Departure>,
     /// The number that the next appended event gets.
     next: Seq,
     /// Events that are not appended yet, the lengths of their atomic batches, and their size.
@@ -70,6 +71,7 @@ impl Writer {
             name,
             renumber,
             journal: None,
+            departure: None,
             next: Seq::ZERO,
             waiting: Vec::new(),
             batches: Vec::new(),
@@ -153,6 +155,7 @@ impl Writer {
     pub(super) fn finish(&mut self) -> Result<(), Failure> {
         self.append()?;
         let Some(journal) = self.journal.take() else { return Ok(()) };
+        let _departure = self.departure.take();
         journal.close().map_err(Failure::problem)
     }
 
@@ -170,7 +173,7 @@ impl Writer {
         let (journal, _) =
             EventJournal::open_as_stored(&directory, self.name.as_str(), config, Accepts::Nothing)
                 .map_err(|error| Failure::from(error).context(self.directory.display().to_string()))?;
-        leave_cluster(&directory, &self.directory, journal.durable_end())?;
+        self.departure = Some(leave_cluster(&directory, &self.directory, &journal)?);
         self.next = journal.durable_end();
         self.journal = Some(journal);
         Ok(())

@@ -22,7 +22,7 @@ use strandline_core::{Config, EventFraming, FramingKind, JournalName, Report, Sy
 
 use crate::input::event_lines::Defaults;
 use crate::input::lock_flags::LockFlags;
-use crate::input::membership::leave_cluster;
+use crate::input::membership::{Departure, leave_cluster};
 use crate::input::units::{parse_duration, parse_size};
 use crate::input::values::reader::Options;
 use crate::input::values::{Input, InputFlags};
@@ -118,7 +118,7 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
         preallocate_bytes: PREALLOCATE_BYTES,
         ..Config::default()
     };
-    let journal = open(&directory, &name, config, lock)?;
+    let (journal, _departure) = open(&directory, &name, config, lock)?;
 
     signals::defer();
     if ack {
@@ -165,7 +165,7 @@ fn open(
     name: &JournalName,
     config: Config,
     lock: LockFlags,
-) -> Result<Journal<EventFraming>, Failure> {
+) -> Result<(Journal<EventFraming>, Departure), Failure> {
     let directory = lock.open(path)?;
     match strandline::detect(path, name) {
         Ok(Some(FramingKind::Record)) => {
@@ -181,8 +181,8 @@ fn open(
     let (journal, report) = EventJournal::open_as_stored(&directory, name.as_str(), config, Accepts::Nothing)
         .map_err(|error| Failure::from(error).context(path.display().to_string()))?;
     report_recovery(name, &report);
-    leave_cluster(&directory, path, journal.durable_end())?;
-    Ok(journal)
+    let departure = leave_cluster(&directory, path, &journal)?;
+    Ok((journal, departure))
 }
 
 fn report_recovery(name: &JournalName, report: &Report) {

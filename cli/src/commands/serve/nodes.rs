@@ -1,15 +1,16 @@
 //! The flags of `serve` for a bus on several machines.
 
 use std::path::Path;
+use std::sync::{Arc, OnceLock};
 
 use clap::Args;
-use strandline::Directory;
 use strandline::bus::EventBus;
 use strandline::tools::read_membership;
+use strandline::{Directory, Disk};
 use strandline_http::{Server, ServerSettings};
 
 use crate::commands::relay::NatsFlags;
-use crate::input::membership::leave_cluster;
+use crate::input::membership::{cluster_returns, leave_cluster};
 use crate::input::units::parse_size;
 use crate::outcome::{Failure, warn};
 
@@ -48,11 +49,13 @@ impl NodeFlags {
         self.check()?;
         match (&self.servers, read_membership(&**directory.disk())) {
             (Some(_), Ok(Some(stored))) if stored.address.name == self.cluster => {}
-            (None, Ok(None)) if bus.with_core(|core, _| core.log_place().is_some()) => warn(format_args!(
+            (None, Ok(None)) if bus.served_store().was_node => warn(format_args!(
                 "{}: the bus comes from a node of a cluster, and runs alone now; to make it a node, stop it before the first event, and add `--servers` and `--node`",
                 path.display()
             )),
-            _ => leave_cluster(directory, path, bus.events().durable_end())?,
+            // The node checks again before it joins, and then records its departure itself.
+            (Some(_), _) => drop(leave_cluster(directory, path, bus.events())?),
+            (None, _) => leave_cluster(directory, path, bus.events())?.keep(),
         }
         Ok(())
     }
@@ -65,6 +68,20 @@ impl NodeFlags {
             ))),
             _ => Ok(()),
         }
+    }
+}
+
+/// Waits for `end`. A server that runs a directory alone also ends when the cluster of that directory returns, and then
+/// gets a `refusal`.
+pub(super) async fn end_or_cluster(
+    end: impl Future<Output = ()>,
+    lone_disk: Option<Arc<dyn Disk>>,
+    refusal: Arc<OnceLock<String>>,
+) {
+    let Some(disk) = lone_disk else { return end.await };
+    tokio::select! {
+        () = end => {}
+        Some(why) = cluster_returns(&disk) => drop(refusal.set(why)),
     }
 }
 

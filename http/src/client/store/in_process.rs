@@ -5,7 +5,7 @@ use std::io;
 use strandline::EventStore;
 use strandline::tools::{Attempt, Boxed, Link, Timer};
 use strandline_core::Monotonic;
-use strandline_core::remote::{Answer, Failure, Nodes};
+use strandline_core::remote::{Nodes, Reply};
 
 use super::{REPEAT_FOR, on_own_runtime};
 use crate::backend::Backend;
@@ -52,7 +52,9 @@ impl<S: Backend> Link for InProcess<S> {
     }
 
     /// The node has its own deadlines, and no answer can get lost.
-    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Result<Answer, Failure>> {
-        Box::pin(async move { self.service.serve(attempt.request, &self.shutdown).await.answer })
+    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Reply> {
+        Box::pin(async move {
+            self.service.serve(attempt.request, attempt.expectation, &self.shutdown).await.reply
+        })
     }
 }

@@ -13,14 +13,14 @@ use bytes::Bytes;
 use strandline::tools::{Attempt, Boxed, Link, Timer, store_on};
 use strandline::{EventStore, StoreError};
 use strandline_core::Monotonic;
-use strandline_core::remote::{Answer, Cause, Failure, Nodes};
+use strandline_core::remote::{Answer, Cause, Failure, Nodes, Reply, Statement};
 use tokio::time::{sleep, timeout};
 
 use super::refusal::refused;
 use super::route::{REPEAT_FOR, Route};
 use super::{Client, ClientError, Reuse, Token, no_answer};
 use crate::store::service::RuntimeClock;
-use crate::store::wire;
+use crate::store::{IDENTITY, wire};
 pub use in_process::store_of;
 use own_runtime::OwnRuntime;
 
@@ -131,22 +131,24 @@ impl Link for HttpLink {
         self.client.address()
     }
 
+    fn address_of(&self, node: usize) -> String {
+        self.client.nodes.list[node].name.clone()
+    }
+
     fn nodes(&self) -> Nodes {
         Nodes { count: self.client.nodes.list.len(), preferred: self.client.nodes.preferred() }
     }
 
-    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Result<Answer, Failure>> {
+    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Reply> {
         Box::pin(async move {
             let mut route = Route::at(&self.client, attempt.node);
-            let mut failure = match self.attempt_at(&route, attempt).await {
-                Ok(answer) => return Ok(answer),
-                Err(failure) => failure,
-            };
-            failure.message = format!("{}: {}", route.name(), failure.message);
-            if !matches!(failure.cause, Cause::Invalid | Cause::TooLong) {
+            let reply = self.attempt_at(&route, attempt).await;
+            if let Err(failure) = &reply.answer
+                && !matches!(failure.cause, Cause::Invalid | Cause::TooLong)
+            {
                 route.move_on();
             }
-            Err(failure)
+            reply
         })
     }
 }
@@ -156,30 +158,25 @@ impl HttpLink {
         Self { client, clock: RuntimeClock::new() }
     }
 
-    async fn attempt_at(&self, route: &Route, attempt: Attempt<'_>) -> Result<Answer, Failure> {
+    async fn attempt_at(&self, route: &Route, attempt: Attempt<'_>) -> Reply {
         let limit = Duration::from_millis(attempt.limit_ms);
         let pause = route.pause();
         if !pause.is_zero() {
             sleep(pause.min(limit)).await;
         }
         if pause > limit {
-            return Err(Failure::new(Cause::Temporary, "the server has asked for a pause"));
+            return Failure::new(Cause::Temporary, "the server has asked for a pause").into();
         }
 
         let was_lost = AtomicBool::new(false);
-        let mut failure = match self.post(route.node(), attempt, &was_lost).await {
-            Ok(response) if response.status().is_success() => match wire::answer::parse(response.body()) {
-                Ok(answer) => return Ok(answer),
-                Err(why) => Failure {
-                    may_take_effect: true,
-                    ..Failure::new(Cause::Refused, ClientError::Answer(why))
-                },
-            },
-            Ok(response) => failure_of_refusal(&response),
-            Err(error) => failure_of(&error),
+        let mut reply = match self.post(route.node(), attempt, &was_lost).await {
+            Ok(response) => Reply { answer: answer_in(&response), statement: statement_in(&response) },
+            Err(error) => failure_of(&error).into(),
         };
-        failure.may_take_effect |= was_lost.load(Ordering::Relaxed);
-        Err(failure)
+        if let Err(failure) = &mut reply.answer {
+            failure.may_take_effect |= was_lost.load(Ordering::Relaxed);
+        }
+        reply
     }
 
     /// Sends a request, and returns its answer with any status.
@@ -189,8 +186,11 @@ impl HttpLink {
         attempt: Attempt<'_>,
         was_lost: &AtomicBool,
     ) -> Result<Response<Bytes>, ClientError> {
-        let head =
+        let mut head =
             self.client.request(node, Method::POST, "/v1/store").header(CONTENT_TYPE, "application/json");
+        if let Some(expectation) = attempt.expectation {
+            head = head.header(IDENTITY, expectation.to_string());
+        }
         let body = wire::request::encode(attempt.request);
         let upload_ms = (body.len() / UPLOAD_BYTES_PER_MS) as u64;
         let limit = Duration::from_millis(attempt.limit_ms.saturating_add(upload_ms));
@@ -205,6 +205,21 @@ impl HttpLink {
         let piece_limit = Duration::from_millis(attempt.limit_ms.saturating_sub(attempt.request.wait_ms));
         node.pool.finish(connection, response, ANSWER_BYTES_MAX, piece_limit).await
     }
+}
+
+fn answer_in(response: &Response<Bytes>) -> Result<Answer, Failure> {
+    if !response.status().is_success() {
+        return Err(failure_of_refusal(response));
+    }
+    wire::answer::parse(response.body()).map_err(|why| Failure {
+        may_take_effect: true,
+        ..Failure::new(Cause::Refused, ClientError::Answer(why))
+    })
+}
+
+fn statement_in(response: &Response<Bytes>) -> Option<Statement> {
+    let text = response.headers().get(IDENTITY)?.to_str().ok()?;
+    text.parse().ok()
 }
 
 fn failure_of_refusal(response: &Response<Bytes>) -> Failure {

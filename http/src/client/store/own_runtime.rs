@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use strandline::tools::{Attempt, Boxed, Link, Timer};
 use strandline_core::Monotonic;
-use strandline_core::remote::{Answer, Failure, Nodes};
+use strandline_core::remote::{Nodes, Reply};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::unconstrained;
 
@@ -113,11 +113,15 @@ impl<L: Link> Link for OwnRuntime<L> {
         self.link.address()
     }
 
+    fn address_of(&self, node: usize) -> String {
+        self.link.address_of(node)
+    }
+
     fn nodes(&self) -> Nodes {
         self.link.nodes()
     }
 
-    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Result<Answer, Failure>> {
+    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Reply> {
         if attempt.may_block
             && let Some(lane) = self.take_lane()
         {

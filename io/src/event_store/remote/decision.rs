@@ -21,6 +21,7 @@ use crate::journal::decide::sets::StateSet;
 use crate::journal::decide::states::State;
 use crate::journal::decide::steps::{Offer, Steps, run};
 use crate::journal::error::DecideError;
+use crate::sync::Locked as _;
 
 /// The time for the request that ends a turn. The turn has expired by then anyway.
 const END_TURN_MS: u64 = 1_000;
@@ -186,7 +187,9 @@ impl<'a> RemoteDecision<'a> {
     /// Lets the next caller of another process in. If this fails, the turn expires.
     async fn end_turn(&self) {
         let request = Request { turn: self.turn_id, is_fresh: false, ..Request::reading(Vec::new()) };
+        let expectation = self.remote.binding.locked().expectation();
         let attempt = Attempt {
+            expectation: expectation.as_ref(),
             request: &Arc::new(request),
             node: self.remote.link.nodes().preferred,
             limit_ms: END_TURN_MS,

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
 use strandline_core::Monotonic;
-use strandline_core::remote::{Answer, Failure, Nodes, Request};
+use strandline_core::remote::{Expectation, Nodes, Reply, Request};
 
 /// A future that any executor can poll.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -25,11 +25,16 @@ pub trait Link: Timer + 'static {
     /// Returns the addresses, without credentials.
     fn address(&self) -> String;
 
+    /// Returns the address of one node.
+    fn address_of(&self, _node: usize) -> String {
+        self.address()
+    }
+
     /// Returns the number of nodes, and the one at which a new request starts.
     fn nodes(&self) -> Nodes;
 
     /// Sends a request to one node. After a failure, new requests start at another node.
-    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Result<Answer, Failure>>;
+    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Reply>;
 }
 
 /// One attempt of a request.
@@ -37,6 +42,8 @@ pub trait Link: Timer + 'static {
 pub struct Attempt<'a> {
     /// The request.
     pub request: &'a Arc<Request>,
+    /// The identity that the server must have.
+    pub expectation: Option<&'a Expectation>,
     /// The index of the node.
     pub node: usize,
     /// The time after which the node counts as silent.

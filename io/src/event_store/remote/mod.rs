@@ -13,9 +13,9 @@ use std::task::Waker;
 use std::time::Duration;
 
 use strandline_core::remote::{
-    After, Answer, Append, Attempts, CallId, Cause, Failure, Read, Request, StoreId, Verdict,
+    After, Answer, Append, Attempts, Binding, CallId, Cause, Failure, Heard, Read, Request, Verdict,
 };
-use strandline_core::{OwnedDraft, Position, Seq};
+use strandline_core::{HistoryId, OwnedDraft, Position, Seq};
 
 use super::error::StoreError;
 use super::{Backend, EventStore};
@@ -44,7 +44,7 @@ pub(super) struct Remote {
     /// The end of the store in the last answer.
     cursor: Mutex<Option<Position>>,
     /// The store that has answered so far.
-    store: Mutex<StoreId>,
+    binding: Mutex<Binding>,
     /// Whether the last attempt of any caller has reached no working server.
     is_failing: AtomicBool,
     is_closed: AtomicBool,
@@ -100,7 +100,7 @@ pub fn store_on(link: impl Link, timeout: Duration, first_id: u128) -> EventStor
         next_number: AtomicU64::new(0),
         turns: SharedTurns::default(),
         cursor: Mutex::new(None),
-        store: Mutex::new(StoreId::Unknown),
+        binding: Mutex::new(Binding::default()),
         is_failing: AtomicBool::new(false),
         is_closed: AtomicBool::new(false),
         feeds: Mutex::new(BTreeMap::new()),
@@ -116,6 +116,10 @@ fn millis(duration: Duration) -> u64 {
 impl Remote {
     pub(super) fn address(&self) -> String {
         self.link.address()
+    }
+
+    pub(super) fn expect(&self, store: HistoryId) -> Result<(), Failure> {
+        self.binding.locked().expect(store).map_err(|failure| failure.at(&self.address()))
     }
 
     pub(super) async fn read(&self, request: Request, waits: Waits) -> Result<Answer, StoreError> {
@@ -210,19 +214,24 @@ impl Remote {
         // A close must be able to end the wait of a feed.
         let may_block = waits == Waits::AsThread && request.wait_ms == 0;
         let nodes = self.link.nodes();
-        // Several addresses could lead to different stores, so the request names the expected one. Behind a single
-        // address, the store changes only if the operator replaces it.
-        let store = (nodes.count > 1).then(|| *self.store.locked());
+        let store = self.binding.locked().member(nodes.count);
         let request = Arc::new(Request { store, ..request });
 
         let began = self.link.now();
         let mut attempts = Attempts::new(&request, nodes, self.timeout_ms, began);
         loop {
             let limit_ms = attempts.limit_ms(self.link.now());
-            let attempt = Attempt { request: &request, node: attempts.node(), limit_ms, may_block };
+            let node = attempts.node();
+            let expectation = self.binding.locked().expectation();
+            let attempt =
+                Attempt { request: &request, expectation: expectation.as_ref(), node, limit_ms, may_block };
             let mut failure = match self.attempt(attempt).await {
-                Ok(answer) => return Ok(answer),
-                Err(failure) => failure,
+                Heard::Answer(answer) => return Ok(answer),
+                Heard::Failure(failure) => failure.at(&self.link.address_of(node)),
+                Heard::Moved { may_take_effect, .. } => {
+                    attempts.note_move(may_take_effect, self.link.now());
+                    continue;
+                }
             };
             if self.is_closed.load(Ordering::SeqCst) {
                 attempts.hurry(self.link.now());
@@ -246,35 +255,29 @@ impl Remote {
         }
     }
 
-    async fn attempt(&self, attempt: Attempt<'_>) -> Result<Answer, Failure> {
-        let answer = self.link.attempt(attempt).await;
-        let temporary = answer.as_ref().err().filter(|failure| failure.cause == Cause::Temporary);
-        let was_failing = self.is_failing.swap(temporary.is_some(), Ordering::Relaxed);
-        if !was_failing && let Some(failure) = temporary {
-            tracing::warn!("{}; trying again", failure.message);
+    async fn attempt(&self, attempt: Attempt<'_>) -> Heard {
+        let mut reply = self.link.attempt(attempt).await;
+        if reply.answer.as_ref().is_ok_and(|answer| !answer.fits(attempt.request)) {
+            let message = "the answer does not fit the request; check the address".into();
+            reply = Failure { cause: Cause::Refused, message, may_take_effect: true }.into();
         }
+        let heard = self.binding.locked().hear(attempt.expectation, reply);
 
-        let answer = answer?;
-        if !answer.fits(attempt.request) {
-            let message =
-                format!("{}: the answer does not fit the request; check the address", self.address());
-            return Err(Failure { cause: Cause::Refused, message, may_take_effect: true });
+        let is_temporary = matches!(&heard, Heard::Failure(failure) if failure.cause == Cause::Temporary);
+        let was_failing = self.is_failing.swap(is_temporary, Ordering::Relaxed);
+        match &heard {
+            Heard::Answer(answer) if answer.cursor != Position::START => {
+                *self.cursor.locked() = Some(answer.cursor);
+            }
+            Heard::Failure(failure) if is_temporary && !was_failing => {
+                tracing::warn!("{}: {}; trying again", self.link.address_of(attempt.node), failure.message);
+            }
+            Heard::Moved { warning: Some(warning), .. } => {
+                tracing::warn!("{}: {warning}", self.link.address_of(attempt.node));
+            }
+            _ => {}
         }
-        if let Some(expected) = attempt.request.store {
-            self.note_store(expected, answer.store);
-        }
-        if answer.cursor != Position::START {
-            *self.cursor.locked() = Some(answer.cursor);
-        }
-        Ok(answer)
-    }
-
-    /// A late answer to an earlier request must not replace the store that has answered meanwhile.
-    fn note_store(&self, expected: StoreId, answered: StoreId) {
-        let mut store = self.store.locked();
-        if *store == expected {
-            *store = answered;
-        }
+        heard
     }
 
     /// Returns a number that differs between clients and between calls.

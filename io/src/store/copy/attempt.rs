@@ -9,10 +9,11 @@ use strandline_core::{JournalName, names};
 
 use crate::disk::Disk;
 use crate::store::copy::alongside::Alongside;
-use crate::store::copy::backup::{CopyOutcome, CopyRequest, JournalBackup};
+use crate::store::copy::backup::{CopyKind, CopyOutcome, CopyRequest, JournalBackup};
 use crate::store::copy::destination::Destination;
 use crate::store::copy::early_end;
 use crate::store::copy::error::BackupError;
+use crate::store::copy::membership::{Wanted, stage_membership};
 use crate::store::copy::opaque::OpaqueEnds;
 use crate::store::copy::plan::plan_journals;
 use crate::store::copy::quick::already_copied;
@@ -145,6 +146,9 @@ impl CopyAttempt<'_> {
         let mut journals = Vec::new();
         for ((source, scan), plan) in surveys.into_iter().zip(&mut scans).zip(plans) {
             let Some(mut plan) = plan else { continue };
+            if let Some(id) = self.request.separate_as {
+                plan.manifest.history.separate(id.wrapping_add(written.len() as u64));
+            }
             let added = match scan {
                 Some(Scanned::Records(scan)) => stage.add(&source, scan, &mut plan)?,
                 Some(Scanned::Events(scan)) => stage.add(&source, scan, &mut plan)?,
@@ -165,9 +169,29 @@ impl CopyAttempt<'_> {
         {
             stage.write(names::SOURCE, source_path)?;
         }
+        if self.request.separate_as.is_none() {
+            self.add_membership(&names, stage)?;
+        }
         self.to.complete(&mut stage.switch, &names)?;
 
         read_back::verify(self.to, &stage.switch, written, &stage.skipped)?;
         Ok(journals)
+    }
+
+    fn add_membership(&self, names: &[JournalName], stage: &mut Stage<'_>) -> Result<(), BackupError> {
+        let wanted = match self.request.kind {
+            CopyKind::Backup | CopyKind::Restore(None) => Wanted::All,
+            CopyKind::Restore(Some(_)) | CopyKind::RestoreBefore(_) => Wanted::Earlier,
+        };
+        let staged = stage_membership(&*stage.from, self.to, names, wanted, &mut stage.switch);
+        if let Some(membership) = staged.map_err(self.to.failed())?
+            && wanted == Wanted::Earlier
+        {
+            stage.notes.push(format!(
+                "the stream of the cluster `{}` may still have later events, so this copy cannot join it; stop all nodes, and start this one first, with a new name (`--cluster`)",
+                membership.address.name.escape_debug()
+            ));
+        }
+        Ok(())
     }
 }

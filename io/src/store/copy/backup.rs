@@ -130,6 +130,8 @@ pub struct CopyRequest {
     pub clocks: fn() -> Clocks,
     /// Formats a time for the notes of the outcome.
     pub format_time: fn(Timestamp) -> String,
+    /// A random id, if a restore makes a separate store that belongs to no cluster.
+    pub separate_as: Option<u64>,
     /// The journals to copy, if this process has them open. All their listed bytes are then durable.
     pub(crate) open_journals: Option<Vec<JournalName>>,
 }
@@ -169,6 +171,7 @@ impl CopyRequest {
             verify: Verify::All,
             clocks: moment::clocks,
             format_time: |time| time.to_string(),
+            separate_as: None,
             open_journals: None,
         }
     }

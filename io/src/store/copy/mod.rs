@@ -11,6 +11,7 @@ pub(crate) mod destination;
 mod early_end;
 pub(crate) mod error;
 mod held;
+mod membership;
 mod moment;
 mod opaque;
 mod plan;

@@ -19,6 +19,7 @@ use crate::disk::whole_file::replace_whole;
 use crate::store::copy::compare::salt_of;
 use crate::store::copy::destination::{AfterFailure, Destination};
 use crate::store::copy::error::BackupError;
+use crate::store::copy::membership::{Wanted, stage_membership};
 use crate::store::copy::stage::{copy_file, kept_files};
 use crate::store::files::listing::entries;
 use crate::store::files::manifest::manifest_of;
@@ -196,6 +197,8 @@ impl SalvageSource {
         faults.retain(|fault| !left_out.contains(&fault.journal));
 
         let mut switch = Switch::default();
+        let names = Vec::from_iter(self.journals.iter().map(|(name, _)| name.clone()));
+        stage_membership(&*self.disk, to, &names, Wanted::All, &mut switch).map_err(to.failed())?;
         to.complete(&mut switch, &[])?;
         let existing = entries(&*to.disk).map_err(to.failed())?;
         switch.replace_unused(existing.iter().map(|entry| &*entry.name));

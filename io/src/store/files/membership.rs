@@ -1,10 +1,13 @@
 //! The file in which a directory remembers its cluster.
 
-use strandline_core::cluster::Membership;
+use strandline_core::cluster::{Lineage, Membership};
+use strandline_core::directory::EVENT_JOURNAL;
+use strandline_core::{HistoryId, IoFailure, JournalName};
 
 use crate::disk::Disk;
 use crate::disk::whole_file::{read_whole, replace_whole};
-use crate::store::files::manifest::unless_short;
+use crate::store::files::manifest::{manifest_of, unless_short};
+use crate::store::files::monitors::connected_nodes;
 
 const FILE: &str = Membership::FILE;
 
@@ -13,8 +16,7 @@ const FILE: &str = Membership::FILE;
 /// # Errors
 /// Returns a message if the file cannot be read.
 pub fn read_membership(disk: &dyn Disk) -> Result<Option<Membership>, String> {
-    let bytes = read_whole(disk, FILE, 1 << 20)
-        .map_err(|failure| format!("{FILE}: {failure}; {}", failure.remedy()))?;
+    let bytes = read_file(disk).map_err(|failure| format!("{FILE}: {failure}; {}", failure.remedy()))?;
     let corrupt = || {
         format!(
             "{FILE}: the file is corrupt, so the cluster of the directory is unknown; delete the file, and start the node with its servers, or alone if no other node runs"
@@ -25,18 +27,32 @@ pub fn read_membership(disk: &dyn Disk) -> Result<Option<Membership>, String> {
     Ok(Some(membership))
 }
 
-/// Checks that a program may write to a directory without asking a cluster.
+pub(crate) fn read_file(disk: &dyn Disk) -> Result<Option<Vec<u8>>, IoFailure> {
+    read_whole(disk, FILE, 1 << 20)
+}
+
+/// Returns the id of the store that a journal of events holds. `None` until a writer of this release has opened it,
+/// if it has no manifest or is the journal of a node.
+pub fn store_id_of(disk: &dyn Disk, journal: &JournalName) -> Option<HistoryId> {
+    let history = manifest_of(disk, journal).filter(|manifest| manifest.has_events)?.history;
+    if journal.as_str() != EVENT_JOURNAL {
+        return history.first();
+    }
+    match read_membership(disk).ok()? {
+        Some(Membership { lineage: Lineage { identity: None, .. }, left_at: None, .. }) => None,
+        Some(membership) => membership.lineage.store(&history),
+        None => history.first(),
+    }
+}
+
+/// Checks that a writer may use a directory without being a node. For a copy of a node, or a node that has continued
+/// alone, this asks whether the cluster runs.
 ///
 /// # Errors
-/// Returns a message if the directory is that of a node, unless the node has already continued alone.
+/// Returns the refusal.
 pub fn check_no_node(disk: &dyn Disk) -> Result<(), String> {
-    match read_membership(disk)? {
-        Some(Membership { address, left_at: None, .. }) => Err(format!(
-            "the directory belongs to a node of the cluster `{}`, whose other nodes may have newer events; connect to the addresses of the nodes instead. To leave the cluster for good, stop all nodes, and delete the file `{FILE}`",
-            address.name.escape_debug()
-        )),
-        _ => Ok(()),
-    }
+    let Some(membership) = read_membership(disk)? else { return Ok(()) };
+    membership.check_writer(|| connected_nodes(&membership.address))
 }
 
 /// Stores the cluster of a directory. A full disk is ignored if the file already has the same address.

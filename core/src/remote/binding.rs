@@ -1,0 +1,288 @@
+//! Keeps a handle on one store, and on one of its histories at a time.
+//!
+//! Each request names the server or cluster that has answered so far, and no other one executes it. After such a
+//! refusal, the handle decides whether it moves:
+//!
+//! | from | to | result |
+//! |---|---|---|
+//! | anywhere | another store, or a history that the handle has left | refusal |
+//! | a single server | a server or a cluster with its history, and with the last event that the handle has seen | move |
+//! | a single server | any other server or cluster of the store | move with a warning |
+//! | a cluster | a later log of that cluster | move with a warning |
+//! | a cluster | one of its directories that runs alone, or back, if the last event is there | move with a warning |
+//! | a cluster | anything else | refusal |
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::identity::CURSORS_MAX;
+use super::{Answer, Cause, Expectation, Failure, Statement, StoreHost, StoreId, StoreIdentity};
+use crate::{HistoryId, Position, Seq};
+
+/// What a handle knows about its store.
+#[derive(Debug, Default)]
+pub struct Binding {
+    /// The store that the program has named, or that has answered first.
+    store: Option<HistoryId>,
+    current: Option<StoreIdentity>,
+    /// The newest event that `current` is known to have.
+    seen: Option<Position>,
+    left: Vec<Left>,
+    /// The member `store` of the answers, which is all that a release without identities states.
+    member: StoreId,
+}
+
+/// A mark by which a handle recognises what it has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Left {
+    /// One process of a server. If it answers after another one, then the two have separate copies.
+    Run(u64),
+    History(HistoryId),
+    /// An event that the next server lacked, although it had this same history.
+    Event(HistoryId, Position),
+}
+
+/// The result of one attempt.
+#[derive(Debug)]
+pub struct Reply {
+    /// The answer, or the reason why there is none.
+    pub answer: Result<Answer, Failure>,
+    /// The identity of the server, if it has stated one.
+    pub statement: Option<Statement>,
+}
+
+impl From<Failure> for Reply {
+    fn from(failure: Failure) -> Self {
+        Self { answer: Err(failure), statement: None }
+    }
+}
+
+/// What a [`Reply`] means for its request.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Heard {
+    /// The store of the handle has answered.
+    Answer(Answer),
+    /// The attempt has failed.
+    Failure(Failure),
+    /// The handle has a new expectation, with which it asks the same address again.
+    Moved {
+        /// A message for the log, unless the server has only restarted.
+        warning: Option<String>,
+        /// Whether the attempt may have stored its events.
+        may_take_effect: bool,
+    },
+}
+
+/// Checks that a place has the store that a program expects.
+///
+/// # Errors
+/// Returns the refusal if it has another one, or none.
+pub fn check_store(expected: HistoryId, found: Option<HistoryId>) -> Result<(), Failure> {
+    let found = match found {
+        Some(found) if found == expected => return Ok(()),
+        Some(found) => format!("another store, {found}"),
+        None => "no store".into(),
+    };
+    let message = format_args!(
+        "expected the store {expected}, but found {found}; check the address, the path and the volume. If the store was replaced on purpose, open it again with its new id"
+    );
+    Err(Failure::new(Cause::Refused, message))
+}
+
+impl Binding {
+    /// Lets only this store answer.
+    ///
+    /// # Errors
+    /// Fails if the handle already has another one.
+    pub fn expect(&mut self, store: HistoryId) -> Result<(), Failure> {
+        let known = *self.store.get_or_insert(store);
+        check_store(store, Some(known))
+    }
+
+    /// The server or cluster that has answered last.
+    #[must_use]
+    pub const fn current(&self) -> Option<StoreIdentity> {
+        self.current
+    }
+
+    /// Returns the header of the next attempt.
+    #[must_use]
+    pub fn expectation(&self) -> Option<Expectation> {
+        let Some(identity) = self.current else { return self.store.map(Expectation::Store) };
+        let left_events = self.left.iter().rev().filter_map(|left| match left {
+            Left::Event(_, cursor) => Some(*cursor),
+            Left::Run(_) | Left::History(_) => None,
+        });
+        let cursors = self.seen.into_iter().chain(left_events).take(CURSORS_MAX).collect();
+        Some(Expectation::Exactly { identity, cursors })
+    }
+
+    /// Returns the member `store` of the next request. A former node refuses all of its values, so a handle with one
+    /// address sends it only if nothing else names its cluster.
+    #[must_use]
+    pub fn member(&self, addresses: usize) -> Option<StoreId> {
+        let has_unnamed_cluster = self.member == StoreId::Cluster && self.current.is_none();
+        (addresses > 1 || has_unnamed_cluster).then_some(self.member)
+    }
+
+    /// Takes the reply to an attempt that had the header `sent`.
+    pub fn hear(&mut self, sent: Option<&Expectation>, reply: Reply) -> Heard {
+        let failure = match reply.answer {
+            Ok(answer) => {
+                let stated = reply.statement.map(|statement| statement.identity);
+                return self.hear_answer(sent, stated, answer);
+            }
+            Err(failure) => failure,
+        };
+        let Some((sent, statement)) = sent.zip(reply.statement) else { return Heard::Failure(failure) };
+        if sent.is_met_by(&statement.identity) {
+            return Heard::Failure(failure);
+        }
+
+        let may_take_effect = failure.may_take_effect;
+        match self.follow(sent, &statement) {
+            Ok(warning) => Heard::Moved { warning, may_take_effect },
+            Err(refusal) => Heard::Failure(Failure { may_take_effect, ..refusal }),
+        }
+    }
+
+    fn hear_answer(
+        &mut self,
+        sent: Option<&Expectation>,
+        stated: Option<StoreIdentity>,
+        answer: Answer,
+    ) -> Heard {
+        let checked = match stated {
+            Some(identity) => self.check_stated(sent, identity),
+            None => self.check_unstated(answer.store),
+        };
+        if let Err(failure) = checked {
+            return Heard::Failure(Failure { may_take_effect: answer.stored.is_some(), ..failure });
+        }
+
+        // A late answer of a single server must not replace the cluster that it has become.
+        if self.member == StoreId::Unknown || answer.store == StoreId::Cluster {
+            self.member = answer.store;
+        }
+        let is_newest = answer.cursor.seq() > self.seen.map_or(Seq::ZERO, Position::seq);
+        if is_newest && stated.is_some() && stated == self.current {
+            self.seen = Some(answer.cursor);
+        }
+        Heard::Answer(answer)
+    }
+
+    /// Checks a server that has executed a request. The first one becomes the current one.
+    fn check_stated(&mut self, sent: Option<&Expectation>, stated: StoreIdentity) -> Result<(), Failure> {
+        check_store(*self.store.get_or_insert(stated.store), Some(stated.store))?;
+        let current = *self.current.get_or_insert(stated);
+        let expected = match sent {
+            Some(Expectation::Exactly { identity, .. }) => *identity,
+            // Another request of the handle may have had its answer first.
+            _ => current,
+        };
+        if stated == expected {
+            return Ok(());
+        }
+        let message = "another server of the store has answered than before; if this lasts, let your proxy pass the header `Strandline-Store`";
+        Err(Failure::new(Cause::Temporary, message))
+    }
+
+    /// Checks a server of a release without identities. The handle keeps the identity that it has.
+    fn check_unstated(&mut self, member: StoreId) -> Result<(), Failure> {
+        let StoreId::Directory(store) = member else { return Ok(()) };
+        if self.current.is_some_and(|current| matches!(current.host, StoreHost::Node(_))) {
+            return Err(refusal(NO_NODE));
+        }
+        check_store(*self.store.get_or_insert(store), Some(store))
+    }
+
+    /// Moves to a server that has refused an expectation, if that is allowed. Returns the warning.
+    fn follow(&mut self, sent: &Expectation, statement: &Statement) -> Result<Option<String>, Failure> {
+        let new = statement.identity;
+        let old = match sent {
+            Expectation::Store(store) => return check_store(*store, Some(new.store)).map(|()| None),
+            Expectation::Exactly { identity, .. } => *identity,
+        };
+        check_store(old.store, Some(new.store))?;
+        // The statement may be older than the last move, and would then lead back to a process that has ended.
+        if self.current != Some(old) {
+            return Ok(None);
+        }
+        if self.has_left(statement) {
+            return Err(refusal(LEFT));
+        }
+        // A late answer has reported a newer event than the one that the server has looked for.
+        if self.seen.is_some_and(|seen| !sent.cursors().contains(&seen)) {
+            let message = "another server of the store has answered than before";
+            return Err(Failure::new(Cause::Temporary, message));
+        }
+
+        let lost = self.seen.filter(|seen| statement.lacks.contains(seen));
+        let change = describe_move(old, new, lost)?;
+        self.leave(old, new, lost);
+        let loss = lost.map(|lost| format!(", and lacks event {}, which this handle has seen", lost.seq()));
+        let loss = loss.unwrap_or_default();
+        Ok(change.map(|change| format!("the store {} {change}{loss}; continuing there", new.store)))
+    }
+
+    fn has_left(&self, Statement { identity, has, .. }: &Statement) -> bool {
+        self.left.iter().any(|left| match left {
+            Left::Run(run) => *run == identity.run,
+            Left::History(history) => *history == identity.history,
+            Left::Event(history, cursor) => *history == identity.history && has.contains(cursor),
+        })
+    }
+
+    fn leave(&mut self, old: StoreIdentity, new: StoreIdentity, lost: Option<Position>) {
+        assert!(old != new && old.store == new.store, "a handle moves only within its store");
+        self.current = Some(new);
+        if lost.is_some() {
+            self.seen = None;
+        }
+        // The logs of a cluster have an order, so they need no marks.
+        if matches!(old.host, StoreHost::Node(_)) {
+            return;
+        }
+
+        self.left.push(Left::Run(old.run));
+        if old.history != new.history && old.host == StoreHost::Single {
+            self.left.push(Left::History(old.history));
+        } else if let Some(lost) = lost {
+            self.left.push(Left::Event(old.history, lost));
+        }
+    }
+}
+
+const LEFT: &str = "this server has a history of the store that this handle has left, so two copies may be running; stop one of them";
+const NO_NODE: &str =
+    "this server is not a node of the cluster that this handle has used; start it with `--servers`";
+const OTHER_CLUSTER: &str = "this node belongs to another cluster than the one that this handle has used; check its `--cluster` and `--servers`";
+const LACKS_LONE_EVENTS: &str =
+    "this cluster lacks events that one of its nodes has stored alone; start that node with `--servers`";
+
+fn refusal(why: &str) -> Failure {
+    Failure::new(Cause::Refused, format_args!("{why}. To continue here on purpose, open the store again"))
+}
+
+/// Returns the change that needs a warning, if there is one. `lost` is an event of `old` that `new` lacks.
+fn describe_move(
+    old: StoreIdentity,
+    new: StoreIdentity,
+    lost: Option<Position>,
+) -> Result<Option<&'static str>, Failure> {
+    use StoreHost::{Alone, Node};
+
+    let change = match (old.host, new.host) {
+        (Node(ours) | Alone(ours), Node(theirs)) if ours != theirs => return Err(refusal(OTHER_CLUSTER)),
+        (Node(_), Node(_)) if new.run <= old.run => return Err(refusal(LEFT)),
+        (Node(_), Node(_)) => "has a new stream, as after a restore of its cluster",
+        (Node(ours), Alone(theirs)) if ours == theirs && lost.is_none() => "runs without its cluster now",
+        (Node(_), _) => return Err(refusal(NO_NODE)),
+        (Alone(_), Node(_)) if lost.is_some() => return Err(refusal(LACKS_LONE_EVENTS)),
+        (Alone(_), Node(_)) => "runs in its cluster again",
+        _ if old.history == new.history && lost.is_none() => return Ok(None),
+        _ => "was restored, or replaced by a copy",
+    };
+    Ok(Some(change))
+}

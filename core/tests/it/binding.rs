@@ -1,0 +1,160 @@
+//! Which servers a handle accepts after its first answer.
+
+use strandline_core::remote::{
+    Answer, Binding, Cause, Expectation, Heard, Reply, Statement, StoreHost, StoreId, StoreIdentity,
+};
+use strandline_core::{HistoryId, Position, Seq};
+
+use StoreHost::{Alone, Node, Single};
+
+fn id(number: u64) -> HistoryId {
+    format!("{number:016x}").parse().unwrap()
+}
+
+fn cursor(event: u64) -> Position {
+    format!("{event}@c0de000000000001").parse().unwrap()
+}
+
+/// A server of the store 1, with the events that it has.
+#[derive(Clone, Copy)]
+struct Server {
+    identity: StoreIdentity,
+    events: &'static [u64],
+}
+
+fn server(host: StoreHost, history: u64, run: u64, events: &'static [u64]) -> Server {
+    Server { identity: StoreIdentity { store: id(1), history: id(history), run, host }, events }
+}
+
+fn stored(event: u64, store: StoreId) -> Answer {
+    let stored = Some(Seq::new(event));
+    Answer {
+        pages: Vec::new(),
+        cursor: cursor(event),
+        is_fresh: true,
+        stored,
+        conflict: None,
+        has_turn: false,
+        store,
+    }
+}
+
+impl Server {
+    fn reply(self, sent: Option<&Expectation>) -> Reply {
+        let mut statement = Statement::from(self.identity);
+        let answer = match sent.filter(|sent| !sent.is_met_by(&self.identity)) {
+            None => Ok(stored(*self.events.last().unwrap(), StoreId::Unknown)),
+            Some(unmet) => {
+                let has = |cursor: &Position| self.events.contains(&cursor.seq().get());
+                (statement.has, statement.lacks) = unmet.cursors().iter().copied().partition(has);
+                Err(statement.refusal())
+            }
+        };
+        Reply { answer, statement: Some(statement.to_string().parse().unwrap()) }
+    }
+
+    fn ask(self, binding: &mut Binding) -> &'static str {
+        let mut result = "silent";
+        loop {
+            let sent = binding.expectation().map(|sent| sent.to_string().parse().unwrap());
+            match binding.hear(sent.as_ref(), self.reply(sent.as_ref())) {
+                Heard::Answer(_) => return result,
+                Heard::Moved { warning: Some(_), .. } => result = "warns",
+                Heard::Moved { warning: None, .. } => {}
+                Heard::Failure(failure) => {
+                    assert_eq!((failure.cause, failure.may_take_effect), (Cause::Refused, false));
+                    return "refuses";
+                }
+            }
+        }
+    }
+}
+
+/// Returns what a handle does at each server after the first.
+fn visit(servers: &[Server]) -> Vec<&'static str> {
+    let mut binding = Binding::default();
+    let results = Vec::from_iter(servers.iter().map(|server| server.ask(&mut binding)));
+    results[1..].to_vec()
+}
+
+#[test]
+fn a_handle_follows_a_restart_and_a_copy_but_never_returns() {
+    let original = server(Single, 1, 1, &[4, 5]);
+    let restarted = server(Single, 1, 2, &[4, 5]);
+    assert_eq!(visit(&[original, restarted, original]), ["silent", "refuses"]);
+    for copy in [server(Single, 2, 3, &[4, 5]), server(Single, 1, 3, &[4]), server(Node(7), 2, 3, &[4, 5])] {
+        assert_eq!(
+            visit(&[original, copy, original, restarted, copy]),
+            ["warns", "refuses", "refuses", "silent"]
+        );
+    }
+}
+
+#[test]
+fn a_handle_stays_with_its_cluster() {
+    let single = server(Single, 1, 1, &[5]);
+    let cluster = server(Node(7), 1, 10, &[5]);
+    let second_cluster = server(Node(8), 1, 11, &[5]);
+    let copy = server(Single, 2, 2, &[5]);
+    assert_eq!(visit(&[single, cluster, second_cluster, copy]), ["silent", "refuses", "refuses"]);
+    let restored = server(Node(7), 3, 11, &[4]);
+    assert_eq!(visit(&[cluster, restored, cluster]), ["warns", "refuses"]);
+}
+
+#[test]
+fn a_handle_moves_between_a_cluster_and_its_lone_node_only_with_its_last_event() {
+    let cluster = server(Node(7), 1, 10, &[5]);
+    let behind = server(Alone(7), 2, 1, &[4]);
+    let foreign = server(Alone(8), 2, 1, &[5]);
+    assert_eq!(visit(&[cluster, behind, foreign]), ["refuses", "refuses"]);
+    let alone = server(Alone(7), 2, 1, &[5, 6]);
+    let rejoined = Server { events: &[5, 6], ..cluster };
+    assert_eq!(visit(&[cluster, alone, cluster, rejoined]), ["warns", "refuses", "warns"]);
+}
+
+#[test]
+fn another_store_is_refused_after_an_answer_or_by_its_id() {
+    let own = server(Single, 1, 1, &[5]);
+    let mut other = own;
+    other.identity.store = id(2);
+    assert_eq!(visit(&[own, other, own]), ["refuses", "silent"]);
+
+    let mut named = Binding::default();
+    named.expect(id(1)).unwrap();
+    assert_eq!([other, own].map(|server| server.ask(&mut named)), ["refuses", "silent"]);
+    assert!(named.expect(id(2)).is_err());
+}
+
+#[test]
+fn a_late_reply_of_an_ended_process_does_not_lead_the_handle_back() {
+    let [first, ended, running] = [1, 2, 3].map(|run| server(Single, 1, run, &[5]));
+    let mut binding = Binding::default();
+    first.ask(&mut binding);
+    let sent = binding.expectation();
+    running.ask(&mut binding);
+
+    binding.hear(sent.as_ref(), ended.reply(sent.as_ref()));
+    assert!(matches!(binding.hear(sent.as_ref(), first.reply(sent.as_ref())), Heard::Answer(_)));
+    let Heard::Failure(unchecked) = binding.hear(None, ended.reply(None)) else { panic!("it is believed") };
+    assert!(unchecked.may_take_effect);
+    assert_eq!(binding.current(), Some(running.identity));
+}
+
+#[test]
+fn a_handle_keeps_its_identity_when_an_earlier_release_answers() {
+    let is_accepted = |binding: &mut Binding, member| {
+        let reply = Reply { answer: Ok(stored(5, member)), statement: None };
+        matches!(binding.hear(binding.expectation().as_ref(), reply), Heard::Answer(_))
+    };
+    let mut binding = Binding::default();
+    assert!(is_accepted(&mut binding, StoreId::Directory(id(1))));
+    assert!(!is_accepted(&mut binding, StoreId::Directory(id(2))));
+    assert_eq!([binding.member(1), binding.member(2)], [None, Some(StoreId::Directory(id(1)))]);
+    assert!(is_accepted(&mut binding, StoreId::Cluster));
+    assert_eq!(binding.member(1), Some(StoreId::Cluster));
+
+    server(Node(7), 1, 10, &[5]).ask(&mut binding);
+    assert!(is_accepted(&mut binding, StoreId::Cluster));
+    assert!(!is_accepted(&mut binding, StoreId::Directory(id(1))));
+    assert_eq!(server(Node(8), 1, 11, &[5]).ask(&mut binding), "refuses");
+}
