@@ -16,7 +16,8 @@ use strandline::bus::{
 };
 use strandline::{AppendError, EventDraft, Poisoned};
 use strandline_core::bus::{QueryCursor, QueryStep, SubscriptionId, Urgency};
-use strandline_core::cluster::{self, Health};
+use strandline_core::cluster::{self, Health, Lineage};
+use strandline_core::remote::StoreIdentity;
 use strandline_core::{
     Accepted, CommitId, Condition, ConditionError, Event, Output, OwnedDraft, Query, ReadError, Seq,
     Shortage, Tags,
@@ -71,6 +72,8 @@ pub(super) struct State {
     ended: Vec<(CommitId, Option<Shortage>)>,
     /// Whether a journal has stopped or the bus was closed.
     pub(super) is_over: bool,
+    /// The identity that the route of the store states.
+    pub(super) identity: Option<StoreIdentity>,
     /// Chooses the duration of each operation.
     choice: ChaCha8Rng,
 }
@@ -78,6 +81,7 @@ pub(super) struct State {
 impl SimBackend {
     pub(super) fn new(machine: Machine, disk: SimDisk, witness: Arc<dyn Witness>, seed: u64) -> Self {
         let state = Mutex::new(State {
+            identity: Lineage::default().of_server(&machine.events.history, seed),
             machine,
             ended: Vec::new(),
             is_over: false,

@@ -21,7 +21,14 @@ fn total(lines: &[String], name: &str) -> u64 {
 fn calls_take_effect_once_in_each_place_and_equal_seeds_give_equal_traces() {
     let lines = run("4..8");
     // The run proves little without these.
-    for name in ["refusals", "stale positions", "long selections", "lost or late messages", "restores"] {
+    for name in [
+        "refusals",
+        "stale positions",
+        "long selections",
+        "lost or late messages",
+        "restores",
+        "replacements",
+    ] {
         assert!(total(&lines, name) > 0, "no {name} in {lines:?}");
     }
     assert_eq!(run("4..8"), lines);

@@ -14,6 +14,7 @@
 //! | R4 | a call fails only for a true reason; in particular, it gives up only after its timeout, and not while a server works |
 //! | R5 | a follower gets every match once, in whole batches, or `StalePosition` if a restore has removed its position |
 //! | R6 | once all faults have ended, every call ends, and every follower gets every match |
+//! | R7 | if [its server is replaced](replacement), a handle appends nothing to another store, another cluster or a history that it has left; it continues after a restart, and with a warning after a restore |
 //!
 //! A seed determines the whole run.
 
@@ -25,6 +26,7 @@ pub(super) mod node;
 mod reach;
 mod reads;
 mod relay;
+mod replacement;
 mod scenario;
 mod world;
 
@@ -45,7 +47,11 @@ pub(crate) fn run_store(seed: u64, smoke: bool, trace: &mut Trace) -> Result<Sto
     trace.line(&scenario.to_string());
     let taken = std::mem::replace(trace, Trace::silent());
     let ledger = SharedLedger::new(Ledger::new(&scenario, taken));
-    let result = guarded(|| Ok::<_, Broken>(World::new(&scenario, ledger.clone()).run()));
+    let run = || {
+        World::new(&scenario, ledger.clone()).run()?;
+        replacement::run(&scenario, ledger.clone())
+    };
+    let result = guarded(|| Ok::<_, Broken>(run()));
     let mut ledger = ledger.lock();
     *trace = std::mem::replace(&mut ledger.trace, Trace::silent());
     trace.line(&ledger.statistics.to_string());
@@ -73,6 +79,8 @@ pub(crate) struct StoreStatistics {
     /// The requests that came late, and the answers that were lost.
     mishaps: u64,
     restores: u64,
+    /// The other servers that were put behind the addresses of a handle.
+    replacements: u64,
     faults: u64,
 }
 
@@ -87,16 +95,30 @@ impl StoreStatistics {
         self.long_selections += other.long_selections;
         self.mishaps += other.mishaps;
         self.restores += other.restores;
+        self.replacements += other.replacements;
         self.faults += other.faults;
     }
 }
 
 impl fmt::Display for StoreStatistics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { calls, events, refusals, timeouts, stale, long_selections, mishaps, restores, faults } =
-            self;
+        let Self {
+            calls,
+            events,
+            refusals,
+            timeouts,
+            stale,
+            long_selections,
+            mishaps,
+            restores,
+            replacements,
+            faults,
+        } = self;
         write!(f, "{calls} calls, {events} events, {refusals} refusals, {timeouts} timeouts, ")?;
         write!(f, "{stale} stale positions, {long_selections} long selections, ")?;
-        write!(f, "{mishaps} lost or late messages, {restores} restores, {faults} faults")
+        write!(
+            f,
+            "{mishaps} lost or late messages, {restores} restores, {replacements} replacements, {faults} faults"
+        )
     }
 }

@@ -9,7 +9,9 @@ use std::time::Duration;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline::{AppendError, OwnedDraft, Seq};
-use strandline_core::Condition;
+use strandline_core::cluster::Lineage;
+use strandline_core::remote::StoreIdentity;
+use strandline_core::{Condition, History};
 use strandline_http::{Backend as _, BatchError, ConnectionLimits, Server, ServerSettings};
 use tokio::time::{sleep, timeout};
 
@@ -24,6 +26,12 @@ use crate::network::process::{Connections, Port, lock};
 
 /// The time after which a node reports that the log has not confirmed an append.
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
+
+fn cluster_identity() -> Option<StoreIdentity> {
+    let mut founder = History::default();
+    founder.branch(1, Seq::ZERO);
+    Lineage::default().of_new_log(&founder, 2, 3).identity
+}
 
 /// What survives a restart of a node.
 #[derive(Clone)]
@@ -40,12 +48,14 @@ impl Node {
 
     /// Runs the node after each of its starts.
     pub(super) async fn run(self, limits: Limits, connections: Connections) -> turmoil::Result {
-        let salt = lock(&self.choice).random();
+        let salt: u64 = lock(&self.choice).random();
         let disk = SimDisk::new(512);
         let machine = Machine::open(disk.clone(), Limits { salt, ..limits }, now_ms(), 0)
             .map_err(|Stopped(why)| format!("cannot open the bus of a node: {why}"))?;
         let backend = SimBackend::new(machine, disk, Arc::new(self.ledger.clone()), salt);
         let copy = Arc::clone(&backend.inner);
+        // Some nodes run a release without identities.
+        copy.lock().identity = (salt % 4 > 0).then(cluster_identity).flatten();
         let server =
             Server::on(SimBackend { node: Some(self.clone()), ..backend }, ServerSettings::default()).await?;
         tokio::spawn(async move {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use strandline::tools::Boxed;
 use strandline_core::remote::{
-    After, Cause, Failure, Found, Place, Read, Request, Source, Stop, Wake, look_up,
+    After, Cause, Failure, Found, Place, Read, Request, ServedStore, Source, Stop, Wake, look_up,
 };
 use strandline_core::{EventFraming, History, IoFailure, ReadRequest, Seq, View};
 use strandline_http::StoreReads;
@@ -74,6 +74,10 @@ impl StoreReads for Inner {
                 _ => Some(()),
             }
         }))
+    }
+
+    fn served_store(&self) -> ServedStore {
+        ServedStore { identity: self.lock().identity, ..ServedStore::default() }
     }
 
     fn has_default_size(&self) -> bool {

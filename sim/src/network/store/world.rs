@@ -177,8 +177,7 @@ impl<'a> World<'a> {
         let Some((files, last)) = self.copy.clone().zip(self.ledger.lock().copied) else { return Ok(()) };
         let mut disk = SimDisk::from_state(files);
         if self.scenario.restores == Restores::FromBackup {
-            let backup = copy(CopyKind::Backup, disk)?;
-            disk = copy(CopyKind::Restore(None), backup)?;
+            disk = restored(disk)?;
         }
         self.hosts.replace_disk(disk);
         let mut ledger = self.ledger.lock();
@@ -186,6 +185,12 @@ impl<'a> World<'a> {
         ledger.statistics.restores += 1;
         Ok(())
     }
+}
+
+/// Returns a new disk with the restored backup of another one.
+pub(super) fn restored(disk: SimDisk) -> Result<SimDisk, String> {
+    let backup = copy(CopyKind::Backup, disk)?;
+    copy(CopyKind::Restore(None), backup)
 }
 
 /// Makes or restores a backup, on a new disk.
