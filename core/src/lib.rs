@@ -109,8 +109,8 @@ pub mod side {
         Identify, Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable,
     };
     pub use crate::index::{
-        EventCache, Fingerprint, IndexFile, IndexFileId, IndexNeed, IndexedPrefix, SideFile, StoredIndex,
-        TierLoad, large,
+        EventCache, Fingerprint, IndexComparison, IndexFile, IndexFileId, IndexNeed, IndexedPrefix,
+        ScannedSegment, SideFile, StoredIndex, TierLoad, large,
     };
 }
 

@@ -1,10 +1,12 @@
-//! `verify`: reads a whole journal and reports what is wrong with it. It repairs nothing.
+//! `verify`: reads a whole journal and reports what is wrong with it. It repairs no segment.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
+use strandline::random_seed;
+use strandline::tools::remove_wrong_indexes;
 use strandline_core::{
     EventFraming, Framing, FramingKind, Listing, Proof, RecordFraming, RecoveryPolicy, Report, SegmentReport,
     Verdict,
@@ -15,7 +17,7 @@ use crate::outcome::{Failure, Outcome};
 use crate::output::terminal::{print_report, print_table};
 use crate::output::verdict::{Finding, row, unproven};
 
-/// Check all journals of a directory for corruption: read every byte, and change nothing.
+/// Check all journals of a directory for corruption: read every byte, and change no record.
 ///
 /// Prints one line for each segment: its records, the diagnosis of its end, and the offset at which its valid
 /// data ends. The line also states what proves that the records are durable. Exit code 0 if the journal is
@@ -25,6 +27,8 @@ use crate::output::verdict::{Finding, row, unproven};
 /// diagnoses unfinished_create, torn_write and unproven mean that the last write was probably incomplete. The
 /// next `record` removes the bytes of this write. All other diagnoses are corruption, and `record` refuses to
 /// open the journal. core/FORMAT.md explains each diagnosis.
+///
+/// An index file that contradicts its segment is a problem too. It is only a cache, so the command removes it.
 #[derive(Args)]
 pub(crate) struct Flags {
     /// Directory of a journal, a segment file, or a file of events such as event-journal.bin
@@ -116,6 +120,7 @@ fn verify<F: Framing>(flags: &Flags, source: &Source) -> Result<Outcome, Failure
         _ => 0,
     };
     let count = report.first.until(report.end);
+    let wrong_indexes = remove_wrong_indexes(&inspection, random_seed());
     let document = VerifyDocument {
         name: source.name(),
         framing: F::LABEL,
@@ -125,7 +130,7 @@ fn verify<F: Framing>(flags: &Flags, source: &Source) -> Result<Outcome, Failure
         last: (count > 0).then(|| report.end.get() - 1),
         count,
         unproven: report.unproven(),
-        verdict: Finding::new(source, &inspection),
+        verdict: wrong_indexes.iter().fold(Finding::new(source, &inspection), Finding::with_wrong_index),
     };
     let printed = print_report(&document, flags.json, |out| print_text(&document, report, out));
     document.verdict.outcome().once_printed(printed)

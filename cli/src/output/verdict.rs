@@ -2,13 +2,16 @@
 
 use serde::Serialize;
 use strandline::Inspection;
-use strandline::tools::faults_after;
+use strandline::tools::{WrongIndex, faults_after};
 use strandline_core::directory::{Fault, FaultKind};
 use strandline_core::verdict::Diagnosis;
 use strandline_core::{Framing, Refusal, Report, Verdict};
 
 use crate::input::source::Source;
 use crate::outcome::{Outcome, warn};
+
+/// The next step after a wrong index, which a running program may have in memory.
+pub(crate) const AFTER_WRONG_INDEX: &str = "restart all programs that have the directory open";
 
 /// The verdict on a journal, for `--json`.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -43,6 +46,17 @@ impl Finding {
             Some(_) if self.state == "torn" && is_at_end => Self { message: Some(fault.to_string()), ..self },
             Some(message) => Self { message: Some(format!("{message}; {fault}")), ..self },
             None => Self { state: "incomplete", message: Some(fault.to_string()), ..self },
+        }
+    }
+
+    /// Adds a wrong index file. Without another problem, the state becomes `wrong index`.
+    pub(crate) fn with_wrong_index(self, wrong: &WrongIndex) -> Self {
+        let problem = format!("{wrong}; {AFTER_WRONG_INDEX}");
+        match self.message {
+            Some(message) => Self { message: Some(format!("{message}; {problem}")), ..self },
+            None => {
+                Self { state: "wrong index", file: Some(wrong.file.clone()), message: Some(problem), ..self }
+            }
         }
     }
 

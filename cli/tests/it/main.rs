@@ -52,3 +52,4 @@ mod times; // Times in flags and in imported lines.
 #[cfg(target_os = "linux")]
 mod troubleshooting; // The messages and repairs of `docs/troubleshooting.md`.
 mod upper_case; // Files whose names are in upper case.
+mod wrong_index; // An index file from another copy of its segment.

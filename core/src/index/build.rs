@@ -34,6 +34,7 @@ pub struct IndexBuilder {
     index: EventIndex,
     /// Whether no more events can follow, so that the finished index can be packed.
     is_whole: bool,
+    has_unreadable: bool,
     /// Keeps the view from creating a second builder.
     _turn: Arc<()>,
 }
@@ -90,8 +91,15 @@ impl IndexBuilder {
         Ok(())
     }
 
+    /// Returns the digest of the events. `None` unless all of them were read.
+    pub(super) fn digest(&self) -> Option<u64> {
+        let is_complete = self.left.is_empty() && !self.has_unreadable;
+        is_complete.then(|| self.index.fingerprint(self.segment.0).digest)
+    }
+
     /// Continues with the next event whose offset is known. A search for frames could find one in a payload.
     fn skip_unreadable(&mut self) {
+        self.has_unreadable = true;
         let known = self.known.points.iter().find(|(seq, _)| *seq > self.left.start);
         let (next, offset) = known.map_or((self.left.end, self.end), |known| *known);
         while self.left.start < next.min(self.left.end) {
@@ -129,7 +137,19 @@ impl SegmentView {
             need: 0,
             known: self.index.clone(),
             index: EventIndex::new(seed),
+            has_unreadable: false,
             _turn: turn,
+        }
+    }
+
+    /// Returns a builder for some events, which follow an offset.
+    pub(super) fn builder_of(&self, events: Range<Seq>, offset: u64, seed: u64) -> IndexBuilder {
+        IndexBuilder {
+            left: events,
+            offset,
+            end: self.bytes,
+            is_whole: false,
+            ..self.builder(seed, Arc::default())
         }
     }
 }

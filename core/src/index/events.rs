@@ -54,7 +54,8 @@ pub(crate) struct EventIndex {
 }
 
 /// Returns a digest of the checksum of an event and its offset.
-pub(super) fn digest_of(frame: &[u8], offset: u64) -> u64 {
+#[inline]
+pub(crate) fn digest_of(frame: &[u8], offset: u64) -> u64 {
     // The checksum ends the header.
     let checksum = frame.get(..EventFraming::FRAME_LEN_MIN).and_then(<[u8]>::last_chunk);
     let checksum = checksum.map_or(0, |checksum| u32::from_le_bytes(*checksum));

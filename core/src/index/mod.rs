@@ -4,6 +4,7 @@ mod batches;
 mod blocks;
 mod build;
 mod column;
+mod compare;
 mod event_cache;
 mod events;
 mod file;
@@ -33,9 +34,10 @@ use crate::{Framing, Layout, SegmentId, Seq};
 
 use batches::Batches;
 pub use build::IndexBuilder;
+pub use compare::{IndexComparison, ScannedSegment};
 pub use event_cache::EventCache;
 pub use events::EventPlace;
-pub(crate) use events::{EventIndex, Place};
+pub(crate) use events::{EventIndex, Place, digest_of};
 pub use file::{IndexFile, IndexFileId};
 pub use memory::TierLoad;
 pub(crate) use places::ReadSpan;
@@ -319,6 +321,8 @@ pub struct SegmentView {
     /// The index of the events before those.
     file: Option<Arc<IndexFile>>,
     has_stored_index: bool,
+    /// The events that the scan has found, unless it has skipped any.
+    scanned: Option<Fingerprint>,
     side: SideBytes,
     /// The salt of the marks. `None` if there are none.
     pub(crate) salt: Option<u64>,
@@ -342,6 +346,7 @@ impl SegmentView {
             events: None,
             file: None,
             has_stored_index: false,
+            scanned: None,
             side: SideBytes::default(),
             salt: None,
             latest_before: None,

@@ -1,7 +1,8 @@
 //! An index of the first events of a segment, after which a scan can continue without reading them.
 //!
 //! Durable events never change, so such an index stays right while the segment grows. It is stale if the file was
-//! replaced, or truncated and written again. [`IndexedPrefix::check`] detects that.
+//! replaced, or truncated and written again. [`IndexedPrefix::check`] detects that, unless the last event is the same.
+//! Only [a comparison with all events](super::compare) finds such an index.
 
 use alloc::sync::Arc;
 
@@ -106,6 +107,14 @@ impl IndexedPrefix {
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.segment.bytes
+    }
+
+    /// The sum of the digests of all events.
+    pub(super) fn digest(&self) -> u64 {
+        let in_file = self.file.as_ref().map_or(0, |file| file.body.fingerprint().digest);
+        let in_memory =
+            self.events.as_ref().map_or(0, |events| events.fingerprint(self.segment.first).digest);
+        in_file.wrapping_add(in_memory)
     }
 
     /// Returns the read of the last event, and of the marks after it.

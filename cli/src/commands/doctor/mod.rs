@@ -13,7 +13,9 @@ use clap::Args;
 use serde::Serialize;
 use strandline::StdDisk;
 use strandline::bus::EVENT_JOURNAL;
-use strandline::tools::{Positions, faults_of, kind_of, lost_events, manifest_of, read_positions};
+use strandline::tools::{
+    Positions, WrongIndex, faults_of, kind_of, lost_events, manifest_of, read_positions, remove_wrong_indexes,
+};
 use strandline::{
     Disk, Evidence, InspectError, JournalSalvage, ListingError, Problem, ScanOptions, Target, files_to_write,
     inspect_on, journals, random_seed,
@@ -26,11 +28,13 @@ use ways_out::{WayOut, ways_out};
 use crate::commands::salvage::{journals_of, open_disk};
 use crate::outcome::{Failure, Outcome, is_denied, warn};
 use crate::output::terminal::{print_report, print_table};
+use crate::output::verdict::AFTER_WRONG_INDEX;
 
 /// Explain every problem of a directory: its likely cause, the affected records, and every way out.
 ///
-/// Reads all segments, even after it has found a problem. Changes nothing, and works while another process
+/// Reads all segments, even after it has found a problem. Changes no record, and works while another process
 /// writes. For a bus, it also names the durable subscribers that had not acknowledged the affected events.
+/// It removes an index file that contradicts its segment, because such a file is only a cache.
 ///
 /// Exit code 0 if everything is sound, 1 if there is a problem, 2 if the command could not run.
 #[derive(Args)]
@@ -153,9 +157,8 @@ fn diagnose<F: Framing>(
     positions: &Positions,
 ) -> Result<Diagnosis, Failure> {
     let target = Target::Journal(name.clone());
-    let verdict = match inspect_on::<F>(Arc::clone(disk), target, ScanOptions::default()) {
-        Ok(inspection) if inspection.is_sound() => Verdict::Sound,
-        Ok(inspection) => inspection.report.verdict,
+    let inspection = match inspect_on::<F>(Arc::clone(disk), target, ScanOptions::default()) {
+        Ok(inspection) => inspection,
         // A file has almost the name of a segment, so the journal was not read. `examine` explains the file.
         Err(InspectError::Listing(ListingError::Doubtful { .. })) => {
             return Ok(Diagnosis::new(directory, name, salvage, None, &salvage.examine()?, positions));
@@ -163,7 +166,8 @@ fn diagnose<F: Framing>(
         Err(error) => return Err(error.into()),
     };
 
-    match &verdict {
+    let verdict = if inspection.is_sound() { Verdict::Sound } else { inspection.report.verdict.clone() };
+    let mut diagnosis = match &verdict {
         Verdict::Sound => {
             if manifest_of(&**disk, name).is_some_and(|manifest| manifest.is_salvaged) {
                 let lost: Vec<_> =
@@ -180,18 +184,20 @@ fn diagnose<F: Framing>(
             if let Err(error) = files_to_write::<F>(&**disk, name) {
                 diagnosis.add_obstacle(&error);
             }
-            Ok(diagnosis)
+            diagnosis
         }
-        Verdict::Refused(refusal) if is_denied(refusal) => Err(Failure::cannot_run(*refusal)),
+        Verdict::Refused(refusal) if is_denied(refusal) => return Err(Failure::cannot_run(*refusal)),
         _ => {
             let mut diagnosis =
                 Diagnosis::new(directory, name, salvage, Some(&verdict), &salvage.examine()?, positions);
             if diagnosis.problems.is_empty() {
                 diagnosis.problems.push(Explanation::unexplained(&**disk, name, &verdict));
             }
-            Ok(diagnosis)
+            diagnosis
         }
-    }
+    };
+    diagnosis.add_wrong_indexes(&remove_wrong_indexes(&inspection, random_seed()));
+    Ok(diagnosis)
 }
 
 fn stopped_queries() -> String {
@@ -231,6 +237,25 @@ impl Diagnosis {
             if has_events && way.action == salvage && way.rank() > 0 {
                 way.loses = format!("{}; {}", way.loses, stopped_queries());
             }
+        }
+    }
+
+    fn add_wrong_indexes(&mut self, all: &[WrongIndex]) {
+        for wrong in all {
+            self.problems.push(Explanation {
+                cause: "wrong_index",
+                message: "an index is from another copy of its segment".to_string(),
+                file: wrong.file.clone(),
+                offset: 0,
+                affected: None,
+                is_correctable: false,
+                evidence: wrong.to_string(),
+                unacknowledged_by: Vec::new(),
+            });
+        }
+        if !all.is_empty() {
+            let action = format!("once the wrong index is removed, {AFTER_WRONG_INDEX}");
+            self.ways_out.push(WayOut { action, loses: "nothing".to_string() });
         }
     }
 

@@ -8,7 +8,7 @@ use super::report::{LastSegment, Proof, Refusal, SegmentReport};
 use super::verdict::Diagnosis;
 use crate::files::Naming;
 use crate::framing::{Frame, Front, front, records_in};
-use crate::index::{EventIndex, IndexedPrefix, PrefixEnd, SegmentView};
+use crate::index::{EventIndex, IndexedPrefix, PrefixEnd, SegmentView, digest_of};
 use crate::{Framing, Layout, Links, Mark, SegmentFile, SegmentId, Seq, Timestamp};
 
 /// The result of verifying one piece of a segment.
@@ -33,6 +33,8 @@ pub(super) struct SegmentWalk {
     view: SegmentView,
     /// The index of events. `None` if events are not indexed.
     events: Option<EventIndex>,
+    /// The digest that an index of the events so far must have. `None` if some were skipped.
+    digest: Option<u64>,
     salt: Option<u64>,
     /// Offset of the next frame.
     position: u64,
@@ -97,6 +99,7 @@ impl SegmentWalk {
             view,
             times,
             events: index_seed.map(EventIndex::new),
+            digest: Some(0),
             salt: mark.map(|mark| mark.salt),
             position: records_at,
             expected: first,
@@ -139,6 +142,7 @@ impl SegmentWalk {
 
     /// Accepts all records before `next` without reading them, up to the end of the file.
     pub(super) fn skip_to_end(&mut self, next: Seq, layout: Layout) {
+        self.digest = None;
         self.events = None;
         self.view.set_layout(layout);
         self.view.note_unread(next);
@@ -150,6 +154,7 @@ impl SegmentWalk {
 
     /// Accepts the events of a stored index without reading them.
     pub(super) fn continue_after(&mut self, prefix: IndexedPrefix, end: &PrefixEnd) {
+        self.digest = None;
         self.view.set_layout(end.layout);
         self.view.note_record(self.expected, self.position);
         if let Some(events) = self.view.take_prefix(prefix) {
@@ -164,6 +169,7 @@ impl SegmentWalk {
 
     /// Continues at `offset` with the record `next`, without reading the records before it.
     pub(super) fn skip_to(&mut self, next: Seq, offset: u64) {
+        self.digest = None;
         self.view.note_unread(next);
         self.view.note_record(next, offset);
         self.expected = next;
@@ -247,6 +253,7 @@ impl SegmentWalk {
         }
         let mut view = self.view.with_events(self.events);
         view.extend(self.expected, self.position);
+        view.note_scanned(self.digest);
         if has_successor {
             view.mark_durable();
         } else {
@@ -288,6 +295,9 @@ impl SegmentWalk {
                 self.view.note_record(self.expected, self.position);
                 if let Some(event) = F::as_event(record) {
                     self.times.events = self.times.events.max(Some(event.timestamp));
+                    if let Some(digest) = &mut self.digest {
+                        *digest = digest.wrapping_add(digest_of(bytes, self.position));
+                    }
                     if let Some(events) = &mut self.events {
                         events.note(event, bytes, self.position);
                     }

@@ -15,3 +15,4 @@ pub(crate) mod read_files;
 pub(crate) mod side_files;
 pub(crate) mod spare;
 pub(crate) mod switch;
+pub(crate) mod wrong_index;

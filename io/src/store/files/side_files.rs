@@ -54,7 +54,7 @@ impl Performer {
     }
 
     /// Reads only the start of an index file, or all of it if it cannot be used in parts.
-    fn open_index(&self, segment: SegmentFile) -> Option<IndexedPrefix> {
+    pub(super) fn open_index(&self, segment: SegmentFile) -> Option<IndexedPrefix> {
         let prefix: IndexedPrefix = match self.read_start_of_index(segment.id) {
             Some(file) => file.into(),
             None => self.read_index(segment.id, segment.len)?.into(),
@@ -167,6 +167,11 @@ impl Performer {
         let prefix = self.open_index(segment).filter(|prefix| prefix.bytes() <= segment.len)?;
         let last = SegmentReader::of(self).read(prefix.last_read::<EventFraming>()).ok()?;
         prefix.is_proven_by::<EventFraming>(&last).then_some(prefix)
+    }
+
+    /// Whether this writer has found or written an index file of the segment.
+    pub(super) fn knows_index(&self, segment: SegmentId) -> bool {
+        self.side_files.locked().present.contains(&(segment, SideFile::Index))
     }
 
     pub(crate) fn remove_side_file(&self, segment: SegmentId, kind: SideFile) {

@@ -1,0 +1,102 @@
+//! Each full read of a segment removes an index file that was made from another copy of that segment.
+
+use std::fs;
+
+use strandline::bus::EventBus;
+use strandline::{Config, Directory, EventJournal, EventStore, OwnedDraft, Query, Timestamp, Verify};
+
+use crate::program::{NO_IDLE_MARK, Place};
+
+const INDEX: &str = "event-journal-00000000000000000001.index";
+
+/// What follows the indexed events.
+#[derive(Clone, Copy, Debug)]
+enum Later {
+    Nothing,
+    Event,
+    Segment,
+}
+
+fn append(place: &Place, tags: &[&str], bytes: usize) {
+    // The fixed seed makes all directories copies of one journal.
+    let time = Timestamp::from_millis(1);
+    let config = Config {
+        verify: Verify::Quick,
+        segment_bytes: 1_300_000,
+        idle_mark_ms: NO_IDLE_MARK,
+        ..Config::new(7, time)
+    };
+    let store = EventStore::open_with(&Directory::open(&place.journal).unwrap(), config).unwrap();
+    for tag in tags {
+        store.append(&[OwnedDraft::new("sold", "/s", "1".repeat(bytes)).tag(tag).at(time)]).unwrap();
+    }
+    store.close().unwrap();
+}
+
+fn store_of(seat: &str, later: Later) -> Place {
+    let place = Place::new();
+    append(&place, &[seat, "other"], 600_000);
+    match later {
+        Later::Nothing => {}
+        Later::Event => append(&place, &["other"], 1),
+        Later::Segment => append(&place, &["other", "other"], 200_000),
+    }
+    place
+}
+
+fn is_sold(place: &Place) -> bool {
+    let store = EventStore::open(&place.journal).unwrap();
+    let sales = store.select(Query::tagged("seat:1")).load().unwrap();
+    store.close().unwrap();
+    !sales.is_empty()
+}
+
+fn with_wrong_index(later: Later) -> Place {
+    let place = store_of("seat:1", later);
+    fs::copy(store_of("seat:2", later).path(INDEX), place.path(INDEX)).unwrap();
+    assert!(!is_sold(&place), "a quick opening trusts the index");
+    place
+}
+
+#[test]
+fn a_check_reports_and_removes_only_a_wrong_index() {
+    for later in [Later::Nothing, Later::Event, Later::Segment] {
+        for command in ["doctor", "verify"] {
+            let right = store_of("seat:1", later);
+            right.run(command, &[]).succeeds();
+            assert!(right.path(INDEX).exists());
+
+            let place = with_wrong_index(later);
+            let mut others = place.files();
+            others.remove(INDEX);
+            let ran = place.run(command, &[]);
+            assert!(ran.code == 1 && ran.text().contains(INDEX), "{later:?}: {ran:?}");
+            assert!(place.files() == others);
+            assert!(is_sold(&place), "{later:?}, {command}");
+            place.run(command, &[]).succeeds();
+        }
+    }
+}
+
+#[test]
+fn each_writer_that_verifies_all_events_removes_a_wrong_index() {
+    let writers: [fn(&Place); 3] = [
+        |place| EventJournal::open(&place.journal).unwrap().close().unwrap(),
+        |place| EventBus::open(&place.journal).unwrap().close().unwrap(),
+        |place| assert!(place.feed("record", &[], b"1\n").err.contains(INDEX)),
+    ];
+    for later in [Later::Nothing, Later::Event, Later::Segment] {
+        for (number, write) in writers.iter().enumerate() {
+            let place = with_wrong_index(later);
+            write(&place);
+            assert!(is_sold(&place), "{later:?}, writer {number}");
+        }
+    }
+}
+
+#[test]
+fn verifying_the_tail_removes_a_wrong_index_of_the_newest_segment() {
+    let place = with_wrong_index(Later::Event);
+    place.feed("record", &["--verify", "tail"], b"1\n");
+    assert!(is_sold(&place));
+}
