@@ -23,7 +23,7 @@ const EXAMPLES: [(&str, &str); 29] = [
     ("restore", "strandline restore /mnt/backup/orders --to ./orders --until 2026-12-31T12:00:00Z"),
     ("export", "strandline export ./orders > orders.jsonl"),
     ("import", "strandline import ./orders --type-field kind --time-field ts old-log.jsonl.gz"),
-    ("serve", "strandline serve ./bus --listen 127.0.0.1:7878 --max-size 1GiB"),
+    ("serve", "strandline serve ./bus --listen 127.0.0.1:7878 --max-size none"),
     ("pub", "strandline pub http://127.0.0.1:7878 --type order < orders.jsonl"),
     ("sub", "strandline sub http://127.0.0.1:7878 --durable billing"),
     ("replay", "strandline replay ./bus --after 4782"),

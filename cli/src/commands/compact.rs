@@ -184,7 +184,7 @@ fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
         BusAccess::Files(directory) => directory,
         BusAccess::Server(_) if flags.through.is_some() => {
             return Err(Failure::cannot_run(anyhow::anyhow!(
-                "--through: a server has the bus open; stop it first, or use --max-size or --max-age"
+                "--through: a server has the bus open; stop it first"
             )));
         }
         BusAccess::Server(server) => {
@@ -348,7 +348,7 @@ impl EffectDocument {
         }
         if let Some(bytes) = self.newest_segment {
             let stays = format!(
-                "exceeded: the newest segment has {bytes} bytes, and the journal cannot get smaller than one segment; --through or --max-age can drop its events"
+                "exceeded: the newest segment has {bytes} bytes, and the journal cannot get smaller than one segment; --through or --max-age can drop its events, if no query or decision needs them"
             );
             rows.push(["limit".to_string(), stays]);
         }

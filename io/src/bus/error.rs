@@ -88,7 +88,9 @@ pub enum BusOpenError {
     #[error(transparent)]
     Restore(#[from] RestoreError),
     /// The size limit is too small for a bus.
-    #[error("the size limit of {bytes_max} bytes is too small for a bus; allow at least {least}")]
+    #[error(
+        "the size limit of {bytes_max} bytes is too small for a bus; allow at least {least}, or no limit for a store"
+    )]
     TooSmall {
         /// The limit, in bytes.
         bytes_max: u64,
@@ -97,7 +99,7 @@ pub enum BusOpenError {
     },
     /// Opening the bus would drop events, because they exceed the size limit.
     #[error(
-        "journal `event-journal`: it has {bytes} bytes, but the limit of the bus leaves room for {bytes_max}, so events {first} to {last} would be dropped; raise the limit (`--max-size none`, `BusSettings::keep_all`), or, if no query or decision needs them, drop them first with `strandline compact DIR --through {last}`"
+        "journal `event-journal`: it has {bytes} bytes, but the limit of the bus leaves room for {bytes_max}, so events {first} to {last} would be dropped; remove the limit (`--max-size none`, `BusSettings::keep_all`), or, if no query or decision needs old events, raise the limit or drop them first with `strandline compact DIR --through {last}`"
     )]
     WouldDrop {
         /// The size of all events, in bytes.
@@ -117,7 +119,7 @@ pub enum BusOpenError {
     #[error("no thread could be started for the bus: {0}")]
     Thread(std::io::Error),
     /// A segment is much larger than the size limit allows, and cannot be split. No event is lost.
-    #[error("journal `event-journal`: a large segment cannot be split: {0}; {next}, or raise the size limit", next = .0.remedy())]
+    #[error("journal `event-journal`: a large segment cannot be split: {0}; {next}, or remove the size limit", next = .0.remedy())]
     Split(strandline_core::IoFailure),
 }
 

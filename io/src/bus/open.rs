@@ -87,7 +87,9 @@ impl EventBus {
         let default = Retention::default();
         let drops_by_default =
             own.bytes_max == default.bytes_max || own.compact_above == default.compact_above;
-        events.shared().drops_by_default.store(drops_by_default, Ordering::Relaxed);
+        // An age limit applies only above `compact_above`.
+        let has_limit = own.compact_above.min(own.bytes_max) < u64::MAX;
+        events.shared().has_unreported_limit.store(has_limit, Ordering::Relaxed);
 
         let mut core = events.with_view(|view| restore.start(config, events.monotonic(), timestamp(), view));
         if settings.may_drop_at_open {

@@ -128,6 +128,8 @@ impl SharedBus {
             if !self.events.is_ending() {
                 let now = self.events.monotonic();
                 self.events.with_view(|events| state.core.tick(now, timestamp(), events, occupied));
+                // This runs at the opening, after the rotation for the first tag, and before each trim.
+                self.events.warn_of_size_limit_if_tagged();
             }
             let was_trimming = state.core.is_trimming();
             self.record(state, None)?;

@@ -20,6 +20,7 @@ mod index;
 pub(crate) mod replicate;
 pub(crate) mod shared;
 pub(crate) mod side_files;
+mod size_limit;
 pub(crate) mod ticket;
 
 #[cfg(test)]

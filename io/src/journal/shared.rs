@@ -62,10 +62,10 @@ pub(crate) struct Shared<F: Framing> {
     pub(crate) tending: Mutex<()>,
     /// Distinguishes this journal from all others that the process has opened.
     pub(crate) id: u64,
-    /// Whether the journal belongs to a bus with a default limit, and no decision has warned about that yet.
-    pub(crate) drops_by_default: AtomicBool,
     /// Why the journal accepts only the records of its cluster, although no node has attached to it.
     pub(crate) node_refusal: Mutex<Option<String>>,
+    /// Whether the journal belongs to a bus with a size limit, and no warning has reported that yet.
+    pub(crate) has_unreported_limit: AtomicBool,
 }
 
 /// Returns a number that no other journal or store of the process has.
@@ -259,7 +259,7 @@ impl<F: Framing> Shared<F> {
             tending: Mutex::new(()),
             id: next_journal_id(),
             node_refusal: Mutex::new(None),
-            drops_by_default: AtomicBool::new(false),
+            has_unreported_limit: AtomicBool::new(false),
         }
     }
 

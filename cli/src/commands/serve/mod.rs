@@ -57,14 +57,15 @@ pub(crate) struct Flags {
     /// Maximum number of connections
     #[arg(long, value_name = "N", default_value_t = ConnectionLimits::default().connections_max, value_parser = at_least_one)]
     max_connections: usize,
-    /// Size limit of the directory, or `none`. Above 80% of it, the oldest events that no durable subscriber
+    /// Size limit of the directory, or `none`. A store needs `none`, because its decisions fail once any event
+    /// is dropped. Above 80% of a limit, the oldest events that no durable subscriber
     /// needs are dropped, at any age; at the limit, needed ones too. The directory stores this limit and
     /// the next two; a default applies only if none is stored. A plain journal with events gets `none`
     /// [default: 50MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size_limit)]
     max_size: Option<u64>,
     /// Age after which events are dropped even if a subscriber needs them, or `forever`; applies only above
-    /// 80% of --max-size [default: 1h]
+    /// 80% of --max-size, so never with the `--max-size none` of a store [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = MaxAge::parse)]
     retain: Option<MaxAge>,
     /// Largest number of missed events that a subscriber gets instead of a gap, or `none` [default: 1000]

@@ -106,9 +106,12 @@ impl TrimLimits {
         let Some(next) = next else { return Err(FreesNothing(String::new())) };
         let bytes = events.bytes_since(next);
         let advice = if bytes >= SizeRules::default().bytes_min {
-            format!("; a size of {bytes} bytes drops that whole segment")
+            format!("; if no decision needs its events, a size of {bytes} bytes drops that whole segment")
         } else {
-            format!("; on the stopped bus, `compact --through {}` drops that whole segment", next.previous())
+            format!(
+                "; if no decision needs its events, then on the stopped bus, `compact --through {}` drops that whole segment",
+                next.previous()
+            )
         };
         Err(FreesNothing(advice))
     }

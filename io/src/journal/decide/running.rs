@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
@@ -97,16 +96,7 @@ impl<'a> Running<'a> {
     /// Saves the system call that detects a fork. The caller must make a selection, which detects it too, before it
     /// runs a rule or takes any other lock than the journal's.
     pub(super) fn unchecked(journal: &'a EventJournal, waits: Waits) -> Self {
-        let shared = journal.shared();
-        if shared.drops_by_default.load(Ordering::Relaxed)
-            && !shared.is_forked()
-            && shared.drops_by_default.swap(false, Ordering::Relaxed)
-        {
-            tracing::warn!(
-                "{}: this bus drops old events by default, and decisions will fail once it has dropped any; open it with `BusSettings::keep_all()`",
-                journal.name()
-            );
-        }
+        journal.warn_of_size_limit();
         Self { journal, waits }
     }
 

@@ -350,7 +350,7 @@ fn the_turn_after_a_conflict_is_long_enough_for_a_slow_rule() {
 fn only_the_first_decision_on_a_bus_with_default_limits_warns() {
     for (settings, warns) in [(BusSettings::default(), true), (BusSettings::keep_all(), false)] {
         let (bus, _) = EventBus::open_with(&Directory::in_memory(), settings).unwrap();
-        let will_warn = || bus.events().shared().drops_by_default.load(SeqCst);
+        let will_warn = || bus.events().shared().has_unreported_limit.load(SeqCst);
         assert_eq!(will_warn(), warns);
         bus.decide_on(Counts::new(0).of("a"), |_| event("a")).unwrap();
         assert!(!will_warn());

@@ -123,6 +123,7 @@ impl EventJournal {
     fn is_ready_for_lookup(&self, place: Place) -> Result<bool, Failure> {
         let shared = self.shared();
         shared.process.check().map_err(|forked| Failure::new(Cause::Refused, forked))?;
+        self.warn_of_size_limit();
         let mut state = shared.lock();
         // Another server may have continued the directory.
         if place != Place::Directory && state.is_over() {
