@@ -57,7 +57,7 @@ impl From<AppendError> for RecordFailure {
             AppendError::Draft(
                 DraftError::PayloadTooLong { len, max } | DraftError::BatchTooLong { len, max },
             ) => Self::Stopped(format!(
-                "the cluster has an event or a batch of {len} bytes, but the limits of this node allow {max}; start it with a larger `--max-size`, or higher limits in its settings"
+                "the cluster has an event or a batch of {len} bytes, but the limits of this node allow {max}; start it with `--max-size none`, or higher limits in its settings"
             )),
             error => Self::Stopped(error.to_string()),
         }
