@@ -22,8 +22,8 @@ use crate::output::terminal::print_json;
 ///
 /// The copy is an ordinary directory with the same journals, bus or session. Every copied record is verified.
 /// If you repeat the command, it copies only the segment files that have changed, and removes those that the
-/// original has provably trimmed. If the original has lost files, the backup keeps them, and the exit code is
-/// 1.
+/// original has provably trimmed. For a journal with tags, a warning names the dropped events. If the original
+/// has lost files, the backup keeps them, and the exit code is 1.
 ///
 /// By default, an update also verifies all other records in both directories. With `--verify quick` or `tail`,
 /// it compares only the ends of the older segments that the backup already has. It then neither notices nor

@@ -77,6 +77,8 @@ pub struct Update {
     pub leaving: Vec<(SegmentId, Fate)>,
     /// Records that the original lacks. Their segments stay in the backup.
     pub rescued: Option<Range<Seq>>,
+    /// Records that the backup has retained so far, and that the original has trimmed without keeping their files.
+    pub dropped: Option<Range<Seq>>,
 }
 
 /// The reason why a copy must not update an earlier backup.
@@ -119,9 +121,19 @@ impl CopyPlan {
         }
 
         let replaced = covered.iter().map(|file| file.id).filter(|id| !self.is_planned(*id));
-        let mut update = Update { leaving: replaced.map(|id| (id, Fate::Remove)).collect(), rescued: None };
+        let mut update =
+            Update { leaving: replaced.map(|id| (id, Fate::Remove)).collect(), ..Update::default() };
         self.update_older(source, earlier, &older, end, &mut update)?;
+        update.dropped = self.dropped(earlier, end);
         Ok(update)
+    }
+
+    /// Returns [`Update::dropped`] for a backup that ends at `end`.
+    fn dropped(&self, earlier: &Earlier, end: Seq) -> Option<Range<Seq>> {
+        let start = earlier.files.first()?.id.0;
+        let retained = earlier.manifest.as_ref().map_or(start, |old| old.trimmed.max(start));
+        let records = retained..self.manifest.trimmed.min(end);
+        (!records.is_empty() && !self.manifest.keeps_old).then_some(records)
     }
 
     /// Decides about the `older` files of the backup, which begin before this copy. `end` is the end of the backup.

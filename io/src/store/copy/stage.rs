@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use strandline_core::copy::{Conflict, Copied, CopyPlan, Earlier, Fate, KeptFile, Switch};
-use strandline_core::directory::{Manifest, Survey};
+use strandline_core::copy::{Conflict, Copied, CopyPlan, Earlier, Fate, KeptFile, Switch, Update};
+use strandline_core::directory::{Manifest, Survey, describe_records};
 use strandline_core::names::{self, FileName};
 use strandline_core::{IoFailure, IoOperation, JournalName, ScanOptions, SegmentFile, SegmentId};
 
@@ -131,17 +131,29 @@ impl Stage<'_> {
         }
         self.write(&Manifest::file_name(name), &plan.manifest.encode_file())?;
 
-        let mut leaving = update.leaving.into_iter().collect();
+        let mut leaving = update.leaving.iter().copied().collect();
         report.copied_bytes += self.add_kept::<F>(&source.disk, name, &mut leaving)?;
         self.add_leaving(name, leaving);
-        if let Some(records) = update.rescued {
+        self.add_notes(name, source, &update);
+        Ok(StagedJournal { report, unchanged_segments })
+    }
+
+    fn add_notes<F: Copied>(&mut self, name: &JournalName, source: &Inspection<F>, update: &Update) {
+        if let Some(records) = &update.rescued {
             let first = records.start;
             let last = records.end.previous();
             self.notes.push(format!(
                 "journal `{name}`: the backup keeps records {first} to {last}, which the original has lost"
             ));
         }
-        Ok(StagedJournal { report, unchanged_segments })
+        if let Some(records) = &update.dropped
+            && source.view.segments().any(|segment| segment.layout().has_tags())
+        {
+            self.notes.push(format!(
+                "journal `{name}`: this update has dropped {} from the backup, as the original has done; the journal has tags, so queries and decisions may need these events. Keep any older copy as their archive, and serve a store with `--max-size none`",
+                describe_records(records)
+            ));
+        }
     }
 
     /// Lets other journals of the backup stand alone, because this copy updates only a part of it.
