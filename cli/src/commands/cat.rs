@@ -17,6 +17,7 @@ use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::records::{Format, Printable, Selector, Tagged, is_match, print};
 use crate::output::terminal::Output;
+use crate::output::trimmed::report_trimmed;
 use crate::output::verdict::report_verdict;
 
 /// Print the records of a journal.
@@ -30,6 +31,9 @@ use crate::output::verdict::report_verdict;
 /// Every record is verified before it is printed. A corrupt journal is printed up to the corruption. The
 /// command changes nothing, and works while another process writes to the journal. It then also prints
 /// records that are not durable yet, which a power loss can remove. --durable leaves them out.
+///
+/// If dropped events may have matched a filter, the command warns. With --tag, the exit code is then 1. To
+/// search only the retained events, pass the last dropped one to --after.
 ///
 /// With --verify quick or tail, a filter finds its events in the index files, and corruption in other events
 /// can go unnoticed. A journal with a known problem or loss is still read in full.
@@ -110,17 +114,21 @@ struct Printer<'a> {
 
 impl<'a> Printer<'a> {
     fn new<F: Framing>(source: &'a Source, query: &'a Query, flags: &RangeFlags) -> Result<Self, Failure> {
+        let times = flags.time.check()?;
+        // With `--after`, the reader itself reports dropped events.
+        let searches_all = flags.after.is_none() && flags.limit != Some(0);
+        let outcome = if searches_all { report_trimmed(source, query, times.since)? } else { Outcome::Sound };
         Ok(Self {
             source,
             query,
-            times: flags.time.check()?,
+            times,
             after: flags.after,
             from: flags.after.map(|after| Seq::new(after).next()),
             // The proof comes first, because a rollback can replace a record until then.
             unproven: if flags.durable { source.await_proof::<F>()? } else { OPEN_END..OPEN_END },
             left: flags.limit.unwrap_or(u64::MAX),
             has_read: false,
-            outcome: Outcome::Sound,
+            outcome,
         })
     }
 

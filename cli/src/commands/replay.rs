@@ -16,6 +16,7 @@ use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
 use crate::output::records::{Format, print};
 use crate::output::terminal::{Output, print_json};
+use crate::output::trimmed::report_trimmed;
 use crate::output::verdict::report_verdict;
 use strandline_http::Gap;
 
@@ -91,12 +92,13 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         }
     };
 
+    let trimmed = if from.is_none() { report_trimmed(source, query, time)? } else { Outcome::Sound };
     let mut out = Output::new(flags.output);
     let printed = print_missed(source, &inspection, missed, query, &times, flags.output, &mut out);
     out.flush()?;
     let printed = printed?;
     let outcome = report_verdict(source, &inspection);
-    Ok(printed.and(outcome))
+    Ok(trimmed.and(printed).and(outcome))
 }
 
 /// Decides as a bus does, but only events with the tags count towards the limit.

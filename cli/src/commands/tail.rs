@@ -13,6 +13,7 @@ use crate::input::following::Following;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::records::{Printable, Selector, is_lost, is_match, print};
 use crate::output::terminal::Output;
+use crate::output::trimmed::report_trimmed;
 use crate::output::verdict::report_verdict;
 
 /// If too few of the last records match a filter, `tail` repeats the search over this many times more
@@ -60,7 +61,9 @@ fn tail<F: Printable>(flags: &Flags, selection: &Selection) -> Result<Outcome, F
         ReadUpTo::Durable if flags.follow => last.report.proven_end,
         _ => last.report.end,
     };
-    let (from, stop) = first_of_last::<F>(selection, flags.lines, end)?;
+    let Start { from, stop, lacks_matches } = first_of_last::<F>(selection, flags.lines, end)?;
+    let trimmed =
+        if lacks_matches { report_trimmed(source, &selection.query, None)? } else { Outcome::Sound };
 
     let mut out = Output::new(selection.format);
     let mut reader = source.read::<F>(Some(from), None)?;
@@ -70,7 +73,7 @@ fn tail<F: Printable>(flags: &Flags, selection: &Selection) -> Result<Outcome, F
         return Ok(report_verdict(source, &stop));
     }
     if !flags.follow || (matches!(last.report.verdict, Verdict::Refused(_)) && !last.in_flight) {
-        return Ok(printed.and(report_verdict(source, &last)));
+        return Ok(trimmed.and(printed).and(report_verdict(source, &last)));
     }
 
     for fault in faults_after(&last) {
@@ -88,20 +91,25 @@ fn follow_up_to(report: &Report) -> ReadUpTo {
     }
 }
 
-/// Returns the first record to print, so that the last `lines` matching records before `end` are printed. If
-/// the search for older matches found corruption, also returns the verdict.
-fn first_of_last<F: Printable>(
-    selection: &Selection,
-    lines: usize,
-    end: Seq,
-) -> Result<(Seq, Option<Inspection<F>>), Failure> {
+/// The result of the search for the last matches.
+struct Start<F: Printable> {
+    /// The first record to print.
+    from: Seq,
+    /// The verdict, if the search has found corruption.
+    stop: Option<Inspection<F>>,
+    /// Whether all retained records have too few matches.
+    lacks_matches: bool,
+}
+
+/// Finds the first of the last `lines` matching records before `end`.
+fn first_of_last<F: Printable>(selection: &Selection, lines: usize, end: Seq) -> Result<Start<F>, Failure> {
     let Selection { source, query, .. } = selection;
     let mut count = lines as u64;
     let mut searched = None;
     loop {
         let from = Seq::new(end.get().saturating_sub(count));
         if selects_all(query) || lines == 0 {
-            return Ok((from, None));
+            return Ok(Start { from, stop: None, lacks_matches: false });
         }
         let mut reader = source.read::<F>(Some(from), None)?;
         // Stores only the sequence numbers, so that large records do not need memory.
@@ -119,16 +127,20 @@ fn first_of_last<F: Printable>(
                     }
                 }
                 ReadStep::Trimmed { .. } => is_all = true,
-                _ => return Ok((searched.unwrap_or(from), Some(source.finish(reader)?))),
+                _ => {
+                    let stop = Some(source.finish(reader)?);
+                    return Ok(Start { from: searched.unwrap_or(from), stop, lacks_matches: false });
+                }
             }
         }
 
         if is_all || last.len() == lines {
+            let lacks_matches = last.len() < lines;
             let oldest_match = last.front().copied();
             // A lost event may have been one of the missing matches.
-            let possible_match = if last.len() < lines { lost } else { None };
+            let possible_match = if lacks_matches { lost } else { None };
             let first = oldest_match.into_iter().chain(possible_match).min();
-            return Ok((first.unwrap_or(end), None));
+            return Ok(Start { from: first.unwrap_or(end), stop: None, lacks_matches });
         }
         searched = Some(from);
         count = count.saturating_mul(SEARCH_FACTOR).max(SEARCH_MIN);

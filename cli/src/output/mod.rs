@@ -5,4 +5,5 @@ pub(crate) mod log_queue;
 pub(crate) mod progress;
 pub(crate) mod records;
 pub(crate) mod terminal;
+pub(crate) mod trimmed;
 pub(crate) mod verdict;

@@ -10,10 +10,11 @@ use serde_json::value::RawValue;
 use strandline_http::Gap;
 use strandline_http::client::{Client, Received, SubscribeRequest};
 
-use crate::input::filter_flags::QueryFlags;
+use crate::input::filter_flags::{QueryFlags, selects_all};
 use crate::input::server_flags::{ServerFlags, log_connection_failures, runtime};
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::terminal::print_json;
+use crate::output::trimmed::warn_of_trimmed;
 use crate::platform::ReaderWatch;
 use crate::signals;
 
@@ -47,8 +48,8 @@ pub(crate) struct Flags {
     ///
     /// If you missed more events than the server replays, you get a gap. With --fetch-missed, you get all of
     /// them that are still retained. If SEQ is before the acknowledged position, events are repeated in
-    /// this run. If that causes a gap, later runs get it too. 0 discards a waiting gap, and reports no dropped
-    /// events, except with --tag.
+    /// this run. If that causes a gap, later runs get it too. 0 discards a waiting gap, and reports dropped
+    /// events only with a filter: as a gap with --tag, and otherwise as a warning.
     #[arg(long, value_name = "SEQ")]
     after: Option<u64>,
     /// Fetch all missed events that are retained, however many they are
@@ -85,7 +86,18 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     runtime()?.block_on(print(flags.server.client()?, request, flags))
 }
 
+/// Warns if a filter is to search all events, but the server has dropped some. The subscriber reports any failure.
+async fn warn_if_partial(client: &Client, flags: &Flags) {
+    if flags.after == Some(0)
+        && !selects_all(&flags.query.query())
+        && let Ok(first @ 2..) = client.first_retained().await
+    {
+        warn_of_trimmed(client.address(), first.into());
+    }
+}
+
 async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Result<Outcome, Failure> {
+    warn_if_partial(&client, flags).await;
     let subscriber = client.subscribe(request.clone());
     let mut subscriber = if flags.fetch_missed { subscriber.fetch_missed() } else { subscriber };
     let mut last = None;

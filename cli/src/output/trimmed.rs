@@ -1,0 +1,48 @@
+//! Reports that a filter may show only a part of an entity, because the oldest events are gone.
+
+use std::fmt::Display;
+
+use strandline::ReadStep;
+use strandline_core::{EventFraming, Framing as _, Query, Seq, Timestamp};
+
+use crate::input::filter_flags::selects_all;
+use crate::input::source::Source;
+use crate::outcome::{Failure, Outcome, warn};
+
+/// Reports the dropped events for a command that searches all events, or all from a time on.
+///
+/// Only a tag certainly names an entity. Other filters are also usual on a bus that trims all the time, so they get
+/// the warning without the exit code.
+pub(crate) fn report_trimmed(
+    source: &Source,
+    query: &Query,
+    since: Option<Timestamp>,
+) -> Result<Outcome, Failure> {
+    if selects_all(query) {
+        return Ok(Outcome::Sound);
+    }
+    let mut reader = source.read::<EventFraming>(None, None)?;
+    let first = reader.next_seq();
+    if first <= EventFraming::FIRST_SEQ {
+        return Ok(Outcome::Sound);
+    }
+    if let Some(since) = since
+        && let ReadStep::Records(batch) = reader.next_batch()
+        && batch.records().next().is_some_and(|oldest| oldest.timestamp < since)
+    {
+        return Ok(Outcome::Sound);
+    }
+
+    warn_of_trimmed(source.name(), first);
+    let has_tags = query.as_filter().is_none();
+    // Otherwise, the journal may have been created with this first number.
+    let is_trimmed = source.manifest().is_some_and(|manifest| manifest.origin < first);
+    Ok(if has_tags && is_trimmed { Outcome::Problem } else { Outcome::Sound })
+}
+
+/// Warns that the events before `first` could not be searched.
+pub(crate) fn warn_of_trimmed(place: impl Display, first: Seq) {
+    warn(format_args!(
+        "{place}: the events before {first} are not retained, and any of them may have matched, so the output may be incomplete; look for the dropped events in an archive or an older backup"
+    ));
+}
