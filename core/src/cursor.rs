@@ -41,6 +41,9 @@ pub enum CursorStep<F: Framing> {
     },
 }
 
+/// The advice for a saved state whose position does not fit. That state may be all that is left of trimmed events.
+pub(crate) const KEEP_STATE: &str = "keep the saved state until you have built a new one from the first event. If old events were trimmed, that needs their archive: see docs/store-reference.md#a-stale-position";
+
 /// Why a cursor cannot read the next record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -100,7 +103,7 @@ pub enum ReadError {
     },
     /// A selection starts after an event that the journal does not have.
     #[error(
-        "the selection starts after event {after}, but the journal ends with {last}; discard the state that has this number, because it comes from another journal or from before a restore"
+        "the selection starts after event {after}, but the journal ends with {last}, so this number comes from another journal or from before a restore; {KEEP_STATE}"
     )]
     PastEnd {
         /// The event after which the selection starts.
@@ -113,7 +116,7 @@ pub enum ReadError {
     NotIndexed,
     /// A saved position belongs to another journal, or to events that a restore or a loss has replaced.
     #[error(
-        "the position {position} does not fit this journal: it is from before a restore or a loss, from a different journal, or from an event that was not durable; discard the saved state, and build it again from the start"
+        "the position {position} does not fit this journal: it is from before a restore or a loss, from a different journal, or from an event that was not durable; {KEEP_STATE}"
     )]
     OtherHistory {
         /// The saved position.

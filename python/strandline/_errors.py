@@ -32,7 +32,7 @@ class Closed(Error):
 
 
 class StalePosition(Error):
-    """The position is from another journal, or from before a restore. Discard what you have computed up to it."""
+    """The position is from another journal, or from before a restore. Keep its state until you have rebuilt it."""
 
 
 class MissingEvents(Error):

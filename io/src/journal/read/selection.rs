@@ -111,7 +111,7 @@ impl Journal<EventFraming> {
     ///
     /// # Errors
     /// Returns [`ReadError::OtherHistory`] or [`ReadError::PastEnd`] if the events up to the position are not those
-    /// that were read. Discard everything that was computed from them.
+    /// that were read. Keep what was computed from them until it is rebuilt, which trimmed events can prevent.
     pub fn resume(&self, position: Position) -> Result<Seq, ReadError> {
         self.shared().history.resume(position, self.durable_end().previous())
     }

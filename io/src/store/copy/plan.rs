@@ -65,7 +65,7 @@ impl CopyPlanner<'_> {
         };
         if ignores_request && name.as_str() != SUBSCRIPTIONS {
             self.notes.push(format!(
-                "the journal {name} is restored whole; if it has snapshots or positions of later events, build it again"
+                "the journal {name} is restored whole; if it has snapshots or positions of later events, build it again, but keep those that cover trimmed events"
             ));
         }
 

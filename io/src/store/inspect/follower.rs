@@ -76,7 +76,7 @@ pub enum FollowError {
     /// Records before the follower's position were rolled back, truncated or replaced, as by a restore.
     #[error(
         "the records before {next} are no longer those that were read, because the journal was rolled back, \
-         truncated or replaced; discard what was derived from them, and follow it again from an earlier record"
+         truncated or replaced; follow it again from an earlier record, and replace what was derived from them"
     )]
     #[non_exhaustive]
     Replaced {
