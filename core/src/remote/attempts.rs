@@ -95,7 +95,8 @@ impl From<ReadError> for Failure {
             }
             ReadError::OtherHistory { position } if is_cursor(position) => {
                 let message = format_args!(
-                    "the position {position} does not fit: it is from before a restore, or from another store; discard the saved state, and build it again from the start. If it is from a cluster, and this program has opened a directory, connect to a server instead"
+                    "the position {position} does not fit: it is from before a restore, or from another store; if it is from a cluster, and this program has opened a directory, connect to a server instead. Otherwise, {}",
+                    crate::cursor::KEEP_STATE
                 );
                 return Self::new(Cause::StalePosition, message);
             }

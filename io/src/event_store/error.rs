@@ -47,7 +47,7 @@ pub enum StoreError {
     /// The store was closed.
     #[error("the store is closed; open it again")]
     Closed,
-    /// A position is from another store, or from before a restore. Discard what you have computed up to it.
+    /// A position is from another store, or from before a restore. Keep its saved state until you have rebuilt it.
     #[error("{message}")]
     #[non_exhaustive]
     StalePosition { message: String },
