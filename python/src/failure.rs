@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use pyo3::prelude::*;
 use serde::{Deserialize, Serialize};
+use strandline::core::directory::{Fault, FaultKind, ManifestError};
 use strandline::core::{RecoveryError, Refusal};
 use strandline::{AppendError, DirectoryError, InspectError, OpenError, ReadError, Unmet};
 
@@ -70,6 +71,9 @@ impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Self {
         let kind = match error {
             OpenError::Name(_) => return Kind::ValueError.with(format!("name: {error}")),
+            OpenError::Incomplete(Fault { kind: FaultKind::Manifest(ManifestError::Version(_)), .. }) => {
+                Kind::StorageError
+            }
             OpenError::Incomplete(_) => Kind::MissingEvents,
             OpenError::Recovery { source: RecoveryError::Refused { ref refusal, .. }, .. } => {
                 Kind::of_refusal(refusal)

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use strandline::EventDraft;
 use strandline::bus::EventBus;
+use strandline::{EventDraft, EventStore, StoreError};
 
 use crate::program::{Place, Ran, files_of};
 
@@ -97,5 +97,27 @@ fn a_flipped_bit_of_the_version_is_corruption_that_a_salvage_corrects() {
         let salvaged = place.run("salvage", &["--to", new.journal.to_str().unwrap()]);
         assert_eq!((salvaged.code, &salvaged.json()[0]["corrected"]), (0, &1.into()), "{salvaged:?}");
         assert_eq!(new.run("cat", &["-o", "payload"]).succeeds().text(), "1\n2\n");
+    }
+}
+
+#[test]
+fn a_newer_manifest_is_neither_salvaged_nor_taken_for_a_loss() {
+    let place = Place::new();
+    place.record("1\n");
+    let path = place.path("event-journal.manifest");
+    let mut bytes = fs::read(&path).unwrap();
+    let checksum_at = bytes.len() / 2 - 4;
+    bytes[4] = 200;
+    let checksum = crc32c::crc32c(&bytes[..checksum_at]);
+    bytes[checksum_at..][..4].copy_from_slice(&checksum.to_le_bytes());
+    fs::write(path, bytes).unwrap();
+
+    let new = place.sibling("new");
+    place.run("salvage", &["--to", new.to_str().unwrap()]).fails(2, &["manifest", "version 200"]);
+    assert!(!new.exists());
+    assert!(matches!(EventStore::open(&place.journal), Err(StoreError::Storage { .. })));
+    for command in ["doctor", "accept-loss"] {
+        let ran = place.run(command, &[]);
+        assert!(ran.code != 0 && !ran.text().contains("strandline salvage"), "{ran:?}");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 
+use strandline_core::directory::{Fault, FaultKind, ManifestError};
 use strandline_core::remote::{Cause, Failure, InvalidRequest};
 use strandline_core::{DraftError, ReadError, RecoveryError, Refusal, Seq, Unmet};
 
@@ -151,6 +152,9 @@ impl StoreError {
             }
             OpenError::AlreadyOpen(_) => Self::Locked { message },
             OpenError::Directory(DirectoryError::Address { .. }) => Self::Invalid { message },
+            OpenError::Incomplete(Fault { kind: FaultKind::Manifest(ManifestError::Version(_)), .. }) => {
+                Self::Storage { message }
+            }
             OpenError::Incomplete(_) => Self::MissingEvents { message },
             OpenError::Recovery { source: RecoveryError::Refused { refusal, .. }, .. } => match refusal {
                 Refusal::Unreadable { .. } | Refusal::UnsupportedVersion { .. } => Self::Storage { message },

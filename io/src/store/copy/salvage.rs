@@ -5,7 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use strandline_core::copy::{Copied, Salvage, SalvageSummary, Switch, WholeBatches, salvage_order};
-use strandline_core::directory::{EVENTS, Fault, INPUT, Intent, Manifest, Missing, STATE, Survey};
+use strandline_core::directory::{
+    EVENTS, Fault, INPUT, Intent, Manifest, ManifestError, Missing, STATE, Survey,
+};
 use strandline_core::names::FileName;
 use strandline_core::session::Setup;
 use strandline_core::{
@@ -22,7 +24,7 @@ use crate::store::copy::error::BackupError;
 use crate::store::copy::membership::{Wanted, stage_membership};
 use crate::store::copy::stage::{copy_file, kept_files};
 use crate::store::files::listing::entries;
-use crate::store::files::manifest::manifest_of;
+use crate::store::files::manifest::{manifest_of, read_manifest};
 use crate::store::inspect::as_opened::as_opened;
 use crate::store::inspect::salvage::{JournalSalvage, SalvageFile, Salvaged};
 use crate::store::inspect::segment_reader::Target;
@@ -71,12 +73,15 @@ impl SalvageSource {
     /// Identifies the files of these journals.
     ///
     /// # Errors
-    /// Returns an [`InspectError`] if a journal does not exist, or a file cannot be opened.
+    /// Returns an [`InspectError`] if a journal does not exist, or a file cannot be opened or has a newer format.
     pub fn new(disk: Arc<dyn Disk>, mut names: Vec<JournalName>) -> Result<Self, InspectError> {
         names.sort();
         salvage_order(&mut names);
         let mut journals = Vec::new();
         for name in names {
+            if let Ok(Some(Err(ManifestError::Version(version)))) = read_manifest(&*disk, &name) {
+                return Err(InspectError::UnknownVersion { file: Manifest::file_name(&name), version });
+            }
             let mut files = match JournalSalvage::new(Arc::clone(&disk), &name) {
                 Err(InspectError::NoJournal(_)) if manifest_of(&*disk, &name).is_some() => {
                     JournalSalvage { disk: Arc::clone(&disk), kind: FramingKind::Event, files: Vec::new() }
