@@ -49,6 +49,7 @@ mod subscribers; // The commands `subscriptions`, `ack` and `compact`.
 mod tags; // Tags are printed, selected and copied.
 mod text; // The text of users stays text.
 mod times; // Times in flags and in imported lines.
+mod trimmed_store; // The warnings before and after a store loses its oldest events.
 #[cfg(target_os = "linux")]
 mod troubleshooting; // The messages and repairs of `docs/troubleshooting.md`.
 mod upper_case; // Files whose names are in upper case.

@@ -14,6 +14,7 @@ const SETUP: &str = r#"
     large() { printf '"%01000d"\n' $(seq 3000) > large.jsonl; }
     grow() { large && strandline record orders large.jsonl; }
     serve() { exec 3< <(strandline serve orders --listen $address); read -r <&3; }
+    load() { printf '{"at":1700000000,"n":"%01100000d"}\n' "$1" | strandline import --time-field at "${@:2}"; }
     my-producer() {
         echo 1
         until [ "$(strandline cat orders --durable | wc -l)" = 101 ]; do sleep 0.05; done
@@ -41,6 +42,11 @@ const FAULTS: &[(&str, &[&str])] = &[
     ("If a program stops with a disk error", &[":"]),
     ("If a subscriber gets a gap", &["add 1000 && serve", "kill $! && { wait $! || true; }"]),
     ("If a manifest is corrupt", &["echo other bytes > orders/event-journal.manifest", ":"]),
+    (
+        "If an index is wrong",
+        &["cp -a orders other && load 1 orders && load 3 orders --verify quick \
+           && load 2 other && load 3 other && cp -a other/. orders"],
+    ),
     ("If a check reports a torn write", &["printf 'half a record' >> $oldest", ":"]),
     ("If the disk is full", &["grow && ulimit -S -f 4000", "ulimit -S -f hard"]),
     ("If `compact` drops nothing", &["grow && ulimit -S -f 2"]),

@@ -7,7 +7,7 @@ use strandline::{Config, Directory, EventJournal, EventStore, OwnedDraft, Query,
 
 use crate::program::{NO_IDLE_MARK, Place};
 
-const INDEX: &str = "event-journal-00000000000000000001.index";
+const INDEX: &str = "event-journal-00000000000000000001.seg.index";
 
 /// What follows the indexed events.
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +83,7 @@ fn each_writer_that_verifies_all_events_removes_a_wrong_index() {
     let writers: [fn(&Place); 3] = [
         |place| EventJournal::open(&place.journal).unwrap().close().unwrap(),
         |place| EventBus::open(&place.journal).unwrap().close().unwrap(),
-        |place| assert!(place.feed("record", &[], b"1\n").err.contains(INDEX)),
+        |place| place.record("1\n"),
     ];
     for later in [Later::Nothing, Later::Event, Later::Segment] {
         for (number, write) in writers.iter().enumerate() {
