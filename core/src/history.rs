@@ -137,6 +137,12 @@ impl History {
         self.branches.get(1).is_some_and(|(_, at)| *at == Seq::ZERO)
     }
 
+    /// Whether two journals have a common past, but are different stores now.
+    pub(crate) fn is_separate_from(&self, other: &Self) -> bool {
+        let is_either_separated = self.is_separated() || other.is_separated();
+        is_either_separated && self.first() != other.first() && self.shared_with(other).is_some()
+    }
+
     /// The history to which new records belong.
     #[must_use]
     pub fn current(&self) -> Option<HistoryId> {

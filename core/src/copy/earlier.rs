@@ -104,6 +104,9 @@ impl CopyPlan {
         if end > self.parts.end || earlier.files.iter().any(|file| file.has_different) {
             return Err(Conflict::OtherHistory);
         }
+        if earlier.manifest.as_ref().is_some_and(|old| old.history.is_separate_from(&self.manifest.history)) {
+            return Err(Conflict::OtherHistory);
+        }
         if !earlier.has_same_path && earlier.manifest.as_ref().is_some_and(|old| old.copied_from.is_none()) {
             return Err(Conflict::InUse);
         }

@@ -2,13 +2,10 @@
 
 use std::sync::Arc;
 
-use strandline_core::cluster::Membership;
-use strandline_core::{Framing, Seq};
+use strandline_core::Framing;
 
 use crate::journal::Journal;
 use crate::journal::shared::Shared;
-use crate::store::files::membership::check_no_node;
-use crate::sync::Locked as _;
 
 /// Makes a journal refuse local writes until it is dropped. It does not keep the journal open.
 #[doc(hidden)]
@@ -38,32 +35,5 @@ impl<F: Framing> Journal<F> {
         // A rollback ends the pending appends too, and a poisoned journal stops the node at its first record.
         let _ = self.flush();
         NodeGuard(Arc::clone(self.shared()))
-    }
-
-    /// Refuses local writes if the directory belongs to a cluster. Every way of opening a journal calls this.
-    pub(super) fn reserve_for_cluster(&self) {
-        // Each node writes the setup of its session itself, as record 0.
-        if !Membership::covers(&self.handle.name) || self.durable_end() == Seq::ZERO {
-            return;
-        }
-        let shared = self.shared();
-        let Err(refusal) = check_no_node(&**shared.performer.disk()) else { return };
-        if let Ok(core) = shared.lock().core() {
-            core.attach_node();
-        }
-        *shared.node_refusal.locked() = Some(refusal);
-    }
-
-    /// Returns the reason why [`reserve_for_cluster`](Self::reserve_for_cluster) has reserved the journal.
-    pub(crate) fn node_refusal(&self) -> Option<String> {
-        self.shared().node_refusal.locked().clone()
-    }
-}
-
-/// Ends the refusal with which a journal has opened, because the caller has since left its cluster.
-pub fn lift_node_refusal<F: Framing>(journal: &Journal<F>) {
-    let refusal = journal.shared().node_refusal.locked().take();
-    if refusal.is_some() {
-        drop(NodeGuard(Arc::clone(journal.shared())));
     }
 }
