@@ -19,8 +19,8 @@ pub struct Binding(pub Arc<Mutex<remote::Binding>>);
 #[pymethods]
 impl Binding {
     #[new]
-    fn new(store_id: Option<&str>) -> Result<Self, Failure> {
-        let mut binding = remote::Binding::default();
+    fn new(addresses: usize, store_id: Option<&str>) -> Result<Self, Failure> {
+        let mut binding = remote::Binding::new(addresses);
         if let Some(text) = store_id {
             binding.expect(parse(text)?).map_err(|refusal| Kind::Refused.with(refusal.message))?;
         }

@@ -79,7 +79,7 @@ impl Exchange {
             turn: turn.map(CallId),
             is_fresh,
             wait_ms,
-            store: locked(&binding).member(count),
+            store: locked(&binding).member(),
         };
         request.check().map_err(|error| Kind::ValueError.with(format!("query: {error}")))?;
         let attempts = Attempts::new(&request, Nodes { count, preferred }, timeout_ms, Monotonic::default());

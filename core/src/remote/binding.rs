@@ -6,7 +6,7 @@
 //! | from | to | result |
 //! |---|---|---|
 //! | anywhere | another store, or a history that the handle has left | refusal |
-//! | a single server | a server or a cluster with its history, and with the last event that the handle has seen | move |
+//! | a single server | a server or a cluster with its history, and with the last event that the handle has seen | move, with a warning if another address may lead to a copy |
 //! | a single server | any other server or cluster of the store | move with a warning |
 //! | a cluster | a later log of that cluster | move with a warning |
 //! | a cluster | one of its directories that runs alone, or back, if the last event is there | move with a warning |
@@ -31,6 +31,9 @@ pub struct Binding {
     left: Vec<Left>,
     /// The member `store` of the answers, which is all that a release without identities states.
     member: StoreId,
+    /// Whether such a release has answered for another store.
+    has_met_stranger: bool,
+    has_several_addresses: bool,
 }
 
 /// A mark by which a handle recognises what it has left.
@@ -91,6 +94,12 @@ pub fn check_store(expected: HistoryId, found: Option<HistoryId>) -> Result<(), 
 }
 
 impl Binding {
+    /// Creates the binding of a handle with this many addresses.
+    #[must_use]
+    pub fn new(addresses: usize) -> Self {
+        Self { has_several_addresses: addresses > 1, ..Self::default() }
+    }
+
     /// Lets only this store answer.
     ///
     /// # Errors
@@ -119,11 +128,14 @@ impl Binding {
     }
 
     /// Returns the member `store` of the next request. A former node refuses all of its values, so a handle with one
-    /// address sends it only if nothing else names its cluster.
+    /// address sends it only if nothing else protects it.
     #[must_use]
-    pub fn member(&self, addresses: usize) -> Option<StoreId> {
+    pub fn member(&self) -> Option<StoreId> {
+        if self.has_met_stranger && self.member != StoreId::Cluster {
+            return self.store.map(StoreId::Directory);
+        }
         let has_unnamed_cluster = self.member == StoreId::Cluster && self.current.is_none();
-        (addresses > 1 || has_unnamed_cluster).then_some(self.member)
+        (self.has_several_addresses || self.has_met_stranger || has_unnamed_cluster).then_some(self.member)
     }
 
     /// Takes the reply to an attempt that had the header `sent`.
@@ -131,7 +143,7 @@ impl Binding {
         let failure = match reply.answer {
             Ok(answer) => {
                 let stated = reply.statement.map(|statement| statement.identity);
-                return self.hear_answer(sent, stated, answer);
+                return self.hear_answer(stated, answer);
             }
             Err(failure) => failure,
         };
@@ -147,17 +159,13 @@ impl Binding {
         }
     }
 
-    fn hear_answer(
-        &mut self,
-        sent: Option<&Expectation>,
-        stated: Option<StoreIdentity>,
-        answer: Answer,
-    ) -> Heard {
+    fn hear_answer(&mut self, stated: Option<StoreIdentity>, answer: Answer) -> Heard {
         let checked = match stated {
-            Some(identity) => self.check_stated(sent, identity),
+            Some(identity) => self.check_stated(identity),
             None => self.check_unstated(answer.store),
         };
         if let Err(failure) = checked {
+            self.has_met_stranger |= stated.is_none();
             return Heard::Failure(Failure { may_take_effect: answer.stored.is_some(), ..failure });
         }
 
@@ -166,22 +174,17 @@ impl Binding {
             self.member = answer.store;
         }
         let is_newest = answer.cursor.seq() > self.seen.map_or(Seq::ZERO, Position::seq);
-        if is_newest && stated.is_some() && stated == self.current {
+        if is_newest && stated.is_some() {
             self.seen = Some(answer.cursor);
         }
         Heard::Answer(answer)
     }
 
     /// Checks a server that has executed a request. The first one becomes the current one.
-    fn check_stated(&mut self, sent: Option<&Expectation>, stated: StoreIdentity) -> Result<(), Failure> {
+    fn check_stated(&mut self, stated: StoreIdentity) -> Result<(), Failure> {
         check_store(*self.store.get_or_insert(stated.store), Some(stated.store))?;
-        let current = *self.current.get_or_insert(stated);
-        let expected = match sent {
-            Some(Expectation::Exactly { identity, .. }) => *identity,
-            // Another request of the handle may have had its answer first.
-            _ => current,
-        };
-        if stated == expected {
+        // The handle may have moved since it sent the request. A repetition shows whether its events are there too.
+        if stated == *self.current.get_or_insert(stated) {
             return Ok(());
         }
         let message = "another server of the store has answered than before; if this lasts, let your proxy pass the header `Strandline-Store`";
@@ -219,7 +222,9 @@ impl Binding {
         }
 
         let lost = self.seen.filter(|seen| statement.lacks.contains(seen));
-        let change = describe_move(old, new, lost)?;
+        let may_be_copy = self.has_several_addresses && new.host == StoreHost::Single;
+        let doubt = may_be_copy.then_some("has restarted, or has a copy at another of these addresses");
+        let change = describe_move(old, new, lost)?.or(doubt);
         self.leave(old, new, lost);
         let loss = lost.map(|lost| format!(", and lacks event {}, which this handle has seen", lost.seq()));
         let loss = loss.unwrap_or_default();
@@ -258,8 +263,7 @@ const LEFT: &str = "this server has a history of the store that this handle has 
 const NO_NODE: &str =
     "this server is not a node of the cluster that this handle has used; start it with `--servers`";
 const OTHER_CLUSTER: &str = "this node belongs to another cluster than the one that this handle has used; check its `--cluster` and `--servers`";
-const LACKS_LONE_EVENTS: &str =
-    "this cluster lacks events that one of its nodes has stored alone; start that node with `--servers`";
+const LACKS_LONE_EVENTS: &str = "this cluster lacks events that one of its nodes has stored alone; start that node with `--servers`, or rescue its events";
 
 fn refusal(why: &str) -> Failure {
     Failure::new(Cause::Refused, format_args!("{why}. To continue here on purpose, open the store again"))

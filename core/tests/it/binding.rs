@@ -134,9 +134,11 @@ fn a_late_reply_of_an_ended_process_does_not_lead_the_handle_back() {
     running.ask(&mut binding);
 
     binding.hear(sent.as_ref(), ended.reply(sent.as_ref()));
-    assert!(matches!(binding.hear(sent.as_ref(), first.reply(sent.as_ref())), Heard::Answer(_)));
-    let Heard::Failure(unchecked) = binding.hear(None, ended.reply(None)) else { panic!("it is believed") };
-    assert!(unchecked.may_take_effect);
+    // The running server may be a copy that lacks the events of a late answer.
+    for (sent, server) in [(sent.as_ref(), first), (None, ended)] {
+        let Heard::Failure(late) = binding.hear(sent, server.reply(sent)) else { panic!("it is believed") };
+        assert_eq!((late.cause, late.may_take_effect), (Cause::Temporary, true));
+    }
     assert_eq!(binding.current(), Some(running.identity));
 }
 
@@ -148,10 +150,11 @@ fn a_handle_keeps_its_identity_when_an_earlier_release_answers() {
     };
     let mut binding = Binding::default();
     assert!(is_accepted(&mut binding, StoreId::Directory(id(1))));
+    assert_eq!(binding.member(), None);
     assert!(!is_accepted(&mut binding, StoreId::Directory(id(2))));
-    assert_eq!([binding.member(1), binding.member(2)], [None, Some(StoreId::Directory(id(1)))]);
+    assert_eq!(binding.member(), Some(StoreId::Directory(id(1))));
     assert!(is_accepted(&mut binding, StoreId::Cluster));
-    assert_eq!(binding.member(1), Some(StoreId::Cluster));
+    assert_eq!(binding.member(), Some(StoreId::Cluster));
 
     server(Node(7), 1, 10, &[5]).ask(&mut binding);
     assert!(is_accepted(&mut binding, StoreId::Cluster));

@@ -128,7 +128,10 @@ impl<S: Backend> StoreService<S> {
             confirmed.map_err(|error| Failure::new(Cause::Temporary, error))?;
         }
         let served = reads.served_store();
-        let Some(identity) = served.identity.filter(|_| !served.meets(unmet)) else { return Ok(served) };
+        let identity = match served.identity {
+            Some(identity) if !served.meets(unmet) => identity,
+            _ => return Ok(served),
+        };
 
         let mut statement = Statement::from(identity);
         for &cursor in unmet.cursors() {

@@ -77,7 +77,7 @@ class Client:
         self._addresses = addresses
         self._timeout = timeout
         self._preferred = 0
-        self.binding = Binding(store_id)
+        self.binding = Binding(len(addresses), store_id)
         self._is_failing = False
         self._process = os.getpid()
         self._idle: list[list[Connection]] = [[] for _ in addresses]

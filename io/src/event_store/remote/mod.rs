@@ -91,6 +91,7 @@ impl Unanswered {
 
 /// Returns a store that sends its requests over a link. `first_id` must be random, because it names the requests.
 pub fn store_on(link: impl Link, timeout: Duration, first_id: u128) -> EventStore {
+    let binding = Binding::new(link.nodes().count);
     let remote = Remote {
         link: Arc::new(link),
         timeout_ms: millis(timeout),
@@ -100,7 +101,7 @@ pub fn store_on(link: impl Link, timeout: Duration, first_id: u128) -> EventStor
         next_number: AtomicU64::new(0),
         turns: SharedTurns::default(),
         cursor: Mutex::new(None),
-        binding: Mutex::new(Binding::default()),
+        binding: Mutex::new(binding),
         is_failing: AtomicBool::new(false),
         is_closed: AtomicBool::new(false),
         feeds: Mutex::new(BTreeMap::new()),
@@ -214,7 +215,7 @@ impl Remote {
         // A close must be able to end the wait of a feed.
         let may_block = waits == Waits::AsThread && request.wait_ms == 0;
         let nodes = self.link.nodes();
-        let store = self.binding.locked().member(nodes.count);
+        let store = self.binding.locked().member();
         let request = Arc::new(Request { store, ..request });
 
         let began = self.link.now();

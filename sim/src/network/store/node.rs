@@ -55,7 +55,7 @@ impl Node {
         let backend = SimBackend::new(machine, disk, Arc::new(self.ledger.clone()), salt);
         let copy = Arc::clone(&backend.inner);
         // Some nodes run a release without identities.
-        copy.lock().identity = (salt % 4 > 0).then(cluster_identity).flatten();
+        copy.lock().identity = if salt.is_multiple_of(4) { None } else { cluster_identity() };
         let server =
             Server::on(SimBackend { node: Some(self.clone()), ..backend }, ServerSettings::default()).await?;
         tokio::spawn(async move {

@@ -55,6 +55,8 @@ struct Operator {
     ledger: SharedLedger,
     warnings: Warnings,
     address: Address,
+    /// How often each handle lists that address.
+    addresses: usize,
     /// The server that the handle has used last.
     home: Site,
     /// The files of the last single server, before its last event.
@@ -73,8 +75,10 @@ pub(super) fn run(scenario: &Scenario, ledger: SharedLedger) -> Result<(), Strin
         let mut choice = ChaCha8Rng::seed_from_u64(seed);
         let home = Site::start(SimDisk::new(512), Role::Single, limits, choice.random()).await?;
         let address = Address::of(&home);
+        let addresses = choice.random_range(1..3);
         let older = home.files();
-        let operator = Operator { choice, limits, ledger, warnings, address, home, older, left: Vec::new() };
+        let operator =
+            Operator { choice, limits, ledger, warnings, address, addresses, home, older, left: Vec::new() };
         Ok(operator.run().await?)
     });
     sim.run().map_err(|error| format!("R7: {error}"))
@@ -94,7 +98,7 @@ impl Operator {
             self.address.lead_to(&site);
             self.check(&handle, &site, expected).await.map_err(|why| format!("after {change:?}, {why}"))?;
 
-            if expected == Expected::Warning {
+            if expected == Expected::Warning && !matches!(change, Change::Restart) {
                 self.left.push(self.home.clone());
             }
             if expected != Expected::Refusal {
@@ -113,7 +117,7 @@ impl Operator {
     }
 
     fn connect(&mut self) -> EventStore {
-        let addresses = vec![self.address.clone(); self.choice.random_range(1..3)];
+        let addresses = vec![self.address.clone(); self.addresses];
         let client = Client::on_nodes(addresses, "localhost").with_seed(self.choice.random());
         client.store_on_this_runtime(Duration::from_secs(20), self.choice.random())
     }
@@ -136,6 +140,10 @@ impl Operator {
         let same = SimDisk::from_state(self.home.files());
         let of_copy = if self.home.is_node() { Expected::Refusal } else { Expected::Warning };
         let (disk, role, expected) = match change {
+            // A handle with several addresses cannot tell this from a copy at another one.
+            Change::Restart if self.addresses > 1 && !self.home.is_node() => {
+                (same, Role::Single, Expected::Warning)
+            }
             Change::Restart => (same, self.home.role(), Expected::Silence),
             Change::Empty => (SimDisk::new(512), Role::Single, Expected::Refusal),
             Change::Restored => (restored(older)?, Role::Single, of_copy),
