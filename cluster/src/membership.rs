@@ -35,7 +35,15 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         let is_empty = matches!(last, Some(Ok(Seq::ZERO)));
         if self.network.address().is_none_or(|joined| stored.is_left_for(&joined, is_empty)) {
             let warning = stored.leave(running_nodes(&stored.address), end).map_err(refused)?;
-            tracing::warn!("{warning}");
+            match self.network.address() {
+                Some(joined) => tracing::warn!(
+                    "the directory moves from the cluster `{}` to `{}` at {}, with the numbers before {end}; no node may use the old stream any longer",
+                    stored.address.name.escape_debug(),
+                    joined.name.escape_debug(),
+                    joined.servers.join(",")
+                ),
+                None => tracing::warn!("{warning}"),
+            }
             return write_membership(disk, &stored).map_err(refused);
         }
 

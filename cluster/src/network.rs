@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use strandline_core::HistoryId;
-use strandline_core::cluster::{ClusterAddress, LogLabel, LogUnavailable};
+use strandline_core::cluster::{ClusterAddress, LogLabel, LogUnavailable, OtherLog};
 use strandline_core::remote::StoreIdentity;
 
 /// Sends messages to all other nodes. Messages may get lost, or arrive late or twice.
@@ -38,8 +38,8 @@ pub trait Labels: Sync {
     /// Stores the identity of this cluster's log.
     fn write(&self, identity: StoreIdentity) -> BoxFuture<'_, Result<(), LogUnavailable>>;
 
-    /// Returns the other clusters whose logs are known to have this store.
-    fn others_with(&self, store: HistoryId) -> BoxFuture<'_, Vec<ClusterAddress>>;
+    /// Returns the other logs that are known to have this store.
+    fn others_with(&self, store: HistoryId) -> BoxFuture<'_, Vec<OtherLog>>;
 }
 
 /// Receives the messages of a [`Network`].

@@ -105,6 +105,11 @@ impl From<ReadError> for Failure {
 impl From<AppendError> for Failure {
     fn from(error: AppendError) -> Self {
         let kind = match error {
+            AppendError::Draft(strandline::DraftError::LocalWrite) => {
+                return Kind::Locked.with(
+                    "the cluster of this directory runs again, so nothing was appended; connect to its nodes, or stop them and open the directory again",
+                );
+            }
             AppendError::Draft(_) => return Kind::ValueError.with(format!("events: {error}")),
             AppendError::Unreadable(error) => return error.into(),
             AppendError::Conflict { .. } => Kind::Conflict,

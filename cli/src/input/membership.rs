@@ -1,22 +1,16 @@
 //! Lets a command write to the directory of a node, or to its copy, only while the cluster does not run.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
 
 #[cfg(not(feature = "nats"))]
 use strandline::tools::connected_nodes as running_nodes;
-use strandline::tools::{connected_nodes, lift_node_refusal, read_membership, write_membership};
-use strandline::{Directory, Disk, EventJournal, Seq};
+use strandline::tools::{lift_node_refusal, read_membership, write_membership};
+use strandline::{Directory, EventJournal, Seq};
 #[cfg(feature = "nats")]
 use strandline_cluster::running_nodes;
 use strandline_core::cluster::Membership;
-use tokio::sync::oneshot;
 
 use crate::outcome::{Failure, warn};
-
-/// The time between two questions whether the cluster has returned.
-const WATCH_EVERY: Duration = Duration::from_millis(500);
 
 /// A directory that has left its cluster for one command. If that command stores no event, the directory belongs to its
 /// node again when this is dropped.
@@ -65,23 +59,7 @@ pub(crate) fn leave_cluster(
     Ok(Departure { directory: directory.clone(), journal: journal.clone(), end, earlier })
 }
 
-/// Waits until the cluster of a directory runs again, and returns the refusal. Returns `None` if it has no cluster.
-pub(crate) async fn cluster_returns(disk: &Arc<dyn Disk>) -> Option<String> {
-    read_membership(&**disk).ok()??;
-    let disk = Arc::clone(disk);
-    let (sender, refusal) = oneshot::channel();
-    // Not a thread of the runtime, because the program must not wait for a silent monitor when it ends.
-    std::thread::spawn(move || {
-        while !sender.is_closed() {
-            std::thread::sleep(WATCH_EVERY);
-            // The operator can delete the file while the server runs.
-            let Ok(Some(stored)) = read_membership(&*disk) else { continue };
-            let running = connected_nodes(&stored.address).unwrap_or_default();
-            if let Err(why) = stored.check_stopped(&running) {
-                let _ = sender.send(why);
-                return;
-            }
-        }
-    });
-    refusal.await.ok()
+/// Refuses a directory while nodes of its cluster are seen running.
+pub(crate) fn check_stopped(membership: &Membership) -> Result<(), String> {
+    membership.check_stopped(&running_nodes(&membership.address).unwrap_or_default())
 }

@@ -238,7 +238,7 @@ fn a_subscriber_that_comes_from_a_lone_node_gets_the_events_of_the_cluster() {
     site.publish(&a, "1");
     assert_eq!(site.receive(&a, "--durable billing --after 0 --limit 1"), "1");
     drop(a);
-    // With this file, the server would end when the cluster returns.
+    // With this file, the server would refuse events when the cluster returns.
     fs::remove_file(site.root.path().join("a/cluster-membership")).unwrap();
     let (alone, b) = (site.serve("a", "").unwrap(), site.join("b"));
     for (node, id) in [(&alone, "x"), (&b, "2"), (&b, "3")] {

@@ -1,15 +1,13 @@
 //! Gives a node the identity of the log that it joins. [`Applicant`] decides whether it may.
 
 use strandline::bus::EventBus;
-use strandline::tools::{connected_nodes, history_of, read_membership, state_identity, write_membership};
-use strandline_core::HistoryId;
-use strandline_core::cluster::{Applicant, Joining, Membership, PositionError};
+use strandline::tools::{history_of, read_membership, state_identity, write_membership};
+use strandline_core::cluster::{Applicant, JoinError, Joining, Membership, Past, PositionError};
 use strandline_core::remote::StoreIdentity;
-use tokio::task::spawn_blocking;
 
 use crate::error::ClusterOpenError;
 use crate::membership::refused;
-use crate::network::{Labels, Network};
+use crate::network::Network;
 
 /// Checks that a bus may join a log. Returns the identity of the log, if its servers can keep one.
 pub(super) async fn admit(
@@ -19,44 +17,63 @@ pub(super) async fn admit(
 ) -> Result<Option<StoreIdentity>, ClusterOpenError> {
     let Some(labels) = network.labels() else { return Ok(None) };
     let label = labels.read().await.map_err(PositionError::from)?;
-    let stored = read_membership(&**bus.disk()).map_err(refused)?;
-    let lineage = stored.as_ref().map(|stored| stored.lineage).unwrap_or_default();
-    let applicant = Applicant { lineage, history: history_of(bus), end: bus.events().durable_end() };
+    let applicant = applicant_of(bus)?;
     let identity = applicant.admit(joining, label).map_err(refused)?;
 
-    if label.identity != Some(identity)
-        && let Err(error) = labels.write(identity).await
-    {
-        tracing::warn!(
-            "the id of the store cannot be kept with its stream: {}; check the permissions",
-            error.0
-        );
+    if label.identity != Some(identity) {
+        // A node that has missed a move creates its deleted stream again. That stream must not count as the newest one.
+        let claimed = identity_under_this_name(network, bus).unwrap_or(identity);
+        for other in labels.others_with(identity.store).await {
+            applicant.check_other(claimed, &other).map_err(refused)?;
+        }
+        if let Err(error) = labels.write(identity).await {
+            tracing::warn!(
+                "the id of the store cannot be kept with its stream: {}; check the permissions",
+                error.0
+            );
+        }
     }
     // The label comes first, so that of two clusters that start at once, at least one sees the other.
-    if let Err(refusal) = check_only_cluster(labels, identity.store).await {
-        let is_older_backup = stored.is_none() && bus.served_store().was_node;
-        if !is_older_backup {
-            return Err(refusal);
+    for other in labels.others_with(identity.store).await {
+        if let Some(warning) = applicant.check_other(identity, &other).map_err(refused)? {
+            tracing::warn!("{warning}");
         }
-        tracing::warn!("{refusal}");
     }
-    if stored.is_none()
-        && let Some(doubt) = applicant.doubt(joining, identity)
-    {
+    if let Some(doubt) = applicant.doubt(joining, identity) {
         tracing::warn!("{doubt}");
     }
     Ok(Some(identity))
 }
 
-/// Refuses a store that already runs under another name on the same servers.
-async fn check_only_cluster(labels: &dyn Labels, store: HistoryId) -> Result<(), ClusterOpenError> {
-    for address in labels.others_with(store).await {
-        let other = Membership::new(address);
-        let check = move || other.check_stopped(&connected_nodes(&other.address).unwrap_or_default());
-        let checked = spawn_blocking(check).await.map_err(|_| ClusterOpenError::Closed)?;
-        checked.map_err(refused)?;
+/// Returns the error of a bus that does not fit its log. The advice for other events would mix two stores.
+pub(super) async fn explain(network: &impl Network, bus: &EventBus, error: JoinError) -> ClusterOpenError {
+    if matches!(error, JoinError::Differs(_))
+        && let Some(labels) = network.labels()
+        && let Ok(label) = labels.read().await
+        && let Some(identity) = label.identity
+        && let Ok(applicant) = applicant_of(bus)
+        && let Err(why) = applicant.check_store(identity.store)
+    {
+        return refused(why);
     }
-    Ok(())
+    error.into()
+}
+
+/// Returns the identity that the directory has stored, unless its cluster had another name then.
+fn identity_under_this_name(network: &impl Network, bus: &EventBus) -> Option<StoreIdentity> {
+    let stored = read_membership(&**bus.disk()).ok()??;
+    if stored.address.name == network.address()?.name { stored.lineage.identity } else { None }
+}
+
+fn applicant_of(bus: &EventBus) -> Result<Applicant<'_>, ClusterOpenError> {
+    let stored = read_membership(&**bus.disk()).map_err(refused)?;
+    let past = match stored {
+        Some(_) => Past::Member,
+        None if bus.served_store().was_node => Past::UnknownCluster,
+        None => Past::Single,
+    };
+    let lineage = stored.map(|stored| stored.lineage).unwrap_or_default();
+    Ok(Applicant { lineage, history: history_of(bus), end: bus.events().durable_end(), past })
 }
 
 /// Stores the cluster and its identity in the directory, and lets the servers of the bus state that identity.

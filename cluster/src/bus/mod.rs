@@ -440,7 +440,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             node.join(&mut link).await?;
             Ok((node, link))
         });
-        let was_node = bus.with_core(|core, _| core.log_place().is_some());
+        let was_node = bus.served_store().was_node;
         let joined = joined.ok_or(ClusterOpenError::Closed)?;
         let (node, link) = joined.inspect_err(|error| self.note_refusal(&**bus.disk(), was_node, error))?;
         bus.ignore_history();

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::Stop;
-use super::identity::{admit, adopt};
+use super::identity::{admit, adopt, explain};
 use super::own::LocalBus;
 use super::recorder::Work;
 use super::requests::{Request, Requests};
@@ -94,7 +94,10 @@ impl Node {
         let bus = &self.bus.clone();
         let network = &link.network.clone();
         let find = |first| async move {
-            let joining = join_bus(log, &LocalBus(bus), first).await?;
+            let joining = match join_bus(log, &LocalBus(bus), first).await {
+                Ok(joining) => joining,
+                Err(error) => return Err(explain(network, bus, error).await),
+            };
             let identity = admit(network, bus, &joining).await?;
             Ok((joining, identity))
         };

@@ -1,13 +1,14 @@
 //! Keeps the identity of a store in the metadata of its stream, where no trim removes it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 use strandline_core::HistoryId;
-use strandline_core::cluster::{ClusterAddress, LogLabel, LogUnavailable};
+use strandline_core::cluster::{ClusterAddress, LogLabel, LogUnavailable, OtherLog};
 use strandline_core::remote::StoreIdentity;
 
+use super::presence::ask_monitors;
 use super::{NatsNetwork, monitor};
 use crate::network::Labels;
 
@@ -29,21 +30,25 @@ impl Labels for NatsNetwork {
         })
     }
 
-    fn others_with(&self, store: HistoryId) -> BoxFuture<'_, Vec<ClusterAddress>> {
+    fn others_with(&self, store: HistoryId) -> BoxFuture<'_, Vec<OtherLog>> {
         Box::pin(async move {
             let reports = monitor::get_all(&self.address.monitors, "/jsz?streams=true&config=true").await;
             let accounts = reports.iter().flat_map(|report| items(&report["account_details"]));
             let streams = accounts.flat_map(|account| items(&account["stream_detail"]));
-            let of_store = streams.filter(|stream| store_of(stream) == Some(store));
-            let mut names: BTreeSet<_> = of_store.filter_map(|stream| stream["name"].as_str()).collect();
-            names.remove(self.address.name.as_str());
+            let mut others = BTreeMap::new();
+            for log in streams.filter_map(log_of).filter(|log| log.identity.store == store) {
+                // Each server reports its own copy of a stream, which can be behind.
+                let is_used = log.is_used;
+                others.entry(log.name.clone()).or_insert(log).is_used |= is_used;
+            }
+            others.remove(&self.address.name);
 
-            let address_of = |name: &str| {
-                let mut other = ClusterAddress::clone(&self.address);
-                other.name = name.into();
-                other
-            };
-            names.into_iter().map(address_of).collect()
+            let mut address = ClusterAddress::clone(&self.address);
+            for other in others.values_mut() {
+                address.name.clone_from(&other.name);
+                other.running = ask_monitors(&address).await.unwrap_or_default();
+            }
+            others.into_values().collect()
         })
     }
 }
@@ -52,7 +57,11 @@ fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn store_of(stream: &Value) -> Option<HistoryId> {
-    let identity: StoreIdentity = stream["config"]["metadata"][KEY].as_str()?.parse().ok()?;
-    Some(identity.store)
+fn log_of(stream: &Value) -> Option<OtherLog> {
+    Some(OtherLog {
+        name: stream["name"].as_str()?.into(),
+        identity: stream["config"]["metadata"][KEY].as_str()?.parse().ok()?,
+        is_used: stream["state"]["last_seq"].as_u64()? > 1,
+        running: Vec::new(),
+    })
 }

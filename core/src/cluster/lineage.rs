@@ -3,8 +3,10 @@
 //! The first record of a log states the identity of its store, so all nodes agree on it. Each node stores it in its
 //! membership, from which it reaches backups and the next log.
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::hash::Hasher as _;
 
 use bytes::{BufMut as _, BytesMut};
@@ -108,6 +110,19 @@ impl LogLabel {
     }
 }
 
+/// Another log of the same store, on the same servers.
+#[derive(Clone, Debug)]
+pub struct OtherLog {
+    /// The name of its cluster.
+    pub name: String,
+    /// The identity in its label.
+    pub identity: StoreIdentity,
+    /// Whether it has more than its first record. A start that was refused leaves no more.
+    pub is_used: bool,
+    /// Its connected nodes.
+    pub running: Vec<Box<str>>,
+}
+
 /// The directory of a bus that wants to join a log.
 #[derive(Clone, Copy, Debug)]
 pub struct Applicant<'a> {
@@ -117,6 +132,19 @@ pub struct Applicant<'a> {
     pub history: &'a History,
     /// The end of its events.
     pub end: Seq,
+    /// What the directory shows of an earlier cluster.
+    pub past: Past,
+}
+
+/// The relation of a directory to its last cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Past {
+    /// It has never had one.
+    Single,
+    /// It has a membership.
+    Member,
+    /// It comes from a node, but has no membership, like the backups of earlier releases.
+    UnknownCluster,
 }
 
 impl Applicant<'_> {
@@ -132,17 +160,47 @@ impl Applicant<'_> {
         Ok(identity)
     }
 
-    /// Returns a warning for a directory without a membership, which cannot show what its operator has intended.
+    /// Lets a store run in only one log. Returns a warning if the other one is no proof of a mistake.
+    ///
+    /// # Errors
+    /// Returns the refusal if the other log has replaced this one, or if it runs while the directory is new here.
+    pub fn check_other(&self, identity: StoreIdentity, other: &OtherLog) -> Result<Option<String>, String> {
+        let name = other.name.escape_debug();
+        if other.identity.host == identity.host && other.identity.run > identity.run {
+            let message = format!(
+                "the store has moved to the cluster `{name}`, by a restore or a new name; give this node a copy of one of its nodes, and `--cluster {name}`. If that move was a mistake, stop those nodes, save their new events, and delete the stream `{name}`"
+            );
+            return if other.is_used || !other.running.is_empty() { Err(message) } else { Ok(Some(message)) };
+        }
+        // A refused node is connected during each of its attempts, and must not keep the members out.
+        if other.running.is_empty() || self.lineage.identity == Some(identity) {
+            return Ok(None);
+        }
+        let message = format!(
+            "the store also runs in the cluster `{name}` ({}); join it with `--cluster {name}`, or stop those nodes if this cluster replaces it. For a separate store, copy it with `strandline restore --separate`",
+            other.running.join(", ").escape_debug()
+        );
+        if self.past == Past::UnknownCluster { Ok(Some(message)) } else { Err(message) }
+    }
+
+    /// Returns a warning if the directory cannot show what its operator has intended.
     #[must_use]
     pub fn doubt(&self, joining: &Joining, identity: StoreIdentity) -> Option<String> {
         let is_unused_copy = self.history.branch_points().last() == Some(self.end);
-        if is_unused_copy && joining.log_end > self.end {
+        let may_be_cut = self.lineage.restored_end.is_some() || (is_unused_copy && self.past != Past::Member);
+        if may_be_cut && joining.log_end > self.end {
             return Some(format!(
                 "the directory was restored up to event {}, and now gets the later events from its cluster; if you wanted to remove them with `restore --until`, stop all nodes, restore again, and start with a new name (`--cluster`)",
                 self.end.previous()
             ));
         }
-        let own = self.history.first()?;
+        if self.past == Past::UnknownCluster && joining.has_begun {
+            return Some(
+                "the bus comes from a node of a cluster, and begins a new cluster now; if the earlier one still runs, stop this node before the first event, and start a new copy with the `--cluster` and `--servers` of that one"
+                    .into(),
+            );
+        }
+        let own = self.lineage.store(self.history)?;
         let changes_id = own != identity.store && self.end > joining.log_end;
         changes_id.then(|| {
             format!(
@@ -152,7 +210,11 @@ impl Applicant<'_> {
         })
     }
 
-    fn check_store(&self, logged: HistoryId) -> Result<(), String> {
+    /// Checks the store of a log.
+    ///
+    /// # Errors
+    /// Returns the refusal if the directory is known to have another one.
+    pub fn check_store(&self, logged: HistoryId) -> Result<(), String> {
         // Nodes of earlier releases that began empty all have different first histories.
         let is_known = self.lineage.identity.is_some() || self.history.is_separated();
         let has_events = self.end > Seq::new(1);
@@ -166,7 +228,7 @@ impl Applicant<'_> {
 
     fn check_restores(&self, joining: &Joining, identity: StoreIdentity) -> Result<(), String> {
         let is_later_log = self.lineage.identity.is_none_or(|own| own.run < identity.run);
-        let logged_end = joining.lineage.restored_end.filter(|_| is_later_log);
+        let logged_end = if is_later_log { joining.lineage.restored_end } else { None };
         match (self.lineage.restored_end, logged_end) {
             (Some(end), _) if logged_end != Some(end) => Err(format!(
                 "the directory was restored with `--until` up to event {}, but this stream would bring the later events back; to restore the whole cluster, stop all nodes, and start this one first, with a new name (`--cluster`). To replace only this node, restore without `--until`",

@@ -64,19 +64,17 @@ impl Membership {
         Self { left_at: Some(self.first_own(end)), ..self.clone() }
     }
 
-    /// Decides whether any writer but a node may append. `running` is as in [`leave`](Self::leave).
+    /// Checks that the directory is a copy, or has left its cluster. A writer then only needs [stopped](Self::check_stopped)
+    /// nodes.
     ///
     /// # Errors
-    /// Returns the refusal if a node runs, or if the directory is that of a node and has not left its cluster.
-    pub fn check_writer(
-        &self,
-        running: impl FnOnce() -> Result<Vec<Box<str>>, String>,
-    ) -> Result<(), String> {
+    /// Returns the refusal if it is still the directory of a node.
+    pub fn check_left(&self) -> Result<(), String> {
         if self.left_at.is_some() {
-            return self.check_stopped(&running().unwrap_or_default());
+            return Ok(());
         }
         Err(format!(
-            "the directory belongs to a node of the cluster `{}`, whose other nodes may have newer events; connect to the addresses of the nodes instead, or start it as a node (`--servers`, `--node`). To leave the cluster for good, stop all nodes, and delete the file `{}`",
+            "the directory belongs to a node of the cluster `{}`, whose other nodes may have newer events; connect to the addresses of the nodes instead, or start it as a node (`--servers`, `--node`). To leave the cluster, stop all nodes, and run `strandline serve` on it once, or delete the file `{}`, which also has the id of the store",
             self.address.name.escape_debug(),
             Self::FILE
         ))
@@ -102,8 +100,14 @@ impl Membership {
         }
         let name = self.address.name.escape_debug();
         let servers = self.address.servers.join(",");
+        let advice = match self.lineage.restored_end {
+            Some(_) => "to restore the whole cluster, stop all nodes first".into(),
+            None => format!(
+                "start it as a node (`--servers {servers} --cluster {name} --node NAME`), or use a running node. If it has replaced the cluster, stop those nodes instead, and start it again"
+            ),
+        };
         Err(format!(
-            "the directory belongs to the cluster `{name}`, whose nodes are running ({}), so it would give their numbers to other events; start it as a node (`--servers {servers} --cluster {name} --node NAME`), use a running node, or stop all nodes first. For a separate store, such as one for staging, copy it with `strandline restore --separate`",
+            "the directory belongs to the cluster `{name}`, whose nodes are running ({}), so it would give their numbers to other events; {advice}. For a separate store, such as one for staging, copy it with `strandline restore --separate`",
             running.join(", ").escape_debug()
         ))
     }

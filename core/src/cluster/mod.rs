@@ -76,7 +76,7 @@ pub use {
     join::{JoinError, Joining, OwnBus, compare, join_bus, recall},
     join_session::{OwnCommands, begin_session_log, compare_commands, join_session, recall_commands},
     judge::BatchRefused,
-    lineage::{Applicant, Lineage, LogLabel},
+    lineage::{Applicant, Lineage, LogLabel, OtherLog, Past},
     member::{BusMember, MemberStep},
     membership::{ClusterAddress, Membership},
     monitor::{Activity, Monitor},

@@ -423,7 +423,7 @@ pub enum DraftError {
     TagsUnsupported,
     /// The journal belongs to a node of a cluster, which stores only the records of the shared log.
     #[error(
-        "the journal belongs to a node of a cluster, and a local write would bypass the other nodes; use `ReplicatedBus::store()`, or publish or submit through the node. To leave the cluster for good, stop all nodes, and delete the file `cluster-membership`"
+        "the journal belongs to a node of a cluster, and a local write would bypass the other nodes; use `ReplicatedBus::store()`, or publish or submit through the node. To write without the cluster, go back to one machine, or make a copy with `strandline restore --separate`"
     )]
     LocalWrite,
 }

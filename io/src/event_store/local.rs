@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use strandline_core::cluster::Membership;
 use strandline_core::remote::{Answer, Found, Place, Request, check_own_tags, check_store};
 use strandline_core::{Condition, HistoryId, OwnedDraft, Scope, Seq};
 
@@ -15,7 +14,7 @@ use crate::journal::EventJournal;
 use crate::journal::decide::running::Waits;
 use crate::journal::decide::sets::StateSet;
 use crate::journal::error::DecideError;
-use crate::store::files::membership::{check_no_node, read_membership, store_id_of};
+use crate::store::files::membership::{read_membership, store_id_of};
 
 pub(super) struct Local {
     pub(super) journal: EventJournal,
@@ -25,6 +24,8 @@ pub(super) struct Local {
     is_closed: AtomicBool,
     /// The reason to refuse calls, if the directory is that of a node.
     node_refusal: Option<String>,
+    /// Whether the directory is written without its cluster, which can return.
+    is_alone: bool,
 }
 
 /// The error of a rule or of the store, while a decision passes through the journal.
@@ -38,13 +39,22 @@ impl<E: From<StoreError>> From<DecideError> for DecisionError<E> {
 
 impl Local {
     pub(super) fn new(journal: EventJournal, bus: Option<EventBus>) -> Arc<Self> {
-        let disk = &**journal.shared().performer.disk();
-        let node_refusal = check_no_node(disk).err();
-        let membership = read_membership(disk).unwrap_or_default();
-        if let Some(warning) = membership.as_ref().and_then(Membership::lone_warning) {
+        // A node can have attached to the journal since it was opened.
+        let (node_refusal, warning) = match read_membership(&**journal.shared().performer.disk()) {
+            Ok(Some(membership)) => (membership.check_left().err(), membership.lone_warning()),
+            Ok(None) => (None, None),
+            Err(unreadable) => (Some(unreadable), None),
+        };
+        if let Some(warning) = &warning {
             tracing::warn!("{warning}");
         }
-        Arc::new(Self { journal, bus, is_closed: AtomicBool::new(false), node_refusal })
+        Arc::new(Self {
+            journal,
+            bus,
+            is_closed: AtomicBool::new(false),
+            node_refusal,
+            is_alone: warning.is_some(),
+        })
     }
 
     pub(super) fn expect(&self, store: HistoryId) -> Result<(), StoreError> {
@@ -56,8 +66,9 @@ impl Local {
 
     /// Returns the journal, unless a cluster decides on its events.
     fn own_journal(&self) -> Result<&EventJournal, StoreError> {
-        match &self.node_refusal {
-            Some(message) => Err(StoreError::Locked { message: message.clone() }),
+        let refusal = if self.is_alone { self.journal.node_refusal() } else { self.node_refusal.clone() };
+        match refusal {
+            Some(message) => Err(StoreError::Locked { message }),
             None => Ok(&self.journal),
         }
     }

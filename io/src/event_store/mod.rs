@@ -20,7 +20,6 @@ use crate::journal::decide::sets::StateSet;
 use crate::journal::decide::states::State;
 use crate::journal::{EVENT_JOURNAL, EventJournal};
 use crate::store::files::directory::Directory;
-use crate::store::files::membership::check_no_node;
 use error::StoreError;
 use feed::StoreFeed;
 use local::Local;
@@ -79,9 +78,8 @@ impl EventStore {
     /// Fails if the directory is [locked](StoreError::Locked), corrupt or unusable. No event is changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
         let directory = Directory::open(path).map_err(|error| StoreError::of_opening(&error.into()))?;
-        check_no_node(&**directory.disk()).map_err(|message| StoreError::Locked { message })?;
         let journal = EventJournal::open_in(&directory, strandline_core::Verify::Quick);
-        journal.map(Self::from).map_err(|error| StoreError::of_opening(&error))
+        Self::unless_node(journal.map_err(|error| StoreError::of_opening(&error))?)
     }
 
     /// Works like [`open`](Self::open) with other settings, or on another disk, such as
@@ -90,9 +88,8 @@ impl EventStore {
     /// # Errors
     /// Returns the errors of `open`.
     pub fn open_with(directory: &Directory, config: Config) -> Result<Self, StoreError> {
-        check_no_node(&**directory.disk()).map_err(|message| StoreError::Locked { message })?;
         match EventJournal::open_with(directory, EVENT_JOURNAL, config) {
-            Ok((journal, _report)) => Ok(journal.into()),
+            Ok((journal, _report)) => Self::unless_node(journal),
             Err(error) => Err(StoreError::of_opening(&error)),
         }
     }
@@ -307,6 +304,13 @@ impl EventStore {
         match &self.backend {
             Backend::Local(local) => Some(&local.journal),
             Backend::Remote(_) => None,
+        }
+    }
+
+    fn unless_node(journal: EventJournal) -> Result<Self, StoreError> {
+        match journal.node_refusal() {
+            Some(message) => Err(StoreError::Locked { message }),
+            None => Ok(journal.into()),
         }
     }
 

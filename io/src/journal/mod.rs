@@ -9,6 +9,7 @@ pub(crate) mod decide;
 pub(crate) mod read;
 
 mod maintain;
+pub(crate) mod membership;
 
 pub(crate) mod backup;
 mod cache;

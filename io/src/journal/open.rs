@@ -164,7 +164,7 @@ impl<F: Framing> Journal<F> {
         });
         shared.wake_housekeeping(&mut shared.lock());
         let journal = Self { handle: Arc::new(Handle { shared, name }) };
-        journal.reserve_for_cluster();
+        journal.check_membership();
         Ok((journal, report))
     }
 }

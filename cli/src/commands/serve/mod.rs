@@ -294,9 +294,6 @@ async fn serve(
         () = &mut end => return Ok(Outcome::Sound),
     };
 
-    let refusal = Arc::new(OnceLock::new());
-    let lone_disk = flags.nodes.servers.is_none().then(|| Arc::clone(disk));
-    let end = nodes::end_or_cluster(end, lone_disk, Arc::clone(&refusal));
     let served = match listening {
         Listening::Unix(listener) => {
             let path = flags.unix.as_deref().unwrap_or(Path::new(""));
@@ -315,9 +312,6 @@ async fn serve(
             with_address(disk, Ok(tcp_address(address)), flags, served).await
         }
     };
-    if let Some(why) = refusal.get() {
-        return Err(Failure::cannot_run(anyhow::anyhow!("{}: {why}", flags.directory.display())));
-    }
     // The server has logged the failure. The exit code tells a supervisor to restart the server.
     Ok(if served.is_ok() { Outcome::Sound } else { Outcome::Problem })
 }

@@ -1,16 +1,16 @@
 //! The flags of `serve` for a bus on several machines.
 
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
 
 use clap::Args;
+use strandline::Directory;
 use strandline::bus::EventBus;
 use strandline::tools::read_membership;
-use strandline::{Directory, Disk};
+use strandline_core::cluster::Membership;
 use strandline_http::{Server, ServerSettings};
 
 use crate::commands::relay::NatsFlags;
-use crate::input::membership::{cluster_returns, leave_cluster};
+use crate::input::membership::{check_stopped, leave_cluster};
 use crate::input::units::parse_size;
 use crate::outcome::{Failure, warn};
 
@@ -25,9 +25,9 @@ pub(super) struct NodeFlags {
     /// Name of this node; each one needs its own
     #[arg(long, value_name = "NAME", requires = "servers", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     node: Option<String>,
-    /// Name of the cluster and of its stream
-    #[arg(long, value_name = "NAME", default_value = "bus", requires = "servers")]
-    cluster: String,
+    /// Name of the cluster and of its stream [default: bus]
+    #[arg(long, value_name = "NAME", requires = "servers")]
+    cluster: Option<String>,
     /// Addresses at which the NATS servers report their settings, if not port 8222
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', requires = "servers")]
     monitors: Vec<String>,
@@ -48,16 +48,35 @@ impl NodeFlags {
     ) -> Result<(), Failure> {
         self.check()?;
         match (&self.servers, read_membership(&**directory.disk())) {
-            (Some(_), Ok(Some(stored))) if stored.address.name == self.cluster => {}
+            (Some(_), Ok(Some(stored))) => {
+                let checked = self.check_name(&stored);
+                checked.map_err(|why| Failure::cannot_run(anyhow::anyhow!("{}: {why}", path.display())))?;
+            }
             (None, Ok(None)) if bus.served_store().was_node => warn(format_args!(
                 "{}: the bus comes from a node of a cluster, and runs alone now; to make it a node, stop it before the first event, and add `--servers` and `--node`",
                 path.display()
             )),
-            // The node checks again before it joins, and then records its departure itself.
-            (Some(_), _) => drop(leave_cluster(directory, path, bus.events())?),
-            (None, _) => leave_cluster(directory, path, bus.events())?.keep(),
+            _ => leave_cluster(directory, path, bus.events())?.keep(),
         }
         Ok(())
+    }
+
+    fn cluster(&self) -> &str {
+        self.cluster.as_deref().unwrap_or("bus")
+    }
+
+    /// Lets a directory change the name of its cluster only on purpose, and after a full stop.
+    fn check_name(&self, stored: &Membership) -> Result<(), String> {
+        if stored.address.name == self.cluster() {
+            return Ok(());
+        }
+        if self.cluster.is_some() {
+            return check_stopped(stored);
+        }
+        let name = stored.address.name.escape_debug();
+        Err(format!(
+            "the directory belongs to the cluster `{name}`; add `--cluster {name}`. To change that name, stop all nodes, and pass the new one"
+        ))
     }
 
     /// Refuses the flags for NATS without `--servers`, because a user could expect them to protect HTTP.
@@ -68,20 +87,6 @@ impl NodeFlags {
             ))),
             _ => Ok(()),
         }
-    }
-}
-
-/// Waits for `end`. A server that runs a directory alone also ends when the cluster of that directory returns, and then
-/// gets a `refusal`.
-pub(super) async fn end_or_cluster(
-    end: impl Future<Output = ()>,
-    lone_disk: Option<Arc<dyn Disk>>,
-    refusal: Arc<OnceLock<String>>,
-) {
-    let Some(disk) = lone_disk else { return end.await };
-    tokio::select! {
-        () = end => {}
-        Some(why) = cluster_returns(&disk) => drop(refusal.set(why)),
     }
 }
 
@@ -109,7 +114,7 @@ pub(super) async fn server(
         return Server::new(bus, settings).await.map_err(Failure::problem);
     };
     let options = flags.nats.node_login(&servers)?.name(&node);
-    let cluster = flags.cluster.clone();
+    let cluster = flags.cluster().to_owned();
     let nats = NatsSettings {
         monitors: flags.monitors.clone(),
         max_bytes: Some(flags.stream_size),

@@ -71,10 +71,15 @@ fn no_writer_uses_a_copy_beside_its_cluster_until_it_is_made_separate() {
     assert_ne!(site.store_id("staging"), site.store_id("a"));
     assert_refused(site.try_join("staging", "shop"), "but the cluster has the store");
     assert_eq!(sell(&site.open("staging").unwrap(), "seat").unwrap(), 2);
+    site.publish(&a, "2");
+    assert_refused(site.try_join("staging", "shop"), "but the cluster has the store");
+    assert_refused(site.run("backup staging --to b-copy", ""), "a different history");
     assert_eq!(site.publish(&site.try_join("staging", "staging").unwrap(), "3"), 3);
 
     // Once the cluster is gone, the copy replaces it.
     drop(a);
+    let without_name = site.node_flags("a", "shop").replace("--cluster shop", "");
+    assert_refused(site.serve("a", &without_name), "add `--cluster shop`");
     wait_until("the copy opens", || site.open("b").is_ok());
     let recovered = site.open("b").unwrap().expecting(&site.store_id("a")).unwrap();
     assert_eq!(sell(&recovered, "seat").unwrap(), 2);
@@ -85,11 +90,18 @@ fn a_directory_that_has_left_its_cluster_is_refused_when_the_cluster_returns() {
     let site = Site::new(need!(Nats));
     site.publish(&site.join("a"), "1");
     site.copy("a", "b");
-    let mut alone = site.serve("a", "").unwrap();
+    site.copy("a", "c");
+    let alone = site.serve("a", "").unwrap();
+    let program = site.open("c").unwrap();
+    assert!(alone.get("/readyz").starts_with("200"));
     let b = site.join("b");
-    wait_until("the lone server ends", || alone.child.try_wait().unwrap().is_some());
-    assert_eq!(alone.child.wait().unwrap().code(), Some(2));
-    assert!(site.log("a").contains("running (b)"));
+    wait_until("the lone server is not ready", || alone.get("/readyz").starts_with("503"));
+    assert!(alone.get("/readyz").contains("--servers"));
+    assert_refused(site.run(&format!("pub {}", alone.url), "7\n"), "belongs to a node");
+    assert_handle_refuses(&strandline_http::connect(&alone.url).unwrap(), "running (b)");
+    wait_until("the program is refused", || program.select(Query::tagged("any")).load().is_err());
+    assert_handle_refuses(&program, "running (b)");
+    drop(alone);
     assert_refused(site.open("a"), "running (b)");
 
     drop(b);
@@ -123,6 +135,9 @@ fn a_handle_follows_its_store_into_a_cluster_and_back_but_into_no_second_cluster
     wait_until("the copy warns", || site.log("older-release").contains("comes from a node of a cluster"));
     assert_handle_refuses(&store, "not a node");
     drop(copy);
+    let third = site.try_join("older-release", "third").unwrap();
+    wait_until("the node warns", || site.log("older-release").contains("begins a new cluster"));
+    drop(third);
 
     let single = alone("a");
     assert_eq!(sell(&store, "3").unwrap(), 3);
@@ -164,8 +179,12 @@ fn a_whole_cluster_is_restored_to_an_earlier_point_under_a_running_handle() {
     assert_eq!(site.store_id("b2"), id);
 
     drop((a, b));
-    let _forgotten = site.node_at(&port, "a", "bus").unwrap();
-    assert_handle_refuses(&store, "has left");
+    assert_refused(site.try_join("a", "bus"), "has moved to the cluster `bus-2`");
+    site.delete_stream("bus");
+    assert_refused(site.try_join("a", "bus"), "has moved to the cluster `bus-2`");
+    let _a = site.node_at(&port, "a2", "bus-2").unwrap();
+    assert_eq!(sell(&store, "4").unwrap(), 4);
+    assert!(!site.log("a2").contains("has moved"));
 }
 
 #[test]

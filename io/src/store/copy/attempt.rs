@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use strandline_core::copy::{CopyPlan, Switch, blocking_fault, source_faults};
-use strandline_core::directory::{Survey, judge_parts, tie};
+use strandline_core::directory::{EVENT_JOURNAL, Survey, judge_parts, tie};
 use strandline_core::{JournalName, names};
 
 use crate::disk::Disk;
@@ -181,6 +181,8 @@ impl CopyAttempt<'_> {
     fn add_membership(&self, names: &[JournalName], stage: &mut Stage<'_>) -> Result<(), BackupError> {
         let wanted = match self.request.kind {
             CopyKind::Backup | CopyKind::Restore(None) => Wanted::All,
+            // A session is always restored whole.
+            _ if names.iter().all(|name| name.as_str() != EVENT_JOURNAL) => Wanted::All,
             CopyKind::Restore(Some(_)) | CopyKind::RestoreBefore(_) => Wanted::Earlier,
         };
         let staged = stage_membership(&*stage.from, self.to, names, wanted, &mut stage.switch);

@@ -52,7 +52,17 @@ pub fn store_id_of(disk: &dyn Disk, journal: &JournalName) -> Option<HistoryId> 
 /// Returns the refusal.
 pub fn check_no_node(disk: &dyn Disk) -> Result<(), String> {
     let Some(membership) = read_membership(disk)? else { return Ok(()) };
-    membership.check_writer(|| connected_nodes(&membership.address))
+    membership.check_left()?;
+    match connected_nodes(&membership.address) {
+        Ok(running) => membership.check_stopped(&running),
+        Err(why) => {
+            let name = membership.address.name.escape_debug();
+            tracing::warn!(
+                "the directory comes from the cluster `{name}`, whose nodes may be running, because {why}"
+            );
+            Ok(())
+        }
+    }
 }
 
 /// Stores the cluster of a directory. A full disk is ignored if the file already has the same address.
