@@ -30,7 +30,7 @@ pub enum ClusterOpenError {
     Start(SbeError),
     /// The journal of this node has other commands or events than the log.
     #[error(
-        "{what} {number} in the journal differs from the one in the log, or is the first that may differ. First save the {what}s of this directory, because clients may have answers for them: `strandline backup DIR --to SAVED`. Then give the node a copy of the directory of another node, and send the saved {what}s again. The cause is a wrong directory, a run without the cluster, or a log that has lost records"
+        "{what} {number} in the journal differs from the one in the log, or is the first that may differ. First save the {what}s of this directory, because clients may have answers for them: `strandline backup DIR --to SAVED`. Then give the node a copy of the directory of another node, and send the saved {what}s again, unless a restore of the cluster has removed them on purpose. The cause is a wrong directory, a run without the cluster, or a log that has lost records"
     )]
     Differs {
         /// `command` for a session, `event` for an event bus.

@@ -1,6 +1,6 @@
 //! Refuses to run a directory alone while its cluster runs.
 
-use strandline::tools::{read_membership, write_membership};
+use strandline::tools::{check_not_renamed, read_membership, write_membership};
 use strandline::{Disk, Seq};
 use strandline_core::cluster::{ClusterAddress, Membership, SharedLog};
 
@@ -37,12 +37,15 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             let warning = stored.leave(running_nodes(&stored.address), end).map_err(refused)?;
             match self.network.address() {
                 Some(joined) => tracing::warn!(
-                    "the directory moves from the cluster `{}` to `{}` at {}, with the numbers before {end}; no node may use the old stream any longer",
+                    "moving the directory from the cluster `{}` to `{}` at {}, with the numbers before {end}",
                     stored.address.name.escape_debug(),
                     joined.name.escape_debug(),
                     joined.servers.join(",")
                 ),
-                None => tracing::warn!("{warning}"),
+                None => {
+                    check_not_renamed(&stored).map_err(refused)?;
+                    tracing::warn!("{warning}");
+                }
             }
             return write_membership(disk, &stored).map_err(refused);
         }

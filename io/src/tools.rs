@@ -33,7 +33,7 @@ pub use crate::store::copy::salvage::{SalvageNote, SalvageSource};
 pub use crate::store::copy::split::split_at;
 pub use crate::store::files::manifest::manifest_of;
 pub use crate::store::files::membership::{check_no_node, read_membership, store_id_of, write_membership};
-pub use crate::store::files::monitors::connected_nodes;
+pub use crate::store::files::monitors::{check_not_renamed, connected_nodes, other_logs};
 pub use crate::store::files::side_files::side_files;
 pub use crate::store::files::wrong_index::{WrongIndex, remove_wrong_indexes};
 pub use crate::store::inspect::as_opened::as_opened;

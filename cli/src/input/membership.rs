@@ -4,7 +4,7 @@ use std::path::Path;
 
 #[cfg(not(feature = "nats"))]
 use strandline::tools::connected_nodes as running_nodes;
-use strandline::tools::{lift_node_refusal, read_membership, write_membership};
+use strandline::tools::{check_not_renamed, lift_node_refusal, read_membership, write_membership};
 use strandline::{Directory, EventJournal, Seq};
 #[cfg(feature = "nats")]
 use strandline_cluster::running_nodes;
@@ -51,6 +51,7 @@ pub(crate) fn leave_cluster(
     let end = journal.durable_end();
     let earlier = read_membership(&**directory.disk()).map_err(refused)?;
     if let Some(mut stored) = earlier.clone() {
+        check_not_renamed(&stored).map_err(refused)?;
         let warning = stored.leave(running_nodes(&stored.address), end).map_err(refused)?;
         warn(format_args!("{}: {warning}", path.display()));
         write_membership(&**directory.disk(), &stored).map_err(refused)?;

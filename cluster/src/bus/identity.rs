@@ -23,9 +23,11 @@ pub(super) async fn admit(
     if label.identity != Some(identity) {
         // A node that has missed a move creates its deleted stream again. That stream must not count as the newest one.
         let claimed = identity_under_this_name(network, bus).unwrap_or(identity);
-        for other in labels.others_with(identity.store).await {
-            applicant.check_other(claimed, &other).map_err(refused)?;
+        let others = labels.others_with(identity.store).await;
+        for other in &others {
+            applicant.check_other(claimed, other).map_err(refused)?;
         }
+        applicant.check_successor(identity, &others).map_err(refused)?;
         if let Err(error) = labels.write(identity).await {
             tracing::warn!(
                 "the id of the store cannot be kept with its stream: {}; check the permissions",

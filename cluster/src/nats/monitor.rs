@@ -19,7 +19,7 @@ pub(super) const VERSION_MIN: (u64, u64) = (2, 15);
 const MONITOR_PORT: u16 = 8222;
 /// The time in which a server must answer.
 const MONITOR_TIMEOUT: Duration = Duration::from_secs(1);
-/// The length of the longest answer, which is a list of connections.
+/// The length of the longest answer.
 const ANSWER_BYTES_MAX: u64 = 32 << 20;
 
 /// The addresses at which the servers report their settings.
@@ -119,12 +119,6 @@ impl ServerReport {
         }
         Ok(())
     }
-}
-
-/// Requests a JSON document from all monitors at once. Returns those that arrive in time.
-pub(super) async fn get_all(monitors: &[String], path: &str) -> Vec<Value> {
-    let requests: Vec<_> = monitors.iter().map(|monitor| get_in_time(monitor, path)).collect();
-    join_all(requests).await.into_iter().flatten().collect()
 }
 
 async fn get_in_time(address: &str, path: &str) -> Option<Value> {

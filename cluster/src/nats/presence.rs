@@ -74,7 +74,7 @@ pub(super) async fn listen<T>(
     Ok((nodes.into_values().collect(), answer))
 }
 
-pub(super) async fn ask_monitors(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
+async fn ask_monitors(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
     let address = address.clone();
     let asked = tokio::task::spawn_blocking(move || connected_nodes(&address)).await;
     asked.map_err(|error| error.to_string())?

@@ -101,6 +101,9 @@ pub struct LogLabel {
 }
 
 impl LogLabel {
+    /// The key of the identity in the metadata of a stream.
+    pub const KEY: &str = "strandline.store";
+
     /// Returns an identity for a log of an earlier release. Nodes that are upgraded at once all find the same one.
     fn derive_identity(&self) -> StoreIdentity {
         let mut hasher = SipHasher13::new();
@@ -117,8 +120,10 @@ pub struct OtherLog {
     pub name: String,
     /// The identity in its label.
     pub identity: StoreIdentity,
-    /// Whether it has more than its first record. A start that was refused leaves no more.
-    pub is_used: bool,
+    /// The number of its last record.
+    pub last_record: Seq,
+    /// The end of its events, if that record could be read.
+    pub end: Option<Seq>,
     /// Its connected nodes.
     pub running: Vec<Box<str>>,
 }
@@ -160,6 +165,26 @@ impl Applicant<'_> {
         Ok(identity)
     }
 
+    /// Checks that the first node of a new log has all events of the log that it replaces.
+    ///
+    /// # Errors
+    /// Returns the refusal if it lacks some, unless a restore has left them out on purpose.
+    pub fn check_successor(&self, identity: StoreIdentity, others: &[OtherLog]) -> Result<(), String> {
+        let of_cluster = others.iter().filter(|other| other.identity.host == identity.host);
+        let newest = of_cluster.max_by_key(|other| other.identity.run);
+        let Some(OtherLog { name, identity: replaced, end: Some(end), .. }) = newest else { return Ok(()) };
+        let was_replaced_earlier = self.lineage.identity.is_some_and(|own| own.run > replaced.run);
+        if *end <= self.end || was_replaced_earlier || self.lineage.restored_end.is_some() {
+            return Ok(());
+        }
+        let name = name.escape_debug();
+        Err(format!(
+            "the directory ends with event {}, but the stream `{name}` has events up to {}; start with `--cluster {name}` to get them. To give them up, delete that stream first",
+            self.end.previous(),
+            end.previous()
+        ))
+    }
+
     /// Lets a store run in only one log. Returns a warning if the other one is no proof of a mistake.
     ///
     /// # Errors
@@ -168,9 +193,11 @@ impl Applicant<'_> {
         let name = other.name.escape_debug();
         if other.identity.host == identity.host && other.identity.run > identity.run {
             let message = format!(
-                "the store has moved to the cluster `{name}`, by a restore or a new name; give this node a copy of one of its nodes, and `--cluster {name}`. If that move was a mistake, stop those nodes, save their new events, and delete the stream `{name}`"
+                "the store has moved to the cluster `{name}`, by a restore or a new name; give this node a copy of one of its nodes, and `--cluster {name}`. If that move was a mistake, stop those nodes, save their new events, delete the stream `{name}`, and restart the clients"
             );
-            return if other.is_used || !other.running.is_empty() { Err(message) } else { Ok(Some(message)) };
+            // A start that was refused leaves only the first record.
+            let is_used = other.last_record > Seq::new(1);
+            return if is_used || !other.running.is_empty() { Err(message) } else { Ok(Some(message)) };
         }
         // A refused node is connected during each of its attempts, and must not keep the members out.
         if other.running.is_empty() || self.lineage.identity == Some(identity) {

@@ -27,14 +27,13 @@
 //! | `join_session.rs` | whether a session belongs to a log |
 //! | `changes.rs` | what a record does to the subscriptions |
 //! | `health.rs`, `monitor.rs` | the health of a node, and which node begins an empty log |
-//! | `membership.rs`, `connections.rs` | whether a directory may be written without its cluster |
+//! | `membership.rs`, `reports.rs` | whether a directory may be written without its cluster |
 //! | `lineage.rs` | which store a log has, and whether joining it would undo a restore |
 
 mod bus_record;
 mod bus_replica;
 mod by_client;
 mod changes;
-mod connections;
 mod health;
 mod join;
 mod join_session;
@@ -51,6 +50,7 @@ mod record;
 #[doc(hidden)]
 pub mod relay;
 mod replica;
+mod reports;
 mod support;
 mod tail;
 

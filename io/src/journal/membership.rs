@@ -9,7 +9,7 @@ use strandline_core::{Framing, Seq};
 use crate::journal::Journal;
 use crate::journal::shared::Shared;
 use crate::store::files::membership::{check_no_node, read_membership};
-use crate::store::files::monitors::connected_nodes;
+use crate::store::files::monitors::{check_not_renamed, connected_nodes};
 use crate::sync::{Locked as _, thread};
 
 /// The time between two questions whether the cluster has returned.
@@ -75,7 +75,8 @@ fn watch<F: Framing>(journal: &Weak<Shared<F>>) -> Option<()> {
         std::thread::sleep(WATCH_EVERY);
         let membership = journal.upgrade()?.lone_membership()?;
         let running = connected_nodes(&membership.address).unwrap_or_default();
-        let Err(refusal) = membership.check_stopped(&running) else { continue };
+        let checked = membership.check_stopped(&running).and_then(|()| check_not_renamed(&membership));
+        let Err(refusal) = checked else { continue };
 
         let journal = journal.upgrade().filter(|journal| journal.accepts_writers())?;
         tracing::error!("{refusal}");

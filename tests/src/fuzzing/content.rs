@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::value::RawValue;
-use strandline::core::cluster::ClusterAddress;
+use strandline::core::cluster::{ClusterAddress, OtherLog};
 use strandline::core::content::content_of;
 use strandline_http::cloud_event::{CloudEvent, Members};
 
@@ -19,8 +19,10 @@ pub(super) fn run(bytes: &[u8]) {
     check(&[ATTRIBUTES, br#""datacontenttype":"text/plain","data":""#, bytes, br#""}"#].concat());
 }
 
-/// The same parser reads the connections of a NATS server.
+/// The same parser reads the streams and the connections of a NATS server.
 fn check_connections(text: &str) {
+    let logs = OtherLog::all_in(&format!(r#"{{"account_details":[{{"stream_detail":[{text}]}}]}}"#));
+    assert!(logs.len() <= text.len());
     let cluster = ClusterAddress::default();
     for list in [text, &format!(r#"[{{"subscriptions_list":[".nodes"],{text}}}]"#)] {
         let nodes = cluster.nodes_in(&format!(r#"{{"connections":{list}}}"#));

@@ -103,11 +103,26 @@ fn a_directory_that_has_left_its_cluster_is_refused_when_the_cluster_returns() {
     assert_handle_refuses(&program, "running (b)");
     drop(alone);
     assert_refused(site.open("a"), "running (b)");
+}
 
-    drop(b);
+#[test]
+fn a_new_name_neither_abandons_events_nor_frees_the_other_directories() {
+    let site = Site::new(need!(Nats));
+    let a = site.join("a");
+    site.publish(&a, "1");
+    site.copy("a", "behind");
+    site.publish(&a, "2");
+    site.copy("a", "b");
+    drop(a);
+    for _restart in 0..2 {
+        assert_refused(site.try_join("behind", "typo"), "the stream `bus` has events up to 2");
+    }
+
     let _renamed = site.try_join("a", "new").unwrap();
     assert_refused(site.try_join("b", "bus"), "--cluster new");
-    site.try_join("b", "new").unwrap();
+    assert_refused(site.serve("b", ""), "--cluster new");
+    assert_refused(site.open("b"), "--cluster new");
+    assert_eq!(site.publish(&site.try_join("b", "new").unwrap(), "3"), 3);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use strandline_core::{HistoryId, IoFailure, JournalName};
 use crate::disk::Disk;
 use crate::disk::whole_file::{read_whole, replace_whole};
 use crate::store::files::manifest::{manifest_of, unless_short};
-use crate::store::files::monitors::connected_nodes;
+use crate::store::files::monitors::{check_not_renamed, connected_nodes};
 
 const FILE: &str = Membership::FILE;
 
@@ -53,6 +53,7 @@ pub fn store_id_of(disk: &dyn Disk, journal: &JournalName) -> Option<HistoryId> 
 pub fn check_no_node(disk: &dyn Disk) -> Result<(), String> {
     let Some(membership) = read_membership(disk)? else { return Ok(()) };
     membership.check_left()?;
+    check_not_renamed(&membership)?;
     match connected_nodes(&membership.address) {
         Ok(running) => membership.check_stopped(&running),
         Err(why) => {

@@ -1,10 +1,10 @@
-//! Finds the nodes of a cluster in the list of connections that a NATS server reports at its monitoring port.
+//! Finds the nodes and the logs of a store in the reports of a NATS server's monitoring port.
 
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::ClusterAddress;
+use super::{ClusterAddress, LogLabel, OtherLog};
 use crate::content::json::{Members, Value};
 
 impl ClusterAddress {
@@ -35,6 +35,33 @@ impl ClusterAddress {
             }
         }
     }
+}
+
+impl OtherLog {
+    /// Returns the labelled logs in an answer to `/jsz?streams=true&config=true`, without their nodes and their ends.
+    #[must_use]
+    pub fn all_in(answer: &str) -> Vec<Self> {
+        let accounts = items(answer, "account_details");
+        let streams = accounts.iter().flat_map(|account| items(account.json(), "stream_detail"));
+        streams.filter_map(|stream| Self::of_stream(stream.json())).collect()
+    }
+
+    fn of_stream(stream: &str) -> Option<Self> {
+        let metadata = member(member(stream, "config")?.json(), "metadata")?;
+        let label = member(metadata.json(), LogLabel::KEY)?.text()?;
+        let last = member(member(stream, "state")?.json(), "last_seq")?;
+        Some(Self {
+            name: member(stream, "name")?.text()?.into(),
+            identity: label.parse().ok()?,
+            last_record: last.json().parse::<u64>().ok()?.into(),
+            end: None,
+            running: Vec::new(),
+        })
+    }
+}
+
+fn items<'a>(object: &'a str, name: &str) -> Vec<Value<'a>> {
+    member(object, name).and_then(Value::items).unwrap_or_default()
 }
 
 fn member<'a>(object: &'a str, wanted: &str) -> Option<Value<'a>> {
