@@ -62,8 +62,8 @@ class _Waiter:
         self._keys = []
         if not call.is_alone:
             for state in call.states:
-                # A handle must not impose its timeout, or the server that it has accepted, on other handles.
-                self._keys.append((store.key, store.run, store.timeout, loop, state._query._items))
+                # A handle with a short timeout must not fail the calls of other handles.
+                self._keys.append((store.key, store.timeout, loop, state._query._items))
 
     def find_line(self, previous: _Line[Any] | None) -> Any:
         """Returns an active line to join, or `None`. `previous` is the line of this call's last attempt."""
@@ -76,7 +76,8 @@ class _Waiter:
 
         for key in self._keys:
             earlier = _newest.get(key)
-            if earlier and earlier.line.is_active():
+            # A group uses one of its handles, which must not have accepted another server than the others.
+            if earlier and earlier.line.is_active() and earlier.call.store.has_server_of(self.call.store):
                 return earlier.line
         return None
 

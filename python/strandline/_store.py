@@ -148,10 +148,9 @@ class Store(ABC):
     def notices(self) -> Notices:
         """The notices for this process."""
 
-    @property
-    def run(self) -> int | None:
-        """Tells the server that this handle has accepted from others at the same address."""
-        return None
+    def has_server_of(self, other: Store) -> bool:
+        """Whether a handle with the same key has accepted the same server."""
+        return True
 
     def close(self) -> None:
         self.is_closed = True

@@ -1,5 +1,6 @@
 """A handle never changes its store in silence."""
 
+import asyncio
 import json
 import shutil
 
@@ -47,6 +48,20 @@ def test_a_server_without_its_volume_is_refused_until_the_volume_returns(alone, 
         journal.decide_on(counter(), sell)
         assert sold(journal) == [0, 1]
     assert moves(caplog) == []
+
+
+def test_a_call_does_not_reach_another_store_in_the_group_of_a_newer_handle(alone, tmp_path):
+    state = counter()
+
+    async def together(*journals):
+        calls = [journal.decide_on_async(state, sell) for journal in journals]
+        return await asyncio.gather(*calls, return_exceptions=True)
+
+    with strandline.open(alone.address) as older, strandline.open(alone.address) as newer:
+        older.decide_on(state, sell)
+        replace(alone, tmp_path / "empty")
+        results = asyncio.run(together(newer, newer, older))
+    assert [type(result) for result in results] == [range, range, strandline.Refused]
 
 
 @pytest.mark.parametrize("tool", ["restore", "cp"])

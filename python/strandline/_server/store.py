@@ -44,9 +44,9 @@ class ServerStore(Store):
     def __str__(self) -> str:
         return f"at {self.client.name!r}"
 
-    @property
-    def run(self) -> int | None:
-        return self.client.binding.run
+    def has_server_of(self, other: Store) -> bool:
+        assert isinstance(other, ServerStore)
+        return other is self or other.client.binding.run == self.client.binding.run
 
     @property
     def notices(self) -> Notices:
