@@ -94,7 +94,7 @@ fn a_directory_that_has_left_its_cluster_is_refused_when_the_cluster_returns() {
     let alone = site.serve("a", "").unwrap();
     let program = site.open("c").unwrap();
     assert!(alone.get("/readyz").starts_with("200"));
-    let b = site.join("b");
+    let _b = site.join("b");
     wait_until("the lone server is not ready", || alone.get("/readyz").starts_with("503"));
     assert!(alone.get("/readyz").contains("--servers"));
     assert_refused(site.run(&format!("pub {}", alone.url), "7\n"), "belongs to a node");
