@@ -50,4 +50,9 @@ impl Monotonic {
     pub const fn after(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms))
     }
+
+    /// Returns the milliseconds since another time, or 0 if that one is later.
+    pub(crate) const fn since(self, earlier: Self) -> u64 {
+        self.0.saturating_sub(earlier.0)
+    }
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::header::CONTENT_LENGTH;
+use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -28,6 +28,20 @@ const ROOM_BYTES: usize = 1 << 10;
 pub(crate) const SHORT_BYTES_MAX: usize = 64 << 10;
 /// The length of all long bodies that are parsed at the same time, in bytes. A longer one is parsed alone.
 const PARSED_BYTES_MAX: u32 = 16 << 20;
+
+/// Refuses an encoded body, because the server does not decode bodies. A compressed body would be invalid
+/// JSON, or would be stored as unreadable data.
+pub(crate) fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
+    let mut encodings = headers.get_all(CONTENT_ENCODING).iter().map(|value| value.as_bytes());
+    match encodings.find(|encoding| !encoding.eq_ignore_ascii_case(b"identity")) {
+        None => Ok(()),
+        Some(encoding) => {
+            let encoding = String::from_utf8_lossy(encoding);
+            let detail = format!("`Content-Encoding: {encoding}` is not supported; send the body without it");
+            Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail))
+        }
+    }
+}
 
 /// Reads bodies within the limits of [`ServerSettings`].
 #[derive(Debug)]

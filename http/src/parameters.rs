@@ -122,21 +122,7 @@ fn check_text(query: &[u8]) -> Result<(), Problem> {
 
 /// Decodes a percent-encoded value. `None` if the result is not valid UTF-8.
 pub(crate) fn unescaped(value: &[u8]) -> Option<String> {
-    let mut bytes = Vec::with_capacity(value.len());
-    let mut rest = value;
-    while let Some((byte, after)) = rest.split_first() {
-        rest = after;
-        if *byte == b'%' {
-            let (digits, after) = rest.split_at_checked(2)?;
-            // `from_str_radix` would accept a sign.
-            let digits = std::str::from_utf8(digits).ok().filter(|digits| !digits.starts_with('+'))?;
-            bytes.push(u8::from_str_radix(digits, 16).ok()?);
-            rest = after;
-        } else {
-            bytes.push(*byte);
-        }
-    }
-    String::from_utf8(bytes).ok()
+    String::from_utf8(strandline_core::remote::percent_decode(value)?).ok()
 }
 
 fn domain(value: &str) -> Result<u8, Problem> {

@@ -270,7 +270,9 @@ fn guarded_publish<S: Backend>(
     // The allocator is much faster for a small future.
     let head = Box::new(publish::RequestHead { headers: head.headers, uri: head.uri });
     Box::pin(async move {
-        let response = publish::publish(&shared, head, body).await.unwrap_or_else(Problem::into_response);
+        // The identity tells a client behind a balancer that another node may do better.
+        let refuse = |problem: Problem| store::with_identity(&shared.backend, problem.into_response());
+        let response = publish::publish(&shared, head, body).await.unwrap_or_else(refuse);
         counted(&shared.streams.metrics, response)
     })
 }

@@ -14,7 +14,9 @@ pub use crate::disk::served::served_at;
 pub use crate::disk::sharing::{SharedNames, patiently, remove_aside, sweep};
 pub use crate::disk::sparse::SparseBytes;
 pub use crate::event_store::error::append_failure;
-pub use crate::event_store::remote::link::{Attempt, Boxed, Link, Timer};
+pub use crate::event_store::remote::link::{
+    Attempt, Attempted, Boxed, Link, ProbeAnswer, ProbeReport, Timer,
+};
 pub use crate::event_store::remote::store_on;
 pub use crate::event_store::remote::turns::{SharedTurn, SharedTurns};
 pub use crate::journal::decide::folded::{decide_on, read_state};

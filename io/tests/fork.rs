@@ -20,9 +20,8 @@ use std::{io, thread};
 use fork::Fork;
 use strandline::bus::{BusSettings, EventBus, Filter, Received, SubscribeRequest, Subscriber, TrimLimits};
 use strandline::core::Monotonic;
-use strandline::core::remote::{Nodes, Reply};
 use strandline::session::{Session, SessionJournal, SessionSettings};
-use strandline::tools::{Attempt, Boxed, Link, Timer, store_on};
+use strandline::tools::{Attempt, Attempted, Boxed, Link, Timer, store_on};
 use strandline::{
     AppendError, Condition, Config, Directory, Disk, DiskFile, DiskLayer, Engine, EventDraft, Events,
     OwnedDraft, Poisoned, ReadUpTo, Seq, StdDisk, StoreError, Ticket,
@@ -291,15 +290,11 @@ impl Timer for ParentsLink {
 }
 
 impl Link for ParentsLink {
-    fn address(&self) -> String {
-        "server".into()
+    fn addresses(&self) -> Vec<String> {
+        vec!["server".into()]
     }
 
-    fn nodes(&self) -> Nodes {
-        Nodes { count: 1, preferred: 0 }
-    }
-
-    fn attempt<'a>(&'a self, _: Attempt<'a>) -> Boxed<'a, Reply> {
+    fn attempt<'a>(&'a self, _: Attempt<'a>) -> Boxed<'a, Attempted> {
         panic!("the child repeats an id of its parent");
     }
 }

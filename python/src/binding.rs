@@ -1,38 +1,14 @@
-//! Keeps a handle on its store. The rules are those of the Rust client.
+//! Checks that a directory has the expected store. The rules are those of Rust.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
 
 use pyo3::prelude::*;
-use strandline::core::remote::{self, check_store, parse_store_id};
+use strandline::core::remote::{check_store, parse_store_id};
 use strandline::core::{HistoryId, JournalName};
 use strandline::open_to_read;
 use strandline::tools::{read_membership, store_id_of};
 
 use crate::failure::{Failure, Kind};
-use crate::journals::locked;
-
-/// What a handle knows about the store of its servers. Only a holder of the GIL takes the lock, so a fork finds it free.
-#[pyclass(frozen)]
-pub struct Binding(pub Arc<Mutex<remote::Binding>>);
-
-#[pymethods]
-impl Binding {
-    #[new]
-    fn new(addresses: usize, store_id: Option<&str>) -> Result<Self, Failure> {
-        let mut binding = remote::Binding::new(addresses);
-        if let Some(text) = store_id {
-            binding.expect(parse(text)?).map_err(|refusal| Kind::Refused.with(refusal.message))?;
-        }
-        Ok(Self(Arc::new(Mutex::new(binding))))
-    }
-
-    /// A number that tells the current server or log from all others. `None` before the first answer.
-    #[getter]
-    fn run(&self) -> Option<u64> {
-        locked(&self.0).current().map(|identity| identity.run)
-    }
-}
 
 /// Checks that a directory has the expected store, without creating or changing it.
 #[pyfunction]
@@ -50,6 +26,6 @@ pub fn lone_warning(path: PathBuf) -> Option<String> {
     read_membership(&disk).ok()??.lone_warning()
 }
 
-fn parse(store_id: &str) -> Result<HistoryId, Failure> {
+pub fn parse(store_id: &str) -> Result<HistoryId, Failure> {
     parse_store_id(store_id).map_err(|error| Kind::ValueError.with(format!("store_id: {error}")))
 }

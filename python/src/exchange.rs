@@ -1,20 +1,18 @@
 //! One request to a server, without its I/O. The messages, and the choice of what to repeat, are those of the Rust client.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::Duration;
 
 use pyo3::prelude::*;
-use strandline::core::Monotonic;
+use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
 use strandline::core::remote::{
-    self, After, Answer, Append, Attempts, CallId, Cause, Expectation, Failure as Refusal, Heard,
-    InvalidRequest, Nodes, Page, Read, Reply, Request, STORE_HEADER, Verdict,
+    self, After, Answer, Append, AskedPause, CallId, Cause, Check, Failure as Refusal, InvalidRequest, Next,
+    Page, Read, Reply, Request, STORE_HEADER, Traffic, Unanswered,
 };
 use strandline::{EventFraming, Framing as _, Seq};
 
-use crate::binding::Binding;
+use crate::contact::{Contact, patience_of};
 use crate::failure::{Failure, Kind};
-use crate::journals::locked;
 use crate::request::{Draft, Item, Row, checked, query_of};
 use crate::wire;
 
@@ -42,155 +40,109 @@ pub struct PageFields(Vec<Row>, bool, u64, String, Vec<u64>, Vec<u64>, BTreeMap<
 #[derive(IntoPyObject)]
 pub struct AnswerFields(Vec<PageFields>, String, bool, Option<u64>, Option<u64>, bool);
 
+/// The fields of `Response` in `strandline/_server/connection.py`.
+#[derive(FromPyObject)]
+pub struct ResponseFields(u16, PyBackedBytes, PyBackedStr, Option<f64>, PyBackedStr);
+
+/// The next step: the seconds of a pause, or an attempt with its address, its last headers and its body.
+#[derive(IntoPyObject)]
+pub enum Step {
+    Pause(f64),
+    Send(usize, Vec<u8>),
+}
+
 /// A request, and its attempts so far.
 #[pyclass]
 pub struct Exchange {
     request: Request,
-    attempts: Attempts,
-    began: Instant,
-    binding: Arc<Mutex<remote::Binding>>,
-    /// The expectation of the current attempt.
-    sent: Option<Expectation>,
-    /// The message for the log, if this attempt has moved the handle to another history.
-    #[pyo3(get)]
-    warning: Option<String>,
-    /// The seconds to wait before the next attempt.
-    #[pyo3(get)]
-    pause: f64,
+    state: remote::Exchange,
+    contact: Py<Contact>,
 }
 
 #[pymethods]
 impl Exchange {
-    /// `id` must be random. `nodes` has their number, and the one to ask first.
+    /// `id` must be random. The times are in seconds.
     #[new]
     fn new(
         fields: RequestFields,
         id: u128,
-        binding: &Binding,
-        nodes: (usize, usize),
-        timeout_ms: u64,
+        contact: Py<Contact>,
+        timeout: f64,
+        waited: f64,
     ) -> Result<Self, Failure> {
         let RequestFields(reads, events, searched_after, turn, is_fresh, wait_ms) = fields;
-        let (count, preferred) = nodes;
-        let binding = Arc::clone(&binding.0);
         let request = Request {
             reads: reads.into_iter().map(read_of).collect::<Result<_, _>>()?,
             append: events.map(|events| append_of(id, &events, searched_after)).transpose()?,
             turn: turn.map(CallId),
             is_fresh,
             wait_ms,
-            store: locked(&binding).member(),
+            store: contact.get().step(|contact, _| contact.binding.member()),
         };
         request.check().map_err(|error| Kind::ValueError.with(format!("query: {error}")))?;
-        let attempts = Attempts::new(&request, Nodes { count, preferred }, timeout_ms, Monotonic::default());
-        Ok(Self { request, attempts, began: Instant::now(), binding, sent: None, warning: None, pause: 0.0 })
+        let patience = patience_of(timeout, waited);
+        let state =
+            contact.get().step(|contact, now| remote::Exchange::new(contact, &request, patience, now));
+        Ok(Self { request, state, contact })
     }
 
-    fn body(&self) -> Vec<u8> {
-        wire::request::encode(&self.request)
-    }
-
-    /// Begins an attempt. Returns the line of the header that names the expected store, if one is known.
-    fn begin_attempt(&mut self) -> Vec<u8> {
-        self.warning = None;
-        self.sent = locked(&self.binding).expectation();
-        let line = self.sent.as_ref().map(|expectation| format!("{STORE_HEADER}: {expectation}\r\n"));
-        line.unwrap_or_default().into_bytes()
-    }
-
-    /// The node of the next attempt.
-    #[getter]
-    fn node(&self) -> usize {
-        self.attempts.node()
-    }
-
-    /// The seconds after which that node counts as silent.
-    #[getter]
-    fn limit(&self) -> f64 {
-        self.attempts.limit_ms(self.now()) as f64 / 1000.0
-    }
-
-    /// Lets the request end soon, unless its events may be stored.
-    fn hurry(&mut self) {
-        self.attempts.hurry(self.now());
-    }
-
-    /// Returns the answer in a response, or `None` if the request must be repeated.
-    fn note_response(
-        &mut self,
-        node: &str,
-        status: u16,
-        body: &[u8],
-        identity: &str,
-    ) -> Result<Option<AnswerFields>, Failure> {
-        let reply = Reply { answer: self.answer_in(status, body), statement: identity.parse().ok() };
-        let heard = locked(&self.binding).hear(self.sent.as_ref(), reply);
-        match heard {
-            Heard::Answer(answer) => return Ok(Some(fields_of(answer))),
-            Heard::Failure(refusal) => self.note(node, refusal)?,
-            Heard::Moved { warning, may_take_effect } => {
-                self.attempts.note_move(may_take_effect, self.now());
-                self.warning = warning;
-                self.pause = 0.0;
+    /// Returns the next step, or raises the error of the call.
+    fn next_step(&mut self) -> Result<Step, Failure> {
+        match self.contact.get().step(|contact, now| self.state.next(contact, now)) {
+            Next::End(unanswered) => Err(self.failure_of(unanswered)),
+            Next::Pause(ms) => Ok(Step::Pause(ms as f64 / 1000.0)),
+            Next::Send { address, expectation, wait_ms, .. } => {
+                self.request.wait_ms = wait_ms;
+                let body = wire::request::encode(&self.request);
+                let expected = expectation.map(|it| format!("{STORE_HEADER}: {it}\r\n")).unwrap_or_default();
+                let headers = format!("Content-Length: {}\r\n{expected}\r\n", body.len());
+                Ok(Step::Send(address, [headers.as_bytes(), &body].concat()))
             }
         }
-        Ok(None)
     }
 
-    /// Notes an attempt without a response. `Ok` means that the request must be repeated.
-    fn note_failure(
-        &mut self,
-        node: &str,
-        message: String,
-        is_lasting: bool,
-        was_sent: bool,
-    ) -> Result<(), Failure> {
-        let cause = if is_lasting { Cause::Refused } else { Cause::Temporary };
-        self.note(node, Refusal { cause, message, may_take_effect: was_sent })
+    /// Returns whether the current attempt continues, with these bytes so far.
+    fn continues(&mut self, sent: u64, received: u64) -> bool {
+        let traffic = Traffic { sent, received };
+        let check = self.contact.get().step(|contact, now| self.state.check(contact, traffic, now));
+        matches!(check, Check::Wait(_))
+    }
+
+    /// Returns the answer in a response, or `None` if the request has another step.
+    fn note_response(&mut self, response: ResponseFields) -> Option<AnswerFields> {
+        let ResponseFields(status, body, identity, seconds, content_type) = response;
+        let pause = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        if let Some(asked) = pause.and_then(|pause| AskedPause::of_response(status, &content_type, pause)) {
+            self.contact.get().step(|contact, now| self.state.note_pause(contact, asked, now));
+        }
+        let reply = Reply { answer: answer_in(status, &body), statement: identity.parse().ok() };
+        self.hear(reply).map(fields_of)
+    }
+
+    /// Notes an attempt without a response. A lasting failure before the request was sent is that of TLS.
+    fn note_failure(&mut self, message: String, is_lasting: bool, was_sent: bool) {
+        let cause = match (is_lasting, was_sent) {
+            (false, _) => Cause::Temporary,
+            (true, false) => Cause::Untrusted,
+            (true, true) => Cause::Foreign,
+        };
+        self.hear(Refusal { cause, message, may_take_effect: was_sent }.into());
     }
 }
 
 impl Exchange {
-    fn now(&self) -> Monotonic {
-        Monotonic::from_millis(self.began.elapsed().as_millis() as u64)
-    }
-
-    fn answer_in(&self, status: u16, body: &[u8]) -> Result<Answer, Refusal> {
-        if status != 200 {
-            return Err(wire::refusal::parse(status, body, |detail| describe(status, detail)));
-        }
-        let why = match wire::answer::parse(body) {
-            Ok(answer) if answer.fits(&self.request) => return Ok(answer),
-            Ok(_) => "it does not fit the request".into(),
-            Err(why) => why,
-        };
-        let message = format!("the answer is not that of a store ({why}); check the address");
-        Err(Refusal { cause: Cause::Refused, message, may_take_effect: true })
-    }
-
-    fn note(&mut self, node: &str, refusal: Refusal) -> Result<(), Failure> {
+    fn hear(&mut self, reply: Reply) -> Option<Answer> {
         // A fork has the random keys of its parent.
-        let random = strandline::random_seed() ^ u64::from(std::process::id());
-        let verdict = self.attempts.note(&refusal, self.now(), random);
-        let mut message = format!("{node}: {}", refusal.message);
-        if refusal.cause == Cause::Temporary {
-            message = format!(
-                "gave up after {:.0?}, because no server could answer: {message}",
-                self.began.elapsed()
-            );
-        }
-        match verdict {
-            Verdict::Repeat { pause_ms } => self.pause = pause_ms as f64 / 1000.0,
-            Verdict::Fail => return Err(self.failure_of(refusal.cause, message)),
-            Verdict::Unconfirmed => {
-                let advice = "the events may be stored, so repeat the call only with a rule or a condition that would notice them";
-                return Err(Kind::Unconfirmed.with(format!("{message}; {advice}")));
-            }
-        }
-        Ok(())
+        let random = || strandline::random_seed() ^ u64::from(std::process::id());
+        self.contact.get().step(|contact, now| self.state.hear(contact, &self.request, reply, now, random))
     }
 
-    fn failure_of(&self, cause: Cause, message: String) -> Failure {
+    fn failure_of(&self, unanswered: Unanswered) -> Failure {
+        let Refusal { cause, message, .. } = unanswered.failure;
+        if unanswered.may_be_stored {
+            let advice = "the events may be stored, so repeat the call only with a rule or a condition that would notice them";
+            return Kind::Unconfirmed.with(format!("{message}; {advice}"));
+        }
         let kind = match cause {
             Cause::Invalid | Cause::TooLong => {
                 let argument = if self.request.append.is_some() { "events" } else { "query" };
@@ -200,11 +152,22 @@ impl Exchange {
             Cause::MissingEvents => Kind::MissingEvents,
             Cause::Corrupt => Kind::Corrupt,
             Cause::Storage => Kind::StorageError,
-            Cause::Refused => Kind::Refused,
+            Cause::Refused | Cause::Foreign | Cause::Untrusted => Kind::Refused,
             Cause::Temporary => Kind::Unavailable,
         };
         kind.with(message)
     }
+}
+
+fn answer_in(status: u16, body: &[u8]) -> Result<Answer, Refusal> {
+    if status != 200 {
+        return Err(wire::refusal::parse(status, body, |detail| describe(status, detail)));
+    }
+    wire::answer::parse(body).map_err(|why| {
+        let message = format!("the answer is not that of a store ({why}); check the address");
+        let is_web_page = body.trim_ascii_start().starts_with(b"<");
+        Refusal { cause: Cause::Foreign, message, may_take_effect: !is_web_page }
+    })
 }
 
 /// Returns the message for a refusal that does not come from the store's route. A proxy gives no `detail`.

@@ -2,6 +2,7 @@
 
 mod binding;
 mod calls;
+mod contact;
 mod envelope;
 mod events;
 mod exchange;
@@ -27,11 +28,14 @@ mod _native {
     use std::sync::Arc;
 
     use pyo3::prelude::*;
+    use strandline::core::remote;
     use strandline::{Directory, StdDisk};
 
     #[pymodule_export]
-    use crate::binding::{Binding, check_store_id, lone_warning};
+    use crate::binding::{check_store_id, lone_warning};
     use crate::calls::Calls;
+    #[pymodule_export]
+    use crate::contact::{Contact, parse_addresses};
     #[pymodule_export]
     use crate::envelope::{pack, unpack};
     #[pymodule_export]
@@ -51,6 +55,17 @@ mod _native {
     use crate::request::{Request, decode};
     #[pymodule_export]
     use crate::response::usual_response;
+
+    #[pymodule_export]
+    const FOLLOW_WAIT_MS: u64 = remote::FOLLOW_WAIT_MS;
+    #[pymodule_export]
+    const IDLE_MS: u64 = remote::IDLE_MS;
+    #[pymodule_export]
+    const PROBE_MS: u64 = remote::PROBE_MS;
+    #[pymodule_export]
+    const RACE_MS: u64 = remote::RACE_MS;
+    #[pymodule_export]
+    const USER_AGENT: &str = remote::USER_AGENT;
 
     /// Returns the address that a path is, without its credentials.
     #[pyfunction]

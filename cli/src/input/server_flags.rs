@@ -35,16 +35,10 @@ pub(crate) struct ServerFlags {
 impl ServerFlags {
     /// Creates a client of the server.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        let client = match self.url.strip_prefix("unix:") {
-            Some("") => {
-                return Err(Failure::cannot_run(anyhow::anyhow!("`unix:` has no path; use unix:PATH")));
-            }
-            Some(path) => {
-                check_unix_sockets("use the address that `serve` prints, such as http://127.0.0.1:7878")?;
-                Client::unix(path)
-            }
-            None => Client::new(&self.url).map_err(Failure::cannot_run)?,
-        };
+        let client = Client::new(&self.url).map_err(Failure::cannot_run)?;
+        if self.url.starts_with("unix:") {
+            check_unix_sockets("use the address that `serve` prints, such as http://127.0.0.1:7878")?;
+        }
         Ok(match &self.token_file {
             Some(path) => client.with_token(&read_token(path)?),
             None => client,
@@ -57,8 +51,10 @@ impl ServerFlags {
             ClientError::Ended => Failure::problem(error),
             _ => Failure::cannot_run(error),
         };
-        // Only the path of a socket fails to parse here, and it has no credentials.
-        failure.context(Client::new(&self.url).map_or_else(|_| self.url.clone(), |client| client.address()))
+        match Client::new(&self.url) {
+            Ok(client) => failure.context(client.address()),
+            Err(_) => failure,
+        }
     }
 }
 

@@ -1,288 +1,393 @@
-//! Decides whether a client repeats a request, and what it reports if it does not.
+//! Decides whether a client repeats a request, where, and what it reports if it does not.
+//!
+//! A client asks for a [`Verdict`], begins an attempt, checks it until it ends, notes its result, and starts again.
 
-use alloc::string::{String, ToString as _};
 use alloc::vec;
 use alloc::vec::Vec;
-use core::fmt::Display;
 
-use super::cursor::is_cursor;
-use super::{After, Read, Request};
-use crate::{Monotonic, ReadError, Seq};
+use super::limits::{ANSWER_MS, Choice};
+use super::silence::Silence;
+use super::{Cause, Check, Ending, Failure, Limits, Routing, Traffic};
+use crate::Monotonic;
 
-/// The time for the first answer, unless the timeout is short. It doubles whenever all nodes have been silent.
-const FIRST_LIMIT_MS: u64 = 5_000;
-const FIRST_PAUSE_MS: u64 = 10;
-const PAUSE_MS_MAX: u64 = 500;
+/// An address can be that of a balancer. So a refusal that may differ between nodes stands only after this many tries.
+const BALANCER_TRIES: usize = 16;
+/// An attempt at a silent address is costly, so it waits for this many rounds at the other ones.
+const SILENT_ROUNDS: usize = 8;
+/// A client that is this much later than it was told has been suspended. That time does not count against a server.
+const SUSPENSION_MS: u64 = 1_000;
 
-/// An attempt without an answer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
-    /// The kind of the failure.
-    pub cause: Cause,
-    /// The place, the cause and the next step.
-    pub message: String,
-    /// Whether the server may have executed the request, or may still do so.
-    pub may_take_effect: bool,
-}
-
-/// The kind of a [`Failure`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
-    /// No server accepts the request.
-    Invalid,
-    /// A server or a proxy has refused the request for its length, without reading it.
-    TooLong,
-    /// A position is from another store, or from before a restore.
-    StalePosition,
-    /// Events that the request covers are trimmed or lost.
-    MissingEvents,
-    /// Stored bytes have changed.
-    Corrupt,
-    /// The server cannot use its files.
-    Storage,
-    /// The server does not accept this client, or is not set up for the request.
-    Refused,
-    /// The server is unreachable, busy or silent.
-    Temporary,
-}
-
-/// The program that has written a response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sender {
-    /// The server of the store.
-    Server,
-    /// Any other program, which may have passed the request on.
-    Proxy,
-}
-
-impl Failure {
-    /// Sorts a response that states no cause by its HTTP status.
-    pub fn of_status(status: u16, sender: Sender, message: impl Display) -> Self {
-        match status {
-            413 => Self::new(Cause::TooLong, message),
-            408 | 425 | 429 if sender == Sender::Server => Self::new(Cause::Temporary, message),
-            408 | 425 | 429 | 500.. => Self::uncertain(message),
-            _ => Self::new(Cause::Refused, message),
-        }
-    }
-
-    /// Returns a failure that has had no effect.
-    pub fn new(cause: Cause, message: impl Display) -> Self {
-        Self { cause, message: message.to_string(), may_take_effect: false }
-    }
-
-    /// Puts the place of the failure before its message.
-    #[must_use]
-    pub fn at(self, place: &impl Display) -> Self {
-        Self { message: alloc::format!("{place}: {}", self.message), ..self }
-    }
-
-    /// Returns a temporary failure with an unknown outcome.
-    pub fn uncertain(message: impl Display) -> Self {
-        Self { may_take_effect: true, ..Self::new(Cause::Temporary, message) }
-    }
-}
-
-impl From<ReadError> for Failure {
-    fn from(error: ReadError) -> Self {
-        let cause = match error {
-            // The message of this error names a call that only a journal has.
-            ReadError::Trimmed { first } => {
-                let message = format_args!(
-                    "the events before {first} were trimmed, and any of them may have matched; start from a saved state that covers them, or select only later events"
-                );
-                return Self::new(Cause::MissingEvents, message);
-            }
-            ReadError::OtherHistory { position } if is_cursor(position) => {
-                let message = format_args!(
-                    "the position {position} does not fit: it is from before a restore, or from another store; if it is from a cluster, and this program has opened a directory, connect to a server instead. Otherwise, {}",
-                    crate::cursor::KEEP_STATE
-                );
-                return Self::new(Cause::StalePosition, message);
-            }
-            ReadError::Lost { .. } | ReadError::Unaccepted { .. } => Cause::MissingEvents,
-            ReadError::Corrupt { .. } | ReadError::Shrank { .. } => Cause::Corrupt,
-            ReadError::PastEnd { .. } | ReadError::OtherHistory { .. } => Cause::StalePosition,
-            ReadError::Failed { .. } | ReadError::NotIndexed | ReadError::Poisoned { .. } => Cause::Storage,
-        };
-        Self::new(cause, error)
-    }
-}
-
-/// What a client does after a [`Failure`].
+/// What a client does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It sends the same request to the next node.
-    Repeat {
-        /// The pause before that attempt.
-        pause_ms: u64,
-    },
+    /// It begins an attempt.
+    Send,
+    /// It waits for at most this many milliseconds, and asks again.
+    Pause(u64),
     /// It reports the failure. No attempt has stored the events, and none will.
     Fail,
     /// It reports that the events may be stored.
     Unconfirmed,
 }
 
-/// The attempts of one request. They go to one node after the other.
+/// The properties of a request on which its repetitions depend.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Purpose {
+    /// Whether it changes anything.
+    pub has_effect: bool,
+    /// Whether it has a position that only some nodes may know.
+    pub has_history: bool,
+    /// How long the server may keep it. This adds to the timeout.
+    pub wait_ms: u64,
+    /// The part of the timeout that has already passed.
+    pub spent_ms: u64,
+}
+
+/// What is known about the other side of a failed attempt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Peer {
+    /// Whether the request has named a single server, so that no other process can have executed it.
+    pub was_pinned: bool,
+    /// Whether a single server has stated the identity that the request has expected.
+    pub is_single: bool,
+}
+
+/// Where an attempt may have stored the events, or may still do so.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Doubt {
+    #[default]
+    Nowhere,
+    /// At a single server, which can deny it.
+    AtServer,
+    /// At any node behind the address. A lost answer does not say which one, so no refusal can deny it.
+    AtAnyNode,
+}
+
+/// The attempts of a request at one address.
+#[derive(Clone, Copy, Debug, Default)]
+struct Tried {
+    failures: usize,
+    /// The attempts that have used up their time. Only they suggest that a server needs longer.
+    overdue: usize,
+    was_silent: bool,
+    has_refused: bool,
+    doubt: Doubt,
+}
+
+/// The attempts of one request.
 #[derive(Debug)]
 pub struct Attempts {
-    deadline: Monotonic,
-    first_limit_ms: u64,
-    wait_ms: u64,
-    has_append: bool,
-    /// Whether a read has a position that only some nodes may know.
-    has_history: bool,
-    /// The number of failures before which the request does not time out.
-    failures_min: usize,
-    /// The node of the current attempt.
-    node: usize,
-    /// The start of the current attempt.
-    began: Monotonic,
-    /// For each node, whether an attempt there may have stored the events, or may still do so.
-    is_uncertain: Vec<bool>,
+    limits: Limits,
+    purpose: Purpose,
+    /// The start of the timeout. For a follower, that is the end of its wait.
+    start: Monotonic,
+    /// The latest time at which a running client calls again.
+    due: Monotonic,
+    address: usize,
+    /// The attempt in progress.
+    silence: Option<Silence>,
+    resume_at: Monotonic,
+    tried: Vec<Tried>,
     failures: usize,
-    /// The failures that have used up their time. Only they suggest that a server needs longer. After other failures,
-    /// a longer limit would let one lost answer take the rest of the timeout.
-    silences: usize,
+    pauses: usize,
+    asked_ms: u64,
     /// The failures since the first refusal, including it.
     since_refusal: usize,
     /// The refusals since the last temporary failure.
     refusals_in_a_row: usize,
-}
-
-/// The nodes of a client.
-#[derive(Clone, Copy, Debug)]
-pub struct Nodes {
-    /// Their number.
-    pub count: usize,
-    /// The index of the one to ask first.
-    pub preferred: usize,
+    is_over: bool,
 }
 
 impl Attempts {
-    /// Begins a request, which has `timeout_ms` besides its own wait.
+    /// Begins a request at an address.
     #[must_use]
-    pub fn new(request: &Request, nodes: Nodes, timeout_ms: u64, now: Monotonic) -> Self {
-        assert!(nodes.preferred < nodes.count, "a client prefers one of its nodes");
-        // Each node gets an attempt within the timeout, and the first one gets another.
-        let share_ms = timeout_ms / (nodes.count as u64 + 1);
+    pub fn new(routing: &Routing, address: usize, limits: Limits, purpose: Purpose, now: Monotonic) -> Self {
+        assert!(address < routing.count(), "a request begins at an address of its client");
+        let start_ms = now.as_millis().saturating_sub(purpose.spent_ms);
         Self {
-            deadline: now.after(timeout_ms.saturating_add(request.wait_ms)),
-            first_limit_ms: FIRST_LIMIT_MS.min(share_ms),
-            wait_ms: request.wait_ms,
-            has_append: request.append.is_some(),
-            has_history: request.reads.iter().any(has_history),
-            // If the process is suspended during its first attempt, the deadline can pass before any node was asked.
-            failures_min: nodes.count + 1,
-            node: nodes.preferred,
-            began: now,
-            is_uncertain: vec![false; nodes.count],
+            limits,
+            purpose,
+            start: Monotonic::from_millis(start_ms).after(purpose.wait_ms),
+            due: now,
+            address,
+            silence: None,
+            resume_at: now,
+            tried: vec![Tried::default(); routing.count()],
             failures: 0,
-            silences: 0,
+            pauses: 0,
+            asked_ms: 0,
             since_refusal: 0,
             refusals_in_a_row: 0,
+            is_over: false,
         }
     }
 
-    /// Returns the node of the next attempt.
+    /// Returns the address of the current or the next attempt.
     #[must_use]
-    pub const fn node(&self) -> usize {
-        self.node
+    pub const fn address(&self) -> usize {
+        self.address
     }
 
-    /// Returns how long the next attempt may take.
+    /// Whether a failed attempt may have taken effect, or still can.
     #[must_use]
-    pub fn limit_ms(&self, now: Monotonic) -> u64 {
-        let rounds = (self.silences / self.nodes()).min(3);
-        let left_ms = self.deadline.as_millis().saturating_sub(now.as_millis());
-        let limit_ms = (self.first_limit_ms << rounds).min(left_ms.max(self.first_limit_ms));
-        limit_ms.saturating_add(self.wait_ms)
+    pub fn is_uncertain(&self) -> bool {
+        self.tried.iter().any(|tried| tried.doubt != Doubt::Nowhere)
     }
 
-    /// Notes a failure. `random` spreads the retries of many clients.
-    pub fn note(&mut self, failure: &Failure, now: Monotonic, random: u64) -> Verdict {
-        self.count(failure, now);
-        let is_uncertain = self.is_uncertain.contains(&true);
-        // Nodes differ in their disks, their retention and their history, so each of them is asked.
-        let has_asked_all = self.since_refusal >= self.nodes();
-        match failure.cause {
-            Cause::Temporary => self.repeat(now, random),
-            Cause::Invalid | Cause::TooLong if !is_uncertain => Verdict::Fail,
-            // The disk of one node must not fail a call while another node is about to return.
-            Cause::Storage | Cause::Corrupt if self.refusals_in_a_row < self.nodes() => {
-                self.repeat(now, random)
+    /// Whether no attempt at the current address has failed yet.
+    #[must_use]
+    pub fn is_first_round(&self) -> bool {
+        self.tried[self.address].failures == 0
+    }
+
+    /// Returns what the client does between two attempts.
+    pub fn verdict(&mut self, routing: &Routing, now: Monotonic) -> Verdict {
+        self.wake(now);
+        let left_ms = self.left_ms(now);
+        if self.is_over || left_ms == 0 {
+            return if self.is_uncertain() { Verdict::Unconfirmed } else { Verdict::Fail };
+        }
+
+        let asked_ms = routing.pause_ms(self.address, now);
+        let pause_ms = self.resume_at.since(now).max(asked_ms).min(left_ms);
+        self.due = now.after(pause_ms);
+        if pause_ms == 0 { Verdict::Send } else { Verdict::Pause(pause_ms) }
+    }
+
+    /// Begins an attempt that the server may keep for `wait_ms`. Returns the milliseconds until its first check.
+    pub fn begin(&mut self, routing: &mut Routing, wait_ms: u64, now: Monotonic) -> u64 {
+        if self.limits.choice == Choice::First {
+            routing.look_back(now);
+        }
+        let sent_at = now.after(routing.pause_ms(self.address, now));
+        let silence = Silence::new(sent_at, wait_ms, self.tried[self.address].overdue);
+        self.due = sent_at.after(silence.nap_ms());
+        self.silence = Some(silence);
+        self.due.since(now)
+    }
+
+    /// Returns whether the current attempt continues.
+    pub fn check(&mut self, routing: &mut Routing, traffic: Traffic, now: Monotonic) -> Check {
+        self.wake(now);
+        self.note_outage(routing, now);
+        let has_timed_out = self.left_ms(now) == 0;
+        let silence = self.silence.as_mut().expect("a client checks only an attempt that it has begun");
+        silence.note_traffic(traffic, now);
+
+        silence.ending = if has_timed_out && !silence.may_overrun(now) {
+            Some(Ending::Deadline)
+        } else {
+            silence.judge(routing, self.address, &self.limits, now)
+        };
+        self.due = now.after(silence.nap_ms());
+        silence.ending.map_or(Check::Wait(silence.nap_ms()), Check::End)
+    }
+
+    /// Notes the success of the current attempt.
+    pub fn note_answer(&mut self, routing: &mut Routing, now: Monotonic) {
+        let silence = self.silence.take().expect("only an attempt gets an answer");
+        routing.note_answer(self.address, silence.began, now);
+        // Only this answer shows that earlier refusals were due to their nodes, and not to the request.
+        for (address, tried) in self.tried.iter().enumerate() {
+            if tried.has_refused && address != self.address {
+                routing.leave(address, 0, now);
             }
-            Cause::StalePosition
-                if self.has_history && self.refusals_in_a_row < self.nodes() && now < self.deadline =>
-            {
-                // If the absent node stays away, this one is asked again, so that the caller gets its refusal.
-                self.failures_min = self.failures.saturating_add(self.nodes());
-                self.repeat(now, random)
-            }
-            _ if !has_asked_all => self.repeat(now, random),
-            _ if !is_uncertain => Verdict::Fail,
-            // Another attempt could not find out whether an earlier one has stored the events.
-            Cause::MissingEvents | Cause::TooLong => Verdict::Unconfirmed,
-            // A late attempt can still succeed, for example at another node, or once the disk has space.
-            _ => self.repeat(now, random),
         }
     }
 
-    /// Notes that the handle has [moved](super::Heard::Moved). The next attempt goes to the same node at once.
-    pub fn note_move(&mut self, may_take_effect: bool, now: Monotonic) {
-        if let Some(is_uncertain) = self.is_uncertain.get_mut(self.node) {
-            *is_uncertain |= self.has_append && may_take_effect;
+    /// Notes the failure of the current attempt, or of a stream. `random` spreads the retries of many clients.
+    pub fn note(
+        &mut self,
+        routing: &mut Routing,
+        failure: &Failure,
+        peer: Peer,
+        now: Monotonic,
+        random: u64,
+    ) {
+        assert!(!self.is_over, "a request that has ended makes no attempt");
+        self.wake(now);
+        let silence = self.silence.take().unwrap_or_else(|| Silence::new(now, 0, 0));
+        self.note_doubt(failure.may_take_effect, peer);
+        if silence.ending == Some(Ending::HandleMoved) {
+            self.address = routing.preferred(now);
+            return;
         }
-        self.began = now;
+
+        // An address that has worked is right, so its proxy only lacks the server for now.
+        let is_detour = matches!(failure.cause, Cause::Foreign | Cause::Untrusted) && routing.has_worked();
+        // A proxy can show such a page in the place of a 502.
+        self.note_doubt(is_detour && failure.cause == Cause::Foreign, peer);
+        let cause = if is_detour { Cause::Temporary } else { failure.cause };
+        self.count(cause, peer, silence.ending);
+
+        let tries = self.tries_for(cause, peer, routing);
+        self.is_over = self.is_final(cause, tries);
+        if self.is_over {
+            routing.note_final_refusal();
+        } else {
+            self.note_outage(routing, now);
+        }
+        self.reroute(routing, cause, &silence, now);
+
+        // Waiting cannot change these refusals, so the other nodes are asked at once.
+        let is_lasting = matches!(cause, Cause::StalePosition | Cause::MissingEvents | Cause::Refused);
+        if !is_lasting || self.since_refusal >= tries {
+            let rounds = self.pauses / self.tried.len();
+            self.resume_at = now.after(self.limits.pauses.draw_ms(rounds, random));
+            self.pauses = self.pauses.saturating_add(1);
+        }
+        self.asked_ms = self.asked_ms.saturating_add(routing.pause_ms(self.address, now));
+        self.is_over |= self.failures >= self.limits.failures_max || self.asked_ms > self.limits.asked_ms_max;
     }
 
-    /// Lets the request end once each node has failed, because the store is closed. If the events may be stored, the
-    /// caller still needs to know.
-    pub fn hurry(&mut self, now: Monotonic) {
-        if !self.is_uncertain.contains(&true) {
-            self.deadline = self.deadline.min(now);
+    /// Notes whether an attempt may have stored the events.
+    pub(super) fn note_doubt(&mut self, may_take_effect: bool, peer: Peer) {
+        if may_take_effect && self.purpose.has_effect {
+            let doubt = if peer.was_pinned { Doubt::AtServer } else { Doubt::AtAnyNode };
+            let tried = &mut self.tried[self.address];
+            tried.doubt = tried.doubt.max(doubt);
         }
     }
 
-    const fn nodes(&self) -> usize {
-        self.is_uncertain.len()
+    /// Ends the request of a closed store once each address has failed. If the events may be stored, the caller still
+    /// needs to know.
+    pub(super) fn hurry(&mut self, routing: &Routing, now: Monotonic) {
+        let has_tried_all = self.failures > self.tried.len();
+        let is_paused = routing.pause_ms(self.address, now) > 0;
+        self.is_over |= (has_tried_all || is_paused) && !self.is_uncertain();
     }
 
-    fn count(&mut self, failure: &Failure, now: Monotonic) {
-        if let Some(is_uncertain) = self.is_uncertain.get_mut(self.node) {
-            *is_uncertain |= self.has_append && failure.may_take_effect;
-            // The node has not found an earlier attempt, and it will refuse a late one for the same reason.
-            if matches!(failure.cause, Cause::Invalid | Cause::StalePosition) {
-                *is_uncertain = false;
+    pub(super) fn ending(&self) -> Option<Ending> {
+        self.silence.as_ref()?.ending
+    }
+
+    /// Whether the last word of any address was a refusal.
+    pub(super) fn is_refused_somewhere(&self) -> bool {
+        self.tried.iter().any(|tried| tried.has_refused)
+    }
+
+    const fn left_ms(&self, now: Monotonic) -> u64 {
+        self.start.after(self.limits.timeout_ms).since(now)
+    }
+
+    fn wake(&mut self, now: Monotonic) {
+        let late_ms = now.since(self.due);
+        self.due = now;
+        if late_ms >= SUSPENSION_MS {
+            self.start = self.start.after(late_ms);
+            if let Some(silence) = &mut self.silence {
+                silence.skip(late_ms);
             }
+        }
+    }
+
+    fn note_outage(&self, routing: &mut Routing, now: Monotonic) {
+        if now >= self.start {
+            routing.note_unanswered(self.start);
+        }
+    }
+
+    fn count(&mut self, cause: Cause, peer: Peer, ending: Option<Ending>) {
+        let is_refusal = cause != Cause::Temporary;
+        let tried = &mut self.tried[self.address];
+        tried.failures = tried.failures.saturating_add(1);
+        tried.overdue += usize::from(ending == Some(Ending::Overdue));
+        tried.was_silent = ending.is_some();
+        tried.has_refused = is_refusal;
+        // The server has not found an earlier attempt, and it will refuse a late one for the same reason.
+        let is_denial = matches!(cause, Cause::Invalid | Cause::StalePosition);
+        if is_denial && peer.is_single && tried.doubt == Doubt::AtServer {
+            tried.doubt = Doubt::Nowhere;
         }
 
         self.failures = self.failures.saturating_add(1);
-        let is_refusal = failure.cause != Cause::Temporary;
         self.refusals_in_a_row = if is_refusal { self.refusals_in_a_row.saturating_add(1) } else { 0 };
         if is_refusal || self.since_refusal > 0 {
             self.since_refusal = self.since_refusal.saturating_add(1);
         }
-        if now >= self.began.after(self.first_limit_ms.saturating_add(self.wait_ms)) {
-            self.silences = self.silences.saturating_add(1);
+        assert!(self.refusals_in_a_row <= self.since_refusal && self.since_refusal <= self.failures);
+    }
+
+    /// Returns the number of tries after which a refusal stands. Nodes differ in their disks, their retention and their
+    /// history, so each of them is asked.
+    fn tries_for(&self, cause: Cause, peer: Peer, routing: &Routing) -> usize {
+        let addresses = self.tried.len();
+        let may_differ = match cause {
+            // Every node can check a digest.
+            Cause::StalePosition => self.purpose.has_history || self.is_uncertain(),
+            // A wrong address or token must fail at once.
+            Cause::Refused | Cause::Foreign | Cause::Untrusted => routing.has_worked(),
+            _ => true,
+        };
+        if may_differ && !peer.is_single { addresses.max(BALANCER_TRIES) } else { addresses }
+    }
+
+    fn is_final(&self, cause: Cause, tries: usize) -> bool {
+        let has_asked_all = self.since_refusal >= tries && self.tried.iter().all(|tried| tried.failures > 0);
+        let do_all_refuse = self.refusals_in_a_row >= tries && self.tried.iter().all(|it| it.has_refused);
+        if self.is_uncertain() {
+            // A late attempt can still succeed, for example at an absent node, or once the disk has space.
+            return match cause {
+                Cause::Temporary | Cause::Storage | Cause::Corrupt | Cause::Refused => false,
+                Cause::Invalid | Cause::StalePosition | Cause::Foreign | Cause::Untrusted => do_all_refuse,
+                Cause::MissingEvents | Cause::TooLong => has_asked_all,
+            };
+        }
+        match cause {
+            Cause::Temporary => false,
+            Cause::Invalid | Cause::TooLong => true,
+            // The disk or the history of one node must not fail a call while another node is about to return.
+            Cause::Storage | Cause::Corrupt => do_all_refuse,
+            Cause::StalePosition if self.purpose.has_history => do_all_refuse,
+            _ => has_asked_all,
         }
     }
 
-    fn repeat(&mut self, now: Monotonic, random: u64) -> Verdict {
-        if now >= self.deadline && self.failures >= self.failures_min {
-            return if self.is_uncertain.contains(&true) { Verdict::Unconfirmed } else { Verdict::Fail };
+    /// Tells the handle about a failure, and chooses the address of the next attempt.
+    fn reroute(&mut self, routing: &mut Routing, cause: Cause, silence: &Silence, now: Monotonic) {
+        routing.reconnect(self.address, silence.began, now);
+        if self.limits.choice == Choice::Same {
+            return;
+        }
+        let is_overdue = silence.ending == Some(Ending::Overdue);
+        if is_overdue {
+            routing.note_silence(self.address, now);
         }
 
-        let rounds = (self.failures / self.nodes()).min(6);
-        let longest_ms = (FIRST_PAUSE_MS << rounds).min(PAUSE_MS_MAX);
-        let pause_ms = longest_ms - random % (longest_ms / 2);
-        self.node = (self.node + 1) % self.nodes();
-        self.began = now.after(pause_ms);
-        Verdict::Repeat { pause_ms }
+        // The node is ready, so either it is slow, or the connection was dead.
+        let is_mute = is_overdue && silence.is_ready(routing, self.address);
+        if is_mute && self.may_stay(now) {
+            return;
+        }
+        let lost_ms = if silence.ending == Some(Ending::Unready) { 0 } else { silence.late_ms(now) };
+        let was_impatient = silence.ending == Some(Ending::Deadline) || (is_mute && lost_ms < ANSWER_MS);
+        if cause == Cause::Temporary && !was_impatient {
+            let do_probes_mislead = is_mute || routing.is_on_trial(self.address);
+            routing.leave(self.address, if do_probes_mislead { lost_ms } else { 0 }, now);
+        }
+        self.address = self.next_address(routing, silence.began, now);
+        if silence.ending == Some(Ending::Unready) {
+            routing.pass_over_silent(self.address, now);
+        }
     }
-}
 
-/// Whether a read continues a position of a directory. A node that began empty does not know that history.
-fn has_history(read: &Read) -> bool {
-    matches!(read.after, After::Position(position) if position.seq() > Seq::ZERO && !is_cursor(position))
+    /// Whether a ready node gets a second, longer attempt. Half of a usual attempt must remain for another node.
+    fn may_stay(&self, now: Monotonic) -> bool {
+        let needed_ms = 2 * self.limits.answer_ms + self.limits.answer_ms / 2;
+        let is_first = self.tried[self.address].overdue == 1;
+        self.limits.choice == Choice::First && is_first && self.left_ms(now) >= needed_ms
+    }
+
+    /// Returns the address that has been tried least. Among equals, the order of the handle decides.
+    fn next_address(&self, routing: &Routing, since: Monotonic, now: Monotonic) -> usize {
+        let rank = |&address: &usize| {
+            let tried = self.tried[address];
+            let failed_at = routing.failed_at(address);
+            let is_silent = tried.was_silent && failed_at.is_some();
+            let rounds = tried.failures.saturating_mul(if is_silent { SILENT_ROUNDS } else { 1 });
+            let has_passed = routing.probed(address, since).is_some_and(|probed| !probed.is_failure());
+            (routing.pause_ms(address, now), rounds, !has_passed, failed_at)
+        };
+        (0..self.tried.len()).min_by_key(rank).expect("a client has an address")
+    }
 }

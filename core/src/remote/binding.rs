@@ -115,6 +115,14 @@ impl Binding {
         self.current
     }
 
+    /// Whether a server that states this identity can answer without a move of the handle.
+    pub(super) fn is_current(&self, stated: Option<StoreIdentity>) -> bool {
+        match stated {
+            Some(identity) => self.current.is_none_or(|current| current == identity),
+            None => !matches!(self.member, StoreId::Directory(_)),
+        }
+    }
+
     /// Returns the header of the next attempt.
     #[must_use]
     pub fn expectation(&self) -> Option<Expectation> {

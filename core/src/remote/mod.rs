@@ -4,34 +4,46 @@
 //!
 //! 1. An append carries the tag of its id. The server looks for that tag first, and its condition includes the tag.
 //!    So a client can repeat the request at any node.
-//! 2. After an attempt without an answer, a client believes a refusal only if it comes from that same node, and if
-//!    its reason applies to every attempt.
+//! 2. After an attempt without an answer, a client believes a refusal only if it comes from the node that got
+//!    that attempt, and if its reason applies to every attempt. An address does not name a node.
 //! 3. A cached state is only a guess. An append checks it, and any other answer needs a fresh read.
 //! 4. A request names the identity that its handle knows, and a server with another one does not execute it.
 
+mod address;
 mod admission;
 mod attempts;
 mod binding;
 mod call;
 mod cursor;
+mod exchange;
+mod failure;
 mod identity;
 mod kept_turns;
+mod limits;
 mod look_up;
 mod message;
+mod routing;
 mod serving;
+mod silence;
 mod standing;
 
+pub use address::{Endpoint, InvalidAddress, ServerAddress, USER_AGENT, hide_secrets, percent_decode};
 pub use admission::{ServedStore, StoreId};
-pub use attempts::{Attempts, Cause, Failure, Nodes, Sender, Verdict};
+pub use attempts::{Attempts, Peer, Purpose, Verdict};
 pub use binding::{Binding, Heard, Reply, check_store};
 pub use call::CallId;
+pub use exchange::{Contact, Exchange, Next, Patience, Unanswered};
+pub use failure::{Cause, Failure, Sender};
 pub use identity::{
     Expectation, InvalidIdentity, STORE_HEADER, Statement, StoreHost, StoreIdentity, parse_store_id,
 };
 pub use kept_turns::KeptTurns;
+pub use limits::{FOLLOW_WAIT_MS, IDLE_MS, Limits, PROBE_MS, Pauses, RACE_MS, TIMEOUT_MS};
 pub use look_up::{Found, Place, Source, Stop, look_up};
 pub use message::{
     After, Answer, Append, EventPositions, InvalidRequest, Page, Read, Request, check_own_tags,
 };
+pub use routing::{AskedPause, Chore, Probed, Routing};
 pub use serving::{Serving, Step, Wake};
+pub use silence::{Check, Ending, Traffic};
 pub use standing::{Served, Standing};

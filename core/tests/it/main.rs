@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+mod address;
 mod arbitrary_bytes;
 mod batches;
 mod binding;
@@ -17,6 +18,7 @@ mod disk;
 mod drafts;
 mod events;
 mod evidence;
+mod exchange;
 mod failure;
 mod feeds;
 mod frames;

@@ -1,14 +1,13 @@
-//! What a client of a store repeats, and the bounds of a server. `http/tests` and the simulator run both together.
+//! The standing of a client of a store, and the bounds of a server. `http/tests` and the simulator run both together.
 
 use strandline_core::decide::{Caller, Seen, Turns};
 use strandline_core::remote::{
-    After, Answer, Append, Attempts, CallId, Cause, Failure, Found, KeptTurns, Nodes, Page, Place, Read,
-    Request, ServedStore, Serving, Standing, Step, StoreId, Verdict,
+    After, Answer, Append, CallId, Cause, Failure, Found, KeptTurns, Page, Place, Read, Request, ServedStore,
+    Serving, Standing, Step, StoreId,
 };
 use strandline_core::{Filter, Monotonic, OwnedDraft, Position, Query, Seq};
 
 const START: Monotonic = Monotonic::from_millis(0);
-const TIMEOUT_MS: u64 = 60_000;
 
 fn decision(id: u128, entities: usize) -> Request {
     let read = |entity| Read::new(Query::tagged(&format!("{id}:{entity}")), After::START);
@@ -17,117 +16,6 @@ fn decision(id: u128, entities: usize) -> Request {
         append: Some(append),
         turn: Some(CallId(id)),
         ..Request::reading((0..entities).map(read).collect())
-    }
-}
-
-const fn nodes(count: usize) -> Nodes {
-    Nodes { count, preferred: count - 1 }
-}
-
-/// Returns the verdict after the last of some failures, with 0 for any pause.
-fn verdict(request: &Request, count: usize, failures: &[&Failure], last_at: u64) -> Verdict {
-    let mut attempts = Attempts::new(request, nodes(count), TIMEOUT_MS, START);
-    let (last, earlier) = failures.split_last().unwrap();
-    for failure in earlier {
-        assert!(matches!(attempts.note(failure, START, 7), Verdict::Repeat { .. }));
-    }
-    match attempts.note(last, START.after(last_at), 7) {
-        Verdict::Repeat { .. } => Verdict::Repeat { pause_ms: 0 },
-        verdict => verdict,
-    }
-}
-
-#[test]
-fn after_a_lost_answer_only_a_lasting_refusal_ends_an_append() {
-    let (request, lost) = (decision(1, 1), Failure::uncertain(""));
-    let repeat = Verdict::Repeat { pause_ms: 0 };
-    let cases = [
-        (Cause::Invalid, Verdict::Fail, Verdict::Fail),
-        (Cause::StalePosition, Verdict::Fail, Verdict::Fail),
-        (Cause::MissingEvents, Verdict::Unconfirmed, Verdict::Unconfirmed),
-        (Cause::TooLong, Verdict::Unconfirmed, Verdict::Unconfirmed),
-        (Cause::Corrupt, repeat, Verdict::Unconfirmed),
-        (Cause::Storage, repeat, Verdict::Unconfirmed),
-        (Cause::Refused, repeat, Verdict::Unconfirmed),
-        (Cause::Temporary, repeat, Verdict::Unconfirmed),
-    ];
-    for (cause, in_time, at_the_timeout) in cases {
-        let failure = Failure::new(cause, "");
-        assert_eq!(verdict(&request, 1, &[&lost, &failure], TIMEOUT_MS - 1), in_time, "{cause:?}");
-        assert_eq!(verdict(&request, 1, &[&lost, &failure], TIMEOUT_MS), at_the_timeout, "{cause:?}");
-        let alone = if cause == Cause::Temporary { repeat } else { Verdict::Fail };
-        assert_eq!(verdict(&request, 1, &[&failure], 0), alone, "{cause:?}");
-    }
-    let unreached = Failure::new(Cause::Temporary, "");
-    assert_eq!(verdict(&request, 1, &[&unreached, &unreached], TIMEOUT_MS), Verdict::Fail);
-    assert_eq!(verdict(&Request::reading(Vec::new()), 1, &[&lost, &lost], TIMEOUT_MS), Verdict::Fail);
-}
-
-#[test]
-fn a_refusal_stands_when_each_node_was_asked() {
-    let request = decision(1, 1);
-    for cause in [Cause::StalePosition, Cause::MissingEvents, Cause::Corrupt, Cause::Storage, Cause::Refused]
-    {
-        assert_eq!(verdict(&request, 3, &[&Failure::new(cause, ""); 3], 0), Verdict::Fail);
-    }
-    assert_eq!(verdict(&request, 3, &[&Failure::new(Cause::Invalid, "")], 0), Verdict::Fail);
-
-    // A node that is away may have space, but it cannot make a wrong position right.
-    let unreached = Failure::new(Cause::Temporary, "");
-    for (cause, expected) in
-        [(Cause::Storage, Verdict::Repeat { pause_ms: 0 }), (Cause::StalePosition, Verdict::Fail)]
-    {
-        let refused = Failure::new(cause, "");
-        assert_eq!(verdict(&request, 3, &[&refused, &unreached, &refused], 0), expected);
-    }
-}
-
-#[test]
-fn a_position_of_a_directory_waits_for_an_absent_node_until_the_timeout() {
-    let after = |position: &str| {
-        Request::reading(vec![Read::new(Query::tagged("a"), After::Position(position.parse().unwrap()))])
-    };
-    let saved = after("5@1111111111111111");
-    let stale = &Failure::new(Cause::StalePosition, "");
-    let away = &Failure::new(Cause::Temporary, "");
-    let repeat = Verdict::Repeat { pause_ms: 0 };
-    let two_rounds = [away, stale, stale, away, stale, stale];
-    assert_eq!(verdict(&saved, 3, &two_rounds, TIMEOUT_MS - 1), repeat);
-    assert_eq!(verdict(&saved, 3, &[away, stale, stale, stale], 0), Verdict::Fail);
-    assert_eq!(verdict(&saved, 1, &[stale], 0), Verdict::Fail);
-
-    // The timeout ends with the refusal, unless those nodes have left too.
-    assert_eq!(verdict(&saved, 3, &two_rounds[..4], TIMEOUT_MS), repeat);
-    assert_eq!(verdict(&saved, 3, &two_rounds[..5], TIMEOUT_MS), Verdict::Fail);
-    assert_eq!(verdict(&saved, 3, &[stale, away, away, away], TIMEOUT_MS), Verdict::Fail);
-
-    // Every node can check a digest.
-    assert_eq!(verdict(&after("5@c0de111111111111"), 3, &two_rounds[..5], 0), Verdict::Fail);
-}
-
-#[test]
-fn only_the_node_that_was_silent_can_prove_that_it_has_stored_nothing() {
-    let request = decision(1, 1);
-    let lost = Failure::uncertain("");
-    let unreached = Failure::new(Cause::Temporary, "");
-    for cause in [Cause::StalePosition, Cause::Invalid] {
-        let refused = Failure::new(cause, "");
-        let while_away = [&lost, &refused, &refused, &unreached, &refused];
-        assert_eq!(verdict(&request, 3, &while_away, 0), Verdict::Repeat { pause_ms: 0 });
-        assert_eq!(verdict(&request, 3, &while_away, TIMEOUT_MS), Verdict::Unconfirmed);
-        assert_eq!(verdict(&request, 3, &[&lost, &refused, &refused, &refused], 0), Verdict::Fail);
-    }
-}
-
-#[test]
-fn a_short_timeout_leaves_time_for_each_node_and_a_retry() {
-    let request = Request::reading(Vec::new());
-    assert_eq!(Attempts::new(&request, nodes(3), 2_000, START).limit_ms(START), 500);
-    let mut attempts = Attempts::new(&request, nodes(1), TIMEOUT_MS, START);
-    for (now_ms, limit_ms) in [(0, 5_000), (6_000, 10_000), (17_000, 20_000), (38_000, 22_000)] {
-        assert_eq!(attempts.limit_ms(START.after(now_ms)), limit_ms);
-        // The pause before an attempt is shorter than a second.
-        attempts.note(&Failure::uncertain(""), START.after(now_ms + limit_ms + 1_000), 0);
     }
 }
 

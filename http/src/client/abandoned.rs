@@ -13,8 +13,9 @@ use tokio::time::sleep;
 
 use super::Client;
 use super::error::ClientError;
-use super::readiness::PROBE_PAUSE;
 
+/// The pause between two questions whether a node has recovered.
+const PROBE_PAUSE: Duration = Duration::from_secs(5);
 /// The maximum number of ended connections that the attempts at one node explain.
 const ATTEMPTS_MAX: u32 = 8;
 /// A node has executed its old requests this long after it became ready.
@@ -57,7 +58,7 @@ impl Abandoned {
         let client = client.clone();
         attempts.settled.spawn(async move {
             sleep(PROBE_PAUSE).await;
-            while !client.is_ready(node).await {
+            while client.probe(node).await.status != Some(200) {
                 sleep(PROBE_PAUSE).await;
             }
             sleep(SETTLED_AFTER).await;

@@ -133,7 +133,7 @@ impl Batcher {
         if status == Some(StatusCode::PAYLOAD_TOO_LARGE) {
             self.ceiling = self.bytes_max;
         }
-        if self.client.nodes.are_several() && failed.last.is_node_failure() {
+        if failed.last.is_node_failure() && self.client.can_retry(&failed.last) {
             route.leave(&failed.last);
         }
         None

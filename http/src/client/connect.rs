@@ -2,10 +2,17 @@
 
 use std::fmt::Debug;
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
-use tokio::net::TcpStream;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use strandline_core::remote::RACE_MS;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
 
 use crate::platform;
 use crate::transport::Stream;
@@ -31,14 +38,80 @@ pub enum Address {
 impl Connect for Address {
     fn connect(&self) -> Connecting<'_> {
         Box::pin(async move {
-            Ok(match self {
-                Self::Tcp(host, port) => {
-                    let stream = TcpStream::connect((&**host, *port)).await?;
-                    stream.set_nodelay(true)?;
-                    Box::new(stream) as Box<dyn Stream>
-                }
-                Self::Unix(path) => Box::new(platform::connect(path).await?),
-            })
+            match self {
+                Self::Tcp(host, port) => connect_to_name(host, *port, 0).await,
+                Self::Unix(path) => Ok(Box::new(platform::connect(path).await?) as Box<dyn Stream>),
+            }
         })
+    }
+}
+
+/// A host whose name can have several IP addresses.
+#[derive(Debug)]
+pub(super) struct Host {
+    pub(super) name: String,
+    pub(super) port: u16,
+    /// How many IP addresses go to the end of the list. A frozen server still accepts connections, and would win
+    /// every race.
+    pub(super) rotation: Arc<AtomicUsize>,
+}
+
+impl Connect for Host {
+    fn connect(&self) -> Connecting<'_> {
+        Box::pin(connect_to_name(&self.name, self.port, self.rotation.load(Ordering::Relaxed)))
+    }
+}
+
+/// Resolves the name for each connection, because it can move.
+async fn connect_to_name(name: &str, port: u16, rotation: usize) -> io::Result<Box<dyn Stream>> {
+    let mut found: Vec<SocketAddr> = lookup_host((name, port)).await?.collect();
+    let first = rotation.checked_rem(found.len()).unwrap_or(0);
+    found.rotate_left(first);
+    let stream = race(found.into_iter().map(TcpStream::connect)).await?;
+    stream.set_nodelay(true)?;
+    Ok(Box::new(stream))
+}
+
+/// Returns the first success. Each attempt begins when an earlier one has failed, or has had its head start.
+///
+/// The connector of hyper-util races only IPv6 against IPv4. Within one family, it waits for a timeout at each address.
+async fn race<T>(mut attempts: impl Iterator<Item: Future<Output = io::Result<T>>>) -> io::Result<T> {
+    let mut running = FuturesUnordered::new();
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    loop {
+        running.extend(attempts.next());
+        match timeout(Duration::from_millis(RACE_MS), running.next()).await {
+            Ok(Some(Ok(connection))) => return Ok(connection),
+            Ok(Some(Err(error))) => failure = error,
+            Ok(None) => return Err(failure),
+            Err(_head_start_is_over) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_address_delays_the_next_one_only_by_its_head_start() {
+        let silent = (1_000_000, None);
+        let refusing = (0, None);
+        for (addresses, winner, elapsed_ms) in [
+            ([silent, silent, (0, Some('c'))], Some('c'), 500),
+            ([refusing, (0, Some('b')), (0, Some('c'))], Some('b'), 0),
+            ([(900, Some('a')), silent, refusing], Some('a'), 900),
+            ([refusing; 3], None, 0),
+        ] {
+            let start = Instant::now();
+            let attempts = addresses.into_iter().map(|(delay_ms, outcome)| async move {
+                sleep(Duration::from_millis(delay_ms)).await;
+                outcome.ok_or_else(|| io::ErrorKind::ConnectionRefused.into())
+            });
+            assert_eq!(race(attempts).await.ok(), winner);
+            assert_eq!(start.elapsed().as_millis(), elapsed_ms);
+        }
     }
 }

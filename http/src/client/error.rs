@@ -3,8 +3,9 @@
 use std::io;
 
 use axum::http::StatusCode;
+use strandline_core::remote::Cause;
 
-use super::refusal::FROM_PROXY;
+use super::refusal::{FROM_PROXY, WEB_PAGE};
 use super::sse::SseError;
 use crate::Gap;
 
@@ -14,7 +15,7 @@ use crate::Gap;
 pub enum ClientError {
     /// The address is not valid.
     #[error(
-        "`{address}` is not the address of a bus; use http://HOST:PORT or http://HOST:PORT/PATH, the same with https://, or unix:PATH on the command line"
+        "`{address}` is not the address of a bus; use http://HOST:PORT or http://HOST:PORT/PATH, the same with https://, or a single unix:PATH"
     )]
     Address {
         /// The address, as the caller passed it, but without credentials.
@@ -89,12 +90,25 @@ impl ClientError {
 
     /// Whether the server, or a proxy in front of it, asks to try again.
     pub(super) fn is_temporary_answer(&self) -> bool {
-        self.status().is_some_and(is_temporary_status)
+        self.status().is_some_and(|status| Cause::of_status(status.as_u16()) == Cause::Temporary)
     }
 
     /// Whether a refusal has no explanation from the bus.
     pub(super) fn is_from_proxy(&self) -> bool {
         matches!(self, Self::Refused { detail, .. } if detail.starts_with(FROM_PROXY))
+    }
+
+    /// Whether another program than the bus is at the address, perhaps only for now.
+    pub(super) fn is_foreign(&self) -> bool {
+        match self {
+            Self::Tls(_) => true,
+            Self::Answer(why) => why == WEB_PAGE,
+            Self::Refused { status, .. } => {
+                let is_from_other = self.is_from_proxy() || status.is_redirection();
+                is_from_other && Cause::of_status(status.as_u16()) == Cause::Foreign
+            }
+            _ => false,
+        }
     }
 
     /// Whether the cause is in one node, so that another node can do better.
@@ -128,9 +142,4 @@ impl ClientError {
             _ => self.is_temporary_answer(),
         }
     }
-}
-
-/// Whether a status asks to try again. Some proxies have their own statuses from 520 on.
-pub(super) fn is_temporary_status(status: StatusCode) -> bool {
-    matches!(status.as_u16(), 408 | 425 | 429 | 500 | 502..=504 | 520..=524)
 }

@@ -120,7 +120,7 @@ impl Client {
         };
         let attempt =
             |node| self.long_answer(node, self.request_in(node, followed, path).header(ACCEPT, BATCH));
-        let answer = self.at_any_node(attempt).await.map_err(|failed| failed.last)?;
+        let answer = self.ask(attempt).await.map_err(|failed| failed.last)?;
 
         let headers = answer.headers();
         let mut events = Vec::new();

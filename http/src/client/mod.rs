@@ -3,7 +3,6 @@
 //! If several nodes share the bus, it moves to another one when its node fails.
 
 mod abandoned;
-mod backoff;
 mod batcher;
 mod connect;
 mod error;
@@ -24,21 +23,20 @@ mod subscriber;
 mod tests;
 #[cfg(feature = "tls")]
 mod tls;
+mod watched;
 
 use std::fmt;
-use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
-use std::time::Duration;
 
-use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use axum::http::{Method, Request, Response, StatusCode};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
+use axum::http::{HeaderValue, Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use strandline_core::HistoryId;
-use tokio::time::{sleep, timeout};
+use strandline_core::remote::{self, Statement, StoreHost};
+use tokio::time::sleep;
 
-use backoff::Backoff;
 #[doc(hidden)]
 pub use batcher::Batcher;
 pub use connect::{Address, Connect, Connecting};
@@ -47,11 +45,12 @@ pub use load::Unchanged;
 use nodes::{Node, Nodes};
 use pool::Connection;
 use refusal::refused;
-use route::Route;
+use route::{Repeats, Route};
 pub use strandline::bus::SubscribeRequest;
 pub use subscriber::{Received, Subscriber};
 
 use crate::guard::DIRECTORY;
+use crate::store::IDENTITY;
 use crate::transport::BoxFuture;
 pub use crate::transport::Stream;
 
@@ -61,10 +60,6 @@ pub use crate::deprecated::{Delivered, Follow};
 
 /// The maximum length of an answer that is not a stream, in bytes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// The maximum time to wait for an answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest pause before an attempt at another node.
-const MOVE_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// A client of one server, or of the nodes of one bus. A clone has the same settings.
 ///
@@ -119,7 +114,7 @@ impl fmt::Debug for Token {
 
 impl Client {
     /// Creates a client of the server at `http://HOST:PORT`, or at `http://HOST:PORT/PATH` if the bus is
-    /// mounted under a path.
+    /// mounted under a path. `unix:PATH` names a socket.
     ///
     /// With the feature `tls`, an address can start with `https://`. The client trusts the authorities of the
     /// system, or instead those in the variables `SSL_CERT_FILE` and `SSL_CERT_DIR`.
@@ -131,8 +126,8 @@ impl Client {
     /// A [token](Self::with_token) replaces it, because both need the same header.
     ///
     /// Separate the nodes of one bus with commas: `http://a:7878,http://b:7878`. The client starts at the
-    /// first. It moves on if a node is unreachable, is silent for 5 s, is full or sends such an answer. It
-    /// repeats a request for about a minute, and a subscriber never gives up.
+    /// first. It moves on if a node is unreachable, is not ready, is silent for 5 s, is full or sends such an
+    /// answer. It repeats a request for about a minute, and a subscriber never gives up.
     ///
     /// # Errors
     /// Returns [`ClientError::Address`] if the address has another form, and [`ClientError::Tls`] if it needs
@@ -198,8 +193,9 @@ impl Client {
         connection: u64,
         sequence: u64,
     ) -> Result<(), ClientError> {
-        let attempt = || self.acknowledge_at_holder(subscription, connection, sequence);
-        self.repeat(ClientError::is_temporary_answer, attempt).await.map_err(|failed| failed.last)
+        let attempt = |_| self.acknowledge_at_holder(subscription, connection, sequence);
+        let route = Route::only(self, self.nodes.preferred());
+        route.run(Repeats::AfterAnswer, attempt).await.map_err(|failed| failed.last)
     }
 
     async fn acknowledge_at_holder(
@@ -259,11 +255,6 @@ impl Client {
         self.answer(node, head, body).await
     }
 
-    fn backoff(&self, seed: u64) -> Backoff {
-        let backoff = Backoff::new(seed);
-        if self.nodes.are_several() { backoff.at_most(MOVE_PAUSE_MAX) } else { backoff }
-    }
-
     /// Starts a request for a path of the bus.
     fn request(&self, node: usize, method: Method, path: &str) -> axum::http::request::Builder {
         Request::builder().method(method).uri(format!("{}{path}", self.nodes.list[node].base))
@@ -306,9 +297,8 @@ impl Client {
         reuse: Reuse<'a>,
     ) -> BoxFuture<'a, Result<Response<Bytes>, ClientError>> {
         Box::pin(async move {
-            let node = &self.nodes.list[node];
             let (connection, response) = self.send(node, head, body, reuse).await?;
-            let answer = node.pool.finish(connection, response, bytes_max, ANSWER_TIMEOUT).await?;
+            let answer = self.nodes.list[node].pool.finish(connection, response, bytes_max).await?;
             if answer.status().is_success() {
                 Ok(answer)
             } else {
@@ -324,9 +314,12 @@ impl Client {
         head: axum::http::request::Builder,
     ) -> BoxFuture<'_, Result<Response<Incoming>, ClientError>> {
         Box::pin(async move {
-            let node = &self.nodes.list[node];
             let (connection, response) = self.send(node, head, Bytes::new(), Reuse::Never).await?;
-            refusal::check_head(response.status(), response.headers())?;
+            if response.status() != StatusCode::OK {
+                let status = response.status();
+                let answer = self.nodes.list[node].pool.finish(connection, response, ANSWER_BYTES_MAX).await;
+                return Err(refused(status, &answer.map(Response::into_body).unwrap_or_default()));
+            }
             connection.detach();
             Ok(response)
         })
@@ -335,22 +328,36 @@ impl Client {
     /// Sends a request after the pause that the node has asked for.
     async fn send(
         &self,
-        node: &Node,
+        node: usize,
         head: axum::http::request::Builder,
         body: Bytes,
         reuse: Reuse<'_>,
     ) -> Result<(Connection, Response<Incoming>), ClientError> {
-        let pause = node.retry_after.remaining();
+        let pause = self.nodes.pause(node);
         if !pause.is_zero() {
             sleep(pause).await;
         }
 
-        let request = self.complete(node, head, body)?;
-        let (connection, response) = send_now(node, request, reuse).await?;
-        if error::is_temporary_status(response.status()) {
-            node.retry_after.note(response.headers(), self.nodes.are_several());
+        let target = &self.nodes.list[node];
+        let request = self.complete(target, head, body)?;
+        let (connection, response) = send_now(target, request, reuse).await?;
+        if !response.status().is_success() {
+            self.note_refusal(node, &response);
         }
+        refusal::check_head(response.status(), response.headers())?;
         Ok((connection, response))
+    }
+
+    fn note_refusal(&self, node: usize, response: &Response<Incoming>) {
+        let host = statement_in(response).map(|statement| statement.identity.host);
+        self.step(|routing, now| {
+            if matches!(host, Some(StoreHost::Node(_))) {
+                routing.note_cluster();
+            }
+            if let Some(asked) = retry_after::asked_in(response) {
+                routing.note_pause(node, asked, now);
+            }
+        });
     }
 
     /// Adds the headers of every request, and the body.
@@ -361,6 +368,7 @@ impl Client {
         body: Bytes,
     ) -> Result<Request<Bytes>, ClientError> {
         head = head.header(HOST, &node.host);
+        head = head.header(USER_AGENT, const { HeaderValue::from_static(remote::USER_AGENT) });
         if let Some(Token(token)) = &self.token {
             head = head.header(AUTHORIZATION, format!("Bearer {token}"));
             if node.login.is_some() {
@@ -423,9 +431,9 @@ fn subscription_path(name: &str) -> String {
     format!("/v1/subscriptions/{}", name.replace('+', "%20"))
 }
 
-/// Returns an error if the server does not answer within [`ANSWER_TIMEOUT`].
-async fn in_time<T>(answer: impl Future<Output = T>) -> Result<T, ClientError> {
-    timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| no_answer())
+fn statement_in<B>(response: &Response<B>) -> Option<Statement> {
+    let text = response.headers().get(IDENTITY)?.to_str().ok()?;
+    text.parse().ok()
 }
 
 fn no_answer() -> ClientError {

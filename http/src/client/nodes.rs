@@ -3,23 +3,25 @@
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 
-use axum::http::Uri;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use strandline::tools::Timer as _;
+use strandline_core::Monotonic;
+use strandline_core::remote::{Endpoint, Routing, ServerAddress, hide_secrets};
 
-use super::connect::{Address, Connect};
+use super::connect::{Address, Connect, Host};
 use super::error::ClientError;
 use super::pool::Pool;
-use super::retry_after::RetryAfter;
-use crate::parameters::unescaped;
+use crate::store::service::RuntimeClock;
 
 /// One server, or the nodes of one bus. Other types name a node by its index in this list.
 #[derive(Debug)]
 pub(super) struct Nodes {
     /// At least one node.
     pub(super) list: Vec<Node>,
-    /// The node at which new requests start.
-    preferred: AtomicUsize,
+    routing: Mutex<Routing>,
+    clock: RuntimeClock,
     holders: Mutex<Vec<Weak<Holder>>>,
 }
 
@@ -27,7 +29,8 @@ pub(super) struct Nodes {
 pub(super) struct Node {
     pub(super) connect: Box<dyn Connect>,
     pub(super) pool: Pool,
-    pub(super) retry_after: RetryAfter,
+    /// The [`Host::rotation`] of `connect`.
+    pub(super) rotation: Arc<AtomicUsize>,
     /// The value of the `Authorization` header for the credentials in the address.
     pub(super) login: Option<String>,
     /// The value of the `Host` header.
@@ -48,24 +51,35 @@ pub(super) struct Holder {
 
 impl Nodes {
     pub(super) fn new(list: Vec<Node>) -> Self {
-        Self { list, preferred: AtomicUsize::new(0), holders: Mutex::default() }
+        let routing = Mutex::new(Routing::new(list.len()));
+        Self { list, routing, clock: RuntimeClock::new(), holders: Mutex::default() }
     }
 
     /// Parses addresses that are separated by commas.
     pub(super) fn parse(addresses: &str) -> Result<Self, ClientError> {
-        split(addresses).into_iter().map(Node::parse).collect::<Result<_, _>>().map(Self::new)
+        let list = ServerAddress::parse_list(addresses);
+        let list = list.map_err(|invalid| ClientError::Address { address: invalid.name })?;
+        list.into_iter().map(Node::at).collect::<Result<_, _>>().map(Self::new)
     }
 
     pub(super) fn are_several(&self) -> bool {
         self.list.len() > 1
     }
 
-    pub(super) fn preferred(&self) -> usize {
-        self.preferred.load(Ordering::Relaxed)
+    /// Runs a step under the lock of the routing.
+    pub(super) fn with_routing<R>(&self, step: impl FnOnce(&mut Routing, Monotonic) -> R) -> R {
+        let mut routing = self.routing.lock().unwrap_or_else(PoisonError::into_inner);
+        step(&mut routing, self.clock.now())
     }
 
-    pub(super) fn prefer(&self, node: usize) {
-        self.preferred.store(node, Ordering::Relaxed);
+    /// Returns the node at which new requests start.
+    pub(super) fn preferred(&self) -> usize {
+        self.with_routing(|routing, now| routing.preferred(now))
+    }
+
+    /// Returns the rest of the pause that a node has asked for.
+    pub(super) fn pause(&self, node: usize) -> Duration {
+        Duration::from_millis(self.with_routing(|routing, now| routing.pause_ms(node, now)))
     }
 
     /// Returns the other nodes, in the order in which a client tries them after this one.
@@ -96,11 +110,11 @@ impl Nodes {
 
 impl Node {
     pub(super) fn new(connect: impl Connect, host: &str) -> Self {
-        let name = hide_credentials(host);
+        let name = hide_secrets(host);
         Self {
             connect: Box::new(connect),
             pool: Pool::default(),
-            retry_after: RetryAfter::default(),
+            rotation: Arc::default(),
             login: None,
             host: host.to_string(),
             base: String::new(),
@@ -108,39 +122,24 @@ impl Node {
         }
     }
 
-    fn parse(address: &str) -> Result<Self, ClientError> {
-        let name = hide_credentials(address);
-        let bad = || ClientError::Address { address: name.clone() };
-        let uri: Uri = address.parse().map_err(|_| bad())?;
-        let authority = uri.authority().ok_or_else(bad)?.as_str();
-        // Proxies log the `Host` header, so it must not contain credentials.
-        let (credentials, authority) = authority.rsplit_once('@').unwrap_or(("", authority));
-        let login = (!credentials.is_empty()).then(|| encode_login(credentials));
-        let host = uri.host().filter(|host| !host.is_empty() && !host.contains(',')).ok_or_else(bad)?;
-        // An invalid port is an error, not the default port.
-        let has_bad_port = uri.port_u16().is_none() && authority.len() > host.len();
-        if has_bad_port || uri.query().is_some() || address.contains('#') {
-            return Err(bad());
-        }
-
-        let host = host.trim_matches(['[', ']']);
-        let port = uri.port_u16();
-        let node = match uri.scheme_str() {
-            Some("http") => Self::new(Address::Tcp(host.into(), port.unwrap_or(80)), authority),
-            #[cfg(feature = "tls")]
-            Some("https") => {
-                let tls = super::tls::Tls::new(host, port.unwrap_or(443)).ok_or_else(bad)?;
-                Self::new(tls, authority)
+    fn at(address: ServerAddress) -> Result<Self, ClientError> {
+        let ServerAddress { name, endpoint, authority, base, login } = address;
+        let rotation = Arc::default();
+        let connect: Box<dyn Connect> = match endpoint {
+            Endpoint::Unix(path) => Box::new(Address::Unix(path.into())),
+            Endpoint::Tcp { host, port, has_tls } => {
+                let host = Host { name: host, port, rotation: Arc::clone(&rotation) };
+                if has_tls { secured(host, &name)? } else { Box::new(host) }
             }
-            #[cfg(not(feature = "tls"))]
-            Some("https") => {
-                return Err(ClientError::Tls(format!(
-                    "`{name}` needs the feature `tls`; build the command line with `--features tls`, or enable this feature of strandline-http"
-                )));
-            }
-            _ => return Err(bad()),
         };
-        Ok(Self { base: uri.path().trim_end_matches('/').to_string(), name, login, ..node })
+        let login = login.map(|login| format!("Basic {}", BASE64_STANDARD.encode(login)));
+        Ok(Self { connect, pool: Pool::default(), rotation, login, host: authority, base, name })
+    }
+
+    /// Does a [`Chore::Reconnect`](strandline_core::remote::Chore::Reconnect).
+    pub(super) fn reconnect(&self) {
+        self.rotation.fetch_add(1, Ordering::Relaxed);
+        self.pool.clear();
     }
 }
 
@@ -150,32 +149,15 @@ impl fmt::Debug for Node {
     }
 }
 
-/// Splits a list at each comma that precedes a scheme. Other commas belong to a path or a password.
-fn split(addresses: &str) -> Vec<&str> {
-    let has_scheme = |text: &str| ["http://", "https://", "unix:"].iter().any(|it| text.starts_with(it));
-    let mut list = Vec::new();
-    let mut start = 0;
-    for (comma, _) in addresses.match_indices(',') {
-        let rest = addresses[comma + 1..].trim_start();
-        if has_scheme(rest) {
-            list.push(&addresses[start..comma]);
-            start = addresses.len() - rest.len();
-        }
-    }
-    list.push(&addresses[start..]);
-    list
+#[cfg(feature = "tls")]
+fn secured(host: Host, name: &str) -> Result<Box<dyn Connect>, ClientError> {
+    let tls = super::tls::Tls::new(host).ok_or_else(|| ClientError::Address { address: name.into() })?;
+    Ok(Box::new(tls))
 }
 
-/// Encodes `USER:PASSWORD` or `USER` for Basic authentication. A part that is not percent-encoded stays as it is.
-fn encode_login(credentials: &str) -> String {
-    let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
-    let parts = [user, password].map(|part| unescaped(part.as_bytes()).unwrap_or_else(|| part.into()));
-    format!("Basic {}", BASE64_STANDARD.encode(parts.join(":")))
-}
-
-/// Hides everything between the scheme and the last `@`, so that it also works for an invalid address.
-fn hide_credentials(address: &str) -> String {
-    let Some((before, host)) = address.rsplit_once('@') else { return address.to_string() };
-    let scheme = ["http://", "https://"].into_iter().find(|scheme| before.starts_with(scheme));
-    format!("{}***@{host}", scheme.unwrap_or_default())
+#[cfg(not(feature = "tls"))]
+fn secured(_host: Host, name: &str) -> Result<Box<dyn Connect>, ClientError> {
+    Err(ClientError::Tls(format!(
+        "`{name}` needs the feature `tls`; build the command line with `--features tls`, or enable this feature of strandline-http"
+    )))
 }

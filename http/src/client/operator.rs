@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use super::error::ClientError;
+use super::route::{Repeats, Route};
 use super::{ANSWER_BYTES_MAX, Client, Reuse, subscription_path};
 use crate::compact::{CompactDocument, CompactRequest};
 
@@ -25,7 +26,7 @@ impl Client {
     pub async fn force_acknowledge(&self, subscription: &str, sequence: u64) -> Result<(), ClientError> {
         let path = format!("{}/ack", subscription_path(subscription));
         let body = format!("{{\"sequence\":{sequence},\"force\":true}}");
-        let answer = self.at_any_node(|node| self.post(node, &path, body.clone().into())).await;
+        let answer = self.ask(|node| self.post(node, &path, body.clone().into())).await;
         answer.map(drop).map_err(|failed| failed.last)
     }
 
@@ -39,12 +40,10 @@ impl Client {
             let head = self.request(node, Method::DELETE, &path);
             self.exchange(node, head, Bytes::new(), ANSWER_BYTES_MAX, Reuse::Never)
         };
-        match self.at_any_node(remove).await {
+        match self.ask(remove).await {
             Ok(_) => Ok(()),
             // An earlier attempt may have removed it.
-            Err(failed) if failed.is_uncertain && failed.last.status() == Some(StatusCode::NOT_FOUND) => {
-                Ok(())
-            }
+            Err(failed) if failed.is_uncertain && is_absent(&failed.last) => Ok(()),
             Err(failed) => Err(failed.last),
         }
     }
@@ -61,7 +60,7 @@ impl Client {
             first: u64,
         }
         let attempt = |node| self.long_answer(node, self.request(node, Method::GET, "/v1/journal"));
-        let answer = self.at_any_node(attempt).await.map_err(|failed| failed.last)?;
+        let answer = self.ask(attempt).await.map_err(|failed| failed.last)?;
         let journal: Journal =
             serde_json::from_slice(answer.body()).map_err(|error| ClientError::Answer(error.to_string()))?;
         Ok(journal.first)
@@ -76,13 +75,17 @@ impl Client {
     pub async fn compact(&self, request: &CompactRequest) -> Result<CompactDocument, ClientError> {
         let bad = |error: serde_json::Error| ClientError::Answer(error.to_string());
         let body = serde_json::to_vec(request).map_err(bad)?;
-        let is_worth_repeating =
-            if request.dry_run { ClientError::is_temporary_answer } else { |_: &_| false };
-        let attempt = || {
+        let repeats = if request.dry_run { Repeats::AfterAnswer } else { Repeats::Never };
+        let attempt = |_| {
             let head = self.request(0, Method::POST, "/v1/compact").header(CONTENT_TYPE, "application/json");
             self.exchange(0, head, body.clone().into(), ANSWER_BYTES_MAX, Reuse::Never)
         };
-        let answer = self.repeat(is_worth_repeating, attempt).await.map_err(|failed| failed.last)?;
+        let answer = Route::only(self, 0).run(repeats, attempt).await.map_err(|failed| failed.last)?;
         serde_json::from_slice(answer.body()).map_err(bad)
     }
+}
+
+/// Whether the bus itself does not know a subscription. The 404 of a proxy says nothing about that.
+fn is_absent(error: &ClientError) -> bool {
+    error.status() == Some(StatusCode::NOT_FOUND) && !error.is_from_proxy()
 }

@@ -16,19 +16,18 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use strandline_core::remote::IDLE_MS;
 use tokio::runtime::{Handle, Id};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::error::ClientError;
-use super::{Connect, Reuse, Stream, in_time, no_answer, refusal};
+use super::watched::Metered;
+use super::{Connect, Reuse};
 
-/// The longest time for which an idle connection is reused. The server closes one after 10 s, and some
-/// proxies after 5 s.
-const IDLE_TIME_MAX: Duration = Duration::from_secs(4);
 /// The maximum number of idle connections to one server.
 const IDLE_MAX: usize = 64;
 
-type Driver = http1::Connection<TokioIo<Box<dyn Stream>>, Body>;
+type Driver = http1::Connection<TokioIo<Metered>, Body>;
 
 /// The idle connections to one server, oldest first.
 #[derive(Default)]
@@ -71,28 +70,26 @@ impl Pool {
     fn take_newest(&self) -> Option<Connection> {
         let mut idle = self.lock();
         let runtime = Handle::current().id();
-        idle.retain(|idle| idle.since.elapsed() < IDLE_TIME_MAX);
+        idle.retain(|idle| idle.since.elapsed() < Duration::from_millis(IDLE_MS));
         let newest = idle.iter().rposition(|idle| idle.runtime == runtime)?;
         Some(idle.remove(newest).connection)
     }
 
-    /// Reads the body of an answer, and then keeps its connection. `limit` applies to each piece of the
-    /// body, so a slow connection can take longer in total.
+    pub(super) fn clear(&self) {
+        self.lock().clear();
+    }
+
+    /// Reads the body of an answer, and then keeps its connection.
     pub(super) async fn finish(
         &self,
         mut connection: Connection,
         response: Response<Incoming>,
         bytes_max: usize,
-        limit: Duration,
     ) -> Result<Response<Bytes>, ClientError> {
-        refusal::check_head(response.status(), response.headers())?;
         let (head, body) = response.into_parts();
         let mut body = Limited::new(body, bytes_max);
         let mut bytes = Vec::new();
-        loop {
-            let piece = timeout(limit, drive(&mut connection.driver, body.frame()));
-            let piece = piece.await.map_err(|_| no_answer())?;
-            let Some(frame) = piece? else { break };
+        while let Some(frame) = drive(&mut connection.driver, body.frame()).await {
             if let Ok(data) = frame.map_err(std::io::Error::other)?.into_data() {
                 bytes.extend_from_slice(&data);
             }
@@ -117,16 +114,16 @@ impl Pool {
 
 impl Connection {
     pub(super) async fn open(connect: &dyn Connect) -> Result<Self, ClientError> {
-        let stream = in_time(connect.connect()).await?;
+        let stream = connect.connect().await;
         let stream = stream.map_err(|error| error.downcast().unwrap_or_else(ClientError::Connection))?;
-        let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
+        let (sender, driver) = http1::handshake(TokioIo::new(Metered(stream))).await?;
         Ok(Self { sender, driver: Some(Box::new(driver)) })
     }
 
     /// Sends a request, and waits for the head of the answer.
     pub(super) async fn send(&mut self, request: Request<Bytes>) -> Result<Response<Incoming>, ClientError> {
         let response = self.sender.send_request(request.map(Body::from));
-        Ok(drive(&mut self.driver, response).await??)
+        Ok(drive(&mut self.driver, response).await?)
     }
 
     /// Lets a task receive the body of the current answer. The connection closes after that body.
@@ -137,12 +134,12 @@ impl Connection {
 }
 
 /// Waits for a part of an answer, and meanwhile reads and writes the connection.
-async fn drive<T>(driver: &mut Option<Box<Driver>>, part: impl Future<Output = T>) -> Result<T, ClientError> {
+async fn drive<T>(driver: &mut Option<Box<Driver>>, part: impl Future<Output = T>) -> T {
     let mut part = pin!(part);
-    in_time(poll_fn(|context| {
+    poll_fn(|context| {
         poll_driver(driver, context);
         part.as_mut().poll(context)
-    }))
+    })
     .await
 }
 

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use strandline_core::HistoryId;
 
-use super::route::{Failed, Route};
+use super::route::{Failed, Repeats, Route};
 use super::{ANSWER_BYTES_MAX, Client, ClientError, Reuse, Unchanged};
 use crate::fetch::BATCH;
 use crate::publish::KNOWN;
@@ -166,11 +166,7 @@ impl Client {
                 self.request_in(node, history, path).method(Method::POST).header(CONTENT_TYPE, content_type);
             self.post_once(node, head, body.clone(), &was_lost)
         };
-        let answer = if self.nodes.are_several() {
-            self.at_any_node(attempt).await
-        } else {
-            self.repeat(ClientError::is_temporary, || attempt(0)).await
-        };
+        let answer = Route::new(self).run(Repeats::Always, attempt).await;
 
         match answer {
             Ok(confirmed) if attempts.into_inner() == 1 => Ok(confirmed),

@@ -9,6 +9,8 @@ use super::error::ClientError;
 
 /// The start of the detail of a refusal that has no explanation from the bus.
 pub(super) const FROM_PROXY: &str = "the answer is probably from a proxy";
+/// The explanation of a web page in the place of an answer.
+pub(super) const WEB_PAGE: &str = "it is a web page; check the path in the address";
 /// The maximum number of characters that a message quotes from such an answer.
 const QUOTE_MAX: usize = 200;
 
@@ -28,7 +30,7 @@ pub(super) fn check_head(status: StatusCode, headers: &HeaderMap) -> Result<(), 
         return Err(ClientError::Refused { status, detail });
     }
     if status.is_success() && header(CONTENT_TYPE).to_ascii_lowercase().starts_with("text/html") {
-        return Err(ClientError::Answer("it is a web page; check the path in the address".into()));
+        return Err(ClientError::Answer(WEB_PAGE.into()));
     }
     Ok(())
 }

@@ -1,35 +1,55 @@
-//! Chooses the node for each attempt, and repeats requests at other nodes.
+//! Performs the attempts of the bus's requests and subscribers, as [`Attempts`] chooses them.
 
+use std::future::pending;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use tokio::time::{Instant, timeout_at};
+use fastrand::Rng;
+use strandline_core::Monotonic;
+use strandline_core::remote::{
+    Attempts, Cause, Chore, Failure, Limits, Peer, Probed, Purpose, Routing, Traffic, Verdict,
+};
+use tokio::time::{Instant, sleep};
 
-use super::backoff::Backoff;
 use super::error::ClientError;
-use super::nodes::Nodes;
-use super::{ANSWER_TIMEOUT, Client, no_answer};
-
-/// The time that one of several nodes has for an answer. It doubles whenever all nodes have failed, so that
-/// a slow bus can still answer.
-const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time after which a request is no longer repeated. It outlasts an election among the NATS servers.
-pub(super) const REPEAT_FOR: Duration = Duration::from_secs(60);
-/// The maximum number of attempts at one server.
-const TRIES_MAX: u32 = 8;
+use super::watched::{after, watched};
+use super::{Client, no_answer};
 
 /// The current node of a request or a subscriber.
 #[derive(Debug)]
 pub(super) struct Route {
-    nodes: Arc<Nodes>,
-    node: usize,
-    /// The number of moves since the last success.
-    moves: usize,
-    /// The end of the current attempt. It outlives a dropped future, because a caller that often interrupts
-    /// its wait would otherwise never leave a silent node.
-    deadline: Option<Instant>,
+    client: Client,
+    pub(super) limits: Limits,
+    attempts: Attempts,
+    random: Rng,
+    /// The wait in progress. It outlives a dropped future, because a caller that often interrupts its wait would
+    /// otherwise never leave a silent node.
+    wait: Option<Wait>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Wait {
+    awaited: Awaited,
+    /// The time of the next check.
+    due: Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Awaited {
+    Answer,
+    /// The next message of a stream, which can take any time.
+    Message,
+}
+
+/// The failures after which a request is repeated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Repeats {
+    Never,
+    /// Only an answer that asks for it, so that a caller learns at once that no server runs.
+    AfterAnswer,
+    /// Any failure that can end.
+    Always,
 }
 
 /// The failure of a request at all nodes that were tried.
@@ -40,143 +60,210 @@ pub(super) struct Failed {
 }
 
 impl Route {
+    /// Returns the route of a request that any node can answer.
     pub(super) fn new(client: &Client) -> Self {
         Self::at(client, client.nodes.preferred())
     }
 
     pub(super) fn at(client: &Client, node: usize) -> Self {
-        Self { nodes: Arc::clone(&client.nodes), node, moves: 0, deadline: None }
+        Self::with(client, node, Limits::of_bus(client.nodes.list.len()))
     }
 
-    /// Waits for an answer of the current node. Limits the time only if there are other nodes.
-    pub(super) async fn attempt<T>(
-        &mut self,
-        answer: impl Future<Output = Result<T, ClientError>>,
-    ) -> Result<T, ClientError> {
-        if !self.nodes.are_several() {
-            return answer.await;
-        }
-
-        let rounds = (self.moves / self.nodes.list.len()).min(3);
-        let limit = self.pause() + (FIRST_TIMEOUT * (1 << rounds)).min(ANSWER_TIMEOUT);
-        let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + limit);
-        let answer = timeout_at(deadline, answer).await;
-        self.deadline = None;
-        answer.map_err(|_| no_answer())?
+    /// Returns the route of a request that stays at one node.
+    pub(super) fn only(client: &Client, node: usize) -> Self {
+        Self::with(client, node, Limits::ONE_SERVER)
     }
 
-    pub(super) fn handle_success(&mut self) {
-        self.moves = 0;
+    pub(super) fn of_subscriber(client: &Client) -> Self {
+        Self::with(client, client.nodes.preferred(), Limits::of_subscriber(client.nodes.list.len()))
     }
 
-    /// Moves on after a failed request. Logs only the first round of failures.
-    pub(super) fn leave(&mut self, error: &ClientError) {
-        if self.moves < self.nodes.list.len() {
-            tracing::warn!("{}: {error}; trying the next node", self.name());
-        }
-        self.move_on();
+    fn with(client: &Client, node: usize, limits: Limits) -> Self {
+        let attempts = client.new_attempts(node, limits);
+        Self { client: client.clone(), limits, attempts, random: Rng::with_seed(client.seed), wait: None }
     }
 
-    /// Moves to the next of the nodes that accept a request soonest.
-    pub(super) fn move_on(&mut self) {
-        let nodes = self.nodes.after(self.node).chain([self.node]);
-        let next = nodes.min_by_key(|node| self.nodes.list[*node].retry_after.remaining());
-        self.move_to(next.unwrap_or(self.node));
-    }
-
-    pub(super) fn move_to(&mut self, node: usize) {
-        self.node = node;
-        self.moves += 1;
-        self.deadline = None;
-        self.nodes.prefer(node);
-    }
-
-    pub(super) const fn node(&self) -> usize {
-        self.node
-    }
-
-    /// The rest of the pause that the current node has asked for.
-    pub(super) fn pause(&self) -> Duration {
-        self.nodes.list[self.node].retry_after.remaining()
-    }
-
-    /// The address of the current node, for messages.
-    pub(super) fn name(&self) -> &str {
-        &self.nodes.list[self.node].name
-    }
-}
-
-impl Client {
-    /// Makes attempts for a few seconds, while they fail with an error that `is_worth_repeating`. The pauses
-    /// that the server asks for can add [`REPEAT_FOR`].
-    pub(super) async fn repeat<T, F>(
-        &self,
-        is_worth_repeating: fn(&ClientError) -> bool,
-        attempt: impl Fn() -> F,
+    /// Sends a request until a node has answered, or until another attempt is useless.
+    pub(super) async fn run<T, F>(
+        mut self,
+        repeats: Repeats,
+        request: impl Fn(usize) -> F,
     ) -> Result<T, Failed>
     where
         F: Future<Output = Result<T, ClientError>>,
     {
-        let mut backoff = Backoff::new(self.seed);
-        let mut tries = 0;
-        let mut is_uncertain = false;
-        let mut paused = Duration::ZERO;
         loop {
-            let last = match attempt().await {
+            let last = match self.attempt(request(self.node())).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
-            is_uncertain |= self.is_uncertain(&last);
-            tries += 1;
-            paused += Route::new(self).pause();
-            if !is_worth_repeating(&last) || tries == TRIES_MAX || paused > REPEAT_FOR {
+            let is_uncertain = self.attempts.is_uncertain() || self.client.is_uncertain(&last);
+            let is_worth_repeating = match repeats {
+                Repeats::Never => false,
+                Repeats::AfterAnswer => last.is_temporary_answer() || self.client.is_detour(&last),
+                Repeats::Always => self.client.can_retry(&last),
+            };
+            if is_worth_repeating {
+                self.leave(&last);
+            }
+            if !is_worth_repeating || !self.pause().await {
                 return Err(Failed { last, is_uncertain });
             }
-            if tries == 1 {
-                tracing::warn!("{last}; trying again");
-            }
-            backoff.pause().await;
         }
     }
 
-    /// Sends a request to one node after the other, so repeating it must be harmless. With one server, repeats
-    /// it only after a temporary answer, so that a caller learns at once that no server runs.
-    pub(super) async fn at_any_node<T, F>(&self, request: impl Fn(usize) -> F) -> Result<T, Failed>
+    /// Waits for an answer of the current node.
+    pub(super) async fn attempt<T>(
+        &mut self,
+        answer: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        let answer = self.wait_for(Awaited::Answer, answer).await.ok_or_else(no_answer)??;
+        self.client.step(|routing, now| self.attempts.note_answer(routing, now));
+        Ok(answer)
+    }
+
+    /// Waits until the node of an idle stream is not ready, and another one is. A node that is cut off from the others
+    /// still sends heartbeats.
+    pub(super) async fn better_node(&mut self) {
+        if !self.client.nodes.are_several() {
+            return pending().await;
+        }
+        self.wait_for(Awaited::Message, pending::<()>()).await;
+    }
+
+    async fn wait_for<T>(&mut self, awaited: Awaited, future: impl Future<Output = T>) -> Option<T> {
+        let Self { client, attempts, wait, .. } = self;
+        wait.take_if(|wait| wait.awaited != awaited);
+        let Wait { due, .. } = wait.get_or_insert_with(|| {
+            let wait_ms = if awaited == Awaited::Message { u64::MAX } else { 0 };
+            let nap_ms = client.step(|routing, now| attempts.begin(routing, wait_ms, now));
+            Wait { awaited, due: after(nap_ms) }
+        });
+        let check = |traffic| {
+            // The request of a stream has long been sent.
+            let traffic =
+                if awaited == Awaited::Message { Traffic { sent: 1, received: 0 } } else { traffic };
+            client.step(|routing, now| attempts.check(routing, traffic, now))
+        };
+        let outcome = watched(future, due, check).await;
+        *wait = None;
+        outcome.ok()
+    }
+
+    /// Forgets the failures of a subscriber, because its stream works.
+    pub(super) fn handle_success(&mut self) {
+        self.attempts = self.client.new_attempts(self.node(), self.limits);
+        self.wait = None;
+    }
+
+    /// Moves on after a failed request. Logs only the first round of failures.
+    pub(super) fn leave(&mut self, error: &ClientError) {
+        if self.attempts.is_first_round() {
+            if self.limits == Limits::ONE_SERVER {
+                tracing::warn!("{error}; trying again");
+            } else {
+                tracing::warn!("{}: {error}; trying the next node", self.name());
+            }
+        }
+        self.move_on(error);
+    }
+
+    /// Notes a failure after which another attempt can succeed.
+    pub(super) fn move_on(&mut self, error: &ClientError) {
+        let may_take_effect = self.client.is_uncertain(error);
+        let failure = Failure { may_take_effect, ..Failure::new(Cause::Temporary, error) };
+        let random = self.random.u64(..);
+        self.client.step(|routing, now| self.attempts.note(routing, &failure, Peer::default(), now, random));
+        self.wait = None;
+    }
+
+    /// Waits until the next attempt is due. Returns whether there is one.
+    pub(super) async fn pause(&mut self) -> bool {
+        loop {
+            match self.client.step(|routing, now| self.attempts.verdict(routing, now)) {
+                Verdict::Send => return true,
+                Verdict::Pause(ms) => sleep(Duration::from_millis(ms)).await,
+                Verdict::Fail | Verdict::Unconfirmed => return false,
+            }
+        }
+    }
+
+    /// Returns the end of a pause for something that has failed this often, but that does not move the route.
+    pub(super) fn retry_time(&mut self, earlier_failures: usize) -> Instant {
+        let pauses = Limits::of_bus(self.client.nodes.list.len()).pauses;
+        after(pauses.draw_ms(earlier_failures, self.random.u64(..)))
+    }
+
+    pub(super) const fn node(&self) -> usize {
+        self.attempts.address()
+    }
+
+    /// The address of the current node, for messages.
+    pub(super) fn name(&self) -> &str {
+        &self.client.nodes.list[self.node()].name
+    }
+}
+
+impl Client {
+    /// Sends a request that is harmless to repeat, and that any node can answer.
+    pub(super) async fn ask<T, F>(&self, request: impl Fn(usize) -> F) -> Result<T, Failed>
     where
         F: Future<Output = Result<T, ClientError>>,
     {
-        if !self.nodes.are_several() {
-            return self.repeat(ClientError::is_temporary_answer, || request(0)).await;
-        }
+        let repeats = if self.nodes.are_several() { Repeats::Always } else { Repeats::AfterAnswer };
+        Route::new(self).run(repeats, request).await
+    }
 
-        let mut route = Route::new(self);
-        let mut backoff = self.backoff(self.seed);
-        let end = Instant::now() + REPEAT_FOR;
-        let mut is_uncertain = false;
-        loop {
-            let last = match route.attempt(request(route.node)).await {
-                Ok(answer) => return Ok(answer),
-                Err(error) => error,
-            };
-            is_uncertain |= self.is_uncertain(&last);
-            if !self.can_retry(&last) || Instant::now() >= end {
-                return Err(Failed { last, is_uncertain });
-            }
-            route.leave(&last);
-            backoff.pause().await;
+    /// Runs a step of the routing, and then does the chores that are due.
+    pub(super) fn step<R>(&self, step: impl FnOnce(&mut Routing, Monotonic) -> R) -> R {
+        let (result, chores) =
+            self.nodes.with_routing(|routing, now| (step(routing, now), routing.take_chores()));
+        for chore in chores {
+            self.do_chore(chore);
         }
+        result
+    }
+
+    fn do_chore(&self, chore: Chore) {
+        match chore {
+            Chore::Probe(node) => {
+                let client = self.clone();
+                tokio::spawn(async move {
+                    let probed = Probed::of_status(client.probe(node).await.status);
+                    client.nodes.with_routing(|routing, now| routing.note_probe(node, probed, now));
+                });
+            }
+            Chore::Reconnect(node) => self.nodes.list[node].reconnect(),
+            Chore::Warn(warning) => tracing::warn!("{warning}"),
+        }
+    }
+
+    fn new_attempts(&self, node: usize, limits: Limits) -> Attempts {
+        let purpose = Purpose { has_effect: true, ..Purpose::default() };
+        self.nodes.with_routing(|routing, now| Attempts::new(routing, node, limits, purpose, now))
     }
 
     /// Returns whether an attempt may have taken effect despite this error, or still can.
     pub(super) fn is_uncertain(&self, error: &ClientError) -> bool {
         // A single server with a full disk has not stored the event that it refuses.
-        let is_full = !self.nodes.are_several() && error.status() == Some(StatusCode::INSUFFICIENT_STORAGE);
-        error.may_take_effect() && !is_full
+        let is_full = !self.has_other_nodes() && error.status() == Some(StatusCode::INSUFFICIENT_STORAGE);
+        // A proxy can show any page in the place of a 502.
+        let is_error_page = self.is_detour(error) && !matches!(error, ClientError::Tls(_));
+        (error.may_take_effect() && !is_full) || is_error_page
     }
 
     /// Returns whether the same request can succeed later, or at another node.
     pub(super) fn can_retry(&self, error: &ClientError) -> bool {
-        error.is_temporary() || (self.nodes.are_several() && error.is_node_failure())
+        error.is_temporary() || self.is_detour(error) || (self.has_other_nodes() && error.is_node_failure())
+    }
+
+    /// Returns whether a proxy only lacks the server for now.
+    pub(super) fn is_detour(&self, error: &ClientError) -> bool {
+        error.is_foreign() && self.nodes.with_routing(|routing, _| routing.has_worked())
+    }
+
+    fn has_other_nodes(&self) -> bool {
+        self.nodes.with_routing(|routing, _| routing.has_other_nodes())
     }
 }
 

@@ -9,14 +9,14 @@ use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, ClientConfig, Error, RootCertStore, crypto};
 
-use super::connect::{Address, Connect, Connecting};
+use super::connect::{Connect, Connecting, Host};
 use super::error::ClientError;
 use crate::transport::Stream;
 
 /// Opens connections to a server whose certificate has its name, and comes from a trusted authority.
 #[derive(Debug)]
 pub(super) struct Tls {
-    address: Address,
+    host: Host,
     name: ServerName<'static>,
     /// Made for the first connection, because it reads files.
     config: OnceCell<Arc<ClientConfig>>,
@@ -24,9 +24,9 @@ pub(super) struct Tls {
 
 impl Tls {
     /// Returns `None` if no certificate can have this name.
-    pub(super) fn new(host: &str, port: u16) -> Option<Self> {
-        let name = host.to_string().try_into().ok()?;
-        Some(Self { address: Address::Tcp(host.into(), port), name, config: OnceCell::new() })
+    pub(super) fn new(host: Host) -> Option<Self> {
+        let name = host.name.clone().try_into().ok()?;
+        Some(Self { host, name, config: OnceCell::new() })
     }
 }
 
@@ -35,7 +35,7 @@ impl Connect for Tls {
         Box::pin(async move {
             let config = self.config.get_or_try_init(async || tokio::task::spawn_blocking(config).await?);
             let connector = TlsConnector::from(Arc::clone(config.await?));
-            let plain = self.address.connect().await?;
+            let plain = self.host.connect().await?;
             let stream = connector.connect(self.name.clone(), plain).await;
             Ok(Box::new(stream.map_err(explain)?) as Box<dyn Stream>)
         })

@@ -15,6 +15,7 @@ use crate::backend::Backend;
 use crate::parameters::Parameters;
 use crate::problem::Problem;
 use crate::server::SharedState;
+use crate::store::with_identity;
 pub use measured_disk::{DiskMeasures, MeasuredDisk};
 pub(crate) use metrics::Metrics;
 pub(crate) use recent_shortage::RecentShortage;
@@ -24,7 +25,7 @@ pub(crate) async fn journal<S: Backend>(State(shared): SharedState<S>) -> Respon
 }
 
 /// Returns whether events can be published.
-pub(crate) async fn ready<S: Backend>(State(shared): SharedState<S>) -> Result<&'static str, Problem> {
+pub(crate) async fn ready<S: Backend>(State(shared): SharedState<S>) -> Result<Response, Problem> {
     let shutdown = || shared.streams.shutdown.has_begun().then(|| "the server is shutting down".to_string());
     let shortage = || shared.shortage.now().map(|error| error.to_string());
     let node = || match shared.backend.health() {
@@ -33,7 +34,7 @@ pub(crate) async fn ready<S: Backend>(State(shared): SharedState<S>) -> Result<&
     };
     // A failed bus also ends its server. Report the failure first, because it is the cause.
     match shared.backend.stopped().or_else(shutdown).or_else(node).or_else(shortage) {
-        None => Ok("ready\n"),
+        None => Ok(with_identity(&shared.backend, "ready\n".into_response())),
         Some(why) => Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, why)),
     }
 }

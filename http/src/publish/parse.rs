@@ -4,7 +4,6 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use axum::http::header::CONTENT_ENCODING;
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -17,6 +16,7 @@ use strandline_core::{OwnedDraft, PAYLOAD_BYTES_MAX};
 
 use super::atomic::Atomic;
 use super::validate;
+use crate::body::check_encoding;
 use crate::body::text;
 use crate::cloud_event::{CloudEvent, Members, refuse_long_string};
 use crate::parameters::{Parameters, header, unescaped};
@@ -147,20 +147,6 @@ fn parse_body(headers: &HeaderMap, parameters: &Parameters, body: &[u8]) -> Resu
         )),
         other => {
             let detail = format!("the content type `{other}` is not supported; {SUPPORTED_TYPES}");
-            Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail))
-        }
-    }
-}
-
-/// Refuses an encoded body, because the server does not decode bodies. A compressed body would be invalid
-/// JSON, or would be stored as unreadable data.
-fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
-    let mut encodings = headers.get_all(CONTENT_ENCODING).iter().map(|value| value.as_bytes());
-    match encodings.find(|encoding| !encoding.eq_ignore_ascii_case(b"identity")) {
-        None => Ok(()),
-        Some(encoding) => {
-            let encoding = String::from_utf8_lossy(encoding);
-            let detail = format!("`Content-Encoding: {encoding}` is not supported; send the body without it");
             Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail))
         }
     }

@@ -10,10 +10,10 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use strandline_core::remote::{Answer, Cause, Expectation, Failure, Reply, Request, STORE_HEADER};
+use strandline_core::remote::{Answer, Cause, Expectation, Failure, Reply, Request, STORE_HEADER, Statement};
 
 use crate::backend::Backend;
-use crate::body::{CountedBody, Room, SHORT_BYTES_MAX, text};
+use crate::body::{CountedBody, Room, SHORT_BYTES_MAX, check_encoding, text};
 use crate::parameters::header;
 use crate::problem::Problem;
 use crate::server::ServerState;
@@ -56,7 +56,7 @@ impl Refusal {
             Cause::StalePosition | Cause::MissingEvents => StatusCode::GONE,
             Cause::Storage if request.append.is_some() => StatusCode::INSUFFICIENT_STORAGE,
             Cause::Corrupt | Cause::Storage => StatusCode::INTERNAL_SERVER_ERROR,
-            Cause::Refused => StatusCode::NOT_IMPLEMENTED,
+            Cause::Refused | Cause::Foreign | Cause::Untrusted => StatusCode::NOT_IMPLEMENTED,
             Cause::Temporary => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::Store(status, failure)
@@ -91,6 +91,7 @@ async fn try_exchange<S: Backend>(
         _ => problem.into(),
     })?;
     check_content_type(headers)?;
+    check_encoding(headers)?;
     let (request, room) = match body.bytes.len() {
         ..=SHORT_BYTES_MAX => parse(body)?,
         len => Box::pin(server.bodies.parse_long(len, move || parse(body))).await?,
@@ -116,7 +117,7 @@ async fn try_exchange<S: Backend>(
 
     let compared = expectation.zip(statement.as_ref());
     let is_unexpected = compared.is_some_and(|(expected, stated)| !expected.is_met_by(&stated.identity));
-    let mut response = match answer {
+    let response = match answer {
         Ok(answer) => {
             drop(request);
             respond(answer, room)?
@@ -127,12 +128,22 @@ async fn try_exchange<S: Backend>(
         }
         Err(failure) => Refusal::of(failure, &request).into_response(),
     };
+    Ok(stating(statement, response))
+}
+
+/// Adds the identity of the store to the response of another route.
+pub(crate) fn with_identity(backend: &impl Backend, response: Response) -> Response {
+    let identity = backend.store_reads().and_then(|reads| reads.served_store().identity);
+    stating(identity.map(Statement::from), response)
+}
+
+fn stating(statement: Option<Statement>, mut response: Response) -> Response {
     if let Some(statement) = statement
         && let Ok(value) = HeaderValue::try_from(statement.to_string())
     {
         response.headers_mut().insert(IDENTITY, value);
     }
-    Ok(response)
+    response
 }
 
 fn expectation_in(headers: &HeaderMap) -> Result<Option<Expectation>, Problem> {

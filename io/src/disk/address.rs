@@ -4,6 +4,8 @@
 use std::net::IpAddr;
 use std::path::Path;
 
+use strandline_core::remote::hide_secrets;
+
 /// The end of each error about an address.
 pub(crate) const NEXT_STEP: &str = "to reach a server, use `strandline pub` and `strandline sub`, or \
     `strandline_http::connect` in Rust; for a directory with this name, put `./` before it";
@@ -23,7 +25,7 @@ pub fn address_in(path: &Path) -> Option<String> {
     }
     // Some files of environment variables keep the quotes around a value.
     let is_padding = |c: char| c.is_whitespace() || matches!(c, '"' | '\'');
-    Some(without_credentials(text.trim_matches(is_padding)))
+    Some(hide_secrets(text.trim_matches(is_padding)))
 }
 
 /// Whether a word of the first component is an address, whatever quotes, brackets or other words surround it.
@@ -77,18 +79,6 @@ impl<'a> Endpoint<'a> {
         let last_label = self.host.rsplit_once('.').map(|(_, label)| label);
         let is_domain = last_label.is_some_and(|label| label.chars().all(|c| c.is_alphabetic() || c == '-'));
         is_machine || KNOWN_PORTS.contains(&self.port) || (is_domain && self.is_plausible())
-    }
-}
-
-/// Removes the parameters, and everything before the last `@`. A password can contain any character.
-fn without_credentials(address: &str) -> String {
-    let end = address.find(['?', '#', ';']).unwrap_or(address.len());
-    match address.rfind('@') {
-        // Several settings were pasted together, and one may be a token.
-        _ if address[..end].contains(['=', '{']) => "the path".to_string(),
-        None => address[..end].to_string(),
-        Some(at) if at < end => format!("...{}", &address[at..end]),
-        Some(_) => "the path".to_string(),
     }
 }
 
@@ -196,12 +186,12 @@ mod tests {
     fn credentials_are_not_shown() {
         for (address, expected) in [
             (" http://a:7878,http://b:7878\n", "http://a:7878,http://b:7878"),
-            ("postgres://user:secret@a/events", "...@a/events"),
-            ("nats://secret@a,nats://se/c@ret@b", "...@b"),
-            ("http://a?token=secret", "http://a"),
-            ("http://user:se?cret@a", "the path"),
-            ("url=http://a token=secret", "the path"),
-            ("http://a?token=se@cret", "the path"),
+            ("postgres://user:secret@a/events", "***@a/events"),
+            ("nats://secret@a,nats://se/c@ret@b", "***@b"),
+            ("http://a?token=secret", "http://a?***"),
+            ("http://user:se?cret@a", "http://***"),
+            ("url=http://a token=secret", "url=***"),
+            ("http://a?token=se@cret", "http://***"),
         ] {
             assert_eq!(shown(address).unwrap(), expected);
         }

@@ -90,7 +90,7 @@ impl From<Failure> for StoreError {
             Cause::MissingEvents => Self::MissingEvents { message },
             Cause::Corrupt => Self::Corrupt { message },
             Cause::Storage => Self::Storage { message },
-            Cause::Refused => Self::Refused { message },
+            Cause::Refused | Cause::Foreign | Cause::Untrusted => Self::Refused { message },
             Cause::Temporary => Self::Unavailable { message },
         }
     }

@@ -1,4 +1,4 @@
-"""Reads the addresses of servers, in the forms that the Rust client accepts."""
+"""Prepares the requests for the addresses that the core has parsed."""
 
 from __future__ import annotations
 
@@ -7,9 +7,18 @@ import os
 import re
 import socket
 from typing import NamedTuple
-from urllib.parse import unquote_to_bytes, urlsplit
 
-FORMS = "use http://HOST:PORT, https://HOST:PORT, or a single unix:PATH"
+from .._native import USER_AGENT, parse_addresses
+
+
+class _Parsed(NamedTuple):
+    name: str
+    scheme: str
+    host: str
+    port: int
+    authority: str
+    base: str
+    login: bytes | None
 
 
 class Address(NamedTuple):
@@ -22,8 +31,10 @@ class Address(NamedTuple):
     # A host, or the path of a socket.
     host: str
     port: int
-    # The start of each request, up to its length.
+    # The start of each request, up to the headers that differ.
     head: bytes
+    # The whole request of a probe.
+    probe: bytes
 
     def __repr__(self) -> str:
         return self.name
@@ -32,66 +43,21 @@ class Address(NamedTuple):
 def parse(addresses: str, token: str | None) -> tuple[Address, ...]:
     if token is not None and re.search("[\0-\x1f\x7f]", token):
         raise ValueError("token has a control character, such as the line feed at the end of a file; strip it")
-    # Other commas belong to a path or a password.
-    listed = re.split(r",\s*(?=https?://|unix:)", addresses)
-    if len(listed) == 1 and addresses.startswith("unix:"):
-        return (_socket(addresses, token),)
-    return tuple(_url(address, token) for address in listed)
+    return tuple(_prepare(_Parsed(*fields), token) for fields in parse_addresses(addresses))
 
 
-def _socket(address: str, token: str | None) -> Address:
-    path = address.removeprefix("unix:")
-    if not path or "\0" in path or not hasattr(socket, "AF_UNIX"):
-        raise ValueError(f"path has the address {address!r}, which names no socket of this system; {FORMS}")
-    path = os.path.abspath(path)
-    head = _head(base="", authority="localhost", token=token, credentials="")
-    return Address(name=address, scheme="unix", host=path, port=0, head=head)
+def _prepare(parsed: _Parsed, token: str | None) -> Address:
+    host = parsed.host
+    if parsed.scheme == "unix":
+        if not hasattr(socket, "AF_UNIX"):
+            raise ValueError(f"path has the address {parsed.name!r}, but this system has no such sockets; use http://")
+        host = os.path.abspath(host)
 
-
-def _url(address: str, token: str | None) -> Address:
-    name = _without_credentials(address)
-    invalid = ValueError(
-        f"path has {name!r}, which is not the address of a server; {FORMS}, "
-        "or, for a directory with this name, put `./` before it"
-    )
-    try:
-        parts = urlsplit(address)
-        port = parts.port
-        # The resolver would refuse such a name with an exception of its own.
-        (parts.hostname or "").encode("idna")
-    except ValueError:
-        raise invalid from None
-    is_plain = re.fullmatch("[!-~]+", address) and not re.search("[?#]", address)
-    if not is_plain or parts.scheme not in ("http", "https") or not parts.hostname or "," in parts.hostname:
-        raise invalid
-    if port is None:
-        port = 443 if parts.scheme == "https" else 80
-    # Proxies log the `Host` header, so it must not contain credentials.
-    credentials, _, authority = parts.netloc.rpartition("@")
-    head = _head(parts.path.rstrip("/"), authority, token, credentials)
-    return Address(name, parts.scheme, parts.hostname, port, head)
-
-
-def _without_credentials(address: str) -> str:
-    """Also works for an invalid address, whose password can contain any character."""
-    before, at, rest = address.rpartition("@")
-    hidden = address
-    if at:
-        if re.search("[?#]", before):
-            return "***"
-        scheme = re.match("https?://", before)
-        prefix = scheme.group() if scheme else ""
-        hidden = f"{prefix}***@{rest}"
-    return re.sub("([?#]).*", r"\1***", hidden, flags=re.DOTALL)
-
-
-def _head(base: str, authority: str, token: str | None, credentials: str) -> bytes:
-    lines = [f"POST {base}/v1/store HTTP/1.1", f"Host: {authority}", "Content-Type: application/json"]
+    headers = f"Host: {parsed.authority}\r\nUser-Agent: {USER_AGENT} (Python)\r\n"
     if token is not None:
-        lines.append(f"Authorization: Bearer {token}")
-    elif credentials:
-        user, _, password = credentials.partition(":")
-        login = unquote_to_bytes(user) + b":" + unquote_to_bytes(password)
-        lines.append(f"Authorization: Basic {base64.b64encode(login).decode()}")
-    lines.append("Content-Length: ")
-    return "\r\n".join(lines).encode()
+        headers += f"Authorization: Bearer {token}\r\n"
+    elif parsed.login:
+        headers += f"Authorization: Basic {base64.b64encode(parsed.login).decode()}\r\n"
+    head = f"POST {parsed.base}/v1/store HTTP/1.1\r\n{headers}Content-Type: application/json\r\n"
+    probe = f"GET {parsed.base}/readyz HTTP/1.1\r\n{headers}\r\n"
+    return Address(parsed.name, parsed.scheme, host, parsed.port, head.encode(), probe.encode())

@@ -1,8 +1,8 @@
-"""Takes a request to one node after the other. `src/exchange.rs` decides whether it is repeated."""
+"""Performs the attempts of a request. The core decides where they go, how long they wait, and whether they repeat."""
 
 from __future__ import annotations
 
-import contextlib
+import functools
 import logging
 import os
 import time
@@ -11,14 +11,12 @@ from typing import Any, NamedTuple
 
 from .._connection import check_cancellation
 from .._errors import Broken, Closed, Unavailable, Unconfirmed, unconfirmed
-from .._native import Binding, Exchange
+from .._native import PROBE_MS, Contact, Exchange
 from .._states import now
 from .._store import Draft, Item, Page
 from .addresses import Address
-from .connection import SLICE, Connection
-
-# Each idle connection costs the server a file descriptor.
-IDLE_MAX = 64
+from .connecting import SLICE, start_thread
+from .pool import Pool
 
 
 class Read(NamedTuple):
@@ -74,33 +72,37 @@ class Client:
         self.is_closed = False
         # After a request has timed out, the time of `_states.now` at which it began. A success resets it to 0.
         self.silent_since = 0
-        self._addresses = addresses
+        self.contact = Contact([address.name for address in addresses], store_id)
         self._timeout = timeout
-        self._preferred = 0
-        self.binding = Binding(len(addresses), store_id)
-        self._is_failing = False
-        self._process = os.getpid()
-        self._idle: list[list[Connection]] = [[] for _ in addresses]
+        self._pools = [Pool(address) for address in addresses]
 
     def close(self) -> None:
         self.is_closed = True
-        self._disconnect()
+        self.contact.close()
+        for pool in self._pools:
+            pool.close()
+
+    def check_patience(self, waited: float) -> None:
+        """Raises `Unavailable` if an outage has used up the timeout of a call that has waited behind others."""
+        self.contact.check_patience(self._timeout, waited)
 
     def check_open(self) -> None:
         if self.is_closed:
             raise Closed(f"{self.name}: the journal is closed; open it again")
 
     def send(
-        self, request: Request, timeout: float | None = None, check: Callable[[], object] = check_cancellation
+        self,
+        request: Request,
+        timeout: float | None = None,
+        check: Callable[[], object] = check_cancellation,
+        waited: float = 0.0,
     ) -> Answer:
         """Repeats a request until a server has answered, or until another attempt is useless.
 
         During each wait, `check` can end the request with an exception.
         """
         self.check_open()
-        nodes = len(self._addresses), self._preferred
-        timeout_ms = int(1000 * (timeout or self._timeout))
-        exchange = Exchange(request, new_id(), self.binding, nodes, timeout_ms)
+        exchange = Exchange(request, new_id(), self.contact, timeout or self._timeout, waited)
 
         asked_at = now()
         deadline = time.monotonic() + self._timeout
@@ -123,72 +125,55 @@ class Client:
         return Answer(pages, *other_fields)
 
     def _repeat(self, exchange: Exchange, check: Callable[[], object]) -> Any:
-        body = exchange.body()
-        while True:
-            node = exchange.node
-            name = self._addresses[node].name
-            connection = self._connection_to(node)
-            headers = exchange.begin_attempt()
-            asked_pause = 0.0
-            try:
-                status, content, asked_pause, identity = connection.post(headers, body, exchange.limit, check)
-            except Broken as broken:
-                self._leave(node, broken)
-                exchange.note_failure(name, str(broken), broken.is_lasting, connection.has_sent)
-            else:
-                if fields := exchange.note_response(name, status, content, identity):
-                    self._preferred = node
-                    self._is_failing = False
-                    return fields
-                if exchange.warning:
-                    logging.getLogger("strandline").warning("%s: %s", name, exchange.warning)
-            finally:
-                self._put_back(node, connection)
-            if self.is_closed:
-                exchange.hurry()
-            # Another node can answer at once.
-            if len(self._addresses) > 1:
-                asked_pause = 0
-            asked_pause = min(asked_pause, self._timeout)
-            self._pause(max(exchange.pause, asked_pause), check)
-
-    def _leave(self, node: int, broken: Broken) -> None:
-        """Lets new requests start at the next node."""
-        self._preferred = (node + 1) % len(self._addresses)
-        if not (self._is_failing or broken.is_lasting):
-            self._is_failing = True
-            logging.getLogger("strandline").warning("%s: %s; trying again", self._addresses[node].name, broken)
-
-    def _pause(self, seconds: float, check: Callable[[], object]) -> None:
-        while seconds > 0:
+        def watch(sent: int, received: int) -> bool:
             check()
-            time.sleep(min(seconds, SLICE))
-            seconds -= SLICE
+            continues = exchange.continues(sent, received)
+            self._do_chores()
+            return continues
 
-    def _connection_to(self, node: int) -> Connection:
-        # A fork shares the sockets of its parent.
-        if self._process != os.getpid():
-            self._disconnect()
-            self._process = os.getpid()
-        with contextlib.suppress(IndexError):
-            while True:
-                connection = self._idle[node].pop()
-                if connection.is_usable():
-                    return connection
-                connection.disconnect()
-        return Connection(self._addresses[node])
+        while True:
+            try:
+                step = exchange.next_step()
+            finally:
+                self._do_chores()
+            if not isinstance(step, tuple):
+                check()
+                time.sleep(min(step, SLICE))
+                continue
 
-    def _put_back(self, node: int, connection: Connection) -> None:
-        if not connection.is_idle or len(self._idle[node]) >= IDLE_MAX:
-            connection.disconnect()
-            return
-        self._idle[node].append(connection)
-        if self.is_closed:
-            self._disconnect()
+            address, rest = step
+            pool = self._pools[address]
+            connection = pool.take()
+            try:
+                response = connection.ask(pool.address.head + rest, watch)
+            except Broken as broken:
+                exchange.note_failure(str(broken), broken.is_lasting, connection.has_sent)
+            else:
+                if fields := exchange.note_response(response):
+                    return fields
+            finally:
+                pool.put_back(connection)
 
-    def _disconnect(self) -> None:
-        for idle in self._idle:
-            # Other threads take connections meanwhile.
-            with contextlib.suppress(IndexError):
-                while True:
-                    idle.pop().disconnect()
+    def _do_chores(self) -> None:
+        for kind, address, warning in self.contact.take_chores():
+            if kind == "probe":
+                # No call may wait for a probe of a node that it does not need.
+                start_thread(functools.partial(self._probe, address), "strandline-probe")
+            elif kind == "reconnect":
+                self._pools[address].reconnect()
+            else:
+                logging.getLogger("strandline").warning("%s", warning)
+
+    def _probe(self, address: int) -> None:
+        # Counting slices leaves out the time for which this thread does not run.
+        slices = iter(range(1, round(PROBE_MS / 1000 / SLICE)))
+        pool = self._pools[address]
+        connection = pool.take()
+        try:
+            response = connection.ask(pool.address.probe, lambda *_: next(slices, None) is not None)
+        except Broken:
+            self.contact.note_probe(address, None, "")
+        else:
+            self.contact.note_probe(address, response.status, response.identity)
+        finally:
+            pool.put_back(connection)

@@ -3,54 +3,59 @@
 from __future__ import annotations
 
 import contextlib
+import email.utils
 import http.client
 import io
-import math
 import select
 import socket
+import time
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar, cast
 
 from .._connection import is_from_socket
 from .._errors import Broken
-from .._native import usual_response
+from .._native import IDLE_MS, usual_response
 from .addresses import Address
+from .connecting import SLICE, connect
 
 A = TypeVar("A")
 T = TypeVar("T")
 
 # The most bytes of the first read of a response.
 FIRST_BYTES = 1 << 16
-# The longest wait without a look at the cancellation, in seconds.
-SLICE = 0.1
 # The longest answer. It has about 1 MiB of events, and the rest of an atomic batch.
 ANSWER_BYTES_MAX = 128 << 20
-# An attempt gets another second for this many bytes of its request.
-UPLOAD_BYTES_PER_SECOND = 1_000_000
+
+# Gets the bytes that were sent and received so far, and returns whether the request continues. It can also raise.
+Watch = Callable[[int, int], bool]
 
 
 class Response(NamedTuple):
     status: int
     body: bytes
-    # The seconds of `Retry-After`.
-    pause: float
     # The header `Strandline-Store`, or an empty text.
     identity: str
+    # The seconds of `Retry-After`, and the type of a response with that header.
+    pause: float | None = None
+    content_type: str = ""
 
 
 class Connection(io.RawIOBase):
     """Carries one request at a time. `http.client` reads long and unusual responses from this stream."""
 
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, rotation: int) -> None:
         self._address = address
+        self._rotation = rotation
         self._socket: socket.socket | None = None
         # False from a request until the end of its response, because a late response must not reach another request.
         self.is_idle = False
         # Whether the server may have got the whole request.
         self.has_sent = False
         self._unread = b""
-        self._slices_max = 0
-        self._check: Callable[[], object] = bool
+        self._sent = 0
+        self._received = 0
+        self._watch: Watch = _never
+        self._checked_at = 0.0
 
     def close(self) -> None:
         """`http.client` calls this after each response. Only `disconnect` closes the socket."""
@@ -62,8 +67,10 @@ class Connection(io.RawIOBase):
     __del__ = disconnect
 
     def is_usable(self) -> bool:
-        """Whether the server has left this idle connection open."""
+        """Whether the server has left this idle connection open, and no firewall can have forgotten it."""
         assert self._socket
+        if time.monotonic() - self._checked_at > IDLE_MS / 1000:
+            return False
         if not hasattr(select, "poll"):
             ready, _, _ = select.select([self._socket], [], [], 0)
             return not ready
@@ -71,19 +78,29 @@ class Connection(io.RawIOBase):
         readable.register(self._socket, select.POLLIN)
         return not readable.poll(0)
 
-    def post(self, headers: bytes, body: bytes, limit: float, check: Callable[[], object]) -> Response:
-        """Raises `Broken` after `limit` seconds of silence. During each wait, `check` can raise its own exception."""
+    def ask(self, request: bytes, watch: Watch) -> Response:
+        """Calls `watch` after each slice of time. Raises `Broken` if there is no response."""
         self.is_idle = False
         self.has_sent = False
-        self._slices_max = math.ceil((limit + len(body) / UPLOAD_BYTES_PER_SECOND) / SLICE)
-        self._check = check
-        if not self._socket:
-            self._connect(limit)
+        self._sent = 0
+        self._received = 0
+        self._checked_at = time.monotonic()
+        self._watch = watch
         try:
-            self._send(b"%s%d\r\n%s\r\n%s" % (self._address.head, len(body), headers, body))
+            return self._ask(request)
+        finally:
+            # An idle connection must not keep the events of its last request.
+            self._watch = _never
+
+    def _ask(self, request: bytes) -> Response:
+        if not self._socket:
+            self._connect()
+        try:
+            self._send(request)
         except Broken:
             # A server that refuses a long body need not read it, but its response explains why.
-            self._slices_max = 1
+            self._watch = _never
+            self._checked_at = time.monotonic()
             with contextlib.suppress(Broken):
                 response = self._receive()
                 self.is_idle = False
@@ -92,31 +109,33 @@ class Connection(io.RawIOBase):
         self.has_sent = True
         return self._receive()
 
-    def _connect(self, limit: float) -> None:
-        _, scheme, host, port, _ = self._address
+    def _connect(self) -> None:
+        address = self._address
         try:
-            if scheme == "unix":
+            if address.scheme == "unix":
                 self._socket = socket.socket(socket.AF_UNIX)
-                self._socket.settimeout(limit)
-                self._socket.connect(host)
+                self._socket.settimeout(SLICE)
+                self._socket.connect(address.host)
             else:
-                self._socket = socket.create_connection((host, port), limit)
+                self._socket = connect(address.host, address.port, self._rotation, self._check)
+                self._socket.settimeout(SLICE)
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if scheme == "https":
-                from .tls import secured
+            if address.scheme == "https":
+                from . import tls
 
-                self._socket = secured(self._socket, host)
+                self._socket = tls.wrapped(self._socket, address.host)
+                self._patiently(tls.shake_hands, self._socket)
         except OSError as error:
             if not is_from_socket(error):
                 raise
             raise Broken(f"the connection failed: {error}") from None
-        self._socket.settimeout(SLICE)
 
     def _send(self, request: bytes) -> None:
         assert self._socket
         unsent = memoryview(request)
         while unsent:
             sent = self._patiently(self._socket.send, unsent)
+            self._sent += sent
             unsent = unsent[sent:]
 
     def _receive(self) -> Response:
@@ -124,11 +143,12 @@ class Connection(io.RawIOBase):
         self._unread = self._patiently(self._socket.recv, FIRST_BYTES)
         usual = usual_response(self._unread)
         if usual is None:
+            self._received += len(self._unread)
             return self._receive_any()
         self._unread = b""
         self.is_idle = True
         body, identity = usual
-        return Response(200, body, 0, identity)
+        return Response(200, body, identity)
 
     def _receive_any(self) -> Response:
         response = http.client.HTTPResponse(cast(socket.socket, self))
@@ -143,10 +163,10 @@ class Connection(io.RawIOBase):
             raise Broken("the answer is longer than that of a store; check the address", is_lasting=True)
         if response.length:
             raise Broken("the server has closed the connection during its answer")
-        self.is_idle = not (response.will_close or self._unread)
-        pause = response.getheader("Retry-After", "") if response.status != 200 else ""
-        seconds = float(pause) if pause.isascii() and pause.isdigit() else 0
-        return Response(response.status, body, seconds, response.getheader("Strandline-Store", ""))
+        # After a refusal, a new connection may lead to another node.
+        self.is_idle = response.status == 200 and not (response.will_close or self._unread)
+        identity = response.getheader("Strandline-Store", "")
+        return Response(response.status, body, identity, _pause_in(response), response.getheader("Content-Type", ""))
 
     def makefile(self, _mode: str) -> io.BufferedReader:
         return io.BufferedReader(self)
@@ -157,15 +177,17 @@ class Connection(io.RawIOBase):
     def readinto(self, buffer: Any) -> int:
         assert self._socket
         if not self._unread:
-            return self._patiently(self._socket.recv_into, buffer)
+            count = self._patiently(self._socket.recv_into, buffer)
+            self._received += count
+            return count
         count = min(len(buffer), len(self._unread))
         buffer[:count] = self._unread[:count]
         self._unread = self._unread[count:]
         return count
 
     def _patiently(self, transfer: Callable[[A], T], argument: A) -> T:
-        # Counting slices leaves out the time for which this process is stopped.
-        for _ in range(self._slices_max):
+        while True:
+            self._check()
             try:
                 return transfer(argument)
             except OSError as error:
@@ -174,5 +196,30 @@ class Connection(io.RawIOBase):
                 # The timeout of a slice has no `errno`. With one, the system has given up the connection.
                 if not isinstance(error, TimeoutError) or error.errno:
                     raise Broken(f"the connection failed: {error}") from None
-            self._check()
-        raise Broken("the server does not answer")
+
+    def _check(self) -> None:
+        now = time.monotonic()
+        # A timer can expire a little early.
+        if now - self._checked_at < 0.9 * SLICE:
+            return
+        self._checked_at = now
+        if not self._watch(self._sent, self._received):
+            raise Broken("the server does not answer")
+
+
+def _never(_sent: int, _received: int) -> bool:
+    return False
+
+
+def _pause_in(response: http.client.HTTPResponse) -> float | None:
+    """Reads seconds or a date. A date counts from that of the answer, because clocks differ."""
+    asked = response.getheader("Retry-After")
+    if not asked:
+        return None
+    with contextlib.suppress(ValueError):
+        return float(asked)
+    answered = response.getheader("Date") or email.utils.formatdate(usegmt=True)
+    with contextlib.suppress(ValueError, TypeError, OverflowError):
+        pause = email.utils.parsedate_to_datetime(asked) - email.utils.parsedate_to_datetime(answered)
+        return pause.total_seconds()
+    return None

@@ -46,7 +46,7 @@ class ServerStore(Store):
 
     def has_server_of(self, other: Store) -> bool:
         assert isinstance(other, ServerStore)
-        return other is self or other.client.binding.run == self.client.binding.run
+        return other is self or other.client.contact.run == self.client.contact.run
 
     @property
     def notices(self) -> Notices:

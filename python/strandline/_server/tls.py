@@ -9,19 +9,28 @@ import ssl
 
 from .._errors import Broken
 
-# The codes of OpenSSL for a certificate that does not have the name or the number of the host.
-WRONG_NAME = 62, 64
+# The remedies for the codes of OpenSSL, which `x509_vfy.h` lists.
+REMEDIES = {
+    (2, 18, 19, 20, 21): "to trust a private authority, name its certificate in SSL_CERT_FILE",
+    (9, 10): "renew the certificate of the server or its authority, or correct the clock of this machine",
+    (62, 64): "use a name of the certificate in the address",
+}
+OTHER_REMEDY = "issue the certificate of the server or its authority again, without this fault"
 
 
-def secured(plain: socket.socket, host: str) -> socket.socket:
-    """Verifies the server. Raises `Broken` with a remedy if another attempt would fail too."""
+def wrapped(plain: socket.socket, host: str) -> ssl.SSLSocket:
+    """Returns a socket that still needs `shake_hands`."""
     context = _context(os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR"), ssl.SSLContext)
+    return context.wrap_socket(plain, server_hostname=host, do_handshake_on_connect=False)
+
+
+def shake_hands(secure: ssl.SSLSocket) -> None:
+    """Verifies the server. Raises `Broken` with a remedy if another attempt would fail too."""
     try:
-        return context.wrap_socket(plain, server_hostname=host)
+        secure.do_handshake()
     except ssl.SSLCertVerificationError as error:
-        remedy = "to trust a private authority, name its certificate in SSL_CERT_FILE"
-        if error.verify_code in WRONG_NAME:
-            remedy = "use a name of the certificate in the address"
+        fitting = (remedy for codes, remedy in REMEDIES.items() if error.verify_code in codes)
+        remedy = next(fitting, OTHER_REMEDY)
         raise Broken(f"no TLS connection is possible: {error.verify_message}; {remedy}", is_lasting=True) from None
     except ssl.SSLError as error:
         if type(error) is not ssl.SSLError or any(word in str(error) for word in ("EOF", "INTERNAL_ERROR")):

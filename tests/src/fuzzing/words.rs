@@ -134,7 +134,9 @@ fn file_name(suffix: &str) {
 
 /// Creates a client, which does not connect yet.
 fn address(text: &str) {
-    if Client::new(text).is_ok() {
+    let shown = strandline::core::remote::hide_secrets(&format!("http://u:\0@{text}?token=\0"));
+    assert!(text.contains('\0') || !shown.contains('\0'), "{shown:?}");
+    if Client::new(text).is_ok() && !text.starts_with("unix:") {
         let text = text.to_ascii_lowercase();
         let has_scheme = text.starts_with("http://") || text.starts_with("https://");
         assert!(has_scheme && !text.contains(['?', '#']), "{text:?}");

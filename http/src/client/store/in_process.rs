@@ -1,14 +1,16 @@
 //! The store of a node that runs in this process. It takes the steps of the server, without HTTP.
 
 use std::io;
+use std::pin::pin;
 
 use strandline::EventStore;
-use strandline::tools::{Attempt, Boxed, Link, Timer};
+use strandline::tools::{Attempt, Attempted, Boxed, Link, Timer};
 use strandline_core::Monotonic;
-use strandline_core::remote::{Nodes, Reply};
+use strandline_core::remote::{Check, Ending, Failure};
 
-use super::{REPEAT_FOR, on_own_runtime};
+use super::{DEFAULT_TIMEOUT, on_own_runtime};
 use crate::backend::Backend;
+use crate::client::watched::{after, watched};
 use crate::connections::Shutdown;
 use crate::store::service::{RuntimeClock, StoreService};
 
@@ -22,7 +24,7 @@ pub fn store_of(backend: impl Backend) -> io::Result<EventStore> {
         clock: RuntimeClock::new(),
         shutdown: Shutdown::default(),
     };
-    on_own_runtime(link, REPEAT_FOR)
+    on_own_runtime(link, DEFAULT_TIMEOUT)
 }
 
 struct InProcess<S> {
@@ -43,18 +45,24 @@ impl<S: Backend> Timer for InProcess<S> {
 }
 
 impl<S: Backend> Link for InProcess<S> {
-    fn address(&self) -> String {
-        "this node".into()
+    fn addresses(&self) -> Vec<String> {
+        vec!["this node".into()]
     }
 
-    fn nodes(&self) -> Nodes {
-        Nodes { count: 1, preferred: 0 }
-    }
-
-    /// The node has its own deadlines, and no answer can get lost.
-    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Reply> {
+    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Attempted> {
         Box::pin(async move {
-            self.service.serve(attempt.request, attempt.expectation, &self.shutdown).await.reply
+            let Attempt { request, expectation, nap_ms, check, .. } = attempt;
+            // No answer can get lost, so only the deadline ends an attempt.
+            let check = |traffic| match check(traffic) {
+                end @ Check::End(Ending::Deadline) => end,
+                _ => Check::Wait(nap_ms),
+            };
+            let served = pin!(self.service.serve(request, expectation, &self.shutdown));
+            let reply = match watched(served, &mut after(nap_ms), check).await {
+                Ok(outcome) => outcome.reply,
+                Err(_) => Failure::uncertain("the node has not answered in time; see its health").into(),
+            };
+            Attempted { reply, pause: None }
         })
     }
 }

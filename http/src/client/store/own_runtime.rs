@@ -8,9 +8,8 @@ use std::future::poll_fn;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use strandline::tools::{Attempt, Boxed, Link, Timer};
+use strandline::tools::{Attempt, Attempted, Boxed, Link, ProbeReport, Timer};
 use strandline_core::Monotonic;
-use strandline_core::remote::{Nodes, Reply};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::unconstrained;
 
@@ -109,19 +108,20 @@ impl<L: Link> Timer for OwnRuntime<L> {
 }
 
 impl<L: Link> Link for OwnRuntime<L> {
-    fn address(&self) -> String {
-        self.link.address()
+    fn addresses(&self) -> Vec<String> {
+        self.link.addresses()
     }
 
-    fn address_of(&self, node: usize) -> String {
-        self.link.address_of(node)
+    fn probe(&self, address: usize, report: ProbeReport) {
+        let _inside = self.runtime.handle.enter();
+        self.link.probe(address, report);
     }
 
-    fn nodes(&self) -> Nodes {
-        self.link.nodes()
+    fn reconnect(&self, address: usize) {
+        self.link.reconnect(address);
     }
 
-    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Reply> {
+    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Attempted> {
         if attempt.may_block
             && let Some(lane) = self.take_lane()
         {

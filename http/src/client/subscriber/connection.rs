@@ -3,19 +3,18 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, StatusCode};
-use http_body_util::{BodyExt as _, Limited};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use strandline::bus::SubscribeRequest;
 use strandline_core::HistoryId;
 use tokio::time::{Instant, timeout_at};
 
 use super::{SILENCE_MAX, Subscriber};
+use crate::client::ClientError;
 use crate::client::nodes::Holder;
-use crate::client::readiness::IdleWatch;
 use crate::client::sse::{Message, Parser};
-use crate::client::{ANSWER_BYTES_MAX, ClientError, in_time, refused};
 use crate::follow::message::BEFORE_FIRST;
 use crate::parameters::write_filter;
 
@@ -103,7 +102,6 @@ impl Subscriber {
 
         let may_take_effect = connection.as_ref().is_err_and(ClientError::may_take_effect);
         self.abandoned.end(&self.client, may_take_effect);
-        self.idle = IdleWatch::new();
         connection
     }
 
@@ -128,27 +126,21 @@ impl Subscriber {
             response.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
         let media_type = content_type.split(|byte| *byte == b';').next().unwrap_or_default();
         let is_stream = media_type.trim_ascii().eq_ignore_ascii_case(b"text/event-stream");
-        let history = crate::history::read(response.headers());
-        let status = response.status();
-        let body = response.into_body();
-
-        if status == StatusCode::OK {
-            if !is_stream {
-                return Err(ClientError::Answer("it is not a stream of events".into()));
-            }
-            self.has_connected = true;
-            self.history = self.history.or(history);
-            return Ok(OpenStream {
-                body,
-                parser: Parser::default(),
-                messages: VecDeque::new(),
-                last_data_at: Instant::now(),
-                holder: None,
-                history,
-            });
+        if !is_stream {
+            return Err(ClientError::Answer("it is not a stream of events".into()));
         }
-        let body = in_time(Limited::new(body, ANSWER_BYTES_MAX).collect()).await?;
-        Err(refused(status, &body.map(|body| body.to_bytes()).unwrap_or_default()))
+
+        let history = crate::history::read(response.headers());
+        self.has_connected = true;
+        self.history = self.history.or(history);
+        Ok(OpenStream {
+            body: response.into_body(),
+            parser: Parser::default(),
+            messages: VecDeque::new(),
+            last_data_at: Instant::now(),
+            holder: None,
+            history,
+        })
     }
 }
 

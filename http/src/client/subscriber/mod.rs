@@ -6,16 +6,15 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use strandline::bus::SubscribeRequest;
+use strandline_core::remote::TIMEOUT_MS;
 use strandline_core::{HistoryId, Seq};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::abandoned::Abandoned;
-use super::backoff::Backoff;
 use super::error::ClientError;
 use super::missed::Missed;
 use super::nodes::Holder;
-use super::readiness::IdleWatch;
-use super::route::{REPEAT_FOR, Route};
+use super::route::Route;
 use super::sse::Message;
 use super::{Client, no_answer};
 use crate::Gap;
@@ -54,7 +53,6 @@ pub struct Subscriber {
     client: Client,
     /// The node of the connection, or of the next attempt to connect.
     route: Route,
-    idle: IdleWatch,
     abandoned: Abandoned,
     /// Whether the server ended the last connection, perhaps because the subscription was removed.
     may_be_removed: bool,
@@ -72,14 +70,13 @@ pub struct Subscriber {
     processed: Option<u64>,
     /// The time of the next attempt to acknowledge `processed`. `None` if the server has confirmed it.
     retry_ack_at: Option<Instant>,
-    ack_backoff: Backoff,
+    ack_failures: usize,
     /// Whether a connection has succeeded. The server then knows the position that the caller requested.
     has_connected: bool,
     /// Whether `last` comes from the server. A 0 then no longer asks for all retained events.
     has_position: bool,
     /// Whether the connection is lost and a warning was logged.
     is_disconnected: bool,
-    backoff: Backoff,
     connection: Option<OpenStream>,
     /// Whether to fetch the events of a gap if they are retained.
     fetches_missed: bool,
@@ -103,11 +100,8 @@ struct Subscribed {
 impl Subscriber {
     pub(super) fn new(client: Client, request: SubscribeRequest) -> Self {
         let last = request.last_sequence.map(Seq::get);
-        let backoff = client.backoff(client.seed);
-        let ack_backoff = client.backoff(client.seed ^ 1);
         Self {
-            route: Route::new(&client),
-            idle: IdleWatch::new(),
+            route: Route::of_subscriber(&client),
             abandoned: Abandoned::default(),
             may_be_removed: false,
             client,
@@ -118,11 +112,10 @@ impl Subscriber {
             returned: None,
             processed: None,
             retry_ack_at: None,
-            ack_backoff,
+            ack_failures: 0,
             has_connected: false,
             has_position: false,
             is_disconnected: false,
-            backoff,
             connection: None,
             fetches_missed: false,
             missed: None,
@@ -155,7 +148,6 @@ impl Subscriber {
                         Received::Gap(gap) => self.returned = Some(gap.resume_after),
                         Received::AwaitingAck { .. } => {}
                     }
-                    self.route.handle_success();
                     return Ok(delivered);
                 }
                 Ok(None) => {}
@@ -193,24 +185,24 @@ impl Subscriber {
         self.processed = Some(sequence);
 
         // Events keep arriving while the server asks for a pause, and one later acknowledgement covers them.
-        let can_send = self.retry_ack_at.is_none() || self.route.pause().is_zero();
+        let can_send = self.retry_ack_at.is_none() || self.client.nodes.pause(self.route.node()).is_zero();
         let connection = if can_send { self.connection_in_history() } else { None };
         let Some(connection) = connection else {
-            self.retry_ack_at = Some(Instant::now() + self.ack_backoff.next());
+            self.postpone_ack();
             return Ok(());
         };
 
         let answer = self.client.acknowledge_at(self.route.node(), name, connection, sequence);
         match self.route.attempt(answer).await {
             Ok(()) => {
-                self.ack_backoff.reset();
+                self.ack_failures = 0;
                 self.retry_ack_at = None;
             }
             Err(error) if self.client.can_retry(&error) || error.is_unknown() => {
-                self.retry_ack_at = Some(Instant::now() + self.ack_backoff.next());
+                self.postpone_ack();
                 if self.client.nodes.are_several() && error.is_node_failure() {
                     self.disconnect(&error);
-                    self.route.move_on();
+                    self.route.move_on(&error);
                 }
             }
             Err(error) => return Err(error),
@@ -233,7 +225,7 @@ impl Subscriber {
             let Some(connection) = self.connection_in_history() else { return Ok(()) };
             let Some(sequence) = self.unconfirmed() else { return Ok(()) };
             return match self.client.acknowledge(name, connection, sequence).await {
-                Err(error) if error.is_temporary_answer() => Err(error),
+                Err(error) if error.is_temporary_answer() || self.client.is_detour(&error) => Err(error),
                 _ => Ok(()),
             };
         }
@@ -248,7 +240,7 @@ impl Subscriber {
             }
             Ok(())
         };
-        timeout(REPEAT_FOR, confirm).await.map_err(|_| no_answer())?
+        timeout(Duration::from_millis(TIMEOUT_MS), confirm).await.map_err(|_| no_answer())?
     }
 
     /// Returns the number of the current connection, for [`Client::acknowledge`]. `None` without a connection
@@ -264,6 +256,11 @@ impl Subscriber {
         if connection.history == self.history { connection.number() } else { None }
     }
 
+    fn postpone_ack(&mut self) {
+        self.retry_ack_at = Some(self.route.retry_time(self.ack_failures));
+        self.ack_failures = self.ack_failures.saturating_add(1);
+    }
+
     /// Prepares the next attempt after a failure, or returns the error if it is final.
     async fn recover(&mut self, error: ClientError) -> Result<(), ClientError> {
         let was_connected = self.connection.take().is_some();
@@ -271,13 +268,14 @@ impl Subscriber {
             // Stay at this node, because it knows whether the subscription was removed.
             self.may_be_removed = true;
             self.disconnect(&"an earlier attempt to connect may have ended this connection");
+            sleep_until(self.route.retry_time(0)).await;
         } else if self.client.can_retry(&error) {
             self.disconnect(&error);
-            self.route.move_on();
+            self.route.move_on(&error);
+            self.route.pause().await;
         } else {
             return Err(error);
         }
-        self.backoff.pause().await;
         Ok(())
     }
 
@@ -349,9 +347,9 @@ impl Subscriber {
         let read = tokio::select! {
             biased;
             read = timeout_at(due, connection.read()) => read,
-            node = self.idle.better_node(&self.client, self.route.node()) => {
+            () = self.route.better_node() => {
                 self.disconnect(&"the node is not ready");
-                self.route.move_to(node);
+                self.route.move_on(&no_answer());
                 return Ok(());
             }
         };
@@ -364,12 +362,11 @@ impl Subscriber {
 
         let messages = messages?;
         if let Some(retry) = connection.parser.retry_ms {
-            self.backoff.set_first(Duration::from_millis(retry));
+            self.route.limits.pauses.set_first(retry);
         }
         if !messages.is_empty() {
             self.is_disconnected = false;
-            self.idle = IdleWatch::new();
-            self.backoff.reset();
+            self.route.handle_success();
         }
         connection.messages.extend(messages);
         Ok(())
@@ -380,7 +377,7 @@ impl Subscriber {
         let Some(missed) = &mut self.missed else { return Ok(None) };
         let next = missed.next(&self.client, &mut self.route, self.history).await?;
         self.is_disconnected = false;
-        self.backoff.reset();
+        self.route.handle_success();
 
         match &next {
             Some(Received::Event { sequence, .. }) => self.last = Some(*sequence),

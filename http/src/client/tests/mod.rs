@@ -18,6 +18,7 @@ use mock::nodes;
 const LONG: Duration = Duration::from_secs(300);
 const SEVEN: &str = r#"{"sequence":7}"#;
 const ENDED: &str = "event: strandline.ended\ndata: {}\n\n";
+const UNKNOWN: Reply = Problem(404, r#"{"detail":"there is no such subscription"}"#);
 const EXISTS: Reply = Json(r#"{"subscriptions":[{"name":null},{"name":"d"}]}"#);
 
 fn event(sequence: u64) -> String {
@@ -168,7 +169,7 @@ async fn the_rules_for_several_nodes_do_not_apply_to_one_server() {
     let mut subscriber = durable(&client);
     let start = Instant::now();
     assert_eq!(next(&mut subscriber).await, None);
-    assert!(start.elapsed() >= super::ANSWER_TIMEOUT);
+    assert!(start.elapsed() >= Duration::from_secs(30));
     timeout(LONG, subscriber.recv()).await.unwrap_err();
     assert_eq!(a.count("readyz"), 0);
 }
@@ -279,8 +280,7 @@ async fn a_move_within_a_gap_subscribes_after_the_last_fetched_event() {
 
 #[tokio::test(start_paused = true)]
 async fn operator_requests_move_except_compact() {
-    let (client, [a, _]) =
-        nodes([&[Silence, Status(503), Status(204)], &[Status(404), Status(404), Silence]]);
+    let (client, [a, _]) = nodes([&[Silence, Status(503), Status(204)], &[UNKNOWN, UNKNOWN, Silence]]);
     client.remove_subscription("d").await.unwrap();
     client.remove_subscription("d").await.unwrap_err();
     client.compact(&serde_json::from_str(r#"{"max_size":1}"#).unwrap()).await.unwrap_err();

@@ -20,7 +20,8 @@ async fn every_request_is_repeated_after_a_temporary_answer() {
         client(&page).load(&Unchanged::new(&["s"], 0, None)).await.unwrap();
         client(&Status(204)).acknowledge("d", 1, 1).await.unwrap();
         client(&Status(204)).force_acknowledge("d", 1).await.unwrap();
-        client(&Status(404)).remove_subscription("d").await.unwrap();
+        client(&UNKNOWN).remove_subscription("d").await.unwrap();
+        client(&proxy(404)).remove_subscription("d").await.unwrap_err();
         let dry_run = serde_json::from_str(r#"{"max_size":1,"dry_run":true}"#).unwrap();
         client(&report).compact(&dry_run).await.unwrap();
         assert_eq!(next(&mut durable(&client(&subscribed(1, &event(1))))).await, Some(1));

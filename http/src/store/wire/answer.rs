@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use strandline_core::remote::{Answer, EventPositions, Page};
 use strandline_core::{EventDraft, EventFraming, Framing as _, Position, Seq};
 
-use super::{ReceivedEvent, SentEvent};
+use super::{Form, ReceivedEvent, SentEvent};
 
 /// The JSON of an event or a page is at most this much longer than twice its frames.
 const MEMBERS_BYTES: usize = 128;
@@ -56,7 +56,7 @@ fn sent_event<'a>(frame: &'a [u8], positions: Option<&EventPositions>) -> SentEv
         continues: Some(EventFraming::continues(frame)),
         position: positions.map(|positions| positions.own.to_string()),
         batch_end,
-        ..SentEvent::new(fields, EventFraming::tags(frame))
+        ..SentEvent::new(fields, EventFraming::tags(frame), Form::Readable)
     }
 }
 

@@ -38,8 +38,8 @@ struct SentEvent<'a> {
 }
 
 impl<'a> SentEvent<'a> {
-    fn new(event: EventDraft<'a>, tags: Tags<'a>) -> Self {
-        let text = as_text(event.payload);
+    fn new(event: EventDraft<'a>, tags: Tags<'a>, form: Form) -> Self {
+        let text = as_text(event.payload, form);
         Self {
             sequence: None,
             time: event.timestamp.map(Timestamp::as_millis),
@@ -56,8 +56,17 @@ impl<'a> SentEvent<'a> {
     }
 }
 
-/// Returns a payload as a string, unless Base64 is shorter.
-fn as_text(payload: &[u8]) -> Option<&str> {
+/// The choice between `text` and `base64`.
+#[derive(Clone, Copy)]
+enum Form {
+    /// The shorter one, because a request has a size limit.
+    Short,
+    /// Text, unless control characters would more than double it. So JSON always stays text.
+    Readable,
+}
+
+/// Returns a payload as a string, if it suits the form.
+fn as_text(payload: &[u8], form: Form) -> Option<&str> {
     let added_by_escape = |byte: &u8| match byte {
         b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
         ..b' ' => 5,
@@ -65,8 +74,12 @@ fn as_text(payload: &[u8]) -> Option<&str> {
     };
     let text = str::from_utf8(payload).ok()?;
     let added: usize = payload.iter().map(added_by_escape).sum();
+    let added_max = match form {
+        Form::Short => payload.len() / 3,
+        Form::Readable => payload.len(),
+    };
     // A short payload stays readable.
-    (added <= payload.len() / 3 + 16).then_some(text)
+    (added <= added_max + 16).then_some(text)
 }
 
 fn serialize_tags<S: Serializer>(tags: &Tags<'_>, serializer: S) -> Result<S::Ok, S::Error> {

@@ -12,7 +12,7 @@ use std::marker::PhantomData;
 use strandline_core::remote::{After, Append, CallId, InvalidRequest, Read, Request, StoreId};
 use strandline_core::{Filter, OwnedDraft, Query, Seq};
 
-use super::{ReceivedEvent, SentEvent};
+use super::{Form, ReceivedEvent, SentEvent};
 
 #[derive(Serialize)]
 struct SentRequest<'a> {
@@ -105,7 +105,11 @@ pub(crate) fn encode(request: &Request) -> Vec<u8> {
     let append = request.append.as_ref().map(|append| SentAppend {
         id: append.id().to_string(),
         after: append.after().map(SentAfter::from),
-        events: append.events().iter().map(|event| SentEvent::new(event.as_draft(), event.tags())).collect(),
+        events: append
+            .events()
+            .iter()
+            .map(|event| SentEvent::new(event.as_draft(), event.tags(), Form::Short))
+            .collect(),
     });
     let sent = SentRequest {
         reads: request.reads.iter().map(sent_read).collect(),

@@ -4,14 +4,12 @@
 //! and can often use its fresh answer instead of sending a request.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use strandline_core::decide::{Caller, Seen};
 use strandline_core::remote::{Answer, Append, CallId, Request, Standing};
 use strandline_core::{OwnedDraft, Position, Seq};
 
-use super::link::Attempt;
 use super::turns::SharedTurn;
 use super::{Remote, numbers};
 use crate::event_store::error::StoreError;
@@ -21,10 +19,6 @@ use crate::journal::decide::sets::StateSet;
 use crate::journal::decide::states::State;
 use crate::journal::decide::steps::{Offer, Steps, run};
 use crate::journal::error::DecideError;
-use crate::sync::Locked as _;
-
-/// The time for the request that ends a turn. The turn has expired by then anyway.
-const END_TURN_MS: u64 = 1_000;
 
 impl Remote {
     pub(in crate::event_store) async fn decide_on<T: StateSet, E: From<StoreError>>(
@@ -74,6 +68,8 @@ struct RemoteDecision<'a> {
     turn_id: Option<CallId>,
     standing: Standing,
     waits: Waits,
+    /// How long the caller has waited for its turn, until its first request.
+    waited_ms: u64,
     /// Whether the last answer has ended early, or was a refusal.
     is_behind: bool,
     /// Whether the states could not be loaded. That error needs no confirmation.
@@ -91,13 +87,22 @@ impl<'a> RemoteDecision<'a> {
             }
         }
         let mut turn = remote.turns.of_caller(&*remote.link, caller);
-        // Stop waiting for the turn while no server answers. Otherwise, a caller would wait for the timeouts of all
-        // earlier callers before its own begins.
-        turn.take(|| remote.is_failing.load(Ordering::Relaxed)).await;
+        let arrived_ms = remote.link.now().as_millis();
+        let waited_ms = || remote.link.now().as_millis().saturating_sub(arrived_ms);
+        turn.take(|| remote.is_waiting_in_vain(waited_ms())).await;
 
         let turn_id = takes_turns.then(|| remote.new_id());
-        let mut decision =
-            Self { remote, members, turn, turn_id, standing, waits, is_behind: false, has_failed: false };
+        let mut decision = Self {
+            remote,
+            members,
+            turn,
+            turn_id,
+            standing,
+            waits,
+            waited_ms: waited_ms(),
+            is_behind: false,
+            has_failed: false,
+        };
         decision.fetch(|_| true);
         decision
     }
@@ -150,7 +155,8 @@ impl<'a> RemoteDecision<'a> {
 
         self.turn.prolong();
         let number = self.remote.new_number();
-        let unanswered = match self.remote.send(request, self.waits).await {
+        let waited_ms = std::mem::take(&mut self.waited_ms);
+        let unanswered = match self.remote.send_after(waited_ms, request, self.waits).await {
             Ok(answer) => return self.fold(answer, number).map(Some),
             Err(unanswered) => unanswered,
         };
@@ -187,15 +193,7 @@ impl<'a> RemoteDecision<'a> {
     /// Lets the next caller of another process in. If this fails, the turn expires.
     async fn end_turn(&self) {
         let request = Request { turn: self.turn_id, is_fresh: false, ..Request::reading(Vec::new()) };
-        let expectation = self.remote.binding.locked().expectation();
-        let attempt = Attempt {
-            expectation: expectation.as_ref(),
-            request: &Arc::new(request),
-            node: self.remote.link.nodes().preferred,
-            limit_ms: END_TURN_MS,
-            may_block: self.waits == Waits::AsThread,
-        };
-        _ = self.remote.attempt(attempt).await;
+        _ = self.remote.send(request, self.waits).await;
     }
 
     fn check_defeats(&self) -> Result<(), StoreError> {

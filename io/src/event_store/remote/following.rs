@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
-use strandline_core::remote::{After, Answer, Read, Request};
+use strandline_core::remote::{After, Answer, FOLLOW_WAIT_MS, Read, Request};
 use strandline_core::{Position, Query, Scope};
 
 use super::link::Boxed;
@@ -16,9 +16,6 @@ use crate::journal::decide::loaded::Loaded;
 use crate::journal::decide::running::Waits;
 use crate::journal::read::record_iter::OwnedEvent;
 use crate::sync::Locked as _;
-
-/// The longest wait of one request. A server that has vanished without a sign is noticed only after it.
-const WAIT_MS_MAX: u64 = 10_000;
 
 pub(in crate::event_store) struct Following {
     remote: Arc<Remote>,
@@ -71,14 +68,14 @@ impl Following {
         let deadline = self.remote.link.now().after(timeout.map_or(u64::MAX, millis));
         while !self.is_over {
             let left_ms = deadline.as_millis().saturating_sub(self.remote.link.now().as_millis());
-            let reply = self.answer(left_ms.min(WAIT_MS_MAX), waits).await;
+            let reply = self.answer(left_ms.min(FOLLOW_WAIT_MS), waits).await;
             let Some(Reply { answer, is_after_close }) = reply else {
                 continue;
             };
 
             let page = answer?.pages.into_iter().next().expect("an answer has a page for each read");
             let has_news = page.cursor.seq() > self.cursor.seq();
-            let has_timed_out = left_ms <= WAIT_MS_MAX && !is_after_close;
+            let has_timed_out = left_ms <= FOLLOW_WAIT_MS && !is_after_close;
             self.cursor = page.cursor;
             self.is_over = is_after_close && !page.has_more;
             if has_news || has_timed_out {

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
 use strandline_core::Monotonic;
-use strandline_core::remote::{Expectation, Nodes, Reply, Request};
+use strandline_core::remote::{AskedPause, Check, Expectation, Reply, Request, StoreIdentity, Traffic};
 
 /// A future that any executor can poll.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -23,34 +23,55 @@ pub trait Timer: Send + Sync {
 /// The way to one server, or to the nodes of a cluster.
 pub trait Link: Timer + 'static {
     /// Returns the addresses, without credentials.
-    fn address(&self) -> String;
+    fn addresses(&self) -> Vec<String>;
 
-    /// Returns the address of one node.
-    fn address_of(&self, _node: usize) -> String {
-        self.address()
-    }
+    /// Sends a request to one address.
+    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Attempted>;
 
-    /// Returns the number of nodes, and the one at which a new request starts.
-    fn nodes(&self) -> Nodes;
+    /// Begins a [probe](strandline_core::remote::Chore::Probe). A link with one address needs none.
+    fn probe(&self, _address: usize, _report: ProbeReport) {}
 
-    /// Sends a request to one node. After a failure, new requests start at another node.
-    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Reply>;
+    /// [Replaces](strandline_core::remote::Chore::Reconnect) the connections to an address.
+    fn reconnect(&self, _address: usize) {}
 }
 
 /// One attempt of a request.
-#[derive(Clone, Copy, Debug)]
+#[allow(missing_debug_implementations, reason = "it has a closure")]
 pub struct Attempt<'a> {
     /// The request.
     pub request: &'a Arc<Request>,
     /// The identity that the server must have.
     pub expectation: Option<&'a Expectation>,
-    /// The index of the node.
-    pub node: usize,
-    /// The time after which the node counts as silent.
-    pub limit_ms: u64,
+    /// The index of the address.
+    pub address: usize,
+    /// The time until the first call of `check`.
+    pub nap_ms: u64,
+    /// Returns whether the attempt continues.
+    pub check: &'a mut (dyn FnMut(Traffic) -> Check + Send),
     /// Whether the calling thread waits for nothing else, so that the link may block it.
     pub may_block: bool,
 }
+
+/// The result of an [`Attempt`].
+#[derive(Debug)]
+pub struct Attempted {
+    /// The answer or the failure.
+    pub reply: Reply,
+    /// The pause that a temporary refusal asks for.
+    pub pause: Option<AskedPause>,
+}
+
+/// The result of a probe.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ProbeAnswer {
+    /// `None` without an answer.
+    pub status: Option<u16>,
+    /// The identity that the server has stated.
+    pub identity: Option<StoreIdentity>,
+}
+
+/// Takes the result of a probe, and the time of its end.
+pub type ProbeReport = Box<dyn FnOnce(ProbeAnswer, Monotonic) + Send>;
 
 struct Unpark(Thread);
 

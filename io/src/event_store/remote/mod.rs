@@ -3,6 +3,7 @@
 mod decision;
 pub(super) mod following;
 pub(crate) mod link;
+mod sending;
 pub(crate) mod turns;
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use strandline_core::remote::{
-    After, Answer, Append, Attempts, Binding, CallId, Cause, Failure, Heard, Read, Request, Verdict,
+    After, Answer, Append, CallId, Cause, Contact, Failure, Read, Request, Unanswered,
 };
 use strandline_core::{HistoryId, OwnedDraft, Position, Seq};
 
@@ -23,8 +24,8 @@ use crate::journal::decide::running::Waits;
 use crate::journal::shared::next_journal_id;
 use crate::sync::{Locked as _, Mutex};
 use crate::threads::fork::Process;
+use link::Link;
 pub(super) use link::block_on;
-use link::{Attempt, Link};
 use turns::SharedTurns;
 
 /// How often an append gets a new cursor because a trim or a restore has invalidated the last one.
@@ -43,10 +44,8 @@ pub(super) struct Remote {
     turns: SharedTurns,
     /// The end of the store in the last answer.
     cursor: Mutex<Option<Position>>,
-    /// The store that has answered so far.
-    binding: Mutex<Binding>,
-    /// Whether the last attempt of any caller has reached no working server.
-    is_failing: AtomicBool,
+    /// Probes share this, because they can outlive a call.
+    contact: Arc<Mutex<Contact>>,
     is_closed: AtomicBool,
     /// The feeds that a close has to wake, by their numbers.
     feeds: Mutex<BTreeMap<u64, Waker>>,
@@ -70,28 +69,15 @@ impl Drop for Connected {
     }
 }
 
-/// The end of a request without an answer.
-struct Unanswered {
-    failure: Failure,
-    may_be_stored: bool,
-}
-
 impl From<Unanswered> for StoreError {
     fn from(Unanswered { failure, may_be_stored }: Unanswered) -> Self {
         if may_be_stored { Self::Unconfirmed { message: failure.message } } else { failure.into() }
     }
 }
 
-impl Unanswered {
-    /// Returns the cause, if no attempt has had an effect.
-    const fn certain_cause(&self) -> Option<Cause> {
-        if self.may_be_stored { None } else { Some(self.failure.cause) }
-    }
-}
-
 /// Returns a store that sends its requests over a link. `first_id` must be random, because it names the requests.
 pub fn store_on(link: impl Link, timeout: Duration, first_id: u128) -> EventStore {
-    let binding = Binding::new(link.nodes().count);
+    let contact = Contact::new(link.addresses());
     let remote = Remote {
         link: Arc::new(link),
         timeout_ms: millis(timeout),
@@ -101,8 +87,7 @@ pub fn store_on(link: impl Link, timeout: Duration, first_id: u128) -> EventStor
         next_number: AtomicU64::new(0),
         turns: SharedTurns::default(),
         cursor: Mutex::new(None),
-        binding: Mutex::new(binding),
-        is_failing: AtomicBool::new(false),
+        contact: Arc::new(Mutex::new(contact)),
         is_closed: AtomicBool::new(false),
         feeds: Mutex::new(BTreeMap::new()),
     };
@@ -116,11 +101,11 @@ fn millis(duration: Duration) -> u64 {
 
 impl Remote {
     pub(super) fn address(&self) -> String {
-        self.link.address()
+        self.link.addresses().join(",")
     }
 
     pub(super) fn expect(&self, store: HistoryId) -> Result<(), Failure> {
-        self.binding.locked().expect(store).map_err(|failure| failure.at(&self.address()))
+        self.contact.locked().binding.expect(store).map_err(|failure| failure.at(&self.address()))
     }
 
     pub(super) async fn read(&self, request: Request, waits: Waits) -> Result<Answer, StoreError> {
@@ -179,6 +164,7 @@ impl Remote {
 
     pub(super) fn close(&self) -> Result<(), StoreError> {
         self.check_process()?;
+        self.contact.locked().is_closed = true;
         self.is_closed.store(true, Ordering::SeqCst);
         let feeds = std::mem::take(&mut *self.feeds.locked());
         feeds.into_values().for_each(Waker::wake);
@@ -204,87 +190,6 @@ impl Remote {
 
     fn new_id(&self) -> CallId {
         CallId(self.first_id.wrapping_add(self.new_number().into()))
-    }
-
-    /// Repeats a request until a server has answered, or until another attempt is useless.
-    async fn send(&self, request: Request, waits: Waits) -> Result<Answer, Unanswered> {
-        if let Err(error) = request.check() {
-            return Err(Unanswered { failure: Failure::new(Cause::Invalid, error), may_be_stored: false });
-        }
-
-        // A close must be able to end the wait of a feed.
-        let may_block = waits == Waits::AsThread && request.wait_ms == 0;
-        let nodes = self.link.nodes();
-        let store = self.binding.locked().member();
-        let request = Arc::new(Request { store, ..request });
-
-        let began = self.link.now();
-        let mut attempts = Attempts::new(&request, nodes, self.timeout_ms, began);
-        loop {
-            let limit_ms = attempts.limit_ms(self.link.now());
-            let node = attempts.node();
-            let expectation = self.binding.locked().expectation();
-            let attempt =
-                Attempt { request: &request, expectation: expectation.as_ref(), node, limit_ms, may_block };
-            let mut failure = match self.attempt(attempt).await {
-                Heard::Answer(answer) => return Ok(answer),
-                Heard::Failure(failure) => failure.at(&self.link.address_of(node)),
-                Heard::Moved { may_take_effect, .. } => {
-                    attempts.note_move(may_take_effect, self.link.now());
-                    continue;
-                }
-            };
-            if self.is_closed.load(Ordering::SeqCst) {
-                attempts.hurry(self.link.now());
-            }
-            let may_be_stored = match attempts.note(&failure, self.link.now(), self.random()) {
-                Verdict::Repeat { pause_ms } => {
-                    self.link.sleep(pause_ms).await;
-                    continue;
-                }
-                Verdict::Fail => false,
-                Verdict::Unconfirmed => true,
-            };
-            if failure.cause == Cause::Temporary {
-                let waited = Duration::from_millis(self.link.now().as_millis() - began.as_millis());
-                failure.message = format!(
-                    "gave up after {waited:.0?}, because no server could answer: {}",
-                    failure.message
-                );
-            }
-            return Err(Unanswered { failure, may_be_stored });
-        }
-    }
-
-    async fn attempt(&self, attempt: Attempt<'_>) -> Heard {
-        let mut reply = self.link.attempt(attempt).await;
-        if reply.answer.as_ref().is_ok_and(|answer| !answer.fits(attempt.request)) {
-            let message = "the answer does not fit the request; check the address".into();
-            reply = Failure { cause: Cause::Refused, message, may_take_effect: true }.into();
-        }
-        let heard = self.binding.locked().hear(attempt.expectation, reply);
-
-        let is_temporary = matches!(&heard, Heard::Failure(failure) if failure.cause == Cause::Temporary);
-        let was_failing = self.is_failing.swap(is_temporary, Ordering::Relaxed);
-        match &heard {
-            Heard::Answer(answer) if answer.cursor != Position::START => {
-                *self.cursor.locked() = Some(answer.cursor);
-            }
-            Heard::Failure(failure) if is_temporary && !was_failing => {
-                tracing::warn!("{}: {}; trying again", self.link.address_of(attempt.node), failure.message);
-            }
-            Heard::Moved { warning: Some(warning), .. } => {
-                tracing::warn!("{}: {warning}", self.link.address_of(attempt.node));
-            }
-            _ => {}
-        }
-        heard
-    }
-
-    /// Returns a number that differs between clients and between calls.
-    fn random(&self) -> u64 {
-        let mixed = self.new_id().0.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
-        (mixed >> 64) as u64
     }
 }
 

@@ -1,0 +1,279 @@
+//! One request of a store, from its first attempt to its result. Rust and Python only add the I/O.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::cursor::is_cursor;
+use super::{
+    After, Answer, AskedPause, Attempts, Binding, Cause, Check, Ending, Expectation, Failure, Heard, Limits,
+    Peer, Probed, Purpose, Read, Reply, Request, Routing, StoreHost, StoreId, StoreIdentity, Traffic,
+    Verdict,
+};
+use crate::{Monotonic, Seq};
+
+/// The longest pause without a look at whether the handle is closed.
+const PAUSE_MS_MAX: u64 = 500;
+
+/// What the requests of one handle share.
+#[derive(Debug)]
+pub struct Contact {
+    /// The store that has answered so far.
+    pub binding: Binding,
+    /// The state of the addresses, and the chores.
+    pub routing: Routing,
+    /// Whether requests should end soon.
+    pub is_closed: bool,
+    /// The addresses for messages.
+    names: Vec<String>,
+    is_failing: bool,
+}
+
+/// How long a call may take.
+#[derive(Clone, Copy, Debug)]
+pub struct Patience {
+    /// The longest time without an answer.
+    pub timeout_ms: u64,
+    /// How long the call has waited behind others. That counts towards the timeout if they have had no answer either.
+    pub waited_ms: u64,
+}
+
+/// The end of a request without an answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unanswered {
+    /// The failure to report.
+    pub failure: Failure,
+    /// Whether an attempt may have stored the events, or may still do so.
+    pub may_be_stored: bool,
+}
+
+impl Unanswered {
+    /// Returns the cause, if no attempt has had an effect.
+    #[must_use]
+    pub const fn certain_cause(&self) -> Option<Cause> {
+        if self.may_be_stored { None } else { Some(self.failure.cause) }
+    }
+}
+
+/// The next step of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// Make an attempt.
+    Send {
+        /// The index of the address.
+        address: usize,
+        /// The header of the attempt.
+        expectation: Option<Expectation>,
+        /// The rest of the request's wait. Waiting anew would never end behind a proxy with a shorter timeout.
+        wait_ms: u64,
+        /// The time until the first [check](Exchange::check).
+        nap_ms: u64,
+    },
+    /// Wait for this many milliseconds.
+    Pause(u64),
+    /// Report the failure.
+    End(Unanswered),
+}
+
+impl Contact {
+    /// Creates the state of a handle with these addresses, which must have no secrets.
+    #[must_use]
+    pub fn new(names: Vec<String>) -> Self {
+        let binding = Binding::new(names.len());
+        let routing = Routing::new(names.len());
+        Self { binding, routing, is_closed: false, names, is_failing: false }
+    }
+
+    /// Whether the last attempt of any caller has reached no working server.
+    #[must_use]
+    pub const fn is_failing(&self) -> bool {
+        self.is_failing
+    }
+
+    /// Checks a call that waits behind others.
+    ///
+    /// # Errors
+    /// Fails if an outage has used up its timeout.
+    pub fn check_patience(&self, patience: Patience, now: Monotonic) -> Result<(), Failure> {
+        let spent_ms = self.spent_ms(patience, now);
+        if spent_ms < patience.timeout_ms {
+            return Ok(());
+        }
+        Err(gave_up(spent_ms, &self.nothing_sent()))
+    }
+
+    /// Takes the answer to a probe. A handle that works never goes to another copy of its store unasked.
+    pub fn note_probe(
+        &mut self,
+        address: usize,
+        status: Option<u16>,
+        stated: Option<StoreIdentity>,
+        now: Monotonic,
+    ) {
+        let is_left = self.routing.failed_at(address).is_some();
+        let probed = match Probed::of_status(status) {
+            Probed::Ready if is_left && !self.binding.is_current(stated) => Probed::Unclear,
+            probed => probed,
+        };
+        self.routing.note_probe(address, probed, now);
+    }
+
+    fn spent_ms(&self, patience: Patience, now: Monotonic) -> u64 {
+        patience.waited_ms.min(self.routing.outage_ms(now))
+    }
+
+    fn nothing_sent(&self) -> Failure {
+        let message = "earlier requests have had no answer, or were asked to pause; check the servers";
+        Failure::new(Cause::Temporary, message).at(&self.names.join(","))
+    }
+}
+
+/// A request in progress.
+#[derive(Debug)]
+pub struct Exchange {
+    attempts: Attempts,
+    began: Monotonic,
+    purpose: Purpose,
+    /// The expectation of the current attempt.
+    sent: Option<Expectation>,
+    reported: Option<Failure>,
+}
+
+impl Exchange {
+    /// Begins a request.
+    #[must_use]
+    pub fn new(contact: &Contact, request: &Request, patience: Patience, now: Monotonic) -> Self {
+        let only_ends_turn = request.turn.is_some() && request.append.is_none() && request.reads.is_empty();
+        let limits = if only_ends_turn { Limits::END_OF_TURN } else { Limits::of_store(patience.timeout_ms) };
+        let purpose = Purpose {
+            has_effect: request.append.is_some(),
+            has_history: request.reads.iter().any(has_history),
+            wait_ms: request.wait_ms,
+            spent_ms: contact.spent_ms(patience, now),
+        };
+        let address = contact.routing.preferred(now);
+        let attempts = Attempts::new(&contact.routing, address, limits, purpose, now);
+        Self { attempts, began: now, purpose, sent: None, reported: None }
+    }
+
+    /// Returns the next step.
+    pub fn next(&mut self, contact: &mut Contact, now: Monotonic) -> Next {
+        if contact.is_closed {
+            self.attempts.hurry(&contact.routing, now);
+        }
+        let may_be_stored = match self.attempts.verdict(&contact.routing, now) {
+            Verdict::Send => return self.begin_attempt(contact, now),
+            Verdict::Pause(ms) => return Next::Pause(ms.min(PAUSE_MS_MAX)),
+            Verdict::Fail => false,
+            Verdict::Unconfirmed => true,
+        };
+        assert!(self.purpose.has_effect || !may_be_stored, "a read stores nothing");
+
+        let mut failure = self.reported.take().unwrap_or_else(|| contact.nothing_sent());
+        if is_outage(&failure, contact) {
+            failure = gave_up(now.since(self.began).saturating_add(self.purpose.spent_ms), &failure);
+        }
+        Next::End(Unanswered { failure, may_be_stored })
+    }
+
+    /// Returns whether the current attempt continues.
+    pub fn check(&mut self, contact: &mut Contact, traffic: Traffic, now: Monotonic) -> Check {
+        self.attempts.check(&mut contact.routing, traffic, now)
+    }
+
+    /// Takes the pause that the current attempt was asked for, before its reply.
+    pub fn note_pause(&self, contact: &mut Contact, asked: AskedPause, now: Monotonic) {
+        contact.routing.note_pause(self.attempts.address(), asked, now);
+    }
+
+    /// Takes the result of the current attempt. Without an answer, the request has a [next](Self::next) step.
+    pub fn hear(
+        &mut self,
+        contact: &mut Contact,
+        request: &Request,
+        mut reply: Reply,
+        now: Monotonic,
+        random: impl FnOnce() -> u64,
+    ) -> Option<Answer> {
+        if reply.answer.as_ref().is_ok_and(|answer| !answer.fits(request)) {
+            let message = "the answer does not fit the request; check the address".into();
+            reply = Failure { cause: Cause::Foreign, message, may_take_effect: true }.into();
+        }
+        let peer = self.peer_of(&reply);
+        let name = &contact.names[self.attempts.address()];
+        match contact.binding.hear(self.sent.as_ref(), reply) {
+            Heard::Answer(answer) => {
+                if answer.store == StoreId::Cluster {
+                    contact.routing.note_cluster();
+                }
+                contact.is_failing = false;
+                self.attempts.note_answer(&mut contact.routing, now);
+                return Some(answer);
+            }
+            Heard::Moved { warning, may_take_effect } => {
+                self.attempts.note_doubt(may_take_effect, peer);
+                if let Some(warning) = warning {
+                    contact.routing.warn(format!("{name}: {warning}"));
+                }
+            }
+            Heard::Failure(failure) => {
+                let failure = failure.at(name);
+                let has_moved = self.attempts.ending() == Some(Ending::HandleMoved);
+                self.attempts.note(&mut contact.routing, &failure, peer, now, random());
+                if !has_moved {
+                    self.report(contact, failure);
+                }
+            }
+        }
+        None
+    }
+
+    fn begin_attempt(&mut self, contact: &mut Contact, now: Monotonic) -> Next {
+        self.sent = contact.binding.expectation();
+        // The clock can have ticked within less than a millisecond.
+        let passed_ms = now.since(self.began).saturating_sub(1);
+        let wait_ms = self.purpose.wait_ms.saturating_sub(passed_ms);
+        let nap_ms = self.attempts.begin(&mut contact.routing, wait_ms, now);
+        Next::Send { address: self.attempts.address(), expectation: self.sent.clone(), wait_ms, nap_ms }
+    }
+
+    fn peer_of(&self, reply: &Reply) -> Peer {
+        let is_single = |identity: &StoreIdentity| !matches!(identity.host, StoreHost::Node(_));
+        let is_expected = |identity| self.sent.as_ref().is_none_or(|sent| sent.is_met_by(identity));
+        let stated = reply.statement.as_ref().map(|statement| &statement.identity);
+        Peer {
+            was_pinned: matches!(&self.sent, Some(Expectation::Exactly { identity, .. }) if is_single(identity)),
+            is_single: stated.is_some_and(|identity| is_single(identity) && is_expected(identity)),
+        }
+    }
+
+    /// Logs the first failure of an outage, and keeps the failure that says most.
+    fn report(&mut self, contact: &mut Contact, failure: Failure) {
+        let is_outage = is_outage(&failure, contact);
+        if is_outage && !contact.is_failing {
+            contact.routing.warn(format!("{}; trying again", failure.message));
+        }
+        contact.is_failing = is_outage;
+        if !is_outage || !self.attempts.is_refused_somewhere() {
+            self.reported = Some(failure);
+        }
+    }
+}
+
+/// Whether the caller should take a failure for an absent server.
+fn is_outage(failure: &Failure, contact: &Contact) -> bool {
+    failure.cause == Cause::Temporary || (failure.cause == Cause::Foreign && contact.routing.has_worked())
+}
+
+fn gave_up(waited_ms: u64, last: &Failure) -> Failure {
+    let waited = Duration::from_millis(waited_ms);
+    let message =
+        format_args!("gave up after {waited:.0?}, because no server could answer: {}", last.message);
+    Failure::new(Cause::Temporary, message)
+}
+
+/// Whether a read continues a position of a directory. A node that began empty does not know that history.
+fn has_history(read: &Read) -> bool {
+    matches!(read.after, After::Position(position) if position.seq() > Seq::ZERO && !is_cursor(position))
+}

@@ -1,0 +1,102 @@
+//! The addresses of a handle, and what it knows about them. The rules are those of the Rust client.
+
+use std::sync::Mutex;
+use std::time::Instant;
+
+use pyo3::prelude::*;
+use strandline::core::Monotonic;
+use strandline::core::remote::{self, Chore, Endpoint, Patience, ServerAddress, Statement};
+
+use crate::binding;
+use crate::failure::{Failure, Kind};
+use crate::journals::locked;
+
+/// The fields of `_Parsed` in `strandline/_server/addresses.py`.
+#[derive(IntoPyObject)]
+pub struct AddressFields(String, &'static str, String, u16, String, String, Option<Vec<u8>>);
+
+/// Parses a list of addresses.
+#[pyfunction]
+pub fn parse_addresses(text: &str) -> Result<Vec<AddressFields>, Failure> {
+    let list = ServerAddress::parse_list(text).map_err(|error| {
+        Kind::ValueError
+            .with(format!("path: {error}, or, for a directory with this name, put `./` before it"))
+    })?;
+    Ok(list.into_iter().map(fields_of).collect())
+}
+
+fn fields_of(address: ServerAddress) -> AddressFields {
+    let ServerAddress { name, endpoint, authority, base, login } = address;
+    let (scheme, host, port) = match endpoint {
+        Endpoint::Tcp { host, port, has_tls: true } => ("https", host, port),
+        Endpoint::Tcp { host, port, has_tls: false } => ("http", host, port),
+        Endpoint::Unix(path) => ("unix", path, 0),
+    };
+    AddressFields(name, scheme, host, port, authority, base, login)
+}
+
+/// What the requests of a handle share. Only a holder of the GIL takes the lock, so a fork finds it free.
+#[pyclass(frozen)]
+pub struct Contact {
+    state: Mutex<remote::Contact>,
+    created: Instant,
+}
+
+impl Contact {
+    /// Runs a step under the lock.
+    pub fn step<R>(&self, step: impl FnOnce(&mut remote::Contact, Monotonic) -> R) -> R {
+        let now = Monotonic::from_millis(self.created.elapsed().as_millis() as u64);
+        step(&mut locked(&self.state), now)
+    }
+}
+
+#[pymethods]
+impl Contact {
+    #[new]
+    fn new(names: Vec<String>, store_id: Option<&str>) -> Result<Self, Failure> {
+        let mut contact = remote::Contact::new(names);
+        if let Some(text) = store_id {
+            let expected = contact.binding.expect(binding::parse(text)?);
+            expected.map_err(|refusal| Kind::Refused.with(refusal.message))?;
+        }
+        Ok(Self { state: Mutex::new(contact), created: Instant::now() })
+    }
+
+    /// A number that tells the current server or log from all others. `None` before the first answer.
+    #[getter]
+    fn run(&self) -> Option<u64> {
+        locked(&self.state).binding.current().map(|identity| identity.run)
+    }
+
+    /// Lets requests end soon, unless their events may be stored.
+    fn close(&self) {
+        locked(&self.state).is_closed = true;
+    }
+
+    /// Fails if an outage has used up the timeout of a call that waits behind others.
+    fn check_patience(&self, timeout: f64, waited: f64) -> Result<(), Failure> {
+        let checked = self.step(|contact, now| contact.check_patience(patience_of(timeout, waited), now));
+        checked.map_err(|failure| Kind::Unavailable.with(failure.message))
+    }
+
+    fn note_probe(&self, address: usize, status: Option<u16>, identity: &str) {
+        let stated = identity.parse::<Statement>().ok().map(|statement| statement.identity);
+        self.step(|contact, now| contact.note_probe(address, status, stated, now));
+    }
+
+    /// Returns the kind of each chore that is due, and its address or its warning.
+    fn take_chores(&self) -> Vec<(&'static str, usize, String)> {
+        let chores = locked(&self.state).routing.take_chores();
+        let fields_of = |chore| match chore {
+            Chore::Probe(address) => ("probe", address, String::new()),
+            Chore::Reconnect(address) => ("reconnect", address, String::new()),
+            Chore::Warn(warning) => ("warn", 0, warning),
+        };
+        chores.into_iter().map(fields_of).collect()
+    }
+}
+
+/// Converts from seconds.
+pub fn patience_of(timeout: f64, waited: f64) -> Patience {
+    Patience { timeout_ms: (1000.0 * timeout) as u64, waited_ms: (1000.0 * waited) as u64 }
+}

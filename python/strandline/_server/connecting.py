@@ -1,0 +1,126 @@
+"""Connects to the first IP address of a name that answers. No step waits for long without a call of `check`.
+
+`socket.create_connection` would wait for a timeout at each silent address, and for the resolver without any limit.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import os
+import selectors
+import socket
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from .._connection import is_from_socket
+from .._native import RACE_MS
+
+# The longest wait without a call of `check`, in seconds.
+SLICE = 0.05
+
+
+def connect(host: str, port: int, rotation: int, check: Callable[[], object]) -> socket.socket:
+    """`rotation` addresses go to the end of the list, because a frozen server still accepts connections."""
+    targets = deque(_resolve(host, port, check))
+    targets.rotate(-rotation)
+    with contextlib.closing(_Race(targets)) as race:
+        while not (winner := race.advance()):
+            check()
+    return winner
+
+
+def _resolve(host: str, port: int, check: Callable[[], object]) -> Sequence[Any]:
+    """Resolves the name for each connection, because it can move."""
+    outcomes: list[Sequence[Any] | Exception] = []
+
+    def look_up() -> Sequence[Any]:
+        return socket.getaddrinfo(host, port, 0, socket.SOCK_STREAM)
+
+    def look_up_in_thread() -> None:
+        try:
+            outcomes.append(look_up())
+        except Exception as error:  # noqa: BLE001, because the caller raises it
+            outcomes.append(error)
+
+    thread = None if _is_number(host) else start_thread(look_up_in_thread, "strandline-resolver")
+    if not thread:
+        return look_up()
+    while not outcomes:
+        thread.join(SLICE)
+        check()
+    (outcome,) = outcomes
+    if isinstance(outcome, Exception):
+        raise outcome
+    return outcome
+
+
+def _is_number(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def start_thread(work: Callable[[], object], name: str) -> threading.Thread | None:
+    """Returns `None` if no thread can start, as while the interpreter exits."""
+    thread = threading.Thread(target=work, name=name, daemon=True)
+    try:
+        thread.start()
+    except RuntimeError:
+        return None
+    return thread
+
+
+class _Race:
+    """Each attempt begins when an earlier one has failed, or has had its head start."""
+
+    def __init__(self, targets: deque[Any]) -> None:
+        self._targets = targets
+        self._next_at = 0.0
+        self._failure = OSError("the name has no address")
+        self._sockets: list[socket.socket] = []
+        self._running = selectors.DefaultSelector()
+
+    def close(self) -> None:
+        self._running.close()
+        for loser in self._sockets:
+            loser.close()
+
+    def advance(self) -> socket.socket | None:
+        """Waits for one slice at most. Raises the last failure if all addresses have failed."""
+        while self._targets and time.monotonic() >= self._next_at:
+            self._begin(self._targets.popleft())
+        if not self._running.get_map():
+            raise self._failure
+
+        for key, _ in self._running.select(SLICE):
+            attempt: socket.socket = key.data
+            self._running.unregister(attempt)
+            code = attempt.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+            if not code:
+                self._sockets.remove(attempt)
+                return attempt
+            self._failure = OSError(code, os.strerror(code))
+            self._next_at = 0.0
+        return None
+
+    def _begin(self, target: Any) -> None:
+        family, kind, protocol, _, address = target
+        try:
+            attempt = socket.socket(family, kind, protocol)
+            self._sockets.append(attempt)
+            attempt.setblocking(False)
+            with contextlib.suppress(BlockingIOError):
+                attempt.connect(address)
+        except OSError as error:
+            if not is_from_socket(error):
+                raise
+            self._failure = error
+            return
+        self._running.register(attempt, selectors.EVENT_WRITE, attempt)
+        self._next_at = time.monotonic() + RACE_MS / 1000
