@@ -38,6 +38,8 @@ pub(crate) struct Link<L, N> {
     started: Instant,
     /// `None` before the first report.
     reported: Option<Instant>,
+    /// The activity at the last report.
+    activity: Activity,
     monitor: Monitor,
     messages: Source<Bytes>,
     states: Source<Result<LogState, LogUnavailable>>,
@@ -92,6 +94,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
             network,
             started: Instant::now(),
             reported: None,
+            activity: Activity::default(),
             monitor: Monitor::default(),
             messages,
             states,
@@ -143,13 +146,22 @@ impl<L: SharedLog, N: Network> Link<L, N> {
 
     /// Updates the health of this node, and sends it to the others with the status.
     pub(crate) async fn announce(&mut self, status: Status, activity: Activity) {
-        let now = self.now();
-        let activity = Activity { full: self.vitals.full(), ..activity };
-        let health = self.monitor.assess(now, &status, &activity);
+        self.activity = Activity { full: self.vitals.full(), ..activity };
+        let health = self.monitor.assess(self.now(), &status, &self.activity);
         let message = health.encode_after(&status);
         self.vitals.update(status, &health);
         self.reported = Some(Instant::now());
         self.send(message).await;
+    }
+
+    /// Updates the health without waiting for the next report, if the node has lost or regained its servers.
+    fn check_contact(&mut self) {
+        let now = self.now();
+        let has_changed = self.monitor.handle_contact(now, self.network.contact());
+        if has_changed && let Some(status) = self.vitals.status() {
+            let health = self.monitor.assess(now, &status, &self.activity);
+            self.vitals.update(status, &health);
+        }
     }
 
     /// Waits for `work`. Meanwhile, reports the result of `status`, and drops forwarded commands, which are
@@ -162,6 +174,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         let mut work = pin!(work);
         let mut due = self.reported.unwrap_or(self.started) + REPORT_EVERY;
         loop {
+            self.check_contact();
             tokio::select! {
                 done = &mut work => return Some(done),
                 state = self.states.next() => drop(self.take_state(state)),
@@ -238,7 +251,9 @@ impl<L: SharedLog, N: Network> Link<L, N> {
 
     fn take_message(&mut self, message: Bytes) -> LinkEvent {
         let Ok(status) = Status::decode(&message) else { return LinkEvent::Message(message) };
-        if *status.node != *self.node {
+        if *status.node == *self.node {
+            self.monitor.handle_echo();
+        } else {
             self.monitor.handle_status(self.now(), &status);
             if let Ok(health) = Health::decode_after_status(&message) {
                 self.monitor.handle_health(&status, &health);
@@ -250,6 +265,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
     /// Waits for the next event, but for a record only if `takes_records`. Dropping the future loses no event.
     pub(crate) async fn next(&mut self, takes_records: bool) -> LinkEvent {
         loop {
+            self.check_contact();
             tokio::select! {
                 (after, records, outcome) = wait_for(self.append.as_mut()) => {
                     self.append = None;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use strandline_core::HistoryId;
-use strandline_core::cluster::{ClusterAddress, LogLabel, LogUnavailable, OtherLog};
+use strandline_core::cluster::{ClusterAddress, Contact, LogLabel, LogUnavailable, OtherLog};
 use strandline_core::remote::StoreIdentity;
 
 /// Sends messages to all other nodes. Messages may get lost, or arrive late or twice.
@@ -16,6 +16,12 @@ pub trait Network: Clone + Send + Sync + 'static {
 
     /// Begins to receive messages.
     fn receive(&self) -> impl Future<Output = Self::Receiver> + Send;
+
+    /// Returns the state of the connection to the servers of the log.
+    #[doc(hidden)]
+    fn contact(&self) -> Contact {
+        Contact::Unknown
+    }
 
     /// Returns the address that the directory of a node remembers.
     #[doc(hidden)]

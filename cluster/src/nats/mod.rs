@@ -20,13 +20,15 @@ mod relay;
 mod watch;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_nats::ConnectOptions;
+use async_nats::connection::State;
 use async_nats::jetstream::stream;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use strandline_core::cluster::ClusterAddress;
+use strandline_core::cluster::{ClusterAddress, Contact};
 use tokio::time::timeout;
 
 use self::address::Addresses;
@@ -92,7 +94,8 @@ pub fn connect_options() -> ConnectOptions {
 pub fn connect_options_from(options: ConnectOptions) -> ConnectOptions {
     options
         .connection_timeout(TIMEOUT)
-        .ping_interval(Duration::from_secs(2))
+        // The client reconnects when a ping has had no answer for two intervals.
+        .ping_interval(TIMEOUT / 2)
         .request_timeout(Some(TIMEOUT))
         .reconnect_delay_callback(|_| Duration::from_millis(200))
 }
@@ -197,6 +200,14 @@ impl Network for NatsNetwork {
     async fn receive(&self) -> NatsReceiver {
         let messages = self.client.subscribe(self.subject.clone()).await.ok();
         NatsReceiver { network: self.clone(), messages }
+    }
+
+    fn contact(&self) -> Contact {
+        if self.client.connection_state() != State::Connected {
+            return Contact::Closed;
+        }
+        let received_bytes = self.client.statistics().in_bytes.load(Ordering::Relaxed);
+        Contact::Open { received_bytes }
     }
 
     fn address(&self) -> Option<ClusterAddress> {

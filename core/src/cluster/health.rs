@@ -13,6 +13,9 @@ use crate::sbe::{SbeError, Template, put_data};
 pub(super) const HEALTH: Template = Template { id: 12, block_len: 9 };
 pub(super) const FEATURES: Template = Template { id: 15, block_len: 8 };
 
+/// The reason of a node that is cut off. It has no condition of its own, which earlier releases could not decode.
+pub(super) const CUT_OFF: &str = "no NATS server is connected, or the connection is silent; start the servers, and check the network and the credentials";
+
 /// Whether a node can store events or commands, or why not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -87,6 +90,13 @@ impl Health {
     #[must_use]
     pub fn trouble(&self) -> Option<&str> {
         (self.condition != Condition::Ready).then_some(&self.reason)
+    }
+
+    /// Whether the node reaches no server of the log. Other nodes may still work.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        *self.reason == *CUT_OFF
     }
 
     /// Returns a message with the status, followed by the health and the features of this release.

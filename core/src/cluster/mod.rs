@@ -27,6 +27,7 @@
 //! | `join_session.rs` | whether a session belongs to a log |
 //! | `changes.rs` | what a record does to the subscriptions |
 //! | `health.rs`, `monitor.rs` | the health of a node, and which node begins an empty log |
+//! | `contact.rs` | whether a node is cut off from the servers of the log |
 //! | `membership.rs`, `reports.rs` | whether a directory may be written without its cluster |
 //! | `lineage.rs` | which store a log has, and whether joining it would undo a restore |
 
@@ -34,6 +35,7 @@ mod bus_record;
 mod bus_replica;
 mod by_client;
 mod changes;
+mod contact;
 mod health;
 mod join;
 mod join_session;
@@ -73,6 +75,7 @@ pub use {
     crate::bus::shared::ChangeRefused,
     bus_record::{batches, continues, decode_tagged, encode_batch, encode_in_batch},
     changes::{AppliedChanges, ReadBlock},
+    contact::Contact,
     join::{JoinError, Joining, OwnBus, compare, join_bus, recall},
     join_session::{OwnCommands, begin_session_log, compare_commands, join_session, recall_commands},
     judge::BatchRefused,

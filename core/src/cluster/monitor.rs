@@ -6,7 +6,8 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 
-use super::health::{Condition, Health};
+use super::contact::{Contact, Silence};
+use super::health::{CUT_OFF, Condition, Health};
 use super::log::{AppendFailure, LogState, LogUnavailable};
 use super::record::{Role, Status};
 use super::tail::ALIVE_FOR;
@@ -43,6 +44,7 @@ pub struct Monitor {
     failing_leader: Option<(Box<str>, Condition, Box<str>)>,
     reading: Goal,
     recording: Goal,
+    silence: Silence,
 }
 
 /// The state of a node that is not in its [`Status`].
@@ -90,6 +92,18 @@ impl Monitor {
             }
             Err(error) => self.unanswered = Some(error.to_string()),
         }
+    }
+
+    /// Takes the state of the connection. Returns whether the health needs a new [assessment](Self::assess).
+    pub fn handle_contact(&mut self, now: Monotonic, contact: Contact) -> bool {
+        let was_cut_off = self.silence.is_cut_off();
+        self.silence.handle_contact(now, contact);
+        self.silence.is_cut_off() != was_cut_off
+    }
+
+    /// Notes that the node has received a report of its own.
+    pub const fn handle_echo(&mut self) {
+        self.silence.handle_echo();
     }
 
     /// Takes the error of an attempt to read, if it has one.
@@ -259,6 +273,9 @@ impl Monitor {
                 Condition::DiskFull,
                 format!("the node cannot record, and waits until you free some space: {full}"),
             ));
+        }
+        if self.silence.is_cut_off() {
+            return Some((Condition::LogUnavailable, CUT_OFF.into()));
         }
         if now >= self.answered.after(PATIENCE) {
             let why = self.unanswered.as_deref().unwrap_or("the log does not answer");

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use strandline::AppendError;
 use strandline::tools::{Boxed, SharedTurn, SharedTurns, Timer, append_failure};
+use strandline_core::cluster::Health;
 use strandline_core::remote::{
     Answer, Cause, Expectation, Failure, KeptTurns, Place, Reply, Request, ServedStore, Serving, Statement,
     Step, Wake,
@@ -109,6 +110,14 @@ impl<S: Backend> StoreService<S> {
         self.reads.as_ref()?.served_store().refusal
     }
 
+    /// Fails while the node is cut off from the log, so that the client can try another node at once.
+    fn check_contact(&self) -> Result<(), Failure> {
+        match self.backend.health().filter(Health::is_cut_off) {
+            Some(health) => Err(Failure::new(Cause::Temporary, health.reason)),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the store if it is the one that the client expects, and otherwise the refusal.
     async fn admit(
         &self,
@@ -124,6 +133,7 @@ impl<S: Backend> StoreService<S> {
 
         // A node may still lack the client's last event, or the start of a new log.
         if self.place == Place::Node {
+            self.check_contact()?;
             let confirmed = Box::pin(self.backend.confirm(Seq::LAST)).await;
             confirmed.map_err(|error| Failure::new(Cause::Temporary, error))?;
         }
@@ -151,7 +161,7 @@ impl<S: Backend> StoreService<S> {
         }
         let deadline = self.clock.now().after(KeptTurns::WAIT_MS);
         let mut turn = self.turns.of_request(&self.clock, request);
-        turn.take(|| self.clock.now() >= deadline).await;
+        turn.take(|| self.clock.now() >= deadline || self.check_contact().is_err()).await;
         Some(turn)
     }
 }
@@ -164,6 +174,15 @@ impl<S: Backend> Call<'_, S> {
                 Some(step) => step,
                 None => self.look_up().await,
             };
+            let needs_log = match step {
+                Step::Answer(_) | Step::Refuse(_) => false,
+                Step::Confirm | Step::Append(_) => true,
+                Step::Wait { .. } => self.request.is_fresh,
+            };
+            if needs_log {
+                self.service.check_contact()?;
+            }
+
             match step {
                 Step::Answer(answer) => return Ok(answer),
                 Step::Refuse(failure) => return Err(failure),
