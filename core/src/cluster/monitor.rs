@@ -16,6 +16,9 @@ use crate::{Monotonic, Seq};
 /// The time for which a node can wait for the log and still be ready, in milliseconds.
 const PATIENCE: u64 = 3_000;
 
+/// The time for which a node stays ready while no node records what it has read, in milliseconds.
+const WRITE_MAX: u64 = 10_000;
+
 /// The time for which a node listens to the others before it begins an empty log, in milliseconds.
 const LISTEN_FOR: u64 = 700;
 
@@ -36,7 +39,7 @@ pub struct Monitor {
     /// Whether the log has refused the last append because it has another record.
     was_overtaken: bool,
     /// The last record that the node had read at the previous assessment.
-    position: Seq,
+    position: Option<Seq>,
     empty_since: Option<Monotonic>,
     answering_since: Option<Monotonic>,
     others: BTreeMap<Box<str>, (Status, Monotonic)>,
@@ -44,6 +47,7 @@ pub struct Monitor {
     failing_leader: Option<(Box<str>, Condition, Box<str>)>,
     reading: Goal,
     recording: Goal,
+    pace: Pace,
     silence: Silence,
 }
 
@@ -69,12 +73,46 @@ struct Goal {
 
 impl Goal {
     /// Returns whether the node is late. It gets the `newest` goal once it has reached the one before.
-    fn is_late(&mut self, now: Monotonic, reached: Seq, newest: Seq) -> bool {
+    fn is_late(&mut self, now: Monotonic, reached: Seq, newest: Seq, patience_ms: u64) -> bool {
         if reached >= newest.min(self.number) {
             self.number = newest;
             self.since = now;
         }
-        now >= self.since.after(PATIENCE)
+        now >= self.since.after(patience_ms)
+    }
+}
+
+/// How long the fastest node takes to record. If that is long, a client gains nothing by leaving a slow node.
+#[derive(Debug, Default)]
+struct Pace {
+    /// The end of the longest journal.
+    end: Seq,
+    /// Since when that journal has had to grow.
+    waiting_since: Option<Monotonic>,
+    wait_ms: u64,
+    /// The wait before it last grew.
+    last_wait_ms: u64,
+}
+
+impl Pace {
+    fn observe(&mut self, now: Monotonic, end: Seq, read_end: Seq) {
+        let mut since = self.waiting_since.unwrap_or(now);
+        self.wait_ms = now.as_millis().saturating_sub(since.as_millis());
+        if end > self.end {
+            self.last_wait_ms = core::mem::take(&mut self.wait_ms);
+            since = now;
+        }
+        self.end = end;
+        self.waiting_since = (end < read_end).then_some(since);
+    }
+
+    /// Returns the time for which a node may be behind. It allows for one write of the fastest node.
+    fn patience_ms(&self) -> u64 {
+        PATIENCE + self.wait_ms.max(self.last_wait_ms).min(WRITE_MAX)
+    }
+
+    const fn is_stalled(&self) -> bool {
+        self.wait_ms >= WRITE_MAX
     }
 }
 
@@ -222,14 +260,22 @@ impl Monitor {
 
     /// Returns the health of the node. Call this several times a second.
     pub fn assess(&mut self, now: Monotonic, own: &Status, activity: &Activity) -> Health {
-        let end = self.running(now).map(|other| other.journal_end).fold(activity.read_end, Seq::max);
+        let longest = self.running(now).map(|other| other.journal_end).fold(own.journal_end, Seq::max);
+        self.pace.observe(now, longest, activity.read_end);
+        let patience_ms = self.pace.patience_ms();
+        let end = longest.max(activity.read_end);
         let last = self.state.as_ref().map_or(Seq::ZERO, |state| state.last);
-        let reads_late = self.reading.is_late(now, own.position, last);
+        let reads_late = self.reading.is_late(now, own.position, last, patience_ms);
         let recorded_end = own.journal_end.min(activity.read_end);
-        let records_late = self.recording.is_late(now, recorded_end, end.max(own.journal_end));
+        let records_late =
+            self.recording.is_late(now, recorded_end, longest, patience_ms) || self.pace.is_stalled();
 
-        let has_read_on = self.position < own.position;
-        self.position = own.position;
+        let has_read_on = self.position.is_some_and(|before| before < own.position);
+        self.position = Some(own.position);
+        if has_read_on {
+            // A slow log stores records although their appends time out.
+            self.failing.take_if(|(due, ..)| now < *due);
+        }
         if has_read_on && self.was_overtaken {
             self.answered = now;
             self.failing = None;
@@ -244,7 +290,7 @@ impl Monitor {
             let why = self.unread.as_deref().unwrap_or("wait, or use another node");
             let what = if own.position < last || !activity.is_joined {
                 "the node is reading the log"
-            } else if activity.read_end < end.max(own.journal_end) {
+            } else if activity.read_end < end {
                 "the log lacks records that a node has to append again"
             } else {
                 "the node is recording what it has read"
@@ -304,3 +350,7 @@ impl Monitor {
         Some((*condition, format!("at the leader `{}`: {why}", node.escape_debug())))
     }
 }
+
+#[cfg(test)]
+#[path = "monitor_tests.rs"]
+mod tests;
