@@ -3,6 +3,7 @@
 
 mod accounts;
 mod connecting;
+mod cut_off;
 #[path = "../it/echo.rs"]
 mod echo;
 mod flags;
