@@ -3,6 +3,7 @@
 import ssl
 import subprocess
 import sys
+import time
 
 import pytest
 from eventsourcing.application import Application
@@ -201,3 +202,18 @@ def test_the_adapter_for_eventsourcing_names_the_way_to_postgresql(tmp_path, mon
     with pytest.raises(ValueError, match="PostgreSQL"):
         ApplicationRecorder(strandline.open("http://a:7878"))
     assert not list(tmp_path.iterdir())
+
+
+def test_an_expired_certificate_gets_its_own_advice(alone, tmp_path, monkeypatch):
+    for command in [
+        "openssl req -newkey rsa:2048 -nodes -subj /CN=localhost -keyout key -out request",
+        "openssl x509 -req -in request -signkey key -days 0 -out certificate",
+    ]:
+        subprocess.run(command.split(), cwd=tmp_path, check=True, capture_output=True)
+    # It was valid for the second in which it was made.
+    time.sleep(1)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "certificate", tmp_path / "key")
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "certificate"))
+    with Proxy(alone.address, tls) as proxy, pytest.raises(strandline.Refused, match="expired; renew"):
+        strandline.open(proxy.address.replace("127.0.0.1", "localhost")).select()

@@ -57,7 +57,9 @@ fn errors_and_debug_output_contain_no_secret() {
     for user in
         ["http://u:hunter2", "http://hunter2", "https://u:hunter2", "u:hunter2", "http://u:hunter2,/@#"]
     {
-        for address in [format!("{user}@a:1"), format!("http://b:1,{user}@a")] {
+        for address in
+            ["http://a/?token=hunter2".into(), format!("{user}@a:1"), format!("http://b:1,{user}@a")]
+        {
             let shown = match Client::new(&address) {
                 Ok(client) => format!("{} {:?}", client.address(), durable(&client.with_token("hunter2"))),
                 Err(error) => format!("{error} {error:?}"),
@@ -286,4 +288,13 @@ async fn operator_requests_move_except_compact() {
     client.compact(&serde_json::from_str(r#"{"max_size":1}"#).unwrap()).await.unwrap_err();
     client.force_acknowledge("d", 1).await.unwrap();
     assert_eq!((a.count("compact"), a.count("force")), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_publisher_leaves_a_silent_node_early_if_it_is_not_ready() {
+    let (client, [a, _]) = nodes([&[Silence], &[Json(SEVEN)]]);
+    a.is_cut_off.store(true, SeqCst);
+    let start = Instant::now();
+    client.publish("").await.unwrap();
+    assert!(start.elapsed() < Duration::from_secs(1));
 }

@@ -100,3 +100,23 @@ fn each_node_gets_the_password_of_its_own_address_unless_there_is_a_token() {
         assert_eq!(sent(&client.with_token("t"), 0), ["Bearer t"]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_address_that_has_worked_outlasts_the_pages_of_its_proxy() {
+    for page in [proxy(404), proxy(302), proxy(200)] {
+        let script = [page.clone(), Json(SEVEN), page.clone(), Json(SEVEN), page, subscribed(1, &event(1))];
+        let (client, [a]) = nodes([&script]);
+        client.publish("").await.unwrap_err();
+        client.publish("").await.unwrap();
+        client.publish("").await.unwrap();
+        assert_eq!(next(&mut durable(&client)).await, Some(1));
+        assert_eq!(a.count("user-agent: strandline/"), script.len());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_node_behind_a_balancer_fails_no_publish() {
+    let node = "strandline-store: 0000000000000001/0000000000000001/0000000000000003/node/0000000000000004";
+    let (client, _) = nodes([&[Page(507, node, r#"{"detail":""}"#), Json(SEVEN)]]);
+    assert_eq!(client.publish("").await.unwrap(), 7);
+}
