@@ -71,8 +71,15 @@ class StoredEvent(Event):
 
     @property
     def time(self) -> datetime:
-        """The time of the event, in UTC."""
-        return datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=self.__dict__["_time"])
+        """The time of the event, in UTC. Raises `OverflowError` if it is outside the years 1 to 9999."""
+        milliseconds = self.__dict__["_time"]
+        try:
+            return datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=milliseconds)
+        except OverflowError:
+            raise OverflowError(
+                f"the time of event {self.seq} is {milliseconds} milliseconds since 1970, which a datetime cannot hold; "
+                "check whether its publisher sends another unit, such as microseconds"
+            ) from None
 
     @property
     def continues_batch(self) -> bool:
