@@ -218,7 +218,7 @@ class _Relay:
         # The waiter whose rule is due. Only its answer is accepted.
         self._current: _ThreadWaiter | None = None
         # Keeps the worker from stopping the relay while a caller adds its answer.
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
         self._ended: queue.SimpleQueue[None] = queue.SimpleQueue()
 
     def supervise(self) -> bool:
@@ -253,12 +253,18 @@ class _Relay:
 
     def run(self, waiter: _ThreadWaiter) -> Answer:
         answer = self.group.answer(waiter.call)
-        with self._lock:
-            # After an interrupt in `accept`, the waiter is still current. `_stop` then spoils all slots, so that no
-            # half-updated value is cached. The accepted events are still committed.
-            if self._current is waiter:
-                self.group.accept(waiter.call, answer)
-                self._ask_next()
+        try:
+            with self._lock:
+                # After an interrupt in `accept`, the waiter is still current. `_stop` then spoils all slots, so that
+                # no half-updated value is cached. The accepted events are still committed.
+                if self._current is waiter:
+                    self.group.accept(waiter.call, answer)
+                    self._ask_next()
+        except BaseException:
+            # An interrupt can prevent the release, and the next caller would then wait for ever.
+            with contextlib.suppress(RuntimeError):
+                self._lock.release()
+            raise
         return answer
 
     def drop(self, waiter: _ThreadWaiter) -> None:
