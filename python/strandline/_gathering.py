@@ -25,6 +25,7 @@ import threading
 from collections import deque
 from typing import Any, Generic, TypeVar
 
+from ._errors import Unavailable
 from ._group import Answer, Call, Group
 from ._places import group_of
 
@@ -476,6 +477,9 @@ class TaskLine(_Line[_TaskWaiter]):
             group = self._form_group(waiters)
             try:
                 await self._serve(group, waiters)
+            except Unavailable as error:
+                # No thread became free in time, so nothing was sent.
+                group.give_up(error)
             except BaseException as error:
                 group.abort(error)
                 raise
@@ -488,7 +492,10 @@ class TaskLine(_Line[_TaskWaiter]):
     async def _serve(self, group: Group[Any], waiters: list[_TaskWaiter]) -> None:
         # A guess saves the switch to a thread that a load needs.
         if not group.guess():
-            await group.turn.take_async(group.load)
+            is_loaded = await group.turn.take_async(group.load, group.since)
+            if not is_loaded:
+                await group.turn.leave_async(waiters[0].call.store)
+                return
 
         for waiter in waiters:
             if waiter.is_abandoned or not group.can_answer(waiter.call):

@@ -23,9 +23,11 @@ cached, and the group runs no further rule. It still commits the answers that it
 
 from __future__ import annotations
 
+import time
 import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 from typing import Any, Generic, NamedTuple, TypeVar, cast
 
 from . import _arguments as check
@@ -45,6 +47,8 @@ ATTEMPTS_MAX = 32
 GROUPED_ATTEMPTS_MAX = 8
 # The limit for the events of a group. Only a single call can exceed it, so an oversized batch fails no other call.
 BYTES_MAX = 1 << 20
+
+_since_of: Callable[[Call], float] = attrgetter("since")
 
 
 class Attempts(NamedTuple):
@@ -83,6 +87,8 @@ class Call:
         self.store = store
         self.rule = rule
         self.began = now()
+        # The timeout of a server counts from this time.
+        self.since = time.monotonic()
         # Keeps its states between attempts, even if the cache does not.
         self.entries: dict[State[Any], Entry] = {}
 
@@ -118,6 +124,8 @@ class Group(ABC, Generic[S]):
     def __init__(self, calls: Sequence[Call], caught: Caught, turn: Turn[S]) -> None:
         self.calls = calls
         self.turn = turn
+        # The time at which the oldest call began.
+        self.since = min(map(_since_of, calls))
         self._caught = caught
         # The end of the journal up to which the states are loaded. `None` until a load succeeds.
         self._moment: Moment | None = None
@@ -188,7 +196,7 @@ class Group(ABC, Generic[S]):
             if not self._load():
                 return None
         except Error as error:
-            self._fail_all(error)
+            self.give_up(error)
             return False
 
         for call, slots in self._slots_of.items():
@@ -344,6 +352,12 @@ class Group(ABC, Generic[S]):
             self._cache_unchanged()
         return is_stored
 
+    def give_up(self, error: Exception) -> None:
+        """Fails the calls after an error that has stored nothing."""
+        for call in self.calls:
+            if call.outcome is None:
+                self._fail_call(call, error)
+
     def abort(self, error: BaseException) -> None:
         """Ends all calls, because the thread or task of the group has failed. The append may still succeed."""
         failure = unconfirmed(
@@ -381,11 +395,6 @@ class Group(ABC, Generic[S]):
         for call, result in self._pending.items():
             has_events = isinstance(result, range) and bool(result)
             if call.outcome is None and has_events:
-                self._fail_call(call, error)
-
-    def _fail_all(self, error: Exception) -> None:
-        for call in self.calls:
-            if call.outcome is None:
                 self._fail_call(call, error)
 
     def _fail_call(self, call: Call, error: BaseException) -> None:

@@ -24,7 +24,7 @@ from ._places import load_fresh, turn_of
 from ._reading import Follower, Selection
 from ._server.store import ServerStore
 from ._states import State
-from ._store import Cursor, Scope, Store, in_thread
+from ._store import Cursor, Scope, Store
 from ._turns import Turn
 from ._values import Condition, Event, Query, Texts, drafts_of, listed
 
@@ -209,13 +209,13 @@ class Journal:
 
     async def append_async(self, events: Events, condition: Condition | None = None) -> range:
         """Works like `append` without blocking the loop. If the task is cancelled, the events may still be stored."""
-        return await in_thread(partial(self.append, listed("events", events), condition))
+        return await self._store.in_thread(partial(self.append, listed("events", events), condition))
 
     async def decide_async(
         self, query: Query, rule: Callable[[Selection], Events | Awaitable[Events]], *, after: int | str = 0
     ) -> range:
         """Works like `decide` without blocking the loop. The rule runs in the task, and can be `async`."""
-        history = await in_thread(lambda: self._load(query, rule, after))
+        history = await self._store.in_thread(lambda: self._load(query, rule, after))
         turn = turn_of(self._store)
         try:
             while True:
@@ -238,7 +238,7 @@ class Journal:
 
     async def read_state_async(self, state: State[S]) -> tuple[S, str]:
         """Works like `read_state` without blocking the loop."""
-        return await in_thread(lambda: self.read_state(state))
+        return await self._store.in_thread(lambda: self.read_state(state))
 
     def close(self) -> None:
         """Ends the followers of this handle. The last handle of a process releases a directory."""

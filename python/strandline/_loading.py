@@ -15,6 +15,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+from ._connection import check_cancellation
 from ._copies import copied, is_immutable
 from ._states import Entry, Folded, Shelf, State
 from ._store import PAGE, Moment, Page
@@ -171,6 +172,10 @@ class Loader(ABC):
     def _catch_up(self) -> None:
         """Brings all taken values to the same event."""
 
+    def _check_wait(self) -> None:
+        """Raises if the caller should stop waiting for the load of another."""
+        check_cancellation()
+
     def load(self) -> None:
         try:
             self._run()
@@ -182,7 +187,7 @@ class Loader(ABC):
 
     def _run(self) -> None:
         for slot in self._slots:
-            slot.entry.lock()
+            slot.entry.lock(self._check_wait)
 
         originals: dict[Slot, Catchup] = {}
         spares: dict[Slot, Catchup | None] = {}

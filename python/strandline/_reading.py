@@ -7,13 +7,14 @@ import threading
 import time
 from collections import deque
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import chain, islice
 from typing import NamedTuple, final, overload
 
 from . import _arguments as check
 from ._connection import cancellation
 from ._errors import Closed
-from ._store import PAGE, Cursor, Page, Scope, Store, in_thread
+from ._store import PAGE, Cursor, Page, Scope, Store
 from ._values import Condition, Query, StoredEvent, stored_events
 
 
@@ -136,9 +137,9 @@ class Follower:
     def _is_over(self) -> bool:
         return (self._is_closed or self._cursor.store.is_closed) and not self._is_inside_batch
 
-    def _attempts(self) -> Iterator[float]:
+    def _attempts(self, since: float) -> Iterator[float]:
         """Yields as long as a page is needed: 0 to read it now, or the seconds for which to wait for a notice."""
-        deadline = time.monotonic() + self._timeout
+        deadline = since + self._timeout
         seconds = 0.0
         while not (self._steps or self._is_over()):
             yield seconds
@@ -159,11 +160,11 @@ class Follower:
                 if self._is_inside_batch:
                     raise
 
-    def _read(self) -> tuple[Page, Scope]:
+    def _read(self, since: float) -> tuple[Page, Scope]:
         is_cancelled = cancellation.get()
         token = cancellation.set(lambda: self._is_over() or is_cancelled())
         try:
-            return self._cursor.read(waits=self._timeout > 0)
+            return self._cursor.read(since, waits=self._timeout > 0)
         finally:
             cancellation.reset(token)
 
@@ -195,17 +196,19 @@ class Follower:
 
     def __next__(self) -> StoredEvent:
         if not self._steps:
+            since = time.monotonic()
             with self._alone():
-                for seconds in self._attempts():
+                for seconds in self._attempts(since):
                     if not seconds or self._cursor.ticket.wait(seconds):
-                        page, scope = self._read()
+                        page, scope = self._read(since)
                         self._take(page, scope)
         return self._next(StopIteration)
 
     async def __anext__(self) -> StoredEvent:
+        since = time.monotonic()
         with self._alone():
-            for seconds in self._attempts():
+            for seconds in self._attempts(since):
                 if not seconds or await self._cursor.ticket.wait_async(seconds):
-                    page, scope = await in_thread(self._read)
+                    page, scope = await self._cursor.store.in_thread(partial(self._read, since), since)
                     self._take(page, scope)
         return self._next(StopAsyncIteration)

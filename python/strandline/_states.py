@@ -13,7 +13,6 @@ from operator import attrgetter
 from typing import Any, Generic, NamedTuple, TypeVar, final
 
 from . import _arguments as check
-from ._connection import check_cancellation
 from ._copies import are_equal, copied
 from ._store import Moment, Page, Store
 from ._values import Query, StoredEvent
@@ -197,7 +196,7 @@ class Entry:
         self._process = os.getpid()
         self._lock = threading.RLock()
 
-    def lock(self) -> None:
+    def lock(self, check_wait: Callable[[], None]) -> None:
         """Waits for the load of another caller. That only saves work, so a load that is stuck is left behind."""
         slices_left = PATIENCE
         pages_read = self.pages_read
@@ -205,7 +204,7 @@ class Entry:
             lock = self._lock
             if lock.acquire(timeout=SLICE):
                 return
-            check_cancellation()
+            check_wait()
 
             if pages_read == self.pages_read:
                 slices_left -= 1

@@ -7,7 +7,6 @@ import contextvars
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Executor
 from typing import Final, NamedTuple, TypeVar
 
 from ._connection import cancellation
@@ -101,18 +100,7 @@ class Moment(NamedTuple):
     fresh_at: int = 0
 
 
-async def in_thread(call: Callable[[], T], executor: Executor | None = None) -> T:
-    """Works like `asyncio.to_thread`, but cancelling also ends the waits of the call, which would delay the exit."""
-    context = contextvars.copy_context()
-    is_over = threading.Event()
-    context.run(cancellation.set, is_over.is_set)
-    try:
-        return await asyncio.get_running_loop().run_in_executor(executor, context.run, _without_stop, call)
-    finally:
-        is_over.set()
-
-
-def _without_stop(call: Callable[[], T]) -> T:
+def without_stop(call: Callable[[], T]) -> T:
     """A future cannot hold `StopIteration`, so its task would wait for ever."""
     try:
         return call()
@@ -169,6 +157,19 @@ class Store(ABC):
     def warn_if_absent(self) -> None:
         """Tells a reader that it may have forgotten the name of its journal."""
 
+    async def in_thread(self, step: Callable[[], T], since: float | None = None) -> T:
+        """Works like `asyncio.to_thread`, but cancelling also ends the waits of the step, which would delay the exit.
+
+        `since` is the time of `time.monotonic` since which the caller has waited. Only a server counts that wait.
+        """
+        context = contextvars.copy_context()
+        is_over = threading.Event()
+        context.run(cancellation.set, is_over.is_set)
+        try:
+            return await asyncio.get_running_loop().run_in_executor(None, context.run, without_stop, step)
+        finally:
+            is_over.set()
+
     @abstractmethod
     def append(self, events: Sequence[Draft], condition: Scope | None) -> range: ...
 
@@ -178,10 +179,10 @@ class Store(ABC):
     ) -> Page: ...
 
     @abstractmethod
-    def news(self, scope: Scope, ticket: int | None) -> tuple[Page, Scope]:
+    def news(self, scope: Scope, ticket: int | None, since: float) -> tuple[Page, Scope]:
         """Returns the next atomic batches for a follower, and the scope after them.
 
-        The ticket gets a notice of the next match.
+        The ticket gets a notice of the next match. For `since`, see `in_thread`.
         """
 
     def pages(self, scope: Scope, first: Page, backwards: bool = False, links: bool = False) -> Iterator[Page]:
@@ -215,7 +216,7 @@ class Cursor:
         self.ticket = Ticket(store, scope.query)
         store.tickets.add(self.ticket)
 
-    def read(self, waits: bool = True) -> tuple[Page, Scope]:
+    def read(self, since: float, waits: bool) -> tuple[Page, Scope]:
         """Returns the next page, and the scope after it. With `waits`, the ticket gets a notice of the next match."""
         ticket = self.ticket.arm() if waits else None
-        return self.store.news(self.scope, ticket)
+        return self.store.news(self.scope, ticket, since)

@@ -5,12 +5,14 @@ The condition of the append keeps a decision correct. A turn only saves work, so
 
 from __future__ import annotations
 
+import contextlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import Generic, TypeVar
 
+from ._errors import Unavailable
 from ._notices import Ticket
-from ._store import Draft, Scope, Store, in_thread
+from ._store import Draft, Scope, Store
 
 S = TypeVar("S", bound=Store)
 T = TypeVar("T")
@@ -21,6 +23,7 @@ class Turn(ABC, Generic[S]):
 
     def __init__(self, store: S) -> None:
         self.ticket = Ticket(store)
+        self._store = store
         # Whether the owner or the server may keep a turn, or a place in the line, for this caller.
         self._is_held = False
 
@@ -46,15 +49,16 @@ class Turn(ABC, Generic[S]):
                 pass
         return result
 
-    async def take_async(self, attempt: Callable[[], T | None]) -> T:
-        while (result := await self._in_thread(attempt)) is None:
+    async def take_async(self, attempt: Callable[[], T | None], since: float | None = None) -> T:
+        while (result := await self._in_thread(attempt, since)) is None:
             while not await self.ticket.wait_async():
                 pass
         return result
 
     async def leave_async(self, store: S) -> None:
         if self._is_held:
-            await self._in_thread(lambda: self.leave(store))
+            with contextlib.suppress(Unavailable):
+                await self._in_thread(lambda: self.leave(store), since=None)
 
-    async def _in_thread(self, step: Callable[[], T]) -> T:
-        return await in_thread(step)
+    async def _in_thread(self, step: Callable[[], T], since: float | None) -> T:
+        return await self._store.in_thread(step, since)

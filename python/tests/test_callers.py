@@ -1,11 +1,13 @@
 """One caller cannot harm another."""
 
+import contextlib
 import itertools
 import random
 import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock
 
 import pytest
 
@@ -70,6 +72,24 @@ def test_an_interrupt_at_any_call_fails_only_its_own_thread(journal):
     assert [other.exception() for other in others] == [None] * 3
     assert_in_order(journal)
     assert journal.read_state(state)[0] == [event.data for event in journal.select()]
+
+
+def test_an_interrupt_at_the_end_of_an_answer_does_not_block_the_next_caller():
+    def interrupt(frame, kind, function):
+        if kind == "c_call" and frame.f_code.co_name == "run" and function.__name__ == "__exit__":
+            raise Stop
+
+    first, second = Mock(is_abandoned=False), Mock(is_abandoned=False)
+    relay = _gathering._Relay(Mock(), [first, second])
+    relay._ask_next()
+    # Not every version of Python reports this call.
+    with contextlib.suppress(Stop):
+        sys.setprofile(interrupt)
+        relay.run(first)
+    sys.setprofile(None)
+    with ThreadPoolExecutor() as pool:
+        pool.submit(relay.run, second).result()
+    assert relay.group.accept.call_count == 2
 
 
 def test_a_timeout_fails_only_its_own_greenlet(journal, path):

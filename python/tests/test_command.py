@@ -61,3 +61,16 @@ def test_damage_is_refused_and_lost_events_are_never_skipped(path, command):
                 next(events)
         with pytest.raises(strandline.MissingEvents):
             saved.decide(Query(), lambda _: EVENT)
+
+
+def test_only_the_time_of_an_event_fails_if_it_is_out_of_range(path, command):
+    line = {"sequence": 1, "time": None, "time_ms": 18 * 10**14, "domain": 1, "type": "t", "source": "/s", "text": ""}
+    command("import", path, input=json.dumps(line).encode() + b"\n")
+    kept = strandline.States([], lambda events, event: [*events, event]).of(Query())
+    with strandline.open(path) as journal:
+        (event,) = journal.select()
+        assert journal.read_state(kept)[0] == [event] == list(journal.follow(timeout=0))
+        assert journal.decide_on(kept, lambda events: events) == range(2, 3)
+    assert "seq=1" in repr(event)
+    with pytest.raises(OverflowError, match="event 1 is 1800000000000000 milliseconds"):
+        _ = event.time

@@ -322,6 +322,7 @@ def test_the_timeouts_of_waiting_calls_do_not_add_up(alone):
     with Proxy(alone.address) as proxy, strandline.open(proxy.address, timeout=600) as journal:
         journal.decide_on(state, sell)
         journal.read_state(state)
+        journal._store.timeout = 1
         journal._store.client._timeout = 1
         proxy.requests.clear()
         proxy.change = lambda *_: b""

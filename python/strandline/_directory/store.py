@@ -35,7 +35,7 @@ class LocalStore(Store):
         ticket: int | None = None,
     ) -> Page: ...
 
-    def news(self, scope: Scope, ticket: int | None) -> tuple[Page, Scope]:
+    def news(self, scope: Scope, ticket: int | None, since: float) -> tuple[Page, Scope]:
         page = self.batches(scope, ticket=ticket)
         return page, scope_after(scope, page)
 

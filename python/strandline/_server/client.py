@@ -10,12 +10,12 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from .._connection import check_cancellation
-from .._errors import Broken, Closed, Unavailable, Unconfirmed, unconfirmed
+from .._errors import Broken, Closed, Error, Unavailable, Unconfirmed, unconfirmed
 from .._native import PROBE_MS, Contact, Exchange
-from .._states import now
 from .._store import Draft, Item, Page
 from .addresses import Address
 from .connecting import SLICE, start_thread
+from .outage import Outage
 from .pool import Pool
 
 
@@ -70,8 +70,9 @@ class Client:
     def __init__(self, addresses: Sequence[Address], timeout: float, store_id: str | None) -> None:
         self.name = ",".join(address.name for address in addresses)
         self.is_closed = False
-        # After a request has timed out, the time of `_states.now` at which it began. A success resets it to 0.
-        self.silent_since = 0
+        self.outage = Outage.shared((addresses, store_id))
+        # The number of failed attempts of requests with `wait_ms`.
+        self.failed_waits = 0
         self.contact = Contact([address.name for address in addresses], store_id)
         self._timeout = timeout
         self._pools = [Pool(address) for address in addresses]
@@ -84,7 +85,17 @@ class Client:
 
     def check_patience(self, waited: float) -> None:
         """Raises `Unavailable` if an outage has used up the timeout of a call that has waited behind others."""
-        self.contact.check_patience(self._timeout, waited)
+        if self.patience(waited) < SLICE:
+            raise self.timed_out()
+
+    def patience(self, waited: float) -> float:
+        """Returns the rest of the timeout of such a call."""
+        return self._timeout - self.outage.part_of(waited)
+
+    def timed_out(self) -> Unavailable:
+        """Returns the error of such a call."""
+        cause = f"earlier requests have had no answer for {self._timeout:g} s; check the servers"
+        return Unavailable(f"no server could answer: {self.name}: {cause}")
 
     def check_open(self) -> None:
         if self.is_closed:
@@ -102,30 +113,54 @@ class Client:
         During each wait, `check` can end the request with an exception.
         """
         self.check_open()
-        exchange = Exchange(request, new_id(), self.contact, timeout or self._timeout, waited)
+        timeout = timeout or self._timeout
+        lost = self.outage.part_of(waited)
+        if lost > SLICE:
+            self.check_patience(waited)
+            if not self._has_seen_outage(lost - SLICE):
+                # The core takes off only an outage of this handle.
+                timeout -= lost
+                lost = 0
+        exchange = Exchange(request, new_id(), self.contact, timeout, lost)
 
-        asked_at = now()
-        deadline = time.monotonic() + self._timeout
         try:
-            fields = self._repeat(exchange, check)
+            fields = self._repeat(exchange, request.wait_ms, check)
         except Closed as error:
             if request.events:
                 raise unconfirmed(error) from None
             raise
-        except (Unavailable, Unconfirmed) as error:
-            if time.monotonic() >= deadline - SLICE:
-                self.silent_since = asked_at
-            if isinstance(error, Unavailable):
-                self.check_open()
+        except Unavailable:
+            self.check_open()
             raise
-        self.silent_since = 0
+        except (Error, ValueError) as error:
+            if not isinstance(error, Unconfirmed):
+                self.outage.note_answer()
+            raise
+        self.outage.note_answer()
 
         page_fields, *other_fields = fields
         pages = [Page(*page) for page in page_fields]
         return Answer(pages, *other_fields)
 
-    def _repeat(self, exchange: Exchange, check: Callable[[], object]) -> Any:
+    def _has_seen_outage(self, seconds: float) -> bool:
+        try:
+            self.contact.check_patience(seconds, seconds)
+        except Unavailable:
+            return True
+        return False
+
+    def _repeat(self, exchange: Exchange, wait_ms: int, check: Callable[[], object]) -> Any:
+        due = time.monotonic() + wait_ms / 1000
+        received_before = 0
+
         def watch(sent: int, received: int) -> bool:
+            nonlocal received_before
+            is_arriving = 0 < received_before < received
+            received_before = received
+            if is_arriving:
+                self.outage.note_answer()
+            else:
+                self.outage.note_waiting(due)
             check()
             continues = exchange.continues(sent, received)
             self._do_chores()
@@ -139,6 +174,7 @@ class Client:
             if not isinstance(step, tuple):
                 check()
                 time.sleep(min(step, SLICE))
+                self.outage.note_waiting(due)
                 continue
 
             address, rest = step
@@ -153,6 +189,9 @@ class Client:
                     return fields
             finally:
                 pool.put_back(connection)
+            received_before = 0
+            if wait_ms:
+                self.failed_waits += 1
 
     def _do_chores(self) -> None:
         for kind, address, warning in self.contact.take_chores():

@@ -1,13 +1,20 @@
-"""The steps of a group on a server. Rules run on cached states, and one request checks these states and appends."""
+"""The steps of a group on a server. Rules run on cached states, and one request checks these states and appends.
+
+The calls of a group have different deadlines, and no call can leave an append early. So a group that has waited
+during a silence reads first. If that read times out, only the oldest calls fail, and nothing is stored. After an
+answer, all calls have their whole timeout for the append.
+"""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 
-from .._errors import Error, Unavailable
+from .._errors import Error, Unavailable, Unconfirmed
 from .._group import Answer as RuleAnswer
 from .._group import Call, Group
 from .._loading import Caught, Slot
+from .._notices import SLICE
 from .._states import News, now
 from .._store import PAYLOAD, SEQ, Draft, Moment, Page
 from .client import Answer
@@ -26,24 +33,39 @@ class ServerGroup(Group[ServerStore]):
     def __init__(self, calls: Sequence[Call], caught: Caught, store: ServerStore, kept: int | None) -> None:
         super().__init__(calls, caught, ServerTurn(store, kept))
         self._has_kept_turn = kept is not None
-        self._may_guess = not any(call.attempts.must_read for call in calls)
+        self._store = store
+        self._may_guess = True
         for call in calls:
             if call.attempts.must_read:
+                self._may_guess = False
                 call.attempts = call.attempts._replace(must_read=False)
-        self._fail_timed_out_calls()
         # The states have all events that were acknowledged before this time.
         self._fresh_at = 0
 
-    def _fail_timed_out_calls(self) -> None:
-        """Fails the calls that have already waited in their line during the whole timeout of another request."""
+    def give_up(self, error: Exception) -> None:
+        if isinstance(error, Unavailable):
+            # The request had only the time that was left for the oldest call.
+            self._fail_calls_before(self.since + SLICE, error)
+            self._fail_overdue_calls(error)
+        else:
+            super().give_up(error)
+
+    def _fail_appending_calls(self, error: Exception) -> None:
+        super()._fail_appending_calls(error)
+        if isinstance(error, (Unavailable, Unconfirmed)):
+            self._fail_overdue_calls(self._store.client.timed_out())
+
+    def _fail_overdue_calls(self, error: Unavailable) -> None:
+        """After a failed request, only a call that has time left gets another attempt."""
+        self._fail_calls_before(time.monotonic() - self._handle().timeout + SLICE, error)
+
+    def _fail_calls_before(self, limit: float, error: Unavailable) -> None:
         for call in self.calls:
-            assert isinstance(call.store, ServerStore)
-            client = call.store.client
-            if call.began < client.silent_since:
-                call.outcome = Unavailable(f"{client.name}: no server could answer within the timeout; check them")
+            if call.outcome is None and call.since < limit:
+                call.outcome = error
 
     def guess(self) -> bool:
-        if not self._may_guess:
+        if not self._may_guess or self._store.has_lost_time(self.since):
             return False
         cached = [slot.entry.original.peek() for slot in self._slots]
         usable = [folded for folded in cached if folded and folded.is_immutable]
@@ -61,11 +83,18 @@ class ServerGroup(Group[ServerStore]):
         return True
 
     def _load(self) -> bool:
-        if self.guess() or all(call.outcome is not None for call in self.calls):
+        if self.guess():
             return True
         is_fresh = any(call.attempts.has_refused for call in self.calls)
         try:
-            load(self._handle(), self._slots, self._caught, is_fresh=is_fresh, may_guess=self._may_guess)
+            load(
+                self._handle(),
+                self._slots,
+                self._caught,
+                since=self.since,
+                is_fresh=is_fresh,
+                may_guess=self._may_guess,
+            )
         except ValueError:
             if not self._split():
                 raise
@@ -108,7 +137,7 @@ class ServerGroup(Group[ServerStore]):
         except (Error, ValueError) as error:
             will_retry_alone = isinstance(error, ValueError) and self._split()
             if not will_retry_alone:
-                self._fail_all(error)
+                self.give_up(error)
         else:
             self._leave_news(answer, asked_at)
             has_news = any(page.rows or page.has_more for page in answer.pages)

@@ -6,6 +6,7 @@ and needs no request before a rule runs.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 
 from .._errors import Corrupt, MissingEvents, StalePosition
@@ -29,21 +30,28 @@ def moment_of(page: Page, answer: Answer, asked_at: int) -> Moment:
     return Moment(epoch=None, opening=None, end=page.end, position=page.position, cursor=page.cursor, fresh_at=fresh_at)
 
 
-def load(store: ServerStore, slots: Sequence[Slot], caught: Caught = (), *, is_fresh: bool, may_guess: bool) -> None:
+def load(
+    store: ServerStore, slots: Sequence[Slot], caught: Caught = (), *, since: float, is_fresh: bool, may_guess: bool
+) -> None:
     """Brings all states to the same moment, or gives a slot its error."""
-    _ServerLoader(store, slots, caught, is_fresh, may_guess).load()
+    _ServerLoader(store, slots, caught, since, is_fresh, may_guess).load()
 
 
 class _ServerLoader(Loader):
     def __init__(
-        self, store: ServerStore, slots: Sequence[Slot], caught: Caught, is_fresh: bool, may_guess: bool
+        self, store: ServerStore, slots: Sequence[Slot], caught: Caught, since: float, is_fresh: bool, may_guess: bool
     ) -> None:
         super().__init__(slots, caught)
         self._store = store
+        self._since = since
         self._is_fresh = is_fresh
         self._may_guess = may_guess
         self._restarted: set[Catchup] = set()
         self._news: dict[Slot, News] = {}
+
+    def _check_wait(self) -> None:
+        super()._check_wait()
+        self._store.client.check_patience(time.monotonic() - self._since)
 
     def _still_holds(self, slot: Slot, earlier: Moment) -> bool:
         return True
@@ -69,6 +77,10 @@ class _ServerLoader(Loader):
         return spare
 
     def _catch_up(self) -> None:
+        if self._store.has_lost_time(self._since):
+            # Only a fresh read shows that a node can append again.
+            self._may_guess = False
+            self._is_fresh = True
         has_more = self._fold_news()
         can_guess = not has_more and self._may_guess and self._are_aligned()
         is_behind = not can_guess
@@ -105,7 +117,7 @@ class _ServerLoader(Loader):
         wanted = [self._next_read(catchup) for catchup in catchups]
         reads = list(dict.fromkeys(wanted))
         asked_at = now()
-        answer = self._store.send(Request(reads, is_fresh=self._is_fresh))
+        answer = self._store.send(Request(reads, is_fresh=self._is_fresh), self._since)
         pages = dict(zip(reads, answer.pages))
         for catchup, read in zip(catchups, wanted):
             page = pages[read]

@@ -1,20 +1,26 @@
-"""The reads and appends of a journal, as requests to a server."""
+"""The reads and appends of a journal, as requests to a server.
+
+The timeout of a call also runs while it waits behind others: for a thread, for the lock of a state, in a line, or for
+a notice. So each of these waits, and the request after it, gets `since`, the time at which the call began to wait.
+The client takes only the silent part of that wait off the timeout, so a busy server fails no call.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
 from typing import TypeVar
 
 from .._errors import Closed, Conflict, Error, MissingEvents, StalePosition
-from .._notices import Notices
-from .._store import NOTHING, PAGE, SEQ, Draft, Page, Scope, Store, in_thread, number_of
+from .._notices import SLICE, Notices
+from .._store import NOTHING, PAGE, SEQ, Draft, Page, Scope, Store, number_of
 from .._turns import Turn
 from . import addresses
 from .client import Answer, Client, Read, Request, new_id
+from .threads import Threads, step_began
 from .watch import Watch
 
 # How often an append gets a new cursor because a trim or a restore has invalidated the last one.
@@ -37,6 +43,9 @@ class ServerStore(Store):
         self.client = Client(nodes, self.timeout, store_id)
         # The addresses include the token, so no handle can use the permission of another.
         self.key = nodes, store_id
+        self._threads = Threads.shared(self.key)
+        # The appends that wait for a turn may occupy all of the other threads.
+        self.threads_with_turn = Threads.shared((self.key, "turn"))
         self._watch = Watch(self.client)
         # The end of the store in the last answer.
         self._cursor: str | None = None
@@ -63,8 +72,17 @@ class ServerStore(Store):
         if self.is_closed:
             raise Closed(f"{self.client.name}: the journal is closed; open it again")
 
-    def send(self, request: Request) -> Answer:
-        answer = self.client.send(request)
+    async def in_thread(self, step: Callable[[], T], since: float | None = None) -> T:
+        return await self._threads.run(self.client, step, since)
+
+    def has_lost_time(self, since: float) -> bool:
+        """Whether a call has spent a noticeable part of its timeout behind others."""
+        waited = time.monotonic() - since
+        return waited > SLICE and self.client.outage.part_of(waited) > SLICE
+
+    def send(self, request: Request, since: float | None = None) -> Answer:
+        since = since or step_began()
+        answer = self.client.send(request, waited=time.monotonic() - since)
         if number_of(answer.cursor):
             self._cursor = answer.cursor
         return answer
@@ -123,9 +141,9 @@ class ServerStore(Store):
             if found.rows:
                 page.linked.append(seq)
 
-    def news(self, scope: Scope, ticket: int | None) -> tuple[Page, Scope]:
+    def news(self, scope: Scope, ticket: int | None, since: float) -> tuple[Page, Scope]:
         wanted = Read(scope.query, scope.after, positions=True)
-        page, at_start = self._read(scope, [wanted, Read(NOTHING, scope.after, limit=0)], before=None)
+        page, at_start = self._read(scope, [wanted, Read(NOTHING, scope.after, limit=0)], before=None, since=since)
         while page.has_more and not page.rows:
             rest = wanted._replace(after=page.cursor or page.end)
             (page,) = self.send(Request([rest])).pages
@@ -133,14 +151,14 @@ class ServerStore(Store):
         page.irregular[scope.after] = at_start.position
         return page, Scope(scope.query, page.end, page.cursor)
 
-    def _read(self, scope: Scope, reads: list[Read], before: int | None) -> list[Page]:
+    def _read(self, scope: Scope, reads: list[Read], before: int | None, since: float | None = None) -> list[Page]:
         """Sends reads, together with one that fails unless the store has the position of the scope."""
         if scope.position is None:
-            return self.send(Request(reads)).pages
+            return self.send(Request(reads), since).pages
         # A node that has this position has all earlier events.
         is_covered = before is not None and before <= number_of(scope.position) + 1
         proof = Read(NOTHING, scope.position, limit=0)
-        answer = self.send(Request([proof, *reads], is_fresh=not is_covered))
+        answer = self.send(Request([proof, *reads], is_fresh=not is_covered), since)
         return answer.pages[1:]
 
 
@@ -151,6 +169,7 @@ class ServerTurn(Turn[ServerStore]):
         super().__init__(store)
         self._number = kept or new_id()
         self._is_held = kept is not None
+        self._since = time.monotonic()
 
     def has_come(self, store: ServerStore, scope: Scope) -> bool:
         return True
@@ -167,15 +186,10 @@ class ServerTurn(Turn[ServerStore]):
         self._is_held = answer.has_turn
         return answer
 
-    async def _in_thread(self, step: Callable[[], T]) -> T:
-        if not self._is_held:
-            return await in_thread(step)
-        # The appends that wait for this turn may occupy all threads of the loop's executor.
-        executor = ThreadPoolExecutor(1, "strandline-turn")
-        try:
-            return await in_thread(step, executor)
-        finally:
-            executor.shutdown(wait=False)
+    async def _in_thread(self, step: Callable[[], T], since: float | None) -> T:
+        if self._is_held:
+            return await self._store.threads_with_turn.run(self._store.client, step, since)
+        return await self._store.in_thread(step, since)
 
     def hand_over(self) -> int | None:
         """Returns the number of the turn for the next attempt, if the server keeps it."""
@@ -186,6 +200,8 @@ class ServerTurn(Turn[ServerStore]):
     def leave(self, store: ServerStore) -> None:
         if number := self.hand_over():
             with contextlib.suppress(Error):
+                # A call that has timed out does not wait for this request too.
+                store.client.check_patience(time.monotonic() - self._since)
                 store.client.send(Request(turn=number, is_fresh=False), END_TURN_TIMEOUT)
 
 

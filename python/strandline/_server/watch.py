@@ -14,13 +14,13 @@ from collections import Counter
 from collections.abc import Sequence
 
 from .._errors import Error
-from .._native import Interests
+from .._native import FOLLOW_WAIT_MS, Interests
 from .._notices import SLICE, Notices, Tickets
 from .._store import Item
 from .client import Client, Read, Request
 
-# The longest wait of one request. A server that has vanished without a sign is noticed only after it.
-WAIT_MS = 10_000
+# The seconds before a failed wait is replaced, so that a proxy which refuses every wait causes no busy loop.
+FAILED_WAIT_MIN = 0.5
 # With more values in all queries, the thread follows every event, and compares them itself.
 VALUES_MAX = 1000
 
@@ -28,7 +28,7 @@ _EVERYTHING: Item = ((), (), (), None)
 
 
 class _Outdated(Exception):
-    """The current request lacks the query of a follower, or no follower waits any more."""
+    """The current request has failed or lacks the query of a follower, or no follower waits any more."""
 
 
 class Watch(Notices):
@@ -43,10 +43,11 @@ class Watch(Notices):
         queries = _Queries(self.tickets)
         cursor = None
         may_wait = True
+        since = time.monotonic()
         while self._is_needed():
             try:
                 if cursor:
-                    cursor = self._continue(queries, cursor, may_wait)
+                    cursor = self._continue(queries, cursor, may_wait, since)
                 else:
                     cursor = self._begin(queries)
                 may_wait = True
@@ -65,15 +66,21 @@ class Watch(Notices):
         self.is_connected = True
         return cursor
 
-    def _continue(self, queries: _Queries, cursor: str, may_wait: bool) -> str:
+    def _continue(self, queries: _Queries, cursor: str, may_wait: bool, since: float) -> str:
+        asked_at = time.monotonic()
+        failed_waits = self._client.failed_waits
+
         def check() -> None:
             self._check_need()
             queries.update()
-            if may_wait and queries.unasked:
+            # The timeout begins only after the wait. So after a failure, a request without a wait must take over.
+            has_failed = self._client.failed_waits > failed_waits and time.monotonic() > asked_at + FAILED_WAIT_MIN
+            if may_wait and (queries.unasked or has_failed):
                 raise _Outdated
 
-        request = Request([Read(queries.ask(), cursor)], wait_ms=WAIT_MS if may_wait else 0)
-        answer = self._client.send(request, check=check)
+        request = Request([Read(queries.ask(), cursor)], wait_ms=FOLLOW_WAIT_MS if may_wait else 0)
+        # A request that replaces an outdated one does not begin the timeout again.
+        answer = self._client.send(request, check=check, waited=asked_at - since)
         (page,) = answer.pages
         queries.update()
         if page.has_more:
