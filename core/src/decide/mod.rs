@@ -51,6 +51,7 @@ impl Seen {
         self.matched_end = last.map_or(self.matched_end, Seq::next);
         self.end = self.end.max(end);
         self.written_end = self.written_end.max(end);
+        debug_assert!(self.written_end <= self.end, "a rollback never moves a state forward");
     }
 
     /// Whether this state is a better start for the next decision than another state of the same query.

@@ -32,6 +32,8 @@ const MISSES_MAX: u32 = 7;
 
 /// The entity of a query without a tag, a source or a type.
 const EVERYTHING: u64 = 0;
+/// An assertion visits only this many items of each collection, so that a debug build can serve many callers.
+const ASSERTED_MAX: usize = 16;
 
 /// Identifies a caller. Callers with a lower id have asked earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -167,6 +169,20 @@ impl Caller {
     pub const fn has_asked(&self) -> bool {
         self.asked.is_some()
     }
+
+    fn assert_invariants(&self) {
+        assert!(self.counted_prefixes <= self.prefixes.len(), "a counted prefix stays until it is released");
+        assert!(self.has_asked() || self.counted_prefixes == 0, "a caller that has left is not counted");
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        for list in [&self.entities, &self.joined] {
+            assert!(list.is_sorted_by(|a, b| a < b), "entities are sorted and distinct");
+        }
+        for entity in &self.joined {
+            assert!(self.entities.binary_search(entity).is_ok(), "a joined entity needs a turn");
+        }
+    }
 }
 
 /// Returns whether the entity is new.
@@ -252,6 +268,7 @@ impl Turns {
         }
 
         self.join_changed(caller);
+        caller.assert_invariants();
         if caller.entities.is_empty() || self.is_closed {
             return Ok(());
         }
@@ -286,6 +303,7 @@ impl Turns {
 
     /// Lets a caller wait for all its entities, and passes on the turns that it has. It first asked at `since`.
     fn enqueue(&mut self, id: CallerId, caller: &mut Caller, since: Monotonic, now: Monotonic) {
+        assert!(!self.is_closed, "no caller waits after the last tick");
         if self.waiters.is_empty() {
             self.next_tick = now.after(TICK_MS);
             self.contested.clear();
@@ -338,6 +356,7 @@ impl Turns {
             self.woken.push(id);
         }
         self.remove(id, &caller.entities, now);
+        debug_assert!(self.waiters.is_empty() || !self.lines.is_empty(), "a waiter is in a line");
     }
 
     /// Passes expired turns on. Call this at the [`next_deadline`](Self::next_deadline).
@@ -368,6 +387,7 @@ impl Turns {
             self.wake_first(*entity, now);
         }
         self.contested = contested;
+        self.assert_no_waiter_is_forgotten();
     }
 
     /// Wakes all callers, and lets none wait from now on. Call this when there will be no more ticks.
@@ -497,6 +517,32 @@ impl Turns {
             self.waiters.entry(id).and_modify(|waiter| waiter.woken_at = Some(now));
             self.woken.push(id);
             self.expected.push(id);
+        }
+    }
+
+    /// Checks that lines and waiters agree, and that the next tick visits everything that can expire.
+    fn assert_no_waiter_is_forgotten(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        for (entity, line) in self.lines.iter().take(ASSERTED_MAX) {
+            if let Some(holder) = line.holder {
+                assert!(!self.waiters.contains_key(&holder.id), "a waiter has no turn, so there is no cycle");
+                let can_expire = self.contested.contains(entity);
+                assert!(can_expire || line.waiting.is_empty(), "a turn that holds others up can expire");
+            } else {
+                assert!(!line.waiting.is_empty(), "an unused line is removed");
+            }
+            for id in line.waiting.iter().take(ASSERTED_MAX) {
+                assert!(self.waiters.contains_key(id), "only waiters are in a line");
+            }
+        }
+        for (id, waiter) in self.waiters.iter().take(ASSERTED_MAX) {
+            assert!(waiter.woken_at.is_none() || self.expected.contains(id), "a woken caller is expected");
+            for entity in waiter.entities.iter().take(ASSERTED_MAX) {
+                let is_in_line = self.lines.get(entity).is_some_and(|line| line.waiting.contains(id));
+                assert!(is_in_line, "a caller waits for all its entities");
+            }
         }
     }
 }

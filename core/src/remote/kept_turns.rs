@@ -12,6 +12,8 @@ const WEIGHT_MAX: usize = 65_536;
 const KEPT_MS: u64 = 10_000;
 /// A step includes a round trip to a client that may be busy. A turn lasts four times as long.
 const STEP_MS: u64 = 63;
+/// A debug build checks each kept caller while there are at most this many.
+const ASSERTED_MAX: usize = 64;
 
 /// The callers that have lost, and will come back with other events.
 #[derive(Debug, Default)]
@@ -68,6 +70,7 @@ impl KeptTurns {
             }
             self.end(oldest.id, turns, now);
         }
+        self.assert_invariants();
     }
 
     /// Ends a turn, if it is kept.
@@ -88,5 +91,18 @@ impl KeptTurns {
         let kept = self.callers.remove(&place)?;
         self.weight -= kept.caller.weight();
         Some(kept.caller)
+    }
+
+    fn assert_invariants(&self) {
+        assert_eq!(self.places.len(), self.callers.len(), "each kept caller has one id");
+        assert!(self.weight <= WEIGHT_MAX, "the kept turns are bounded");
+        if !cfg!(debug_assertions) || self.callers.len() > ASSERTED_MAX {
+            return;
+        }
+        let weight: usize = self.callers.values().map(|kept| kept.caller.weight()).sum();
+        assert_eq!(self.weight, weight, "each caller counts once towards the limit");
+        for (place, kept) in &self.callers {
+            assert_eq!(self.places.get(&kept.id), Some(place), "an id leads to its caller");
+        }
     }
 }

@@ -220,7 +220,9 @@ impl<S: Source> Lookup<'_, S> {
         let cursor = self.cursor_before(end)?;
         let position = self.saved_position_before(end)?;
         let positions = if read.has_positions { self.positions_of(&frames)? } else { Vec::new() };
-        Ok(Page { frames, position, cursor: self.toggle_losses(read, cursor), has_more, positions })
+        let page = Page { frames, position, cursor: self.toggle_losses(read, cursor), has_more, positions };
+        self.assert_page(read, &page);
+        Ok(page)
     }
 
     fn positions_of(&mut self, frames: &[Bytes]) -> Result<Vec<EventPositions>, Stop> {
@@ -274,6 +276,7 @@ impl<S: Source> Lookup<'_, S> {
             view.check_retained(first_after_number(start))
         })?;
         let from = from.max(self.origin);
+        assert!(from <= self.end, "an accepted position covers only durable events");
         Ok(from..before.min(self.end).max(from))
     }
 
@@ -418,6 +421,14 @@ impl<S: Source> Lookup<'_, S> {
                 SelectionStep::End => return Ok(None),
             }
         }
+    }
+
+    fn assert_page(&self, read: &Read, page: &Page) {
+        let last = page.cursor.seq();
+        assert_eq!(page.position.seq(), last, "the position and the cursor name the same event");
+        assert!(read.limit.is_none_or(|limit| page.frames.len() <= limit), "a page keeps its limit");
+        let is_complete = !page.has_more && read.limit.is_none() && read.before.is_none();
+        assert!(!is_complete || last == self.end.previous(), "all complete pages end at the same event");
     }
 }
 

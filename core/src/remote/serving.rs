@@ -72,7 +72,12 @@ impl Serving {
     }
 
     /// Notes that the events of the append are durable.
+    ///
+    /// # Panics
+    /// Panics unless a [`Step::Append`] has asked for them, and they were not stored before.
     pub const fn note_stored(&mut self, first: Seq) {
+        assert!(self.has_offered, "events are stored only under their condition");
+        assert!(self.stored.is_none(), "a request stores its events once");
         self.stored = Some(first);
     }
 
@@ -83,6 +88,9 @@ impl Serving {
 
     /// Returns the step after a lookup.
     pub fn next_step(&mut self, request: &Request, found: Result<Found, Failure>, now: Monotonic) -> Step {
+        if let Ok(found) = &found {
+            self.assert_reports_stored(found);
+        }
         let mut answer = match (found, self.stored) {
             (Ok(Found::Answer(answer)), _) => answer,
             (Ok(Found::Unmatched(last)), _) => {
@@ -137,6 +145,12 @@ impl Serving {
         }
         let wake = Wake { after: last, query: request.any_read()?, on_progress };
         Some(Step::Wait { wake, until: if on_progress { wait_end } else { progress_due } })
+    }
+
+    fn assert_reports_stored(&self, found: &Found) {
+        let Some(first) = self.stored else { return };
+        let is_reported = matches!(found, Found::Answer(answer) if answer.stored == Some(first));
+        assert!(is_reported, "a stored append is neither offered again nor reported as a conflict");
     }
 }
 
