@@ -1,7 +1,7 @@
 //! Which servers a handle accepts after its first answer.
 
 use strandline_core::remote::{
-    Answer, Binding, Cause, Expectation, Heard, Reply, Statement, StoreHost, StoreId, StoreIdentity,
+    Answer, Binding, Cause, Expectation, Failure, Heard, Reply, Statement, StoreHost, StoreId, StoreIdentity,
 };
 use strandline_core::{HistoryId, Position, Seq};
 
@@ -160,4 +160,127 @@ fn a_handle_keeps_its_identity_when_an_earlier_release_answers() {
     assert!(is_accepted(&mut binding, StoreId::Cluster));
     assert!(!is_accepted(&mut binding, StoreId::Directory(id(1))));
     assert_eq!(server(Node(8), 1, 11, &[5]).ask(&mut binding), "refuses");
+}
+
+/// Returns a binding with one address, after an answer of this server.
+fn bound_to(server: Server) -> Binding {
+    let mut binding = Binding::new(1);
+    server.ask(&mut binding);
+    binding
+}
+
+/// Makes one attempt.
+fn attempt(binding: &mut Binding, server: Server) -> Heard {
+    let sent = binding.expectation();
+    binding.hear(sent.as_ref(), server.reply(sent.as_ref()))
+}
+
+/// Takes the answer of a release without identities.
+fn hear_unstated(binding: &mut Binding, answer: Answer) -> Heard {
+    binding.hear(binding.expectation().as_ref(), Reply { answer: Ok(answer), statement: None })
+}
+
+#[test]
+fn a_warning_or_a_refusal_says_what_has_changed() {
+    let single = server(Single, 1, 1, &[5]);
+    let cluster = server(Node(7), 1, 10, &[5]);
+    let alone = server(Alone(7), 2, 1, &[5]);
+    for (from, to, expected) in [
+        (single, server(Single, 1, 2, &[4]), "was restored, or replaced by a copy, and lacks event 5"),
+        (cluster, server(Node(7), 2, 11, &[5]), "has a new stream"),
+        (cluster, server(Node(7), 2, 10, &[5]), "that this handle has left"),
+        (cluster, server(Node(8), 1, 11, &[5]), "belongs to another cluster"),
+        (cluster, single, "is not a node"),
+        (cluster, alone, "runs without its cluster"),
+        (alone, cluster, "runs in its cluster again"),
+        (alone, Server { events: &[4], ..cluster }, "has stored alone"),
+    ] {
+        let message = match attempt(&mut bound_to(from), to) {
+            Heard::Moved { warning, .. } => warning.unwrap(),
+            Heard::Failure(failure) => failure.message,
+            Heard::Answer(_) => panic!("another server has executed the request"),
+        };
+        assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
+fn with_several_addresses_a_restarted_server_may_be_a_copy() {
+    for (addresses, host, expected) in [(1, Single, "silent"), (2, Single, "warns"), (2, Node(7), "silent")] {
+        let mut binding = Binding::new(addresses);
+        server(Single, 1, 1, &[5]).ask(&mut binding);
+        assert_eq!(server(host, 1, 2, &[5]).ask(&mut binding), expected);
+    }
+}
+
+#[test]
+fn a_handle_stays_free_to_follow_the_history_that_it_has_chosen() {
+    let original = server(Single, 1, 1, &[4, 5]);
+    let [older_copy, restarted] = [2, 3].map(|run| server(Single, 1, run, &[4]));
+    let restored = server(Single, 2, 4, &[4, 5]);
+    assert_eq!(visit(&[original, older_copy, restarted, restored]), ["warns", "silent", "warns"]);
+
+    let [alone, alone_again] = [1, 2].map(|run| server(Alone(7), 2, run, &[5]));
+    assert_eq!(visit(&[alone, server(Node(7), 1, 10, &[5]), alone_again]), ["warns", "warns"]);
+}
+
+#[test]
+fn a_handle_asks_for_the_newest_event_that_its_server_has_reported() {
+    let empty = server(Single, 1, 1, &[0]);
+    let mut binding = bound_to(empty);
+    assert_eq!(binding.expectation().unwrap().cursors(), []);
+    for events in [&[5], &[4]] {
+        Server { events, ..empty }.ask(&mut binding);
+    }
+    hear_unstated(&mut binding, stored(6, StoreId::Unknown));
+    assert_eq!(binding.expectation().unwrap().cursors(), [cursor(5)]);
+}
+
+#[test]
+fn a_handle_moves_only_to_a_server_that_has_looked_for_its_newest_event() {
+    let first = server(Single, 1, 1, &[5]);
+    let mut binding = bound_to(first);
+    let sent = binding.expectation();
+    Server { events: &[5, 6], ..first }.ask(&mut binding);
+    let heard = binding.hear(sent.as_ref(), server(Single, 1, 2, &[5]).reply(sent.as_ref()));
+    assert!(matches!(heard, Heard::Failure(failure) if failure.cause == Cause::Temporary));
+    assert_eq!(binding.current(), Some(first.identity));
+}
+
+#[test]
+fn an_unknown_outcome_stays_unknown_whichever_server_reports_it() {
+    let own = server(Single, 1, 1, &[5]);
+    let hear = |stated: StoreIdentity| {
+        let mut binding = bound_to(own);
+        let reply = Reply { statement: Some(stated.into()), ..Failure::uncertain("").into() };
+        binding.hear(binding.expectation().as_ref(), reply)
+    };
+    assert_eq!(hear(own.identity), Heard::Failure(Failure::uncertain("")));
+    let restarted = hear(StoreIdentity { run: 2, ..own.identity });
+    assert!(matches!(restarted, Heard::Moved { may_take_effect: true, .. }));
+    let foreign = hear(StoreIdentity { store: id(2), ..own.identity });
+    assert!(matches!(foreign, Heard::Failure(Failure { cause: Cause::Refused, may_take_effect: true, .. })));
+}
+
+#[test]
+fn a_request_names_its_store_in_the_body_only_if_the_header_may_not_suffice() {
+    let directory = StoreId::Directory(id(1));
+    let mut several = Binding::new(2);
+    assert_eq!(several.member(), Some(StoreId::Unknown));
+    for (answered, named) in
+        [(directory, directory), (StoreId::Cluster, StoreId::Cluster), (directory, StoreId::Cluster)]
+    {
+        hear_unstated(&mut several, stored(5, answered));
+        assert_eq!(several.member(), Some(named));
+    }
+
+    let mut one = Binding::new(1);
+    hear_unstated(&mut one, stored(5, StoreId::Cluster));
+    assert_eq!(one.member(), Some(StoreId::Cluster));
+    server(Node(7), 1, 10, &[5]).ask(&mut one);
+    assert_eq!(one.member(), None);
+    for _ in 0..2 {
+        hear_unstated(&mut one, stored(5, directory));
+        assert_eq!(one.member(), Some(StoreId::Cluster));
+    }
 }

@@ -101,14 +101,22 @@ pub(crate) fn open_with(
     disk: &mut Disk,
     change: impl FnOnce(&mut Opening, &View<EventFraming>),
 ) -> Box<Journal<EventFraming>> {
+    open_configured(disk, indexed(), change)
+}
+
+pub(crate) fn open_configured(
+    disk: &mut Disk,
+    config: Config,
+    change: impl FnOnce(&mut Opening, &View<EventFraming>),
+) -> Box<Journal<EventFraming>> {
     let mut survey = Survey::new(JournalName::parse("a").unwrap(), disk.listing(), None);
-    let options = ScanOptions { index_events: Some(indexed().salt_seed), ..ScanOptions::default() };
+    let options = ScanOptions { index_events: Some(config.salt_seed), ..ScanOptions::default() };
     let (mut view, mut report) = scan(disk, disk.listing(), options);
     survey.add_scan(&mut view, &mut report, Verify::All);
     let operator = Intent::new(Accepts::Everything, false);
-    let mut opening = Opening::plan::<EventFraming>(&survey, &[], &indexed(), operator).unwrap();
+    let mut opening = Opening::plan::<EventFraming>(&survey, &[], &config, operator).unwrap();
     change(&mut opening, &view);
-    let mut step = opening.recover(indexed(), *view, *report);
+    let mut step = opening.recover(config, *view, *report);
     for _ in 0..100 {
         let (effect, recovery) = match step {
             RecoveryStep::Done(journal, _) => return journal,

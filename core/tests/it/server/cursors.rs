@@ -1,0 +1,116 @@
+//! Which positions a server gives out, and which ones it accepts.
+
+use strandline_core::directory::Opening;
+use strandline_core::remote::{Append, CallId, Place, Read};
+use strandline_core::{OwnedDraft, Position, Seq};
+
+use super::{Server, after, blank, resuming, stale, trimmed};
+use crate::disk::at;
+use crate::store::{numbers, open_with};
+
+#[test]
+fn each_place_names_an_event_by_its_history_or_by_the_digest_of_the_format() {
+    let event = OwnedDraft::new("booked", "/hotel", "night").tag("room:1").at(at(-7)).domain(9);
+    let append = Append::new(CallId(1), vec![event]).unwrap();
+    let history = "1@0000000000000001";
+    let digest = "1@c0de557a989d897a";
+    for (place, position, cursor) in [
+        (Place::Directory, history, history),
+        (Place::Server, history, digest),
+        (Place::Node, digest, digest),
+    ] {
+        let mut server = Server::new(place, "");
+        server.write(append.events());
+        let page = server.page(after(0)).unwrap();
+        assert_eq!(page.position.to_string(), position);
+        assert_eq!(page.cursor.to_string(), cursor);
+    }
+}
+
+#[test]
+fn a_cursor_fits_only_a_server_that_has_its_event() {
+    let cursor = Server::new(Place::Node, "a a").cursor(2);
+    for place in [Place::Server, Place::Node] {
+        let page = Server::new(place, "a a a").page(resuming(cursor)).unwrap();
+        assert_eq!(numbers(&page.frames), [3]);
+        for events in ["", "a", "a b a"] {
+            assert_eq!(Server::new(place, events).page(resuming(cursor)), Err(stale(cursor)));
+        }
+    }
+    assert_eq!(Server::new(Place::Directory, "a a a").page(resuming(cursor)), Err(stale(cursor)));
+}
+
+#[test]
+fn any_digest_fits_the_newest_trimmed_event() {
+    let mut server = Server::new(Place::Node, "a a a");
+    let [older, newest] = [1, 2].map(|seq| server.cursor(seq));
+    server.trim_to(3);
+    for cursor in [newest, blank(2)] {
+        let page = server.page(Read { limit: Some(0), ..resuming(cursor) }).unwrap();
+        assert_eq!(page.cursor, cursor);
+    }
+    assert_eq!(server.page(resuming(older)), Err(trimmed(3)));
+    let foreign = "2@c0df000000000000".parse().unwrap();
+    assert_eq!(server.page(resuming(foreign)), Err(stale(foreign)));
+}
+
+#[test]
+fn only_a_node_gives_out_a_blank_digest_for_a_trimmed_event() {
+    let mut server = Server::new(Place::Node, "a a");
+    server.trim_to(2);
+    assert_eq!(server.cursor(1), blank(1));
+    assert!(server.page(resuming(blank(1))).is_ok());
+    server.place = Place::Server;
+    assert_eq!(server.cursor(1), server.store.position(1));
+}
+
+#[test]
+fn a_lost_event_and_the_number_before_the_first_event_have_no_digest() {
+    let mut server = Server::beginning_at(7, "a ?");
+    for seq in [6, 8] {
+        assert_eq!(server.cursor(seq), server.store.position(seq));
+    }
+    assert_eq!(server.page(resuming(blank(6))), Err(stale(blank(6))));
+}
+
+#[test]
+fn the_position_after_the_event_0_is_not_taken_for_the_start() {
+    let mut server = Server::beginning_at(0, "a");
+    let cursor = server.page(after(0)).unwrap().cursor;
+    assert_eq!(server.page(resuming(cursor)), Err(stale(cursor)));
+}
+
+fn after_accepted_loss(place: Place, events: &str) -> Server {
+    let mut server = Server::new(place, events);
+    server.store.journal = open_with(&mut server.store.disk, Opening::accept_lost);
+    server
+}
+
+/// Returns the read of a state that began after the event `start`.
+fn state(start: u64, cursor: Position) -> Read {
+    Read { start: Some(Seq::new(start)), ..resuming(cursor) }
+}
+
+#[test]
+fn the_cursor_of_a_cached_state_fits_only_while_the_same_events_are_lost() {
+    let stores = ["a a a", "? a a", "a ? a"];
+    for folded in stores {
+        let page = after_accepted_loss(Place::Server, folded).page(state(0, Position::START)).unwrap();
+        for current in stores {
+            let next = after_accepted_loss(Place::Server, current).page(state(0, page.cursor));
+            assert_eq!(next.is_ok(), folded == current, "{folded}, then {current}");
+        }
+    }
+}
+
+#[test]
+fn a_loss_changes_neither_a_saved_position_nor_the_cursor_of_a_directory() {
+    let mut intact = Server::new(Place::Node, "a a a");
+    let saved = intact.cursor(3);
+    assert_eq!(intact.page(state(0, Position::START)).unwrap().cursor, saved);
+
+    let mut server = after_accepted_loss(Place::Node, "a ? a");
+    assert_eq!(server.page(state(3, saved)).unwrap().cursor, saved);
+    server.place = Place::Directory;
+    assert_eq!(server.page(state(0, Position::START)).unwrap().cursor, server.store.position(3));
+}
