@@ -26,13 +26,13 @@ sed -i 's|^members = .*|members = ["core", "core/tests"]|; /^default-members/d; 
 printf '[profile.dev]\ndebug = false\nopt-level = 1\nincremental = false\n' >>Cargo.toml
 edits=(
     # A `const fn` cannot choose a mutant at run time. Only those stay that constants need.
-    -e '/const fn new\((event_type|stored: Stored)|^const fn (row|join)\(/!s/\bconst fn /fn /'
+    -e '/const fn new\((event_type|stored: Stored)|const fn stall_ms|^const fn (row|join)\(/!s/\bconst fn /fn /'
     # The tool hangs if a module exports a function of its own name.
-    -e 's/use (judge|correct)::\{.*\b\1\};/use \1::*;/'
+    -e 's/use (judge|correct|look_up)::\{.*\b\1\};/use \1::*;/'
     # Correct code cannot show that an assertion is missing.
     -e 's|^.*\bfn assert_|// #[gamma::skip]\n&|'
 )
-find core/src -name '*.rs' ! -name seq.rs ! -name time.rs ! -name failure.rs -exec sed -i -E "${edits[@]}" {} +
+find core/src -name '*.rs' ! -name seq.rs ! -name time.rs ! -path core/src/failure.rs -exec sed -i -E "${edits[@]}" {} +
 
 ulimit -c 0 -d 4000000
 RUST_BACKTRACE=0 PROPTEST_CASES=32 PROPTEST_MAX_SHRINK_ITERS=0 "$tools/gamma/bin/cargo-gamma" gamma run \
