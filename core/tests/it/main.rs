@@ -8,6 +8,7 @@ mod batches;
 mod binding;
 mod bus;
 mod choices;
+mod client;
 mod commit;
 mod confirmations;
 mod damage;

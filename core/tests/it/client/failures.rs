@@ -1,0 +1,49 @@
+//! The causes of responses and of failed reads.
+
+use strandline_core::remote::{Cause, Failure, Probed, Sender};
+use strandline_core::{ReadError, SegmentId, Seq};
+
+use crate::store::lost;
+
+#[test]
+fn a_status_gives_the_cause_and_whether_the_request_may_take_effect() {
+    for (status, cause, from_server, from_proxy) in [
+        (302, Cause::Foreign, false, false),
+        (401, Cause::Refused, false, false),
+        (404, Cause::Foreign, false, false),
+        (413, Cause::TooLong, false, false),
+        (429, Cause::Temporary, false, true),
+        (500, Cause::Temporary, true, true),
+        (502, Cause::Temporary, true, true),
+        (507, Cause::Storage, true, true),
+    ] {
+        for (sender, may_take_effect) in [(Sender::Server, from_server), (Sender::Proxy, from_proxy)] {
+            let expected = Failure { cause, message: "here: why".into(), may_take_effect };
+            assert_eq!(Failure::of_status(status, sender, "why").at(&"here"), expected, "{status}");
+        }
+    }
+}
+
+#[test]
+fn a_probe_fails_only_by_silence_or_an_error_of_the_server() {
+    let results = [None, Some(200), Some(404), Some(501), Some(503)].map(Probed::of_status);
+    assert_eq!(results, [Probed::Silent, Probed::Ready, Probed::Unclear, Probed::Unclear, Probed::NotReady]);
+}
+
+#[test]
+fn a_failed_read_gives_advice_that_a_client_can_follow() {
+    let seq = Seq::new(5);
+    let stale = |position: &str| ReadError::OtherHistory { position: position.parse().unwrap() };
+    for (error, cause, advice) in [
+        (ReadError::Trimmed { first: seq }, Cause::MissingEvents, "select only later events"),
+        (lost(2, 3), Cause::MissingEvents, "restore a backup"),
+        (stale("5@c0de000000000001"), Cause::StalePosition, "connect to a server instead"),
+        (stale("5@0000000000000001"), Cause::StalePosition, "from a different journal"),
+        (ReadError::Shrank { segment: SegmentId(seq), end: 0, expected: seq }, Cause::Corrupt, "verify"),
+        (ReadError::NotIndexed, Cause::Storage, "index"),
+    ] {
+        let failure = Failure::from(error);
+        assert_eq!(failure.cause, cause);
+        assert!(failure.message.contains(advice), "{failure:?}");
+    }
+}
