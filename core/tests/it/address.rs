@@ -10,6 +10,7 @@ fn an_address_names_its_endpoint_and_its_path() {
         ("HTTPS://A.b./bus/", tcp("a.b.", 443, true), "A.b.", "/bus"),
         ("http://u:p@w@my_host:1/x,y", tcp("my_host", 1, false), "my_host:1", "/x,y"),
         ("http://[fe80::1%eth0]:2", tcp("fe80::1%eth0", 2, false), "[fe80::1%eth0]:2", ""),
+        ("https://[::1]:7", tcp("::1", 7, true), "[::1]:7", ""),
         ("unix:a, b", Endpoint::Unix("a, b".into()), "localhost", ""),
     ] {
         let [address] = ServerAddress::parse_list(text).unwrap().try_into().unwrap();
@@ -35,6 +36,7 @@ fn an_invalid_address_is_shown_without_its_secrets() {
         ("http://a token=secret", "http://a token=***"),
         ("http://u:secret==@a:99999", "http://***@a:99999"),
         ("http://u:se/cret@a", "http://***@a"),
+        ("http://b,unix:a", "unix:a"),
         ("ftp://u:secret@a", "***@a"),
         ("unix:a,http://u:secret@b", "unix:a"),
     ] {
@@ -50,6 +52,12 @@ fn an_invalid_address_is_shown_without_its_secrets() {
         "http://[a]",
         "http://a/\n",
         "http://a/<",
+        "http://a/x y",
+        "http://a/\u{1}",
+        "http://[::1",
+        "http://[::1]7",
+        "http://[::1%]",
+        &format!("http://{}", "a".repeat(64)),
     ] {
         assert_eq!(ServerAddress::parse_list(text).unwrap_err().name, text);
     }

@@ -55,7 +55,7 @@ impl Server {
 
     fn ask(self, binding: &mut Binding) -> &'static str {
         let mut result = "silent";
-        loop {
+        for _ in 0..2 {
             let sent = binding.expectation().map(|sent| sent.to_string().parse().unwrap());
             match binding.hear(sent.as_ref(), self.reply(sent.as_ref())) {
                 Heard::Answer(_) => return result,
@@ -67,6 +67,7 @@ impl Server {
                 }
             }
         }
+        panic!("one move does not reach the server");
     }
 }
 

@@ -1,6 +1,5 @@
 //! Where and when a client sends a request, and what it reports in the end.
 
-mod addresses;
 mod bus;
 mod failures;
 mod outages;

@@ -82,3 +82,12 @@ fn a_request_that_only_ends_a_turn_gets_one_attempt_of_one_second() {
         assert_eq!(handle.stall(&mut handle.call(other)), (0, Ending::Overdue, 5_000));
     }
 }
+
+#[test]
+fn a_silent_attempt_is_an_outage_before_it_ends() {
+    let mut handle = Handle::new(&[READY]);
+    let mut call = handle.begin(read());
+    handle.check(&mut call, SENT);
+    let patience = Patience { timeout_ms: handle.ms, waited_ms: handle.ms };
+    assert!(handle.contact.check_patience(patience, handle.now()).is_err());
+}

@@ -159,3 +159,16 @@ fn a_call_continues_at_once_at_a_restarted_server() {
     assert!(matches!(handle.next(&mut call), Next::Send { address: 0, .. }));
     assert!(handle.warnings()[0].starts_with("node0: the store 0000000000000001 has restarted"));
 }
+
+#[test]
+fn a_lasting_refusal_is_followed_by_a_pause_from_the_16th_try_on() {
+    let mut handle = Handle::new(&[READY]);
+    let mut call = handle.call(resuming("5@0000000000000001"));
+    handle.fail(&mut call, StalePosition).unwrap();
+    handle.fail(&mut call, Temporary).unwrap();
+    for _ in 3..=16 {
+        handle.fail(&mut call, StalePosition).unwrap();
+    }
+    assert_eq!(handle.ms, 10);
+    assert_eq!(handle.next(&mut call), Next::Pause(20));
+}

@@ -198,3 +198,11 @@ fn a_refusal_moves_the_handle_only_if_another_address_accepts_the_request() {
         assert_eq!(handle.preferred(), preferred);
     }
 }
+
+#[test]
+fn a_probe_that_passes_just_as_an_attempt_begins_gives_it_the_full_time() {
+    let mut handle = Handle { timeout_ms: 600, ..Handle::new(&[READY; 2]) };
+    handle.fail_once();
+    time_to_return(&mut handle).unwrap();
+    assert_eq!(handle.stall(&mut handle.call(read())), (0, Ending::Overdue, 400));
+}
