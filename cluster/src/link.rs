@@ -40,6 +40,8 @@ pub(crate) struct Link<L, N> {
     reported: Option<Instant>,
     /// The activity at the last report.
     activity: Activity,
+    /// The first record of the last append without an answer.
+    unconfirmed: Option<Bytes>,
     monitor: Monitor,
     messages: Source<Bytes>,
     states: Source<Result<LogState, LogUnavailable>>,
@@ -95,6 +97,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
             started: Instant::now(),
             reported: None,
             activity: Activity::default(),
+            unconfirmed: None,
             monitor: Monitor::default(),
             messages,
             states,
@@ -270,6 +273,9 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                 (after, records, outcome) = wait_for(self.append.as_mut()) => {
                     self.append = None;
                     self.monitor.handle_appended(self.now(), &outcome);
+                    if matches!(outcome, Err(AppendFailure::Unknown(_))) {
+                        self.unconfirmed = records.first().cloned();
+                    }
                     return LinkEvent::Appended(after, records, outcome);
                 }
                 (position, record) = wait_for(self.reread.as_mut()) => {
@@ -282,6 +288,9 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                 record = wait_for(self.records.as_mut().map(Source::next)), if takes_records => {
                     self.monitor.handle_read(record.as_ref().err());
                     let Ok((position, record)) = record else { return LinkEvent::Unavailable };
+                    if self.unconfirmed.take_if(|own| *own == record).is_some() {
+                        self.monitor.handle_late_record();
+                    }
                     return LinkEvent::Record(position, record);
                 }
                 state = self.states.next() => return self.take_state(state),

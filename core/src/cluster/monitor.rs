@@ -39,7 +39,7 @@ pub struct Monitor {
     /// Whether the log has refused the last append because it has another record.
     was_overtaken: bool,
     /// The last record that the node had read at the previous assessment.
-    position: Option<Seq>,
+    position: Seq,
     empty_since: Option<Monotonic>,
     answering_since: Option<Monotonic>,
     others: BTreeMap<Box<str>, (Status, Monotonic)>,
@@ -174,6 +174,11 @@ impl Monitor {
         }
     }
 
+    /// Notes that the node has read a record whose append had failed. The log is then only slow.
+    pub fn handle_late_record(&mut self) {
+        self.failing = None;
+    }
+
     /// Takes the report of another node.
     pub fn handle_status(&mut self, now: Monotonic, status: &Status) {
         if !self.others.contains_key(&status.node) {
@@ -270,12 +275,8 @@ impl Monitor {
         let records_late =
             self.recording.is_late(now, recorded_end, longest, patience_ms) || self.pace.is_stalled();
 
-        let has_read_on = self.position.is_some_and(|before| before < own.position);
-        self.position = Some(own.position);
-        if has_read_on {
-            // A slow log stores records although their appends time out.
-            self.failing.take_if(|(due, ..)| now < *due);
-        }
+        let has_read_on = self.position < own.position;
+        self.position = own.position;
         if has_read_on && self.was_overtaken {
             self.answered = now;
             self.failing = None;

@@ -90,13 +90,18 @@ fn a_slow_disk_is_trouble_only_if_it_stalls_or_another_node_is_faster() {
 }
 
 #[test]
-fn appends_may_time_out_while_the_log_stores_their_records() {
-    let trouble = first_trouble(|monitor, ms| {
-        if ms % 3_000 == 2_000 {
-            monitor.handle_appended(Monotonic::from_millis(ms), &Err(AppendFailure::Unknown("late".into())));
-        }
-        let read = ms / 3_000;
-        Progress { read, recorded: read, recorded_elsewhere: read }
-    });
-    assert_eq!(trouble, None);
+fn appends_may_time_out_only_while_the_log_stores_their_records() {
+    for (are_own_records, expected) in [(true, None), (false, Some(5_000))] {
+        let trouble = first_trouble(|monitor, ms| {
+            let timed_out = Err(AppendFailure::Unknown("late".into()));
+            match ms % 3_000 {
+                2_000 => monitor.handle_appended(Monotonic::from_millis(ms), &timed_out),
+                0 if are_own_records => monitor.handle_late_record(),
+                _ => {}
+            }
+            let read = ms / 3_000;
+            Progress { read, recorded: read, recorded_elsewhere: read }
+        });
+        assert_eq!(trouble, expected);
+    }
 }
