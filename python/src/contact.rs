@@ -35,31 +35,53 @@ fn fields_of(address: ServerAddress) -> AddressFields {
     AddressFields(name, scheme, host, port, authority, base, login)
 }
 
+/// The outage of all handles with the same addresses. They share states and threads, so their calls wait for each other.
+#[pyclass(frozen, weakref)]
+pub struct Outage {
+    state: Mutex<remote::Outage>,
+    /// The origin of the clock of these handles.
+    created: Instant,
+}
+
+#[pymethods]
+impl Outage {
+    #[new]
+    fn new() -> Self {
+        Self { state: Mutex::default(), created: Instant::now() }
+    }
+}
+
 /// What the requests of a handle share. Only a holder of the GIL takes the lock, so a fork finds it free.
 #[pyclass(frozen)]
 pub struct Contact {
     state: Mutex<remote::Contact>,
-    created: Instant,
+    outage: Py<Outage>,
 }
 
 impl Contact {
     /// Runs a step under the lock.
     pub fn step<R>(&self, step: impl FnOnce(&mut remote::Contact, Monotonic) -> R) -> R {
-        let now = Monotonic::from_millis(self.created.elapsed().as_millis() as u64);
-        step(&mut locked(&self.state), now)
+        let shared = self.outage.get();
+        let now = Monotonic::from_millis(shared.created.elapsed().as_millis() as u64);
+        let mut contact = locked(&self.state);
+        let mut outage = locked(&shared.state);
+        contact.outage = *outage;
+        let result = step(&mut contact, now);
+        *outage = contact.outage;
+        result
     }
 }
 
 #[pymethods]
 impl Contact {
     #[new]
-    fn new(names: Vec<String>, store_id: Option<&str>) -> Result<Self, Failure> {
+    fn new(names: Vec<String>, store_id: Option<&str>, outage: Py<Outage>) -> Result<Self, Failure> {
         let mut contact = remote::Contact::new(names);
         if let Some(text) = store_id {
             let expected = contact.binding.expect(binding::parse(text)?);
             expected.map_err(|refusal| Kind::Refused.with(refusal.message))?;
         }
-        Ok(Self { state: Mutex::new(contact), created: Instant::now() })
+        Ok(Self { state: Mutex::new(contact), outage })
     }
 
     /// A number that tells the current server or log from all others. `None` before the first answer.
@@ -77,6 +99,12 @@ impl Contact {
     fn check_patience(&self, timeout: f64, waited: f64) -> Result<(), Failure> {
         let checked = self.step(|contact, now| contact.check_patience(patience_of(timeout, waited), now));
         checked.map_err(|failure| Kind::Unavailable.with(failure.message))
+    }
+
+    /// Returns how many of the last `waited` seconds count towards such a timeout.
+    fn lost_of(&self, waited: f64) -> f64 {
+        let lost_ms = self.step(|contact, now| contact.outage.part_of((1000.0 * waited) as u64, now));
+        lost_ms as f64 / 1000.0
     }
 
     fn note_probe(&self, address: usize, status: Option<u16>, identity: &str) {

@@ -165,8 +165,7 @@ fn answer_in(status: u16, body: &[u8]) -> Result<Answer, Refusal> {
     }
     wire::answer::parse(body).map_err(|why| {
         let message = format!("the answer is not that of a store ({why}); check the address");
-        let is_web_page = body.trim_ascii_start().starts_with(b"<");
-        Refusal { cause: Cause::Foreign, message, may_take_effect: !is_web_page }
+        Refusal { cause: Cause::Foreign, message, may_take_effect: true }
     })
 }
 

@@ -35,7 +35,7 @@ mod _native {
     use crate::binding::{check_store_id, lone_warning};
     use crate::calls::Calls;
     #[pymodule_export]
-    use crate::contact::{Contact, parse_addresses};
+    use crate::contact::{Contact, Outage, parse_addresses};
     #[pymodule_export]
     use crate::envelope::{pack, unpack};
     #[pymodule_export]

@@ -217,3 +217,12 @@ def test_an_expired_certificate_gets_its_own_advice(alone, tmp_path, monkeypatch
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "certificate"))
     with Proxy(alone.address, tls) as proxy, pytest.raises(strandline.Refused, match="expired; renew"):
         strandline.open(proxy.address.replace("127.0.0.1", "localhost")).select()
+
+
+@pytest.mark.parametrize("status", [200, 302, 400, 404])
+def test_the_page_of_a_proxy_does_not_deny_the_first_append(alone, status):
+    with Proxy(alone.address) as proxy, strandline.open(proxy.address, timeout=600) as journal:
+        proxy.change = lambda *_: response(status, b"<html>")
+        with pytest.raises(strandline.Unconfirmed, match="address"):
+            journal.append(EVENT, strandline.Condition(strandline.Query()))
+        assert len(proxy.requests) == 1

@@ -77,7 +77,7 @@ impl ServerAddress {
             return None;
         }
         Some(Self {
-            name: format!("{UNIX}{}", hide_parameters(path)),
+            name: format!("{UNIX}{}", hide_after(path, |c| c == '?')),
             endpoint: Endpoint::Unix(path.into()),
             authority: "localhost".into(),
             base: String::new(),
@@ -100,8 +100,8 @@ impl ServerAddress {
         let (credentials, authority) = place.rsplit_once('@').unwrap_or(("", place));
         let (host, port) = split_host(authority)?;
         let port = match port {
-            "" | ":" if has_tls => 443,
-            "" | ":" => 80,
+            "" if has_tls => 443,
+            "" => 80,
             _ => port.strip_prefix(':')?.parse().ok()?,
         };
         Some(Self {
@@ -188,20 +188,25 @@ pub fn percent_decode(text: &[u8]) -> Option<Vec<u8>> {
 /// Hides the credentials and the parameters of an address. It can be invalid, and a password can have any character.
 #[must_use]
 pub fn hide_secrets(address: &str) -> String {
-    let Some((before, place)) = address.rsplit_once('@') else { return hide_parameters(address) };
+    let Some((before, place)) = address.rsplit_once('@') else {
+        return hide_after(address, may_precede_secret);
+    };
     let scheme = scheme_of(address).unwrap_or_default();
     // The `@` may belong to a token. A password in Base64 ends with `=`.
-    if before.trim_end_matches('=').contains(PARAMETER_MARKS) {
+    if before.trim_end_matches('=').contains(may_precede_secret) {
         return format!("{scheme}***");
     }
-    format!("{scheme}***@{}", hide_parameters(place))
+    format!("{scheme}***@{}", hide_after(place, may_precede_secret))
 }
 
 /// A secret can follow each of these, also if several settings were pasted together.
-const PARAMETER_MARKS: [char; 5] = ['?', '#', ';', '=', '{'];
+fn may_precede_secret(c: char) -> bool {
+    c.is_ascii_whitespace() || "?#;={".contains(c)
+}
 
-fn hide_parameters(text: &str) -> String {
-    match text.find(PARAMETER_MARKS) {
+/// Hides the text after its first mark, which must be ASCII.
+fn hide_after(text: &str, is_mark: fn(char) -> bool) -> String {
+    match text.find(is_mark) {
         Some(mark) => format!("{}***", &text[..=mark]),
         None => text.into(),
     }

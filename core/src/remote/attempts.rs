@@ -16,6 +16,8 @@ const BALANCER_TRIES: usize = 16;
 const SILENT_ROUNDS: usize = 8;
 /// A client that is this much later than it was told has been suspended. That time does not count against a server.
 const SUSPENSION_MS: u64 = 1_000;
+/// A client that is late more often is merely busy, and its timeout must still end.
+const SUSPENSIONS_MAX: usize = 1;
 
 /// What a client does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +85,7 @@ pub struct Attempts {
     start: Monotonic,
     /// The latest time at which a running client calls again.
     due: Monotonic,
+    suspensions: usize,
     address: usize,
     /// The attempt in progress.
     silence: Option<Silence>,
@@ -103,12 +106,12 @@ impl Attempts {
     #[must_use]
     pub fn new(routing: &Routing, address: usize, limits: Limits, purpose: Purpose, now: Monotonic) -> Self {
         assert!(address < routing.count(), "a request begins at an address of its client");
-        let start_ms = now.as_millis().saturating_sub(purpose.spent_ms);
         Self {
             limits,
             purpose,
-            start: Monotonic::from_millis(start_ms).after(purpose.wait_ms),
+            start: now.after(purpose.wait_ms),
             due: now,
+            suspensions: 0,
             address,
             silence: None,
             resume_at: now,
@@ -169,8 +172,7 @@ impl Attempts {
     /// Returns whether the current attempt continues.
     pub fn check(&mut self, routing: &mut Routing, traffic: Traffic, now: Monotonic) -> Check {
         self.wake(now);
-        self.note_outage(routing, now);
-        let has_timed_out = self.left_ms(now) == 0;
+        let has_timed_out = self.has_timed_out(now);
         let silence = self.silence.as_mut().expect("a client checks only an attempt that it has begun");
         silence.note_traffic(traffic, now);
 
@@ -222,11 +224,6 @@ impl Attempts {
 
         let tries = self.tries_for(cause, peer, routing);
         self.is_over = self.is_final(cause, tries);
-        if self.is_over {
-            routing.note_final_refusal();
-        } else {
-            self.note_outage(routing, now);
-        }
         self.reroute(routing, cause, &silence, now);
 
         // Waiting cannot change these refusals, so the other nodes are asked at once.
@@ -257,6 +254,11 @@ impl Attempts {
         self.is_over |= (has_tried_all || is_paused) && !self.is_uncertain();
     }
 
+    /// Lets the timeout of a follower begin at this time at the latest.
+    pub(super) fn end_wait(&mut self, end: Monotonic) {
+        self.start = self.start.min(end);
+    }
+
     pub(super) fn ending(&self) -> Option<Ending> {
         self.silence.as_ref()?.ending
     }
@@ -266,24 +268,24 @@ impl Attempts {
         self.tried.iter().any(|tried| tried.has_refused)
     }
 
+    pub(super) const fn has_timed_out(&self, now: Monotonic) -> bool {
+        self.left_ms(now) == 0
+    }
+
     const fn left_ms(&self, now: Monotonic) -> u64 {
-        self.start.after(self.limits.timeout_ms).since(now)
+        let timeout_ms = self.limits.timeout_ms.saturating_sub(self.purpose.spent_ms);
+        self.start.after(timeout_ms).since(now)
     }
 
     fn wake(&mut self, now: Monotonic) {
         let late_ms = now.since(self.due);
         self.due = now;
-        if late_ms >= SUSPENSION_MS {
+        if late_ms >= SUSPENSION_MS && self.suspensions < SUSPENSIONS_MAX {
+            self.suspensions += 1;
             self.start = self.start.after(late_ms);
             if let Some(silence) = &mut self.silence {
                 silence.skip(late_ms);
             }
-        }
-    }
-
-    fn note_outage(&self, routing: &mut Routing, now: Monotonic) {
-        if now >= self.start {
-            routing.note_unanswered(self.start);
         }
     }
 
@@ -345,7 +347,9 @@ impl Attempts {
 
     /// Tells the handle about a failure, and chooses the address of the next attempt.
     fn reroute(&mut self, routing: &mut Routing, cause: Cause, silence: &Silence, now: Monotonic) {
-        routing.reconnect(self.address, silence.began, now);
+        if !self.is_over {
+            routing.reconnect(self.address, silence.began, now);
+        }
         if self.limits.choice == Choice::Same {
             return;
         }
@@ -360,9 +364,10 @@ impl Attempts {
             return;
         }
         let lost_ms = if silence.ending == Some(Ending::Unready) { 0 } else { silence.late_ms(now) };
-        let was_impatient = silence.ending == Some(Ending::Deadline) || (is_mute && lost_ms < ANSWER_MS);
-        if cause == Cause::Temporary && !was_impatient {
-            let do_probes_mislead = is_mute || routing.is_on_trial(self.address);
+        if cause == Cause::Temporary && silence.ending != Some(Ending::Deadline) {
+            // A short timeout can end an attempt at a healthy node, to which the handle must return soon.
+            let is_stuck = is_mute && lost_ms >= ANSWER_MS;
+            let do_probes_mislead = is_stuck || routing.is_on_trial(self.address);
             routing.leave(self.address, if do_probes_mislead { lost_ms } else { 0 }, now);
         }
         self.address = self.next_address(routing, silence.began, now);

@@ -8,13 +8,18 @@ use core::time::Duration;
 use super::cursor::is_cursor;
 use super::{
     After, Answer, AskedPause, Attempts, Binding, Cause, Check, Ending, Expectation, Failure, Heard, Limits,
-    Peer, Probed, Purpose, Read, Reply, Request, Routing, StoreHost, StoreId, StoreIdentity, Traffic,
+    Outage, Peer, Probed, Purpose, Read, Reply, Request, Routing, StoreHost, StoreId, StoreIdentity, Traffic,
     Verdict,
 };
 use crate::{Monotonic, Seq};
 
 /// The longest pause without a look at whether the handle is closed.
 const PAUSE_MS_MAX: u64 = 500;
+/// A failure cuts the wait of a follower to this length. Its timeout then begins, and its next attempt succeeds even if
+/// a proxy ends all long requests. Without any wait, such a proxy could cause a busy loop.
+const FAILED_WAIT_MS: u64 = 500;
+/// A call that has lost all but this much of its timeout behind others makes no attempt of its own.
+const USEFUL_MS_MIN: u64 = 50;
 
 /// What the requests of one handle share.
 #[derive(Debug)]
@@ -23,6 +28,8 @@ pub struct Contact {
     pub binding: Binding,
     /// The state of the addresses, and the chores.
     pub routing: Routing,
+    /// The time for which no request has got an answer.
+    pub outage: Outage,
     /// Whether requests should end soon.
     pub is_closed: bool,
     /// The addresses for messages.
@@ -65,7 +72,7 @@ pub enum Next {
         address: usize,
         /// The header of the attempt.
         expectation: Option<Expectation>,
-        /// The rest of the request's wait. Waiting anew would never end behind a proxy with a shorter timeout.
+        /// The rest of the request's wait.
         wait_ms: u64,
         /// The time until the first [check](Exchange::check).
         nap_ms: u64,
@@ -82,7 +89,7 @@ impl Contact {
     pub fn new(names: Vec<String>) -> Self {
         let binding = Binding::new(names.len());
         let routing = Routing::new(names.len());
-        Self { binding, routing, is_closed: false, names, is_failing: false }
+        Self { binding, routing, outage: Outage::default(), is_closed: false, names, is_failing: false }
     }
 
     /// Whether the last attempt of any caller has reached no working server.
@@ -120,7 +127,9 @@ impl Contact {
     }
 
     fn spent_ms(&self, patience: Patience, now: Monotonic) -> u64 {
-        patience.waited_ms.min(self.routing.outage_ms(now))
+        let lost_ms = self.outage.part_of(patience.waited_ms, now);
+        let is_used_up = lost_ms > 0 && patience.timeout_ms.saturating_sub(lost_ms) < USEFUL_MS_MIN;
+        if is_used_up { patience.timeout_ms } else { lost_ms }
     }
 
     fn nothing_sent(&self) -> Failure {
@@ -135,6 +144,9 @@ pub struct Exchange {
     attempts: Attempts,
     began: Monotonic,
     purpose: Purpose,
+    timeout_ms: u64,
+    /// The bytes of the response at the last check.
+    received: u64,
     /// The expectation of the current attempt.
     sent: Option<Expectation>,
     reported: Option<Failure>,
@@ -154,7 +166,15 @@ impl Exchange {
         };
         let address = contact.routing.preferred(now);
         let attempts = Attempts::new(&contact.routing, address, limits, purpose, now);
-        Self { attempts, began: now, purpose, sent: None, reported: None }
+        Self {
+            attempts,
+            began: now,
+            purpose,
+            timeout_ms: patience.timeout_ms,
+            received: 0,
+            sent: None,
+            reported: None,
+        }
     }
 
     /// Returns the next step.
@@ -164,7 +184,10 @@ impl Exchange {
         }
         let may_be_stored = match self.attempts.verdict(&contact.routing, now) {
             Verdict::Send => return self.begin_attempt(contact, now),
-            Verdict::Pause(ms) => return Next::Pause(ms.min(PAUSE_MS_MAX)),
+            Verdict::Pause(ms) => {
+                contact.outage.note_waiting(self.due(), now);
+                return Next::Pause(ms.min(PAUSE_MS_MAX));
+            }
             Verdict::Fail => false,
             Verdict::Unconfirmed => true,
         };
@@ -172,18 +195,30 @@ impl Exchange {
 
         let mut failure = self.reported.take().unwrap_or_else(|| contact.nothing_sent());
         if is_outage(&failure, contact) {
-            failure = gave_up(now.since(self.began).saturating_add(self.purpose.spent_ms), &failure);
+            contact.outage.note_waiting(self.due(), now);
+            failure = gave_up(now.since(self.due()).saturating_add(self.purpose.spent_ms), &failure);
+        } else if !self.attempts.has_timed_out(now) {
+            contact.outage.note_answer(now);
         }
         Next::End(Unanswered { failure, may_be_stored })
     }
 
     /// Returns whether the current attempt continues.
     pub fn check(&mut self, contact: &mut Contact, traffic: Traffic, now: Monotonic) -> Check {
+        let is_arriving = (1..traffic.received).contains(&self.received);
+        self.received = traffic.received;
+        if is_arriving {
+            contact.outage.note_answer(now);
+        } else {
+            contact.outage.note_waiting(self.due(), now);
+        }
         self.attempts.check(&mut contact.routing, traffic, now)
     }
 
     /// Takes the pause that the current attempt was asked for, before its reply.
     pub fn note_pause(&self, contact: &mut Contact, asked: AskedPause, now: Monotonic) {
+        // The page of a proxy often asks for much longer than its server is away.
+        let asked = asked.at_most(self.timeout_ms / 2);
         contact.routing.note_pause(self.attempts.address(), asked, now);
     }
 
@@ -208,6 +243,7 @@ impl Exchange {
                     contact.routing.note_cluster();
                 }
                 contact.is_failing = false;
+                contact.outage.note_answer(now);
                 self.attempts.note_answer(&mut contact.routing, now);
                 return Some(answer);
             }
@@ -222,6 +258,7 @@ impl Exchange {
                 let has_moved = self.attempts.ending() == Some(Ending::HandleMoved);
                 self.attempts.note(&mut contact.routing, &failure, peer, now, random());
                 if !has_moved {
+                    self.cut_wait(now);
                     self.report(contact, failure);
                 }
             }
@@ -229,7 +266,21 @@ impl Exchange {
         None
     }
 
+    /// The time from which an answer is expected.
+    const fn due(&self) -> Monotonic {
+        self.began.after(self.purpose.wait_ms)
+    }
+
+    fn cut_wait(&mut self, now: Monotonic) {
+        let wait_ms = now.since(self.began).max(FAILED_WAIT_MS);
+        if wait_ms < self.purpose.wait_ms {
+            self.purpose.wait_ms = wait_ms;
+            self.attempts.end_wait(self.due());
+        }
+    }
+
     fn begin_attempt(&mut self, contact: &mut Contact, now: Monotonic) -> Next {
+        self.received = 0;
         self.sent = contact.binding.expectation();
         // The clock can have ticked within less than a millisecond.
         let passed_ms = now.since(self.began).saturating_sub(1);

@@ -68,9 +68,13 @@ impl Cause {
 impl Failure {
     /// Returns the failure of a response that states no cause.
     pub fn of_status(status: u16, sender: Sender, message: impl Display) -> Self {
-        let cause = Cause::of_status(status);
-        // A proxy can give up after it has passed the request on.
-        let may_take_effect = status >= 500 || (cause == Cause::Temporary && sender == Sender::Proxy);
+        // A proxy can show almost any page after it has passed the request on.
+        let may_be_passed_on = sender == Sender::Proxy && !matches!(status, 401 | 403 | 407 | 413);
+        let cause = match Cause::of_status(status) {
+            Cause::Refused if may_be_passed_on => Cause::Foreign,
+            cause => cause,
+        };
+        let may_take_effect = status >= 500 || may_be_passed_on;
         Self { may_take_effect, ..Self::new(cause, message) }
     }
 

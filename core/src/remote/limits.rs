@@ -68,7 +68,8 @@ impl Limits {
     #[must_use]
     pub fn of_store(timeout_ms: u64) -> Self {
         Self {
-            timeout_ms,
+            // Each call makes an attempt.
+            timeout_ms: timeout_ms.max(1),
             failures_max: usize::MAX,
             asked_ms_max: u64::MAX,
             // Even a short timeout leaves time to replace a dead connection.

@@ -22,6 +22,7 @@ mod kept_turns;
 mod limits;
 mod look_up;
 mod message;
+mod outage;
 mod routing;
 mod serving;
 mod silence;
@@ -43,6 +44,7 @@ pub use look_up::{Found, Place, Source, Stop, look_up};
 pub use message::{
     After, Answer, Append, EventPositions, InvalidRequest, Page, Read, Request, check_own_tags,
 };
+pub use outage::Outage;
 pub use routing::{AskedPause, Chore, Probed, Routing};
 pub use serving::{Serving, Step, Wake};
 pub use silence::{Check, Ending, Traffic};

@@ -6,6 +6,7 @@
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use core::time::Duration;
 
 use super::Cause;
@@ -29,8 +30,6 @@ pub struct Routing {
     chores: Vec<Chore>,
     has_worked: bool,
     is_cluster: bool,
-    /// The start of the oldest request that has been seen to wait in vain since the last answer.
-    unanswered_since: Option<Monotonic>,
 }
 
 /// The latest events at one address.
@@ -107,6 +106,10 @@ impl AskedPause {
         let is_from_server = content_type == "application/problem+json";
         (Cause::of_status(status) == Cause::Temporary).then_some(Self { ms, is_from_server })
     }
+
+    pub(super) fn at_most(self, ms: u64) -> Self {
+        Self { ms: self.ms.min(ms), ..self }
+    }
 }
 
 impl Routing {
@@ -119,14 +122,17 @@ impl Routing {
             chores: Vec::new(),
             has_worked: false,
             is_cluster: false,
-            unanswered_since: None,
         }
     }
 
-    /// Returns the address at which a request begins. If all have failed, it is the one that has failed first.
+    /// Returns the address at which a request begins. If all have failed, it is the one that has answered last.
     #[must_use]
     pub fn preferred(&self, now: Monotonic) -> usize {
-        let rank = |address: &usize| (self.pause_ms(*address, now), self.failed_at(*address));
+        let rank = |&address: &usize| {
+            let record = &self.addresses[address];
+            let failure = record.failed_at.map(|failed_at| (Reverse(record.answered_at), failed_at));
+            (self.pause_ms(address, now), failure)
+        };
         (0..self.count()).min_by_key(rank).expect("a client has an address")
     }
 
@@ -157,7 +163,7 @@ impl Routing {
     pub fn note_pause(&mut self, address: usize, asked: AskedPause, now: Monotonic) {
         let AskedPause { ms, is_from_server } = asked;
         // During an election, all nodes refuse. Their usual pause would only delay the failover.
-        if self.has_other_nodes() && is_from_server && ms == USUAL_PAUSE_MS {
+        if self.has_other_nodes() && is_from_server && ms <= USUAL_PAUSE_MS {
             return;
         }
         if ms > self.pause_ms(address, now).saturating_add(USUAL_PAUSE_MS) {
@@ -206,7 +212,6 @@ impl Routing {
     /// Notes the success of an attempt.
     pub(super) fn note_answer(&mut self, address: usize, began: Monotonic, now: Monotonic) {
         self.has_worked = true;
-        self.unanswered_since = None;
         let record = &mut self.addresses[address];
         record.answered_at = Some(now);
         // A late answer says nothing about a later failure.
@@ -275,11 +280,6 @@ impl Routing {
         }
     }
 
-    /// Notes that a request has been without an answer since this time.
-    pub(super) fn note_unanswered(&mut self, since: Monotonic) {
-        self.unanswered_since = Some(self.unanswered_since.map_or(since, |known| known.min(since)));
-    }
-
     /// Lets new requests pass over the addresses before `chosen` that still owe the answer to a probe.
     pub(super) fn pass_over_silent(&mut self, chosen: usize, now: Monotonic) {
         for record in &mut self.addresses[..chosen] {
@@ -287,15 +287,5 @@ impl Routing {
                 record.failed_at.get_or_insert(now);
             }
         }
-    }
-
-    /// Notes a refusal that has ended its request. That is no outage.
-    pub(super) const fn note_final_refusal(&mut self) {
-        self.unanswered_since = None;
-    }
-
-    /// Returns the length of the current outage.
-    pub(super) fn outage_ms(&self, now: Monotonic) -> u64 {
-        self.unanswered_since.map_or(0, |since| now.since(since))
     }
 }

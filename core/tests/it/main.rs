@@ -19,7 +19,6 @@ mod disk;
 mod drafts;
 mod events;
 mod evidence;
-mod exchange;
 mod failure;
 mod feeds;
 mod frames;

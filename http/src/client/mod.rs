@@ -194,7 +194,8 @@ impl Client {
         sequence: u64,
     ) -> Result<(), ClientError> {
         let attempt = |_| self.acknowledge_at_holder(subscription, connection, sequence);
-        let route = Route::only(self, self.nodes.preferred());
+        let holder = self.nodes.holder_of(subscription, connection);
+        let route = Route::only(self, holder.unwrap_or(self.nodes.preferred()));
         route.run(Repeats::AfterAnswer, attempt).await.map_err(|failed| failed.last)
     }
 

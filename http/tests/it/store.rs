@@ -266,6 +266,7 @@ fn invalid_requests_are_refused_with_their_place() {
             .send("POST", "/v1/store", &["Content-Type: text/plain"], b"{}")
             .await
             .refuses(415, "application/json");
+        server.send("POST", "/v1/store", &[JSON, "Content-Encoding: gzip"], b"{}").await.refuses(415, "gzip");
         server.get("/v1/store").await.refuses(405, "GET");
         assert_eq!(server.bus.events().durable_end(), Seq::new(1));
         assert_eq!(metric(&server, "strandline_requests_refused_total{status=\"400\"}").await, "20");
@@ -303,5 +304,17 @@ fn the_route_has_the_guard_and_the_memory_limit_of_the_server() {
         refused.refuses(429, "too many large requests");
         assert_eq!(send(&headers, &booked).await.json()["stored"], 1);
         assert_eq!(waiting.into_iter().next().unwrap().await.status, 200);
+    });
+}
+
+#[test]
+fn text_returns_as_text_unless_control_characters_would_double_it() {
+    with_stopped_clock(async {
+        let event = |text: &str| json!({"type": "t", "source": "/s", "text": text.repeat(99)});
+        let append = json!({"id": id(1), "events": [event("\""), event("\0")]});
+        let stored =
+            answer(&keeping_all().await, &json!({"reads": [{"query": [{}]}], "append": append})).await;
+        assert_eq!(stored["reads"][0]["events"][0]["text"], "\"".repeat(99));
+        assert_eq!(stored["reads"][0]["events"][1]["base64"], "AAAA".repeat(33));
     });
 }

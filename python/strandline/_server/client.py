@@ -6,17 +6,19 @@ import functools
 import logging
 import os
 import time
+import weakref
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from .._connection import check_cancellation
-from .._errors import Broken, Closed, Error, Unavailable, Unconfirmed, unconfirmed
-from .._native import PROBE_MS, Contact, Exchange
+from .._errors import Broken, Closed, Unavailable, unconfirmed
+from .._native import PROBE_MS, Contact, Exchange, Outage
 from .._store import Draft, Item, Page
 from .addresses import Address
 from .connecting import SLICE, start_thread
-from .outage import Outage
 from .pool import Pool
+
+_outages: weakref.WeakValueDictionary[object, Outage] = weakref.WeakValueDictionary()
 
 
 class Read(NamedTuple):
@@ -70,10 +72,8 @@ class Client:
     def __init__(self, addresses: Sequence[Address], timeout: float, store_id: str | None) -> None:
         self.name = ",".join(address.name for address in addresses)
         self.is_closed = False
-        self.outage = Outage.shared((addresses, store_id))
-        # The number of failed attempts of requests with `wait_ms`.
-        self.failed_waits = 0
-        self.contact = Contact([address.name for address in addresses], store_id)
+        outage = _outages.setdefault((addresses, store_id), Outage())
+        self.contact = Contact([address.name for address in addresses], store_id, outage)
         self._timeout = timeout
         self._pools = [Pool(address) for address in addresses]
 
@@ -85,12 +85,11 @@ class Client:
 
     def check_patience(self, waited: float) -> None:
         """Raises `Unavailable` if an outage has used up the timeout of a call that has waited behind others."""
-        if self.patience(waited) < SLICE:
-            raise self.timed_out()
+        self.contact.check_patience(self._timeout, waited)
 
     def patience(self, waited: float) -> float:
         """Returns the rest of the timeout of such a call."""
-        return self._timeout - self.outage.part_of(waited)
+        return self._timeout - self.contact.lost_of(waited)
 
     def timed_out(self) -> Unavailable:
         """Returns the error of such a call."""
@@ -101,30 +100,15 @@ class Client:
         if self.is_closed:
             raise Closed(f"{self.name}: the journal is closed; open it again")
 
-    def send(
-        self,
-        request: Request,
-        timeout: float | None = None,
-        check: Callable[[], object] = check_cancellation,
-        waited: float = 0.0,
-    ) -> Answer:
+    def send(self, request: Request, check: Callable[[], object] = check_cancellation, waited: float = 0.0) -> Answer:
         """Repeats a request until a server has answered, or until another attempt is useless.
 
         During each wait, `check` can end the request with an exception.
         """
         self.check_open()
-        timeout = timeout or self._timeout
-        lost = self.outage.part_of(waited)
-        if lost > SLICE:
-            self.check_patience(waited)
-            if not self._has_seen_outage(lost - SLICE):
-                # The core takes off only an outage of this handle.
-                timeout -= lost
-                lost = 0
-        exchange = Exchange(request, new_id(), self.contact, timeout, lost)
-
+        exchange = Exchange(request, new_id(), self.contact, self._timeout, waited)
         try:
-            fields = self._repeat(exchange, request.wait_ms, check)
+            fields = self._repeat(exchange, check)
         except Closed as error:
             if request.events:
                 raise unconfirmed(error) from None
@@ -132,35 +116,13 @@ class Client:
         except Unavailable:
             self.check_open()
             raise
-        except (Error, ValueError) as error:
-            if not isinstance(error, Unconfirmed):
-                self.outage.note_answer()
-            raise
-        self.outage.note_answer()
 
         page_fields, *other_fields = fields
         pages = [Page(*page) for page in page_fields]
         return Answer(pages, *other_fields)
 
-    def _has_seen_outage(self, seconds: float) -> bool:
-        try:
-            self.contact.check_patience(seconds, seconds)
-        except Unavailable:
-            return True
-        return False
-
-    def _repeat(self, exchange: Exchange, wait_ms: int, check: Callable[[], object]) -> Any:
-        due = time.monotonic() + wait_ms / 1000
-        received_before = 0
-
+    def _repeat(self, exchange: Exchange, check: Callable[[], object]) -> Any:
         def watch(sent: int, received: int) -> bool:
-            nonlocal received_before
-            is_arriving = 0 < received_before < received
-            received_before = received
-            if is_arriving:
-                self.outage.note_answer()
-            else:
-                self.outage.note_waiting(due)
             check()
             continues = exchange.continues(sent, received)
             self._do_chores()
@@ -174,7 +136,6 @@ class Client:
             if not isinstance(step, tuple):
                 check()
                 time.sleep(min(step, SLICE))
-                self.outage.note_waiting(due)
                 continue
 
             address, rest = step
@@ -189,9 +150,6 @@ class Client:
                     return fields
             finally:
                 pool.put_back(connection)
-            received_before = 0
-            if wait_ms:
-                self.failed_waits += 1
 
     def _do_chores(self) -> None:
         for kind, address, warning in self.contact.take_chores():

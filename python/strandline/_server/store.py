@@ -25,8 +25,6 @@ from .watch import Watch
 
 # How often an append gets a new cursor because a trim or a restore has invalidated the last one.
 RENEWALS_MAX = 3
-# The seconds for the request that ends a turn. The turn has expired by then anyway.
-END_TURN_TIMEOUT = 1
 
 T = TypeVar("T")
 
@@ -78,7 +76,7 @@ class ServerStore(Store):
     def has_lost_time(self, since: float) -> bool:
         """Whether a call has spent a noticeable part of its timeout behind others."""
         waited = time.monotonic() - since
-        return waited > SLICE and self.client.outage.part_of(waited) > SLICE
+        return waited > SLICE and self.client.contact.lost_of(waited) > SLICE
 
     def send(self, request: Request, since: float | None = None) -> Answer:
         since = since or step_began()
@@ -201,8 +199,7 @@ class ServerTurn(Turn[ServerStore]):
         if number := self.hand_over():
             with contextlib.suppress(Error):
                 # A call that has timed out does not wait for this request too.
-                store.client.check_patience(time.monotonic() - self._since)
-                store.client.send(Request(turn=number, is_fresh=False), END_TURN_TIMEOUT)
+                store.client.send(Request(turn=number, is_fresh=False), waited=time.monotonic() - self._since)
 
 
 def unmatched(condition: Scope) -> Read:

@@ -19,8 +19,6 @@ from .._notices import SLICE, Notices, Tickets
 from .._store import Item
 from .client import Client, Read, Request
 
-# The seconds before a failed wait is replaced, so that a proxy which refuses every wait causes no busy loop.
-FAILED_WAIT_MIN = 0.5
 # With more values in all queries, the thread follows every event, and compares them itself.
 VALUES_MAX = 1000
 
@@ -28,7 +26,7 @@ _EVERYTHING: Item = ((), (), (), None)
 
 
 class _Outdated(Exception):
-    """The current request has failed or lacks the query of a follower, or no follower waits any more."""
+    """The current request lacks the query of a follower, or no follower waits any more."""
 
 
 class Watch(Notices):
@@ -67,20 +65,15 @@ class Watch(Notices):
         return cursor
 
     def _continue(self, queries: _Queries, cursor: str, may_wait: bool, since: float) -> str:
-        asked_at = time.monotonic()
-        failed_waits = self._client.failed_waits
-
         def check() -> None:
             self._check_need()
             queries.update()
-            # The timeout begins only after the wait. So after a failure, a request without a wait must take over.
-            has_failed = self._client.failed_waits > failed_waits and time.monotonic() > asked_at + FAILED_WAIT_MIN
-            if may_wait and (queries.unasked or has_failed):
+            if may_wait and queries.unasked:
                 raise _Outdated
 
         request = Request([Read(queries.ask(), cursor)], wait_ms=FOLLOW_WAIT_MS if may_wait else 0)
         # A request that replaces an outdated one does not begin the timeout again.
-        answer = self._client.send(request, check=check, waited=asked_at - since)
+        answer = self._client.send(request, check=check, waited=time.monotonic() - since)
         (page,) = answer.pages
         queries.update()
         if page.has_more:

@@ -1,4 +1,4 @@
-//! The attempts of a store's client, against scripted addresses and a clock that the test advances.
+//! Whole calls of a store's client, against addresses that follow a script.
 
 use std::time::Duration;
 

@@ -8,9 +8,9 @@ use crate::store::lost;
 #[test]
 fn a_status_gives_the_cause_and_whether_the_request_may_take_effect() {
     for (status, cause, from_server, from_proxy) in [
-        (302, Cause::Foreign, false, false),
+        (302, Cause::Foreign, false, true),
         (401, Cause::Refused, false, false),
-        (404, Cause::Foreign, false, false),
+        (404, Cause::Foreign, false, true),
         (413, Cause::TooLong, false, false),
         (429, Cause::Temporary, false, true),
         (500, Cause::Temporary, true, true),
@@ -22,6 +22,8 @@ fn a_status_gives_the_cause_and_whether_the_request_may_take_effect() {
             assert_eq!(Failure::of_status(status, sender, "why").at(&"here"), expected, "{status}");
         }
     }
+    assert_eq!(Failure::of_status(400, Sender::Proxy, ""), Failure::of_status(404, Sender::Proxy, ""));
+    assert_eq!(Failure::of_status(400, Sender::Server, ""), Failure::new(Cause::Refused, ""));
 }
 
 #[test]

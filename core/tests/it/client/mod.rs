@@ -1,6 +1,7 @@
 //! Where and when a client sends a request, and what it reports in the end.
 
 mod bus;
+mod calls;
 mod failures;
 mod outages;
 mod refusals;

@@ -1,8 +1,8 @@
 //! How calls end while no server answers.
 
-use strandline_core::remote::{CallId, Cause, Ending, Failure, Patience, Request};
+use strandline_core::remote::{CallId, Cause, Ending, Failure, Patience, Request, Traffic};
 
-use super::{Handle, READY, SENT, follow, read};
+use super::{Handle, READY, SENT, follow, proxy_pause, read};
 use crate::messages::appending;
 
 #[test]
@@ -35,11 +35,11 @@ fn a_wait_behind_other_calls_counts_only_during_an_outage() {
     handle.check(&mut follower, SENT);
     handle.ms = 1_000;
     assert!(has_time(&handle), "the wait of a follower is no outage");
-    handle.fail_once();
-    handle.ms = 1_699;
-    assert!(has_time(&handle));
-    handle.ms = 1_700;
-    assert!(!has_time(&handle));
+    let mut silent = handle.begin(read());
+    while has_time(&handle) {
+        handle.check(&mut silent, SENT);
+    }
+    assert_eq!(handle.ms, 1_700);
 
     handle.fail_all(&mut handle.call_after(5_000, read()), &[Cause::Temporary]);
     assert_eq!(handle.ms, 61_000);
@@ -90,4 +90,63 @@ fn a_silent_attempt_is_an_outage_before_it_ends() {
     handle.check(&mut call, SENT);
     let patience = Patience { timeout_ms: handle.ms, waited_ms: handle.ms };
     assert!(handle.contact.check_patience(patience, handle.now()).is_err());
+}
+
+#[test]
+fn an_outage_grows_only_while_a_request_waits_and_no_other_gets_an_answer() {
+    let length_ms = |handle: &Handle| handle.contact.outage.part_of(u64::MAX, handle.now());
+    let mut handle = Handle::new(&[READY]);
+    let mut stuck = handle.begin(read());
+    handle.check(&mut stuck, SENT);
+    handle.succeed();
+    // The client is suspended before the third check, and the answer begins to arrive before the fifth.
+    for (gap_ms, received, outage_ms) in
+        [(950, 0, 1_000), (950, 0, 2_000), (951, 0, 0), (0, 1, 50), (0, 2, 0), (0, 2, 50)]
+    {
+        handle.ms += gap_ms;
+        handle.check(&mut stuck, Traffic { received, ..SENT });
+        assert_eq!(length_ms(&handle), outage_ms);
+    }
+    handle.ms += 9_000;
+    assert_eq!(length_ms(&handle), 50);
+    assert_eq!(handle.contact.outage.part_of(9_020, handle.now()), 20);
+}
+
+#[test]
+fn the_timeout_of_a_follower_begins_with_its_first_failure() {
+    for (failed_at_ms, start_ms) in [(0, 500), (900, 900)] {
+        let mut handle = Handle::new(&[READY]);
+        let mut follower = handle.begin(follow());
+        handle.ms = failed_at_ms;
+        handle.hear(&mut follower, Failure::uncertain("").into());
+        handle.fail_all(&mut follower, &[Cause::Temporary]);
+        assert_eq!(handle.ms, start_ms + handle.timeout_ms);
+    }
+}
+
+#[test]
+fn a_client_that_is_always_late_still_times_out() {
+    let mut handle = Handle::new(&[READY]);
+    let mut call = handle.begin(read());
+    for ending in [None, Some(Ending::Deadline)] {
+        handle.ms += handle.timeout_ms;
+        assert_eq!(handle.check(&mut call, SENT), ending);
+    }
+}
+
+#[test]
+fn a_long_pause_leaves_half_of_the_timeout_for_attempts() {
+    let mut handle = Handle::new(&[READY]);
+    let call = handle.begin(read());
+    let now = handle.now();
+    call.exchange.note_pause(&mut handle.contact, proxy_pause(3_600_000), now);
+    handle.succeed();
+    assert_eq!(handle.ms, 30_000);
+}
+
+#[test]
+fn even_a_timeout_of_zero_allows_one_attempt() {
+    let mut handle = Handle::new(&[READY]);
+    handle.timeout_ms = 0;
+    assert_eq!(handle.succeed(), 0);
 }

@@ -206,3 +206,12 @@ fn a_probe_that_passes_just_as_an_attempt_begins_gives_it_the_full_time() {
     time_to_return(&mut handle).unwrap();
     assert_eq!(handle.stall(&mut handle.call(read())), (0, Ending::Overdue, 400));
 }
+
+#[test]
+fn a_short_failure_of_the_last_working_address_does_not_lead_back_to_a_frozen_one() {
+    let mut handle = Handle::new(&[FROZEN, READY]);
+    handle.fail_once();
+    assert_eq!(handle.succeed(), 1);
+    handle.fail_once();
+    assert_eq!(handle.preferred(), 1);
+}

@@ -134,5 +134,6 @@ fn failure_of(error: &ClientError) -> Failure {
         _ if error.is_temporary() => Cause::Temporary,
         _ => Cause::Refused,
     };
-    Failure { may_take_effect: error.may_take_effect(), ..Failure::new(cause, error) }
+    let may_take_effect = error.may_take_effect() || cause == Cause::Foreign;
+    Failure { may_take_effect, ..Failure::new(cause, error) }
 }

@@ -56,10 +56,11 @@ impl Mock {
         self.requests.lock().unwrap().iter().filter(|request| request.contains(text)).count()
     }
 
-    /// Returns the body of each request.
+    /// Returns the body of each `POST`.
     pub(super) fn bodies(&self) -> Vec<String> {
         let requests = self.requests.lock().unwrap();
-        requests.iter().map(|request| request.split_once("\r\n\r\n").unwrap().1.to_string()).collect()
+        let posts = requests.iter().filter(|request| request.starts_with("POST"));
+        posts.map(|request| request.split_once("\r\n\r\n").unwrap().1.to_string()).collect()
     }
 
     async fn serve(self: Arc<Self>, stream: DuplexStream) -> io::Result<()> {

@@ -75,7 +75,8 @@ impl Following {
 
             let page = answer?.pages.into_iter().next().expect("an answer has a page for each read");
             let has_news = page.cursor.seq() > self.cursor.seq();
-            let has_timed_out = left_ms <= FOLLOW_WAIT_MS && !is_after_close;
+            // A failure ends a wait early. Both sides round their clocks to milliseconds.
+            let has_timed_out = self.remote.link.now().after(2) >= deadline && !is_after_close;
             self.cursor = page.cursor;
             self.is_over = is_after_close && !page.has_more;
             if has_news || has_timed_out {
