@@ -3,6 +3,7 @@ import sys
 import textwrap
 
 import pytest
+from network.proxies import PROXIES
 from proxy import Proxy
 from servers import Nats, Served
 
@@ -11,6 +12,7 @@ import strandline
 
 def pytest_addoption(parser):
     parser.addoption("--cluster", action="store_true", help="use a cluster; needs the feature nats, and NATS_SERVER")
+    parser.addoption("--proxy", choices=PROXIES, help="run the table of network faults through this program")
 
 
 def pytest_configure(config):

@@ -1,0 +1,78 @@
+//! A client of a server that takes its calls from standard input. `python/tests/network/clients.py` runs it, and
+//! describes the lines.
+
+use std::error::Error;
+use std::time::Duration;
+use std::{env, io, thread};
+
+use strandline::{EventStore, Filter, Loaded, OwnedDraft, StoreError};
+use strandline_http::client::Client;
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let arguments: Vec<String> = env::args().skip(1).collect();
+    let [form, addresses, seconds] = arguments.as_slice() else {
+        return Err("pass `threads` or `tasks`, the addresses, and the timeout in seconds".into());
+    };
+    let timeout = Duration::from_secs(seconds.parse()?);
+    let store = strandline_http::connect_with(Client::new(addresses)?, timeout)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build()?;
+
+    for line in io::stdin().lines() {
+        let line = line?;
+        let (name, length) = line.split_once(' ').ok_or("a line needs a name and a length")?;
+        let call = Call { store: store.clone(), name: name.into(), length: length.parse()? };
+        if form == "tasks" {
+            runtime.spawn(async move { call.report(call.run_async().await) });
+        } else {
+            thread::spawn(move || call.report(call.run()));
+        }
+    }
+    Ok(())
+}
+
+struct Call {
+    store: EventStore,
+    name: String,
+    length: usize,
+}
+
+impl Call {
+    fn run(&self) -> Result<(), StoreError> {
+        if self.name != "follow" {
+            return self.store.append(&[self.event()]).map(drop);
+        }
+        let mut feed = self.store.follow(Filter::all());
+        while let Some(batch) = feed.next_batch(None)? {
+            print_events(&batch);
+        }
+        Ok(())
+    }
+
+    async fn run_async(&self) -> Result<(), StoreError> {
+        if self.name != "follow" {
+            return self.store.append_async(&[self.event()]).await.map(drop);
+        }
+        let mut feed = self.store.follow(Filter::all());
+        while let Some(batch) = feed.next_batch_async().await? {
+            print_events(&batch);
+        }
+        Ok(())
+    }
+
+    fn event(&self) -> OwnedDraft {
+        OwnedDraft::new("called", self.name.as_str(), "x".repeat(self.length))
+    }
+
+    fn report(&self, result: Result<(), StoreError>) {
+        match result {
+            Ok(()) => println!("{} Ok", self.name),
+            Err(error) => println!("{} {error:?}", self.name),
+        }
+    }
+}
+
+fn print_events(batch: &Loaded) {
+    for event in batch {
+        println!("event {}", event.source());
+    }
+}
