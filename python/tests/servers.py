@@ -26,38 +26,47 @@ class Processes(contextlib.ExitStack):
 
 
 class Nats(Processes):
-    """Three NATS servers."""
+    """Three NATS servers. Unless they are advertised, a node uses only the addresses that it is given."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, is_advertised=True):
         super().__init__()
         self._folder = folder
+        self._is_advertised = is_advertised
+        self.processes = {}
 
     def __enter__(self):
         clients, monitors, routes = ([self.reserve_port() for _ in range(3)] for _ in range(3))
         self.flags = ["--servers", ",".join(f"nats://{it}" for it in clients), "--monitors", ",".join(monitors)]
         all_routes = ", ".join(f"nats://{it}" for it in routes)
-        processes = []
+        self.clients = clients
+        self.monitors = monitors
+        advertising = "" if self._is_advertised else ", no_advertise: true"
         for n in range(3):
             settings = self._folder / f"{n}.conf"
             settings.write_text(f"""
                 server_name: n{n}, listen: {clients[n]}, http: {monitors[n]}
                 jetstream {{ store_dir: "{self._folder}/{n}", sync_interval: always, max_file_store: 1TB }}
-                cluster {{ name: test, listen: {routes[n]}, routes: [{all_routes}] }}
+                cluster {{ name: test, listen: {routes[n]}, routes: [{all_routes}]{advertising} }}
             """)
-            processes.append(self.run(os.environ["NATS_SERVER"], "-c", settings, stderr=subprocess.DEVNULL))
-        for process, monitor in zip(processes, monitors):
-            while process.poll() is None and not is_healthy(monitor):
+            self.start(n)
+        for process, monitor in zip(self.processes.values(), monitors):
+            while process.poll() is None and fetch(f"http://{monitor}/healthz") is None:
                 time.sleep(0.1)
         return self
 
+    def start(self, n):
+        settings = self._folder / f"{n}.conf"
+        self.processes[n] = self.run(os.environ["NATS_SERVER"], "-c", settings, stderr=subprocess.DEVNULL)
 
-def is_healthy(monitor):
+
+def fetch(url):
+    """Returns the body of a successful response, or else `None`."""
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     try:
-        with direct.open(f"http://{monitor}/healthz"):
-            return True
+        with direct.open(url) as response:
+            return response.read()
     except OSError:
-        return False
+        return None
 
 
 class Served(Processes):
