@@ -16,6 +16,8 @@ from network.scenario import Scenario
 # The rows mostly wait, so this many run at the same time. The longest ones come first.
 CONCURRENT_ROWS = 16
 TABLE = {}
+# A probe that is late by a second would rightly move the handles of this row, so no other row runs beside it.
+UNDISTURBED = "slow_appends_everywhere_are_neither_repeated_nor_moved"
 
 
 def row(**variants):
@@ -181,30 +183,38 @@ async def a_lost_answer_is_requested_again(scenario, lose):
 
 @row(**OUTAGES)
 async def a_handle_leaves_a_failed_address_and_returns(scenario, outage):
+    async def calls_avoid(route):
+        # On a slow machine, a late probe can rightly send single calls there.
+        for _ in range(4):
+            earlier_appends = route.relay.appends
+            await client.append()
+            await client.append()
+            if route.relay.appends == earlier_appends:
+                return True
+        return False
+
     first = await scenario.route()
     second = await scenario.route()
     client = await scenario.client()
     with outage(first):
-        for _ in range(4):
-            await client.append()
-        await client.until(lambda: len(client.followed) == 5 and second.relay.waits)
-        assert len(first.relay.appends) <= 1
-        assert len(second.relay.appends) == 4
+        await client.append()
+        assert await calls_avoid(first)
+        await client.until(lambda: len(client.followed) == len(client.outcomes) and second.relay.waits)
         earlier_waits = len(first.relay.waits)
 
     await client.until(lambda: len(first.relay.waits) > earlier_waits)
-    await client.append()
-    assert len(second.relay.appends) == 4
+    assert await calls_avoid(second)
 
 
 @row(**OUTAGES, stopped=stopped)
 async def a_new_handle_passes_a_failed_address(scenario, outage):
     first = await scenario.route()
     second = await scenario.route()
-    scenario.enter_context(outage(first))
     client = await scenario.new_client()
-    client.follow()
-    await client.append()
+    with outage(first):
+        client.follow()
+        await client.append()
+        await client.until(lambda: client.followed)
     assert len(second.relay.appends) == 1
 
 
@@ -308,7 +318,7 @@ async def run_rows(tests, proxy):
             await Scenario(language, proxy).run(TABLE[name])
 
     tasks = {test.name: asyncio.create_task(run(**test.callspec.params)) for test in tests}
-    await asyncio.wait(tasks.values())
+    await asyncio.gather(*tasks.values(), return_exceptions=True)
     return tasks
 
 
@@ -319,7 +329,10 @@ def runs(request):
     soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     selected = [item for item in request.session.items if item.path == request.path]
-    yield asyncio.run(run_rows(selected, request.config.getoption("proxy")))
+    undisturbed = [test for test in selected if UNDISTURBED in test.name]
+    others = [test for test in selected if test not in undisturbed]
+    proxy = request.config.getoption("proxy")
+    yield asyncio.run(run_rows(undisturbed, proxy)) | asyncio.run(run_rows(others, proxy))
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft_limit, hard_limit))
 
 

@@ -1,6 +1,7 @@
 """Real nginx and haproxy. Each gives a request to the next of its backends."""
 
 import socket
+from asyncio import to_thread
 
 from .clients import until
 
@@ -60,7 +61,7 @@ class RealProxy:
         self._command = PROXIES[name](folder, self.address, backends, timeout)
 
     async def start(self):
-        self._process = self._processes.run(*self._command)
+        self._process = await to_thread(self._processes.run, *self._command)
         await until(self._is_listening)
 
     def stop(self):

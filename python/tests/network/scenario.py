@@ -68,7 +68,7 @@ class Scenario(contextlib.AsyncExitStack):
         if self._proxy:
             proxy = RealProxy(self._proxy, self.server, self._new_folder(), targets, proxy_timeout)
             await proxy.start()
-            self.callback(proxy.stop)
+            self.push_async_callback(to_thread, proxy.stop)
             targets = [proxy.address]
 
         wire = await self.enter_async_context(Wire(port(), targets))

@@ -6,13 +6,14 @@ import ctypes
 import itertools
 import socket
 import struct
+import time
 
 # Linux has these options, but Python does not name them.
 SO_ATTACH_FILTER = 26
 SO_DETACH_FILTER = 27
 # A packet filter with the single instruction `return 0`.
 DROP_ALL = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
-PIECE_BYTES = 16_384
+PIECE_BYTES = 65_536
 
 
 @contextlib.asynccontextmanager
@@ -52,7 +53,7 @@ class Listener:
     async def start(self):
         host, port = self.address.split(":")
         self._socket = socket.create_server((host, int(port)))
-        # With the sizes of loopback, the kernel would take a whole upload at once.
+        # With the sizes of loopback, the kernel would buffer much more of an upload than on a real network.
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1400)
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, PIECE_BYTES)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -120,6 +121,7 @@ class Wire(Listener):
                 upload.cancel()
 
     async def _upload(self, reader, writer, to_target):
+        due = None
         with contextlib.suppress(OSError):
             while piece := await reader.read(PIECE_BYTES):
                 if writer in self.forgotten:
@@ -128,6 +130,8 @@ class Wire(Listener):
                 self.uploaded_bytes += len(piece)
                 to_target.write(piece)
                 if self.upload_bytes_per_second:
-                    await asyncio.sleep(len(piece) / self.upload_bytes_per_second)
+                    # Delays of this process must not add up to a lower rate.
+                    due = (due or time.monotonic()) + len(piece) / self.upload_bytes_per_second
+                    await asyncio.sleep(due - time.monotonic())
         if writer not in self.forgotten:
             to_target.close()
