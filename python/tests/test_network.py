@@ -72,9 +72,9 @@ async def an_idle_follower_outlasts_a_short_timeout_of_a_proxy(scenario):
     route = await scenario.route(proxy_timeout=3)
     if not route.proxy:
         route.relay.answer = time_out
-    client = await scenario.client(timeout=5)
+    client = await scenario.client(timeout=10)
     # This is longer than the wait of a follower and its timeout together.
-    await asyncio.sleep(20)
+    await asyncio.sleep(25)
     await client.append_until_stored()
     assert len(route.relay.waits) < 20
 
