@@ -57,7 +57,7 @@ fn a_handle_does_not_return_to_a_server_that_may_be_a_copy() {
 
 #[test]
 fn a_node_that_passes_probes_but_does_not_answer_is_avoided_for_longer() {
-    for (timeout_ms, attempts, avoided_ms) in [(3_000, 1, 0), (9_000, 1, 30_000), (60_000, 2, 60_000)] {
+    for (timeout_ms, attempts, avoided_ms) in [(3_000, 1, 1_000), (9_000, 1, 30_000), (60_000, 2, 60_000)] {
         let mut handle = Handle { timeout_ms, ..Handle::new(&[READY; 2]) };
         let mut call = handle.call(read());
         for _ in 0..attempts {
@@ -151,7 +151,7 @@ fn attempts_that_fail_together_replace_the_connections_once() {
 
 #[test]
 fn an_asked_pause_holds_up_all_calls_at_its_address_for_at_most_a_minute() {
-    let mut handle = Handle { timeout_ms: 90_000, ..Handle::new(&[READY; 2]) };
+    let mut handle = Handle { timeout_ms: 140_000, ..Handle::new(&[READY; 2]) };
     let now = handle.now();
     handle.begin(read()).exchange.note_pause(&mut handle.contact, proxy_pause(70_000), now);
     assert_eq!(handle.contact.routing.pause_ms(0, now), 60_000);
