@@ -16,7 +16,7 @@ use strandline::bus::{
 };
 use strandline::{AppendError, EventDraft, Poisoned};
 use strandline_core::bus::{QueryCursor, QueryStep, SubscriptionId, Urgency};
-use strandline_core::cluster::{self, Health, Lineage};
+use strandline_core::cluster::{Health, Lineage};
 use strandline_core::remote::StoreIdentity;
 use strandline_core::{
     Accepted, CommitId, Condition, ConditionError, Event, Output, OwnedDraft, Query, ReadError, Seq,
@@ -388,7 +388,7 @@ impl Backend for SimBackend {
     }
 
     fn health(&self) -> Option<Health> {
-        self.node.as_ref().map(|_| Health::new(cluster::Condition::Ready, ""))
+        self.node.as_ref().map(Node::health)
     }
 
     fn store_reads(&self) -> Option<Arc<dyn StoreReads>> {

@@ -26,6 +26,9 @@ fn calls_take_effect_once_in_each_place_and_equal_seeds_give_equal_traces() {
         "stale positions",
         "long selections",
         "lost or late messages",
+        "changes of node",
+        "requests without a route",
+        "appends at an unfit node",
         "restores",
         "replacements",
     ] {

@@ -3,14 +3,16 @@
 use std::ops::Range;
 
 use strandline::{Loaded, Seq, StoreError};
+use strandline_core::remote::FOLLOW_WAIT_MS;
 
 use super::ledger::Ledger;
 use super::model::{Era, Fold, Mark, Match, Topic};
+use super::node::FOUNDER;
 
 /// A decision may give up after this many runs of its rule. Restores can use up the rest of its 32 attempts.
 const RUNS_MIN: u32 = 24;
-/// How long a request of a follower waits for events, in milliseconds.
-const FOLLOWER_WAIT_MS: u64 = 10_000;
+/// Behind a balancer, a call may give up after this many refusals.
+const REFUSALS_MIN: u64 = 16;
 /// The most bytes of events in one answer.
 const PAGE_BYTES: usize = 1 << 20;
 
@@ -80,6 +82,7 @@ impl Ledger {
     /// Checks the value of a state at the event `seq`.
     pub(super) fn has_read(&mut self, number: usize, topic: Topic, value: Fold, seq: u64) -> Mark {
         self.note(format_args!("call {number} has read up to {seq}"));
+        self.clients[self.calls[number].client].has_read = true;
         let explains =
             |era: &Era, least| seq >= least && era.has_ended_at(seq) && era.explains(&[(topic, value)], seq);
         let eras = self.eras_of(number, explains);
@@ -116,10 +119,17 @@ impl Ledger {
     pub(super) fn has_failed(&mut self, number: usize, error: &StoreError) {
         let call = &self.calls[number];
         let (kind, is_justified) = match error {
+            StoreError::Unconfirmed { .. } if self.has_missed_founder(number) => {
+                self.statistics.kept_doubts += 1;
+                ("is refused, but unconfirmed", true)
+            }
             StoreError::Unconfirmed { .. } => ("is unconfirmed", self.may_time_out(number) && call.runs > 0),
             StoreError::Unavailable { .. } => ("finds no server", self.may_time_out(number)),
-            StoreError::Storage { .. } => ("finds no space", self.full_at >= Some(call.began_at)),
+            StoreError::Storage { .. } => ("finds no space", self.may_lack_space(number)),
             StoreError::Conflict { seq: None, .. } => ("is defeated", call.runs >= RUNS_MIN),
+            StoreError::StalePosition { .. } if call.misses_before.is_some() => {
+                ("finds no founder", self.may_lack_founder(number))
+            }
             StoreError::StalePosition { .. } => {
                 let is_lost = call.marks.iter().any(|mark| self.eras.may_have_lost(mark));
                 ("has a stale position", is_lost || call.era < self.eras.number())
@@ -143,7 +153,35 @@ impl Ledger {
         let call = &self.calls[number];
         // The ledger's clock advances in ticks.
         let Some(since) = (self.now + 10).checked_sub(self.timeout_ms) else { return false };
-        call.began_at <= since && !self.clients[call.client].reach.has_served_since(since)
+        let reach = &self.clients[call.client].reach;
+        let lacks_founder = call.misses_before.is_some() && reach.has_trouble_since(FOUNDER, since);
+        call.began_at <= since && (lacks_founder || !reach.has_served_since(since))
+    }
+
+    /// Whether a balancer may have kept a call from the only node that knows its position.
+    fn has_missed_founder(&self, number: usize) -> bool {
+        let call = &self.calls[number];
+        call.misses_before.is_some_and(|before| self.clients[call.client].misses >= before + REFUSALS_MIN)
+    }
+
+    /// If the founder is full, all nodes refuse, and a call can report any of their reasons.
+    fn may_lack_founder(&self, number: usize) -> bool {
+        self.has_missed_founder(number) || self.may_time_out(number) || self.may_lack_space(number)
+    }
+
+    /// A full node is no reason to fail while another one can store the events.
+    fn may_lack_space(&self, number: usize) -> bool {
+        let call = &self.calls[number];
+        let has_calm_way = self.clients[call.client].reach.calm_ms(self.now) > self.now - call.began_at;
+        let has_no_choice = !has_calm_way || call.misses_before.is_some() || self.may_time_out(number);
+        self.full_at >= Some(call.began_at) || (self.node_full_at >= Some(call.began_at) && has_no_choice)
+    }
+
+    /// Notes that the position of a call has the founder's history.
+    pub(super) fn needs_founder(&mut self, number: usize) {
+        self.note(format_args!("call {number} has the founder's history"));
+        let call = &mut self.calls[number];
+        call.misses_before = Some(self.clients[call.client].misses);
     }
 
     fn count(&mut self, error: &StoreError) {
@@ -196,7 +234,7 @@ impl Ledger {
             }
             // The wait extends both the timeout and the last attempt.
             StoreError::Unavailable { .. } => {
-                ("finds no server", progress.reach.calm_ms(self.now) < self.timeout_ms + 2 * FOLLOWER_WAIT_MS)
+                ("finds no server", progress.reach.calm_ms(self.now) < self.timeout_ms + 2 * FOLLOW_WAIT_MS)
             }
             _ => ("fails", false),
         };

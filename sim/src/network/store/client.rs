@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rand::{Rng, SeedableRng};
@@ -13,9 +14,11 @@ use strandline_http::client::Client;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
+use super::balancer::Balancer;
 use super::calls::Selection;
 use super::ledger::SharedLedger;
 use super::model::{ENTITIES, Fold, Mark, Match, Topic};
+use super::node::founder_history;
 use super::relay::{Relay, Risk};
 use super::scenario::{Restores, Scenario, topic};
 use crate::network::backend::now_ms;
@@ -63,19 +66,20 @@ impl Program {
         self.starts.set(self.starts.get() + 1);
         let plan = self.scenario.clients[self.number];
         let mut choice = ChaCha8Rng::seed_from_u64(plan.seed ^ self.starts.get());
-        let relay = |way| Relay {
+        let relay = |ways| Relay {
             client: self.number,
-            way,
-            host: self.scenario.host_of(way),
+            balancer: Arc::new(Mutex::new(Balancer::new(ways, plan.seed))),
+            scenario: Arc::new(self.scenario.clone()),
             connections: connections.clone(),
             risk: self.risk.clone(),
             ledger: self.ledger.clone(),
         };
-        let client = Client::on_nodes((0..self.scenario.ways()).map(relay).collect(), "localhost");
+        let client = Client::on_nodes(self.scenario.addresses().map(relay).collect(), "localhost");
         let timeout = Duration::from_millis(self.scenario.timeout_ms);
         let store = client.with_seed(choice.random()).store_on_this_runtime(timeout, choice.random());
         let cached = states(plan.cached_states);
         self.ledger.lock().clients[self.number].tasks = plan.tasks;
+        self.ledger.lock().clients[self.number].has_read = false;
         for number in 0..plan.tasks {
             let choice = ChaCha8Rng::seed_from_u64(choice.random());
             let task =
@@ -262,12 +266,18 @@ impl Task {
 
     /// Reads a state, and appends unless it has changed.
     async fn append_if(&mut self) -> Option<()> {
-        let topic = self.topic();
-        let Saved { value, position, mark } = self.read_state(topic).await?;
+        let needs_founder = self.program.scenario.has_founder_positions && self.choice.random_bool(0.7);
+        // Few events have both entities, so a late attempt can still be stored.
+        let topic = if needs_founder { Topic::Both(0, 1) } else { self.topic() };
+        let Saved { value, mut position, mark } = self.read_state(topic).await?;
         let events = self.events();
         let ledger = &self.program.ledger;
         let call = self.begin(format_args!("append if {topic:?} is unchanged after {}", mark.seq));
         let after = mark.seq;
+        if needs_founder {
+            position = founder_history().position(position.seq(), position.seq());
+            ledger.lock().needs_founder(call);
+        }
         ledger.lock().calls[call].marks.push(mark);
         let drafts = ledger.lock().offers(call, vec![(topic, value)], &events, 20);
         match self.store.append_if_async(topic.query().after(position), &drafts).await {

@@ -2,13 +2,15 @@
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use strandline::{OwnedDraft, Seq, Timestamp};
+use tokio::time::sleep;
 
 use super::StoreStatistics;
 use super::model::{Eras, Mark, Match, Seen, Stored, Topic, tag_of};
 use super::reach::Reach;
-use super::scenario::Scenario;
+use super::scenario::{Outage, Scenario};
 use crate::bus::machine::Machine;
 use crate::disk::SimDisk;
 use crate::network::backend::Witness;
@@ -26,6 +28,17 @@ impl SharedLedger {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Ledger> {
         lock(&self.0)
+    }
+
+    pub(super) fn outage(&self, way: usize) -> Option<Outage> {
+        self.lock().outages[way]
+    }
+
+    /// Waits while a way has one of these outages.
+    pub(super) async fn outlast(&self, way: usize, outages: &[Outage]) {
+        while self.outage(way).is_some_and(|outage| outages.contains(&outage)) {
+            sleep(Duration::from_millis(50)).await;
+        }
     }
 }
 
@@ -97,6 +110,8 @@ pub(super) struct Call {
     pub(super) stored: Vec<(usize, u64)>,
     /// Whether its answer has stated that nothing is stored.
     pub(super) is_denied: bool,
+    /// The [`Progress::misses`] at its start, if its position has the founder's history.
+    pub(super) misses_before: Option<u64>,
 }
 
 /// An event that a call has offered.
@@ -115,6 +130,12 @@ pub(super) struct Progress {
     pub(super) followed: Topic,
     /// The position of its follower.
     pub(super) mark: Mark,
+    /// Whether its handle has read a state. Before its first answer, it takes a 404 for a wrong address.
+    pub(super) has_read: bool,
+    /// The way of its last request, apart from probes.
+    pub(super) way: usize,
+    /// The number of its requests with the founder's history that a balancer has sent to other nodes.
+    pub(super) misses: u64,
 }
 
 /// The ledger of one run.
@@ -131,6 +152,10 @@ pub(super) struct Ledger {
     pub(super) is_serving: bool,
     /// The last time at which the space of the server's disk was limited.
     pub(super) full_at: Option<u64>,
+    /// The last time at which a node had no space.
+    pub(super) node_full_at: Option<u64>,
+    /// The outage on each way.
+    pub(super) outages: Vec<Option<Outage>>,
     /// The current simulated time, in milliseconds.
     pub(super) now: u64,
     pub(super) statistics: StoreStatistics,
@@ -141,10 +166,13 @@ pub(super) struct Ledger {
 impl Ledger {
     pub(super) fn new(scenario: &Scenario, trace: Trace) -> Self {
         let clients = scenario.clients.iter().map(|plan| Progress {
-            reach: Reach::new(scenario.ways(), scenario.enough_ms()),
+            reach: Reach::new(scenario),
             tasks: plan.tasks,
             followed: plan.followed,
             mark: Mark { seq: 0, eras: vec![0] },
+            has_read: false,
+            way: 0,
+            misses: 0,
         });
         Self {
             eras: Eras::new(),
@@ -155,6 +183,8 @@ impl Ledger {
             copied: None,
             is_serving: false,
             full_at: None,
+            node_full_at: None,
+            outages: vec![None; scenario.ways()],
             now: 0,
             statistics: StoreStatistics::default(),
             trace,
@@ -189,6 +219,7 @@ impl Ledger {
             offered: Vec::new(),
             stored: Vec::new(),
             is_denied: false,
+            misses_before: None,
         });
         call
     }

@@ -3,6 +3,10 @@
 //! shared log. Meanwhile, links fail, answers are lost, requests arrive after their repetition, calls are cancelled,
 //! machines crash, and the disk fills up. A single server is also restored from a backup, or gets older files.
 //!
+//! Clients have a list of the nodes, or one address with a [balancer]. A node can be frozen, not ready or full, and only
+//! the first one knows the history of the cluster's founder. So one node can refuse a request that another one stores.
+//! A proxy can answer 404 for a while.
+//!
 //! The checks compare each answer with a plain fold of the durable events.
 //!
 //! | invariant | |
@@ -15,9 +19,11 @@
 //! | R5 | a follower gets every match once, in whole batches, or `StalePosition` if a restore has removed its position |
 //! | R6 | once all faults have ended, every call ends, and every follower gets every match |
 //! | R7 | if [its server is replaced](replacement), a handle appends nothing to another store, another cluster or a history that it has left; it continues after a restart, and with a warning after a restore |
+//! | R8 | once all faults have ended, the clients with a list meet at its first node |
 //!
 //! A seed determines the whole run.
 
+mod balancer;
 mod calls;
 mod client;
 mod ledger;
@@ -78,6 +84,15 @@ pub(crate) struct StoreStatistics {
     long_selections: u64,
     /// The requests that came late, and the answers that were lost.
     mishaps: u64,
+    probes: u64,
+    /// The requests that went to another node than the previous one of their client.
+    moves: u64,
+    /// The requests that a proxy has answered with 404.
+    unrouted: u64,
+    /// The appends that have met a node without space, or without the history of their position.
+    node_refusals: u64,
+    /// The calls that such refusals have ended with `Unconfirmed`.
+    kept_doubts: u64,
     restores: u64,
     /// The other servers that were put behind the addresses of a handle.
     replacements: u64,
@@ -94,6 +109,11 @@ impl StoreStatistics {
         self.stale += other.stale;
         self.long_selections += other.long_selections;
         self.mishaps += other.mishaps;
+        self.probes += other.probes;
+        self.moves += other.moves;
+        self.unrouted += other.unrouted;
+        self.node_refusals += other.node_refusals;
+        self.kept_doubts += other.kept_doubts;
         self.restores += other.restores;
         self.replacements += other.replacements;
         self.faults += other.faults;
@@ -110,12 +130,19 @@ impl fmt::Display for StoreStatistics {
             stale,
             long_selections,
             mishaps,
+            probes,
+            moves,
+            unrouted,
+            node_refusals,
+            kept_doubts,
             restores,
             replacements,
             faults,
         } = self;
         write!(f, "{calls} calls, {events} events, {refusals} refusals, {timeouts} timeouts, ")?;
         write!(f, "{stale} stale positions, {long_selections} long selections, ")?;
+        write!(f, "{probes} probes, {moves} changes of node, {unrouted} requests without a route, ")?;
+        write!(f, "{node_refusals} appends at an unfit node, {kept_doubts} doubts after a refusal, ")?;
         write!(
             f,
             "{mishaps} lost or late messages, {restores} restores, {replacements} replacements, {faults} faults"

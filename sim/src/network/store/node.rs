@@ -9,13 +9,14 @@ use std::time::Duration;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline::{AppendError, OwnedDraft, Seq};
-use strandline_core::cluster::Lineage;
+use strandline_core::cluster::{self, Health, Lineage};
 use strandline_core::remote::StoreIdentity;
 use strandline_core::{Condition, History};
 use strandline_http::{Backend as _, BatchError, ConnectionLimits, Server, ServerSettings};
 use tokio::time::{sleep, timeout};
 
 use super::ledger::SharedLedger;
+use super::scenario::Outage;
 use crate::bus::machine::Machine;
 use crate::bus::scenario::Limits;
 use crate::disk::SimDisk;
@@ -27,23 +28,33 @@ use crate::network::process::{Connections, Port, lock};
 /// The time after which a node reports that the log has not confirmed an append.
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn cluster_identity() -> Option<StoreIdentity> {
+/// The node whose directory has begun the cluster. The others do not know its history.
+pub(super) const FOUNDER: usize = 0;
+/// The end of the text of a position with that history.
+pub(super) const FOUNDER_SUFFIX: &str = "@0000000000000001";
+
+pub(super) fn founder_history() -> History {
     let mut founder = History::default();
     founder.branch(1, Seq::ZERO);
-    Lineage::default().of_new_log(&founder, 2, 3).identity
+    founder
+}
+
+fn cluster_identity() -> Option<StoreIdentity> {
+    Lineage::default().of_new_log(&founder_history(), 2, 3).identity
 }
 
 /// What survives a restart of a node.
 #[derive(Clone)]
 pub(in crate::network) struct Node {
+    way: usize,
     log: RunningBus,
     ledger: SharedLedger,
     choice: Arc<Mutex<ChaCha8Rng>>,
 }
 
 impl Node {
-    pub(super) fn new(log: RunningBus, ledger: SharedLedger, seed: u64) -> Self {
-        Self { log, ledger, choice: Arc::new(Mutex::new(ChaCha8Rng::seed_from_u64(seed))) }
+    pub(super) fn new(way: usize, log: RunningBus, ledger: SharedLedger, seed: u64) -> Self {
+        Self { way, log, ledger, choice: Arc::new(Mutex::new(ChaCha8Rng::seed_from_u64(seed))) }
     }
 
     /// Runs the node after each of its starts.
@@ -56,6 +67,9 @@ impl Node {
         let copy = Arc::clone(&backend.inner);
         // Some nodes run a release without identities.
         copy.lock().identity = if salt.is_multiple_of(4) { None } else { cluster_identity() };
+        if self.way == FOUNDER {
+            copy.lock().machine.events.history = founder_history();
+        }
         let server =
             Server::on(SimBackend { node: Some(self.clone()), ..backend }, ServerSettings::default()).await?;
         tokio::spawn(async move {
@@ -66,6 +80,14 @@ impl Node {
         });
         server.serve(Port::bind(connections).await?, ConnectionLimits::default(), pending()).await?;
         Ok(())
+    }
+
+    pub(in crate::network) fn health(&self) -> Health {
+        match self.ledger.outage(self.way) {
+            Some(Outage::NotReady) => Health::new(cluster::Condition::LogUnavailable, "the log is silent"),
+            Some(Outage::Full) => Health::new(cluster::Condition::DiskFull, "the disk is full"),
+            _ => Health::new(cluster::Condition::Ready, ""),
+        }
     }
 
     /// Offers a batch to the log. Once the node has sent it, it can be stored although nobody waits for it.
@@ -80,6 +102,10 @@ impl Node {
         let events = events.to_vec();
         let condition = condition.cloned();
         let appended = tokio::spawn(async move {
+            if node.ledger.outage(node.way) == Some(Outage::Full) {
+                node.ledger.lock().statistics.node_refusals += 1;
+                return Err(AppendError::NoSpace.into());
+            }
             node.pause(20).await;
             let log = lock(&node.log).clone().ok_or(AppendError::Unconfirmed)?;
             let numbers = log.publish_atomic_tagged(&events, condition.as_ref()).await?;
@@ -104,6 +130,7 @@ impl Node {
     async fn pause(&self, longest_ms: u64) {
         let pause_ms = lock(&self.choice).random_range(0..longest_ms);
         sleep(Duration::from_millis(pause_ms)).await;
+        self.ledger.outlast(self.way, &[Outage::Frozen, Outage::NotReady]).await;
     }
 
     fn copy_up_to(&self, copy: &Inner, last: u64) {

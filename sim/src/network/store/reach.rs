@@ -1,5 +1,7 @@
 //! Tracks how long each client could have used a server without any fault.
 
+use super::scenario::Scenario;
+
 /// The ways from one client to each node, or to the single server.
 pub(super) struct Reach {
     /// The time of the last fault on each way, in milliseconds.
@@ -7,16 +9,31 @@ pub(super) struct Reach {
     /// The last time at which one of the ways had been free of faults for `enough_ms`.
     served_at: Option<u64>,
     enough_ms: u64,
+    has_balancer: bool,
 }
 
 impl Reach {
     /// A client must get an answer if a way is free of faults for `enough_ms`.
-    pub(super) fn new(ways: usize, enough_ms: u64) -> Self {
-        Self { troubled_at: vec![0; ways], served_at: None, enough_ms }
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        Self {
+            troubled_at: vec![0; scenario.ways()],
+            served_at: None,
+            enough_ms: scenario.enough_ms(),
+            has_balancer: scenario.has_balancer,
+        }
     }
 
     pub(super) fn note_trouble(&mut self, way: usize, now: u64) {
-        self.troubled_at[way] = now;
+        if self.has_balancer {
+            // A client cannot choose its node.
+            self.troubled_at.fill(now);
+        } else {
+            self.troubled_at[way] = now;
+        }
+    }
+
+    pub(super) fn has_trouble_since(&self, way: usize, since: u64) -> bool {
+        self.troubled_at[way] >= since
     }
 
     pub(super) fn tick(&mut self, now: u64) {

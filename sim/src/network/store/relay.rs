@@ -1,4 +1,5 @@
-//! The way from a client to a server, which can lose an answer, or deliver a request after its repetition.
+//! The way from a client to a server, which can lose an answer, or deliver a request after its repetition. It also
+//! stands for a proxy or a balancer.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -10,12 +11,17 @@ use strandline_http::client::{Connect, Connecting};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::time::sleep;
 
+use super::balancer::Balancer;
 use super::ledger::SharedLedger;
+use super::node::{FOUNDER, FOUNDER_SUFFIX};
+use super::scenario::{Outage, Scenario};
+use crate::network::backend::now_ms;
 use crate::network::process::{Connection, Connections, lock};
 
 const BUFFER_BYTES: usize = 1 << 16;
 /// A server drops a request whose connection has closed. So a late one keeps its connection for this long.
 const LINGER: Duration = Duration::from_secs(3);
+const NOT_FOUND: &[u8] = b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
 
 /// The risk that a message of one client meets a mishap.
 #[derive(Clone, Debug)]
@@ -39,6 +45,13 @@ impl Risk {
         let delay = Duration::from_millis(choice.random_range(1..longest_ms));
         Some(Mishap { is_silent: choice.random_bool(0.2), delay })
     }
+
+    /// Often delays a request for about as long as the other nodes need to refuse its repetitions.
+    fn draw_at_founder(&self) -> Option<Mishap> {
+        let (_, choice) = &mut *lock(&self.0);
+        let delay = Duration::from_millis(choice.random_range(1..2_000));
+        choice.random_bool(0.4).then_some(Mishap { is_silent: false, delay })
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -49,12 +62,12 @@ struct Mishap {
     delay: Duration,
 }
 
-/// A connector to one server or node.
+/// A connector to one address.
 #[derive(Clone, Debug)]
 pub(super) struct Relay {
     pub(super) client: usize,
-    pub(super) way: usize,
-    pub(super) host: String,
+    pub(super) balancer: Arc<Mutex<Balancer>>,
+    pub(super) scenario: Arc<Scenario>,
     pub(super) connections: Connections,
     pub(super) risk: Risk,
     pub(super) ledger: SharedLedger,
@@ -63,9 +76,11 @@ pub(super) struct Relay {
 impl Connect for Relay {
     fn connect(&self) -> Connecting<'_> {
         Box::pin(async {
-            let server = self.connections.open(&self.host).await?;
+            let way = lock(&self.balancer).choose(now_ms());
+            let opened = self.connections.open(&self.scenario.host_of(way)).await;
+            let server = opened.inspect_err(|_| lock(&self.balancer).note_failure(way, now_ms()))?;
             let (own_end, client) = duplex(BUFFER_BYTES);
-            tokio::spawn(self.clone().forward(client, server));
+            tokio::spawn(self.clone().forward(way, client, server));
             Ok(Box::new(own_end) as _)
         })
     }
@@ -73,7 +88,7 @@ impl Connect for Relay {
 
 impl Relay {
     /// Forwards bytes in both directions, until one side closes or a mishap occurs.
-    async fn forward(self, mut client: DuplexStream, mut server: Connection) -> io::Result<()> {
+    async fn forward(self, way: usize, mut client: DuplexStream, mut server: Connection) -> io::Result<()> {
         let mut request = vec![0; BUFFER_BYTES];
         let mut answer = vec![0; BUFFER_BYTES];
         loop {
@@ -85,11 +100,23 @@ impl Relay {
             if len == 0 {
                 return Ok(());
             }
-            match self.risk.draw() {
+            if is_request && self.lacks_route(way) {
+                self.ledger.lock().statistics.unrouted += 1;
+                client.write_all(NOT_FOUND).await?;
+                return client.read_to_end(&mut Vec::new()).await.map(drop);
+            }
+            let mishap = if is_request { self.take_request(way, &request[..len]) } else { self.risk.draw() };
+            self.ledger.outlast(way, &[Outage::Frozen]).await;
+            match mishap {
                 None if is_request => server.write_all(&request[..len]).await?,
                 None => client.write_all(&answer[..len]).await?,
                 Some(mishap) => {
-                    self.note(if is_request { "a request is late" } else { "an answer is lost" }, mishap);
+                    lock(&self.balancer).note_failure(way, now_ms());
+                    self.note(
+                        way,
+                        if is_request { "a request is late" } else { "an answer is lost" },
+                        mishap,
+                    );
                     if mishap.is_silent {
                         tokio::spawn(async move { client.read_to_end(&mut Vec::new()).await });
                     } else {
@@ -106,11 +133,37 @@ impl Relay {
         }
     }
 
-    fn note(&self, what: &str, mishap: Mishap) {
+    fn lacks_route(&self, way: usize) -> bool {
+        let ledger = self.ledger.lock();
+        ledger.outages[way] == Some(Outage::NoRoute) && ledger.clients[self.client].has_read
+    }
+
+    /// Tells the ledger about a part of a request, and draws its mishap.
+    fn take_request(&self, way: usize, bytes: &[u8]) -> Option<Mishap> {
+        let mut ledger = self.ledger.lock();
+        ledger.statistics.probes += u64::from(bytes.starts_with(b"GET /readyz"));
+        if bytes.starts_with(b"POST ") && ledger.clients[self.client].way != way {
+            ledger.note(format_args!("c{} changes to n{way}", self.client));
+            ledger.clients[self.client].way = way;
+            ledger.statistics.moves += 1;
+        }
+
+        let needs_founder =
+            self.scenario.has_founder_positions && String::from_utf8_lossy(bytes).contains(FOUNDER_SUFFIX);
+        if needs_founder && way != FOUNDER {
+            ledger.statistics.node_refusals += 1;
+            ledger.clients[self.client].misses += u64::from(self.scenario.has_balancer);
+        } else if needs_founder && ledger.now < self.scenario.quiet_from {
+            return self.risk.draw().or_else(|| self.risk.draw_at_founder());
+        }
+        self.risk.draw()
+    }
+
+    fn note(&self, way: usize, what: &str, mishap: Mishap) {
         let mut ledger = self.ledger.lock();
         let now = ledger.now;
-        ledger.note(format_args!("c{} to {}: {what}, {mishap:?}", self.client, self.host));
+        ledger.note(format_args!("c{} to {}: {what}, {mishap:?}", self.client, self.scenario.host_of(way)));
         ledger.statistics.mishaps += 1;
-        ledger.clients[self.client].reach.note_trouble(self.way, now);
+        ledger.clients[self.client].reach.note_trouble(way, now);
     }
 }

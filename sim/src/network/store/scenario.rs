@@ -1,6 +1,7 @@
 //! The scenario of a seed: its clients, its server or nodes, and the faults that they meet.
 
 use std::fmt;
+use std::ops::Range;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -46,6 +47,8 @@ pub(super) enum Fault {
     Repair,
     /// Sets the percentage of a client's requests that are late, and of its answers that are lost.
     Mishaps { client: usize, percent: u32 },
+    /// Sets or ends the outage of a server or node.
+    Outage { way: usize, outage: Option<Outage> },
     /// Copies the server's files as soon as it is idle.
     Copy,
     /// Stops the server, and returns to the newest copy.
@@ -59,12 +62,29 @@ pub(super) enum Cut {
     Holds,
 }
 
+/// A fault of a server or node that still accepts connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outage {
+    /// Its proxy answers 404.
+    NoRoute,
+    /// The node reads and answers nothing, and continues later.
+    Frozen,
+    /// The node waits for the log, and fails its probes.
+    NotReady,
+    /// The node refuses appends, and fails its probes.
+    Full,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Scenario {
     pub(super) seed: u64,
     pub(super) limits: Limits,
     /// The number of nodes, or 0 if the clients use the server itself.
     pub(super) nodes: usize,
+    /// Whether all nodes are behind one address.
+    pub(super) has_balancer: bool,
+    /// Whether some conditions have a position with the history of the cluster's founder.
+    pub(super) has_founder_positions: bool,
     pub(super) restores: Restores,
     /// Whether some selections need several answers.
     pub(super) has_large_events: bool,
@@ -94,6 +114,8 @@ impl Scenario {
             seed,
             limits: limits(has_large_events, &mut choice),
             nodes,
+            has_balancer: seed % 8 == 7,
+            has_founder_positions: nodes > 0 && !seed.is_multiple_of(3),
             restores,
             has_large_events,
             timeout_ms: [12_000, 20_000, 60_000][choice.random_range(0..3)],
@@ -112,7 +134,9 @@ impl Scenario {
             let (fault, end) = scenario.fault(&mut choice);
             scenario.faults.extend([(at, fault), (at + lasts, end)]);
         }
-        if restores != Restores::Never {
+        if restores == Restores::Never {
+            scenario.add_outages(length, &mut choice);
+        } else {
             scenario.add_restores(length, &mut choice);
         }
         scenario.faults.sort_by_key(|(at, _)| *at);
@@ -120,7 +144,13 @@ impl Scenario {
         scenario
     }
 
-    /// The number of addresses that each client has.
+    /// Returns the ways behind each address of a client.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = Range<usize>> {
+        let width = if self.has_balancer { self.nodes } else { 1 };
+        (0..self.ways()).step_by(width).map(move |first| first..first + width)
+    }
+
+    /// The number of servers or nodes that a client can reach.
     pub(super) fn ways(&self) -> usize {
         self.nodes.max(1)
     }
@@ -137,7 +167,12 @@ impl Scenario {
     /// A request must succeed if one server works for this long during its timeout. The client cannot use all of the
     /// timeout, because it first has to give up an attempt at each other node, or an earlier one at the same server.
     pub(super) fn enough_ms(&self) -> u64 {
-        let silent_ms = if self.nodes < 3 { self.timeout_ms / 2 } else { self.timeout_ms * 3 / 4 };
+        let silent_ms = match self.addresses().count() {
+            // Attempts of 5, 10 and 20 s leave 25 s of the longest timeout.
+            1 => (self.timeout_ms / 2).min(25_000),
+            2 => self.timeout_ms / 2,
+            _ => self.timeout_ms * 3 / 4,
+        };
         silent_ms + 2_500
     }
 
@@ -172,6 +207,24 @@ impl Scenario {
             _ => (HostFault::Space(Some(choice.random_range(0..1_000))), HostFault::Space(None)),
         };
         (Fault::Host(fault), Fault::Host(end))
+    }
+
+    /// Most outages hit the first node, which clients prefer.
+    fn add_outages(&mut self, length: u64, choice: &mut ChaCha8Rng) {
+        let mut outages = vec![Outage::NoRoute];
+        if self.nodes > 0 {
+            outages.extend([Outage::Frozen, Outage::NotReady, Outage::Full]);
+        }
+        for outage in outages {
+            for _ in 0..choice.random_range(1..=length / 12_000) {
+                let way = if choice.random() { 0 } else { choice.random_range(0..self.ways()) };
+                let longest_ms = if choice.random_bool(0.2) { length / 2 } else { 3_000 };
+                let lasts = choice.random_range(100..longest_ms);
+                let at = choice.random_range(0..length - lasts);
+                self.faults.push((at, Fault::Outage { way, outage: Some(outage) }));
+                self.faults.push((at + lasts, Fault::Outage { way, outage: None }));
+            }
+        }
     }
 
     /// Most restores remove only a few events, so that new ones soon pass the old end.
@@ -229,6 +282,8 @@ impl fmt::Display for Scenario {
         let Limits { event_segment, preallocates, commit_bytes, .. } = &self.limits;
         writeln!(f, "seed              {}", self.seed)?;
         writeln!(f, "nodes             {}", self.nodes)?;
+        writeln!(f, "balancer          {}", self.has_balancer)?;
+        writeln!(f, "founder positions {}", self.has_founder_positions)?;
         writeln!(f, "restores          {:?}", self.restores)?;
         writeln!(f, "large events      {}", self.has_large_events)?;
         writeln!(f, "segments          {event_segment} bytes, preallocation {preallocates}")?;

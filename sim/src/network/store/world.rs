@@ -10,7 +10,7 @@ use super::client::Program;
 use super::ledger::SharedLedger;
 use super::node::Node;
 use super::relay::Risk;
-use super::scenario::{Cut, Fault, Restores, Scenario};
+use super::scenario::{Cut, Fault, Outage, Restores, Scenario};
 use crate::disk::{DiskState, SimDisk};
 use crate::network::hosts::{Hosts, Links};
 use crate::network::process::{Panics, lock};
@@ -18,6 +18,9 @@ use crate::network::scenario::Fault as HostFault;
 
 /// The time after the last fault by which everything must have ended, in milliseconds.
 const SETTLES_MS: u64 = 200_000;
+/// The same for the return to the first node. A client avoids a node for up to a minute after its last failed attempt,
+/// and an idle follower needs one request to probe it, and another one to move.
+const RETURNS_MS: u64 = 100_000;
 
 pub(super) struct World<'a> {
     scenario: &'a Scenario,
@@ -44,7 +47,7 @@ impl<'a> World<'a> {
             hosts.add_client(&format!("c{number}"), move |connections| Rc::clone(&program).run(connections));
         }
         for way in 0..scenario.nodes {
-            let node = Node::new(hosts.bus(), ledger.clone(), limits.salt ^ way as u64);
+            let node = Node::new(way, hosts.bus(), ledger.clone(), limits.salt ^ way as u64);
             hosts
                 .add_client(&scenario.host_of(way), move |connections| node.clone().run(limits, connections));
         }
@@ -61,7 +64,8 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Runs the scenario until its end, and then until every call has ended and every follower has every match.
+    /// Runs the scenario until its end, and then until every call has ended, every follower has every match, and every
+    /// client with a list is at the first node.
     pub(super) fn run(mut self) -> Result<(), String> {
         let panics = Panics::watch();
         let mut faults = self.scenario.faults.iter().copied().peekable();
@@ -81,9 +85,16 @@ impl<'a> World<'a> {
             if let Some(broken) = &ledger.broken {
                 return Err(broken.clone());
             }
-            let Some(reason) = ledger.unfinished() else { return Ok(()) };
-            if now > self.scenario.quiet_from + SETTLES_MS {
-                return Err(format!("R6: {reason}, although no fault is active"));
+            let absent = ledger.clients.iter().position(|progress| progress.way > 0);
+            let (check, reason, limit_ms) = match (ledger.unfinished(), absent) {
+                (Some(reason), _) => ("R6", reason, SETTLES_MS),
+                (None, Some(client)) if !self.scenario.has_balancer => {
+                    ("R8", format!("c{client} has not returned to the first node"), RETURNS_MS)
+                }
+                (None, _) => return Ok(()),
+            };
+            if now > self.scenario.quiet_from + limit_ms {
+                return Err(format!("{check}: {reason}, although no fault is active"));
             }
         }
     }
@@ -110,6 +121,7 @@ impl<'a> World<'a> {
             }
             Fault::Repair => self.repair(),
             Fault::Mishaps { client, percent } => self.risks[client].set(percent),
+            Fault::Outage { way, outage } => self.ledger.lock().outages[way] = outage,
             Fault::Copy => self.wants_copy = true,
             Fault::Restore => self.restore()?,
         }
@@ -142,11 +154,15 @@ impl<'a> World<'a> {
         if self.is_space_limited {
             ledger.full_at = Some(now);
         }
+        if ledger.outages.contains(&Some(Outage::Full)) {
+            ledger.node_full_at = Some(now);
+        }
         let is_able = ledger.is_serving && !self.is_space_limited && lock(&self.hosts.bus()).is_some();
         for way in 0..self.scenario.ways() {
             let is_running = self.hosts.sim.is_host_running(self.scenario.host_of(way));
+            let has_outage = ledger.outages[way].is_some();
             for (client, progress) in ledger.clients.iter_mut().enumerate() {
-                if !is_able || !is_running || self.cuts.contains(&(client, way)) {
+                if !is_able || !is_running || has_outage || self.cuts.contains(&(client, way)) {
                     progress.reach.note_trouble(way, now);
                 }
             }
