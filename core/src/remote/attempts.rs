@@ -48,20 +48,20 @@ pub struct Purpose {
 /// What is known about the other side of a failed attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
-    /// Whether the request has named a single server, so that no other process can have executed it.
-    pub was_pinned: bool,
+    /// The run of the single server that the request has named. No other process can have executed it.
+    pub pinned_run: Option<u64>,
     /// Whether a single server has stated the identity that the request has expected.
     pub is_single: bool,
 }
 
 /// Where an attempt may have stored the events, or may still do so.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Doubt {
     #[default]
     Nowhere,
-    /// At a single server, which can deny it.
-    AtServer,
-    /// At any node behind the address. A lost answer does not say which one, so no refusal can deny it.
+    /// At this run of a single server, which can deny it. Another run may be that of a copy.
+    AtServer(u64),
+    /// At any node behind an address. A lost answer does not say which one, so no refusal can deny it.
     AtAnyNode,
 }
 
@@ -73,7 +73,6 @@ struct Tried {
     overdue: usize,
     was_silent: bool,
     has_refused: bool,
-    doubt: Doubt,
 }
 
 /// The attempts of one request.
@@ -91,6 +90,7 @@ pub struct Attempts {
     silence: Option<Silence>,
     resume_at: Monotonic,
     tried: Vec<Tried>,
+    doubt: Doubt,
     failures: usize,
     pauses: usize,
     asked_ms: u64,
@@ -116,6 +116,7 @@ impl Attempts {
             silence: None,
             resume_at: now,
             tried: vec![Tried::default(); routing.count()],
+            doubt: Doubt::Nowhere,
             failures: 0,
             pauses: 0,
             asked_ms: 0,
@@ -134,7 +135,7 @@ impl Attempts {
     /// Whether a failed attempt may have taken effect, or still can.
     #[must_use]
     pub fn is_uncertain(&self) -> bool {
-        self.tried.iter().any(|tried| tried.doubt != Doubt::Nowhere)
+        self.doubt != Doubt::Nowhere
     }
 
     /// Whether no attempt at the current address has failed yet.
@@ -240,23 +241,23 @@ impl Attempts {
     /// Notes whether an attempt may have stored the events.
     pub(super) fn note_doubt(&mut self, may_take_effect: bool, peer: Peer) {
         if may_take_effect && self.purpose.has_effect {
-            let doubt = if peer.was_pinned { Doubt::AtServer } else { Doubt::AtAnyNode };
-            let tried = &mut self.tried[self.address];
-            tried.doubt = tried.doubt.max(doubt);
+            let doubt = peer.pinned_run.map_or(Doubt::AtAnyNode, Doubt::AtServer);
+            let is_only_place = self.doubt == Doubt::Nowhere || self.doubt == doubt;
+            self.doubt = if is_only_place { doubt } else { Doubt::AtAnyNode };
         }
     }
 
-    /// Ends the request of a closed store once each address has failed. If the events may be stored, the caller still
-    /// needs to know.
+    /// Ends the request of a closed store after one repetition for each address. If the events may be stored, the caller
+    /// still needs to know.
     pub(super) fn hurry(&mut self, routing: &Routing, now: Monotonic) {
         let has_tried_all = self.failures > self.tried.len();
         let is_paused = routing.pause_ms(self.address, now) > 0;
         self.is_over |= (has_tried_all || is_paused) && !self.is_uncertain();
     }
 
-    /// Lets the timeout of a follower begin at this time at the latest.
-    pub(super) fn end_wait(&mut self, end: Monotonic) {
-        self.start = self.start.min(end);
+    /// Lets the timeout of a follower begin earlier.
+    pub(super) const fn shorten_wait(&mut self, ms: u64) {
+        self.start = Monotonic::from_millis(self.start.as_millis().saturating_sub(ms));
     }
 
     pub(super) fn ending(&self) -> Option<Ending> {
@@ -298,8 +299,9 @@ impl Attempts {
         tried.has_refused = is_refusal;
         // The server has not found an earlier attempt, and it will refuse a late one for the same reason.
         let is_denial = matches!(cause, Cause::Invalid | Cause::StalePosition);
-        if is_denial && peer.is_single && tried.doubt == Doubt::AtServer {
-            tried.doubt = Doubt::Nowhere;
+        let has_got_attempts = peer.is_single && peer.pinned_run.map(Doubt::AtServer) == Some(self.doubt);
+        if is_denial && has_got_attempts {
+            self.doubt = Doubt::Nowhere;
         }
 
         self.failures = self.failures.saturating_add(1);
@@ -318,7 +320,8 @@ impl Attempts {
             // Every node can check a digest.
             Cause::StalePosition => self.purpose.has_history || self.is_uncertain(),
             // A wrong address or token must fail at once.
-            Cause::Refused | Cause::Foreign | Cause::Untrusted => routing.has_worked(),
+            Cause::Foreign | Cause::Untrusted => false,
+            Cause::Refused => routing.has_worked(),
             _ => true,
         };
         if may_differ && !peer.is_single { addresses.max(BALANCER_TRIES) } else { addresses }

@@ -273,10 +273,9 @@ impl Exchange {
 
     fn cut_wait(&mut self, now: Monotonic) {
         let wait_ms = now.since(self.began).max(FAILED_WAIT_MS);
-        if wait_ms < self.purpose.wait_ms {
-            self.purpose.wait_ms = wait_ms;
-            self.attempts.end_wait(self.due());
-        }
+        let saved_ms = self.purpose.wait_ms.saturating_sub(wait_ms);
+        self.purpose.wait_ms -= saved_ms;
+        self.attempts.shorten_wait(saved_ms);
     }
 
     fn begin_attempt(&mut self, contact: &mut Contact, now: Monotonic) -> Next {
@@ -293,8 +292,12 @@ impl Exchange {
         let is_single = |identity: &StoreIdentity| !matches!(identity.host, StoreHost::Node(_));
         let is_expected = |identity| self.sent.as_ref().is_none_or(|sent| sent.is_met_by(identity));
         let stated = reply.statement.as_ref().map(|statement| &statement.identity);
+        let pinned_run = match &self.sent {
+            Some(Expectation::Exactly { identity, .. }) if is_single(identity) => Some(identity.run),
+            _ => None,
+        };
         Peer {
-            was_pinned: matches!(&self.sent, Some(Expectation::Exactly { identity, .. }) if is_single(identity)),
+            pinned_run,
             is_single: stated.is_some_and(|identity| is_single(identity) && is_expected(identity)),
         }
     }

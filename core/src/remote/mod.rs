@@ -11,10 +11,12 @@
 
 mod address;
 mod admission;
+#[allow(clippy::indexing_slicing, reason = "only `Routing` chooses the index of an address")]
 mod attempts;
 mod binding;
 mod call;
 mod cursor;
+#[allow(clippy::indexing_slicing, reason = "only `Routing` chooses the index of an address")]
 mod exchange;
 mod failure;
 mod identity;
@@ -23,6 +25,7 @@ mod limits;
 mod look_up;
 mod message;
 mod outage;
+#[allow(clippy::indexing_slicing, reason = "only `Routing` chooses the index of an address")]
 mod routing;
 mod serving;
 mod silence;

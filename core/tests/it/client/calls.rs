@@ -233,9 +233,17 @@ fn only_the_server_that_got_an_attempt_can_deny_it() {
         let found_later = [Loses, Refuses(cause), Refuses(cause), Answers(1)];
         assert_eq!(Client::working(NODE, 1).call(&append(), &[&found_later]), Outcome::Answered);
 
-        let mut client = Client::working(SERVER, 2);
+        let mut client = Client::working(NODE, 2);
         assert_eq!(client.call(&append(), &[&[Loses, Down], &[Refuses(cause)]]), Outcome::Unconfirmed);
         assert!(client.took_ms >= TIMEOUT_MS);
+
+        // The first refusal of a copy only moves the handle.
+        let moved = Refuses(Cause::Refused);
+        for at_copy in [&[Loses, moved, Refuses(cause)][..], &[Loses, moved, Loses, Refuses(cause)]] {
+            let mut client = Client::working(SERVER, 1);
+            client.identity.run += 1;
+            assert_eq!(client.call(&append(), &[at_copy]), Outcome::Unconfirmed);
+        }
     }
 }
 

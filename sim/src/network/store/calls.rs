@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use strandline::{Loaded, Seq, StoreError};
 use strandline_core::remote::FOLLOW_WAIT_MS;
+use strandline_core::remote::IDLE_MS;
 
 use super::ledger::Ledger;
 use super::model::{Era, Fold, Mark, Match, Topic};
@@ -119,7 +120,9 @@ impl Ledger {
     pub(super) fn has_failed(&mut self, number: usize, error: &StoreError) {
         let call = &self.calls[number];
         let (kind, is_justified) = match error {
-            StoreError::Unconfirmed { .. } if self.has_missed_founder(number) => {
+            StoreError::Unconfirmed { .. }
+                if self.has_missed_founder(number) || self.spans_restore(number) =>
+            {
                 self.statistics.kept_doubts += 1;
                 ("is refused, but unconfirmed", true)
             }
@@ -156,6 +159,14 @@ impl Ledger {
         let reach = &self.clients[call.client].reach;
         let lacks_founder = call.misses_before.is_some() && reach.has_trouble_since(FOUNDER, since);
         call.began_at <= since && (lacks_founder || !reach.has_served_since(since))
+    }
+
+    /// Whether a call can have lost an answer before a restart, and can then have met a stale position.
+    fn spans_restore(&self, number: usize) -> bool {
+        let call = &self.calls[number];
+        // The call can have used an idle connection to the earlier server.
+        let since = call.began_at.saturating_sub(IDLE_MS);
+        self.eras.number() > 0 && self.down_at >= since
     }
 
     /// Whether a balancer may have kept a call from the only node that knows its position.

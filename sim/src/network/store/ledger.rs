@@ -150,6 +150,8 @@ pub(super) struct Ledger {
     pub(super) copied: Option<u64>,
     /// Whether the server has started, and no fault has hit it since.
     pub(super) is_serving: bool,
+    /// The last time at which the server did not run.
+    pub(super) down_at: u64,
     /// The last time at which the space of the server's disk was limited.
     pub(super) full_at: Option<u64>,
     /// The last time at which a node had no space.
@@ -182,6 +184,7 @@ impl Ledger {
             timeout_ms: scenario.timeout_ms,
             copied: None,
             is_serving: false,
+            down_at: 0,
             full_at: None,
             node_full_at: None,
             outages: vec![None; scenario.ways()],

@@ -157,6 +157,9 @@ impl<'a> World<'a> {
         if ledger.outages.contains(&Some(Outage::Full)) {
             ledger.node_full_at = Some(now);
         }
+        if !ledger.is_serving {
+            ledger.down_at = now;
+        }
         let is_able = ledger.is_serving && !self.is_space_limited && lock(&self.hosts.bus()).is_some();
         for way in 0..self.scenario.ways() {
             let is_running = self.hosts.sim.is_host_running(self.scenario.host_of(way));
