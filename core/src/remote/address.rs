@@ -206,8 +206,10 @@ fn may_precede_secret(c: char) -> bool {
 
 /// Hides the text after its first mark, which must be ASCII.
 fn hide_after(text: &str, is_mark: fn(char) -> bool) -> String {
-    match text.find(is_mark) {
-        Some(mark) => format!("{}***", &text[..=mark]),
+    // Spaces around an address are a usual mistake, which the message has to show.
+    let start = text.len() - text.trim_start().len();
+    match text.trim().find(is_mark) {
+        Some(mark) => format!("{}***", &text[..=start + mark]),
         None => text.into(),
     }
 }

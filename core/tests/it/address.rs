@@ -31,6 +31,8 @@ fn an_invalid_address_is_shown_without_its_secrets() {
     for (text, shown) in [
         ("http://a/?token=secret", "http://a/?***"),
         ("http://a/x secret", "http://a/x ***"),
+        (" http://a\n", " http://a\n"),
+        ("  http://a?secret", "  http://a?***"),
         ("http://a#secret", "http://a#***"),
         ("http://a?token=se@cret", "http://***"),
         ("http://a;secret", "http://a;***"),

@@ -5,7 +5,7 @@ use std::io;
 use axum::http::StatusCode;
 use strandline_core::remote::Cause;
 
-use super::refusal::{FROM_PROXY, WEB_PAGE};
+use super::refusal::{FROM_PROXY, NOT_FROM_BUS};
 use super::sse::SseError;
 use crate::Gap;
 
@@ -102,7 +102,7 @@ impl ClientError {
     pub(super) fn is_foreign(&self) -> bool {
         match self {
             Self::Tls(_) => true,
-            Self::Answer(why) => why == WEB_PAGE,
+            Self::Answer(why) => why.ends_with(NOT_FROM_BUS),
             Self::Refused { status, .. } => {
                 let is_from_other = self.is_from_proxy() || status.is_redirection();
                 is_from_other && Cause::of_status(status.as_u16()) == Cause::Foreign

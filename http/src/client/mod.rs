@@ -247,13 +247,14 @@ impl Client {
     ) -> Result<(), ClientError> {
         let path = format!("{}/ack", subscription_path(subscription));
         let body = format!("{{\"sequence\":{sequence},\"connection\":{connection}}}");
-        self.post(node, &path, body.into()).await.map(drop)
+        self.post_ack(node, &path, body.into()).await
     }
 
-    /// Sends JSON and returns the body of the answer.
-    async fn post(&self, node: usize, path: &str, body: Bytes) -> Result<Bytes, ClientError> {
+    /// Sends an acknowledgement, whose answer has no body.
+    async fn post_ack(&self, node: usize, path: &str, body: Bytes) -> Result<(), ClientError> {
         let head = self.request(node, Method::POST, path).header(CONTENT_TYPE, "application/json");
-        self.answer(node, head, body).await
+        let answer = self.answer(node, head, body).await?;
+        if answer.is_empty() { Ok(()) } else { Err(refusal::foreign("it confirms no acknowledgement")) }
     }
 
     /// Starts a request for a path of the bus.
@@ -321,6 +322,7 @@ impl Client {
                 let answer = self.nodes.list[node].pool.finish(connection, response, ANSWER_BYTES_MAX).await;
                 return Err(refused(status, &answer.map(Response::into_body).unwrap_or_default()));
             }
+            refusal::check_stream(response.headers())?;
             connection.detach();
             Ok(response)
         })

@@ -26,8 +26,8 @@ impl Client {
     pub async fn force_acknowledge(&self, subscription: &str, sequence: u64) -> Result<(), ClientError> {
         let path = format!("{}/ack", subscription_path(subscription));
         let body = format!("{{\"sequence\":{sequence},\"force\":true}}");
-        let answer = self.ask(|node| self.post(node, &path, body.clone().into())).await;
-        answer.map(drop).map_err(|failed| failed.last)
+        let answer = self.ask(|node| self.post_ack(node, &path, body.clone().into())).await;
+        answer.map_err(|failed| failed.last)
     }
 
     /// Removes a durable subscription.

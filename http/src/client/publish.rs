@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use strandline_core::HistoryId;
 
+use super::refusal::foreign;
 use super::route::{Failed, Repeats, Route};
 use super::{ANSWER_BYTES_MAX, Client, ClientError, Reuse, Unchanged};
 use crate::fetch::BATCH;
@@ -191,8 +192,7 @@ impl Client {
         // An earlier attempt can have stored the events itself.
         let known = if was_lost.load(Ordering::Relaxed) { None } else { answer.headers().get(KNOWN) };
         let known = known.and_then(|known| known.to_str().ok()?.parse().ok()).unwrap_or(0);
-        let answer =
-            serde_json::from_slice(answer.body()).map_err(|error| ClientError::Answer(error.to_string()))?;
+        let answer = serde_json::from_slice(answer.body()).map_err(foreign)?;
         Ok(Confirmed { answer, known })
     }
 }

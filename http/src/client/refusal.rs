@@ -1,7 +1,7 @@
 //! Turns the answers that are not a success into errors. They can come from the bus or from a proxy.
 
 use axum::http::header::{CONTENT_TYPE, LOCATION};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use serde::Deserialize;
 use strandline::tools::controls_terminal;
 
@@ -9,8 +9,8 @@ use super::error::ClientError;
 
 /// The start of the detail of a refusal that has no explanation from the bus.
 pub(super) const FROM_PROXY: &str = "the answer is probably from a proxy";
-/// The explanation of a web page in the place of an answer.
-pub(super) const WEB_PAGE: &str = "it is a web page; check the path in the address";
+/// The end of the explanation of a success that another program has sent.
+pub(super) const NOT_FROM_BUS: &str = "; check the path in the address";
 /// The maximum number of characters that a message quotes from such an answer.
 const QUOTE_MAX: usize = 200;
 
@@ -30,9 +30,22 @@ pub(super) fn check_head(status: StatusCode, headers: &HeaderMap) -> Result<(), 
         return Err(ClientError::Refused { status, detail });
     }
     if status.is_success() && header(CONTENT_TYPE).to_ascii_lowercase().starts_with("text/html") {
-        return Err(ClientError::Answer(WEB_PAGE.into()));
+        return Err(foreign("it is a web page"));
     }
     Ok(())
+}
+
+/// Returns the error for a success that the bus would not send, such as a notice of maintenance.
+pub(super) fn foreign(why: impl std::fmt::Display) -> ClientError {
+    ClientError::Answer(format!("{why}{NOT_FROM_BUS}"))
+}
+
+/// Refuses a success that is not a stream of events.
+pub(super) fn check_stream(headers: &HeaderMap) -> Result<(), ClientError> {
+    let content_type = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+    let media_type = content_type.split(|byte| *byte == b';').next().unwrap_or_default();
+    let is_stream = media_type.trim_ascii().eq_ignore_ascii_case(b"text/event-stream");
+    if is_stream { Ok(()) } else { Err(foreign("it is not a stream of events")) }
 }
 
 pub(crate) fn refused(status: StatusCode, body: &[u8]) -> ClientError {

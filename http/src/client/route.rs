@@ -150,8 +150,8 @@ impl Route {
         outcome.ok()
     }
 
-    /// Forgets the failures of a subscriber, because its stream works.
-    pub(super) fn handle_success(&mut self) {
+    /// Forgets the failures of a subscriber.
+    pub(super) fn reset(&mut self) {
         self.attempts = self.client.new_attempts(self.node(), self.limits);
         self.wait = None;
     }
@@ -171,7 +171,9 @@ impl Route {
     /// Notes a failure after which another attempt can succeed.
     pub(super) fn move_on(&mut self, error: &ClientError) {
         let may_take_effect = self.client.is_uncertain(error);
-        let failure = Failure { may_take_effect, ..Failure::new(Cause::Temporary, error) };
+        let is_page = error.is_foreign() && !error.is_node_failure();
+        let cause = if is_page { Cause::Foreign } else { Cause::Temporary };
+        let failure = Failure { may_take_effect, ..Failure::new(cause, error) };
         let random = self.random.u64(..);
         self.client.step(|routing, now| self.attempts.note(routing, &failure, Peer::default(), now, random));
         self.wait = None;
@@ -254,7 +256,8 @@ impl Client {
 
     /// Returns whether the same request can succeed later, or at another node.
     pub(super) fn can_retry(&self, error: &ClientError) -> bool {
-        error.is_temporary() || self.is_detour(error) || (self.has_other_nodes() && error.is_node_failure())
+        let may_differ = error.is_node_failure() || error.is_foreign();
+        error.is_temporary() || self.is_detour(error) || (may_differ && self.has_other_nodes())
     }
 
     /// Returns whether a proxy only lacks the server for now.

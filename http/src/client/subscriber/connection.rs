@@ -3,8 +3,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use axum::http::HeaderValue;
-use axum::http::header::CONTENT_TYPE;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use strandline::bus::SubscribeRequest;
@@ -122,14 +120,6 @@ impl Subscriber {
         }
 
         let response = self.route.attempt(self.client.stream(node, head)).await?;
-        let content_type =
-            response.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
-        let media_type = content_type.split(|byte| *byte == b';').next().unwrap_or_default();
-        let is_stream = media_type.trim_ascii().eq_ignore_ascii_case(b"text/event-stream");
-        if !is_stream {
-            return Err(ClientError::Answer("it is not a stream of events".into()));
-        }
-
         let history = crate::history::read(response.headers());
         self.has_connected = true;
         self.history = self.history.or(history);

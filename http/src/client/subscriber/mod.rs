@@ -75,14 +75,22 @@ pub struct Subscriber {
     has_connected: bool,
     /// Whether `last` comes from the server. A 0 then no longer asks for all retained events.
     has_position: bool,
-    /// Whether the connection is lost and a warning was logged.
-    is_disconnected: bool,
+    logged: Logged,
     connection: Option<OpenStream>,
     /// Whether to fetch the events of a gap if they are retained.
     fetches_missed: bool,
     /// The newest gap whose events are fetched. It stays here after the last of these events was returned,
     /// because the acknowledgement of that event has to end the gap.
     missed: Option<Missed>,
+}
+
+/// The most serious failure that was logged since the last message arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Logged {
+    Nothing,
+    Disconnection,
+    /// A proxy's page or certificate, which an operator may have to correct.
+    OtherProgram,
 }
 
 #[derive(Deserialize)]
@@ -115,7 +123,7 @@ impl Subscriber {
             ack_failures: 0,
             has_connected: false,
             has_position: false,
-            is_disconnected: false,
+            logged: Logged::Nothing,
             connection: None,
             fetches_missed: false,
             missed: None,
@@ -270,28 +278,37 @@ impl Subscriber {
             self.disconnect(&"an earlier attempt to connect may have ended this connection");
             sleep_until(self.route.retry_time(0)).await;
         } else if self.client.can_retry(&error) {
+            if error.is_foreign() {
+                self.log(Logged::OtherProgram, &error);
+            }
             self.disconnect(&error);
             self.route.move_on(&error);
-            self.route.pause().await;
+            if !self.route.pause().await {
+                self.route.reset();
+                return Err(error);
+            }
         } else {
             return Err(error);
         }
         Ok(())
     }
 
-    fn disconnect(&mut self, reason: &dyn std::fmt::Display) {
-        self.connection = None;
-        let has_several = self.client.nodes.are_several();
-        // Log only the first failure since the last message arrived.
-        if !self.is_disconnected {
-            self.is_disconnected = true;
+    fn log(&mut self, kind: Logged, reason: &dyn std::fmt::Display) {
+        if kind > self.logged {
+            self.logged = kind;
+            let has_several = self.client.nodes.are_several();
             let node = if has_several { format!("{}: ", self.route.name()) } else { String::new() };
             tracing::warn!("reconnecting: {node}{reason}");
         }
+    }
+
+    fn disconnect(&mut self, reason: &dyn std::fmt::Display) {
+        self.connection = None;
+        self.log(Logged::Disconnection, reason);
 
         // The pages of a node that is behind end early, which would skip the rest of the gap. So subscribe
         // after the last fetched event, and let the next node report its own gap.
-        if has_several && self.is_fetching() {
+        if self.client.nodes.are_several() && self.is_fetching() {
             self.missed = None;
             self.has_connected = false;
         }
@@ -365,8 +382,8 @@ impl Subscriber {
             self.route.limits.pauses.set_first(retry);
         }
         if !messages.is_empty() {
-            self.is_disconnected = false;
-            self.route.handle_success();
+            self.logged = Logged::Nothing;
+            self.route.reset();
         }
         connection.messages.extend(messages);
         Ok(())
@@ -376,8 +393,8 @@ impl Subscriber {
     async fn next_missed(&mut self) -> Result<Option<Received>, ClientError> {
         let Some(missed) = &mut self.missed else { return Ok(None) };
         let next = missed.next(&self.client, &mut self.route, self.history).await?;
-        self.is_disconnected = false;
-        self.route.handle_success();
+        self.logged = Logged::Nothing;
+        self.route.reset();
 
         match &next {
             Some(Received::Event { sequence, .. }) => self.last = Some(*sequence),

@@ -103,7 +103,7 @@ fn each_node_gets_the_password_of_its_own_address_unless_there_is_a_token() {
 
 #[tokio::test(start_paused = true)]
 async fn an_address_that_has_worked_outlasts_the_pages_of_its_proxy() {
-    for page in [proxy(404), proxy(302), proxy(200)] {
+    for page in [proxy(404), proxy(302), proxy(200), Json("maintenance")] {
         let script = [page.clone(), Json(SEVEN), page.clone(), Json(SEVEN), page, subscribed(1, &event(1))];
         let (client, [a]) = nodes([&script]);
         client.publish("").await.unwrap_err();
@@ -119,4 +119,19 @@ async fn a_full_node_behind_a_balancer_fails_no_publish() {
     let node = "strandline-store: 0000000000000001/0000000000000001/0000000000000003/node/0000000000000004";
     let (client, _) = nodes([&[Page(507, node, r#"{"detail":""}"#), Json(SEVEN)]]);
     assert_eq!(client.publish("").await.unwrap(), 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_client_asks_each_address_before_it_reports_a_page() {
+    for page in [proxy(404), Json("maintenance")] {
+        let pages = vec![page; 2];
+        nodes([&pages, &[Json(SEVEN)]]).0.publish("").await.unwrap();
+        let (client, _) = nodes([&pages, &[subscribed(1, &event(1))]]);
+        assert_eq!(next(&mut durable(&client)).await, Some(1));
+
+        let (client, [a, b]) = nodes([&pages, &pages]);
+        client.force_acknowledge("d", 1).await.unwrap_err();
+        durable(&client).recv().await.unwrap_err();
+        assert_eq!((a.count("/v1/"), b.count("/v1/")), (2, 2));
+    }
 }
