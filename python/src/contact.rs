@@ -19,8 +19,7 @@ pub struct AddressFields(String, &'static str, String, u16, String, String, Opti
 #[pyfunction]
 pub fn parse_addresses(text: &str) -> Result<Vec<AddressFields>, Failure> {
     let list = ServerAddress::parse_list(text).map_err(|error| {
-        Kind::ValueError
-            .with(format!("path: {error}, or, for a directory with this name, put `./` before it"))
+        Kind::ValueError.with(format!("path {error}, or, for a directory with this name, put `./` before it"))
     })?;
     Ok(list.into_iter().map(fields_of).collect())
 }

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import inspect
 import select
-import signal
 import socket
 import struct
 import sys
 from collections.abc import Callable
 from contextvars import ContextVar
-from types import FrameType
 from typing import Any
 
 from . import _native
@@ -148,25 +145,12 @@ class Connection:
 def is_from_socket(error: BaseException) -> bool:
     """Whether a socket has raised this error. A signal handler can raise the same type after a successful call.
 
-    A handler leaves its frame in the traceback. Any other frame belongs to the socket, or to a library that wraps it.
+    A handler leaves its frame in the traceback. A socket leaves none, or only those of the packages below.
     """
     trace = error.__traceback__
     while trace and trace.tb_next:
         trace = trace.tb_next
-        if _is_signal_handler(trace.tb_frame):
+        package = trace.tb_frame.f_globals.get("__name__", "").partition(".")[0]
+        if package not in ("socket", "gevent", "eventlet", "strandline"):
             return False
     return True
-
-
-def _is_signal_handler(frame: FrameType) -> bool:
-    """A handler of any form gets the interrupted frame. One that has deleted that argument is known by its code."""
-    names, rest, _, values = inspect.getargvalues(frame)
-    arguments = [values.get(name) for name in names]
-    if rest and isinstance(values.get(rest), tuple):
-        arguments += values[rest]
-    if any(type(argument) is FrameType for argument in arguments):
-        return True
-    if all(name in values for name in [*names, rest] if name):
-        return False
-    handlers = map(signal.getsignal, signal.valid_signals())
-    return any(getattr(handler, "__code__", None) is frame.f_code for handler in handlers)

@@ -9,7 +9,7 @@ import threading
 import pytest
 
 import strandline
-from strandline._connection import is_from_socket
+from strandline._server.signals import is_from_handler
 
 EVENT = strandline.Event("sold", "/shop")
 
@@ -79,6 +79,6 @@ def test_the_error_of_a_signal_handler_is_not_that_of_a_socket(handler):
     try:
         with pytest.raises(TimeoutError) as raised:
             signal.raise_signal(signal.SIGUSR1)
-        assert not is_from_socket(raised.value)
+        assert is_from_handler(raised.value)
     finally:
         signal.signal(signal.SIGUSR1, before)

@@ -16,8 +16,8 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from .._connection import is_from_socket
 from .._native import RACE_MS
+from .signals import is_from_handler
 
 # The longest wait without a call of `check`, in seconds.
 SLICE = 0.05
@@ -118,7 +118,7 @@ class _Race:
             with contextlib.suppress(BlockingIOError):
                 attempt.connect(address)
         except OSError as error:
-            if not is_from_socket(error):
+            if is_from_handler(error):
                 raise
             self._failure = error
             return

@@ -12,11 +12,11 @@ import time
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar, cast
 
-from .._connection import is_from_socket
 from .._errors import Broken
 from .._native import IDLE_MS, usual_response
 from .addresses import Address
 from .connecting import SLICE, connect
+from .signals import is_from_handler
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -49,7 +49,7 @@ class Connection(io.RawIOBase):
         self._socket: socket.socket | None = None
         # False from a request until the end of its response, because a late response must not reach another request.
         self.is_idle = False
-        # Whether the server may have got the whole request.
+        # Whether the server may have got the request.
         self.has_sent = False
         self._unread = b""
         self._sent = 0
@@ -95,6 +95,7 @@ class Connection(io.RawIOBase):
     def _ask(self, request: bytes) -> Response:
         if not self._socket:
             self._connect()
+        self.has_sent = True
         try:
             self._send(request)
         except Broken:
@@ -106,7 +107,6 @@ class Connection(io.RawIOBase):
                 self.is_idle = False
                 return response
             raise
-        self.has_sent = True
         return self._receive()
 
     def _connect(self) -> None:
@@ -126,7 +126,7 @@ class Connection(io.RawIOBase):
                 self._socket = tls.wrapped(self._socket, address.host)
                 self._patiently(tls.shake_hands, self._socket)
         except OSError as error:
-            if not is_from_socket(error):
+            if is_from_handler(error):
                 raise
             raise Broken(f"the connection failed: {error}") from None
 
@@ -191,7 +191,7 @@ class Connection(io.RawIOBase):
             try:
                 return transfer(argument)
             except OSError as error:
-                if not is_from_socket(error):
+                if is_from_handler(error):
                     raise
                 # The timeout of a slice has no `errno`. With one, the system has given up the connection.
                 if not isinstance(error, TimeoutError) or error.errno:
