@@ -75,8 +75,8 @@ async def an_idle_follower_outlasts_a_short_timeout_of_a_proxy(scenario):
     client = await scenario.client(timeout=10)
     # This is longer than the wait of a follower and its timeout together.
     await asyncio.sleep(25)
-    await client.append_until_stored()
     assert len(route.relay.waits) < 20
+    await client.append_until_stored()
 
 
 @row()
