@@ -342,3 +342,11 @@ def test_a_close_ends_a_follower_whose_server_is_silent(served, proxy, near, clo
         (follower if closed == "follower" else near).close()
         assert waiting.result() == []
     may_answer.set()
+
+
+def test_a_follower_of_a_distant_server_comes_to_rest(alone):
+    with Proxy(alone.address) as proxy, strandline.open(proxy.address, timeout=600) as journal:
+        proxy.hold = lambda _: time.sleep(0.3)
+        assert not list(journal.follow(timeout=2.5))
+        # Each thread that watches begins with one request without reads.
+        assert sum(not request.get("reads") for request in proxy.requests) <= 1

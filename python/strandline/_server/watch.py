@@ -19,6 +19,8 @@ from .._notices import SLICE, Notices, Tickets
 from .._store import Item
 from .client import Client, Read, Request
 
+# The seconds for which a new thread stays while the followers read again.
+READ_MAX = 5
 # With more values in all queries, the thread follows every event, and compares them itself.
 VALUES_MAX = 1000
 
@@ -60,6 +62,8 @@ class Watch(Notices):
     def _begin(self, queries: _Queries) -> str:
         cursor = self._client.send(Request(is_fresh=False), check=self._check_need).cursor
         queries.update()
+        # Otherwise, this thread would end during a slow read, and the next one would cause another read.
+        self._needed_until = time.monotonic() + READ_MAX
         self.tickets.notify(queries.numbers())
         self.is_connected = True
         return cursor
@@ -82,6 +86,9 @@ class Watch(Notices):
         else:
             self.tickets.notify(queries.interests.matching(page.rows) | queries.unasked)
         return answer.cursor
+
+    def _is_needed(self) -> bool:
+        return super()._is_needed() and not self._client.is_closed
 
     def _check_need(self) -> None:
         if not self._is_needed():
