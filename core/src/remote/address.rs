@@ -65,7 +65,9 @@ impl ServerAddress {
     pub fn parse_list(text: &str) -> Result<Vec<Self>, InvalidAddress> {
         let invalid = |text| InvalidAddress { name: hide_secrets(text) };
         let list = split(text);
-        if let (Some(path), [_]) = (text.strip_prefix(UNIX), &*list) {
+        // The path of a socket can contain commas, but a URL after one is a mistake.
+        let has_url = list.iter().any(|address| scheme_of(address) != Some(UNIX));
+        if !has_url && let Some(path) = text.strip_prefix(UNIX) {
             let socket = Self::of_socket(path).ok_or_else(|| invalid(text))?;
             return Ok(vec![socket]);
         }

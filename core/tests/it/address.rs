@@ -11,7 +11,7 @@ fn an_address_names_its_endpoint_and_its_path() {
         ("http://u:p@w@my_host:1/x,y", tcp("my_host", 1, false), "my_host:1", "/x,y"),
         ("http://[fe80::1%eth0]:2", tcp("fe80::1%eth0", 2, false), "[fe80::1%eth0]:2", ""),
         ("https://[::1]:7", tcp("::1", 7, true), "[::1]:7", ""),
-        ("unix:a, b", Endpoint::Unix("a, b".into()), "localhost", ""),
+        ("unix:a, b,unix:c", Endpoint::Unix("a, b,unix:c".into()), "localhost", ""),
     ] {
         let [address] = ServerAddress::parse_list(text).unwrap().try_into().unwrap();
         assert_eq!((address.endpoint, &*address.authority, &*address.base), (endpoint, authority, base));
