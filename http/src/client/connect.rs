@@ -39,7 +39,7 @@ impl Connect for Address {
     fn connect(&self) -> Connecting<'_> {
         Box::pin(async move {
             match self {
-                Self::Tcp(host, port) => connect_to_name(host, *port, 0).await,
+                Self::Tcp(host, port) => connect_to_name(host, *port, &AtomicUsize::new(0)).await,
                 Self::Unix(path) => Ok(Box::new(platform::connect(path).await?) as Box<dyn Stream>),
             }
         })
@@ -58,18 +58,30 @@ pub(super) struct Host {
 
 impl Connect for Host {
     fn connect(&self) -> Connecting<'_> {
-        Box::pin(connect_to_name(&self.name, self.port, self.rotation.load(Ordering::Relaxed)))
+        Box::pin(connect_to_name(&self.name, self.port, &self.rotation))
     }
 }
 
 /// Resolves the name for each connection, because it can move.
-async fn connect_to_name(name: &str, port: u16, rotation: usize) -> io::Result<Box<dyn Stream>> {
-    let mut found: Vec<SocketAddr> = lookup_host((name, port)).await?.collect();
-    let first = rotation.checked_rem(found.len()).unwrap_or(0);
-    found.rotate_left(first);
-    let stream = race(found.into_iter().map(TcpStream::connect)).await?;
+async fn connect_to_name(name: &str, port: u16, rotation: &AtomicUsize) -> io::Result<Box<dyn Stream>> {
+    let found = lookup_host((name, port)).await?.collect();
+    let stream = connect_to_any(found, rotation).await?;
     stream.set_nodelay(true)?;
     Ok(Box::new(stream))
+}
+
+/// Rotates the winner to the front, so that the next rotation leaves this very address.
+async fn connect_to_any(mut found: Vec<SocketAddr>, rotation: &AtomicUsize) -> io::Result<TcpStream> {
+    let before = rotation.load(Ordering::Relaxed);
+    let first = before.checked_rem(found.len()).unwrap_or(0);
+    found.rotate_left(first);
+    let attempts = (before..).zip(found).map(|(place, address)| async move {
+        let stream = TcpStream::connect(address).await?;
+        Ok((place, stream))
+    });
+    let (winner, stream) = race(attempts).await?;
+    rotation.fetch_max(winner, Ordering::Relaxed);
+    Ok(stream)
 }
 
 /// Returns the first success. Each attempt begins when an earlier one has failed, or has had its head start.
@@ -94,6 +106,19 @@ mod tests {
     use tokio::time::{Instant, sleep};
 
     use super::*;
+
+    #[tokio::test]
+    async fn one_rotation_leaves_the_address_that_has_won() {
+        let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let [frozen, healthy] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
+        let unusable = SocketAddr::from(([127, 0, 0, 1], 0));
+        let rotation = AtomicUsize::new(0);
+        for winner in [frozen, healthy, frozen] {
+            let stream = connect_to_any(vec![unusable, unusable, frozen, healthy], &rotation).await.unwrap();
+            assert_eq!(stream.peer_addr().unwrap(), winner);
+            rotation.fetch_add(1, Ordering::Relaxed);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_address_delays_the_next_one_only_by_its_head_start() {

@@ -23,13 +23,21 @@ from .signals import is_from_handler
 SLICE = 0.05
 
 
-def connect(host: str, port: int, rotation: int, check: Callable[[], object]) -> socket.socket:
-    """`rotation` addresses go to the end of the list, because a frozen server still accepts connections."""
+class Rotation:
+    """How many IP addresses go to the end of the list, because a frozen server still accepts connections."""
+
+    count = 0
+
+
+def connect(host: str, port: int, rotation: Rotation, check: Callable[[], object]) -> socket.socket:
+    """Rotates the winner to the front, so that the next rotation leaves this very address."""
+    before = rotation.count
     targets = deque(_resolve(host, port, check))
-    targets.rotate(-rotation)
+    targets.rotate(-before)
     with contextlib.closing(_Race(targets)) as race:
         while not (winner := race.advance()):
             check()
+    rotation.count = max(rotation.count, before + race.winning_place)
     return winner
 
 
@@ -80,7 +88,8 @@ class _Race:
     """Each attempt begins when an earlier one has failed, or has had its head start."""
 
     def __init__(self, targets: deque[Any]) -> None:
-        self._targets = targets
+        self.winning_place = 0
+        self._targets = deque(enumerate(targets))
         self._next_at = 0.0
         self._failure = OSError("the name has no address")
         self._sockets: list[socket.socket] = []
@@ -94,22 +103,24 @@ class _Race:
     def advance(self) -> socket.socket | None:
         """Waits for one slice at most. Raises the last failure if all addresses have failed."""
         while self._targets and time.monotonic() >= self._next_at:
-            self._begin(self._targets.popleft())
+            self._begin(*self._targets.popleft())
         if not self._running.get_map():
             raise self._failure
 
         for key, _ in self._running.select(SLICE):
-            attempt: socket.socket = key.data
+            attempt: socket.socket
+            place, attempt = key.data
             self._running.unregister(attempt)
             code = attempt.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
             if not code:
                 self._sockets.remove(attempt)
+                self.winning_place = place
                 return attempt
             self._failure = OSError(code, os.strerror(code))
             self._next_at = 0.0
         return None
 
-    def _begin(self, target: Any) -> None:
+    def _begin(self, place: int, target: Any) -> None:
         family, kind, protocol, _, address = target
         try:
             attempt = socket.socket(family, kind, protocol)
@@ -122,5 +133,5 @@ class _Race:
                 raise
             self._failure = error
             return
-        self._running.register(attempt, selectors.EVENT_WRITE, attempt)
+        self._running.register(attempt, selectors.EVENT_WRITE, (place, attempt))
         self._next_at = time.monotonic() + RACE_MS / 1000

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 from .._errors import Broken
 from .._native import IDLE_MS, usual_response
 from .addresses import Address
-from .connecting import SLICE, connect
+from .connecting import SLICE, Rotation, connect
 from .signals import is_from_handler
 
 A = TypeVar("A")
@@ -43,7 +43,7 @@ class Response(NamedTuple):
 class Connection(io.RawIOBase):
     """Carries one request at a time. `http.client` reads long and unusual responses from this stream."""
 
-    def __init__(self, address: Address, rotation: int) -> None:
+    def __init__(self, address: Address, rotation: Rotation) -> None:
         self._address = address
         self._rotation = rotation
         self._socket: socket.socket | None = None

@@ -6,6 +6,7 @@ import contextlib
 import os
 
 from .addresses import Address
+from .connecting import Rotation
 from .connection import Connection
 
 # Each idle connection costs the server a file descriptor.
@@ -16,7 +17,7 @@ class Pool:
     def __init__(self, address: Address) -> None:
         self.address = address
         self._idle: list[Connection] = []
-        self._rotation = 0
+        self._rotation = Rotation()
         self._process = os.getpid()
         self._is_closed = False
 
@@ -43,7 +44,7 @@ class Pool:
 
     def reconnect(self) -> None:
         """Lets the next request open a new connection, beginning with another IP address of the name."""
-        self._rotation += 1
+        self._rotation.count += 1
         self._clear()
 
     def close(self) -> None:
