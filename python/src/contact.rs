@@ -21,6 +21,9 @@ pub fn parse_addresses(text: &str) -> Result<Vec<AddressFields>, Failure> {
     let list = ServerAddress::parse_list(text).map_err(|error| {
         Kind::ValueError.with(format!("path {error}, or, for a directory with this name, put `./` before it"))
     })?;
+    if text.contains(",unix:") {
+        return Err(Kind::ValueError.with("path names several sockets; pass a single unix:PATH"));
+    }
     Ok(list.into_iter().map(fields_of).collect())
 }
 

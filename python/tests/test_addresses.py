@@ -1,5 +1,6 @@
 """The way to a server: addresses, tokens and TLS, and the errors that lead there."""
 
+import socket
 import ssl
 import subprocess
 import sys
@@ -13,6 +14,7 @@ from servers import Processes, Served
 
 import strandline
 from strandline import Event
+from strandline._server import connecting
 from strandline.eventsourcing import ApplicationRecorder
 
 EVENT = Event("sold", "/shop")
@@ -36,6 +38,7 @@ TOKEN = "0123456789abcdef"
         ("['http://u:secret@a', 'http://b']", {}, "path"),
         ("events.example:9000", {}, "path"),
         ("unix:", {}, "path"),
+        ("unix:a,unix:b", {}, "path"),
         ("http://a", {"name": "bank"}, "name"),
         ("http://a", {"shared": False}, "shared"),
         ("http://a", {"token": "secret\n"}, "token"),
@@ -120,6 +123,15 @@ def test_the_answer_of_another_program_is_explained(alone, status, body, error, 
         proxy.change = lambda *_: response(status, body)
         with pytest.raises(error, match=advice):
             journal.select()
+
+
+@pytest.mark.parametrize("status", [400, 408, 424])
+def test_the_problem_of_a_gateway_does_not_deny_an_append(alone, status):
+    with Proxy(alone.address) as proxy, strandline.open(proxy.address, timeout=2) as journal:
+        journal.append(EVENT)
+        proxy.change = lambda *_: response(status, b'{"detail": "upstream failed"}')
+        with pytest.raises(strandline.Unconfirmed):
+            journal.append(EVENT)
 
 
 def test_a_server_refuses_a_request_above_its_limit(alone):
@@ -226,3 +238,15 @@ def test_the_page_of_a_proxy_does_not_deny_the_first_append(alone, status):
         with pytest.raises(strandline.Unconfirmed, match="address"):
             journal.append(EVENT, strandline.Condition(strandline.Query()))
         assert len(proxy.requests) == 1
+
+
+def test_one_rotation_leaves_the_address_that_has_won(monkeypatch):
+    with socket.create_server(("127.0.0.1", 0)) as frozen, socket.create_server(("127.0.0.1", 0)) as healthy:
+        addresses = [("127.0.0.1", 0), ("127.0.0.1", 0), frozen.getsockname(), healthy.getsockname()]
+        found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", address) for address in addresses]
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *_: found)
+        rotation = connecting.Rotation()
+        for winner in frozen, healthy, frozen:
+            with connecting.connect("store", 1, rotation, lambda: None) as connection:
+                assert connection.getpeername() == winner.getsockname()
+            rotation.count += 1

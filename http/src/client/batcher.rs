@@ -158,6 +158,7 @@ impl Batcher {
 fn is_unanswered(failed: &Failed) -> bool {
     let is_unclear = |status: StatusCode| status.is_server_error() && !matches!(status.as_u16(), 501 | 507);
     failed.is_uncertain
+        || failed.has_met_page
         || matches!(failed.last, ClientError::Answer(_))
         || failed.last.status().is_some_and(is_unclear)
 }

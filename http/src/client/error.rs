@@ -111,6 +111,11 @@ impl ClientError {
         }
     }
 
+    /// Whether such a program has got the request, and has answered it.
+    pub(super) fn is_page(&self) -> bool {
+        self.is_foreign() && !matches!(self, Self::Tls(_))
+    }
+
     /// Whether the cause is in one node, so that another node can do better.
     pub(super) fn is_node_failure(&self) -> bool {
         match self {

@@ -118,13 +118,16 @@ impl Client {
             write_for_page(&mut parameters, query);
             format!("/v1/events?last={PAGE_EVENTS}&after={after}&{}", parameters.finish())
         };
-        let attempt =
-            |node| self.long_answer(node, self.request_in(node, followed, path).header(ACCEPT, BATCH));
-        let answer = self.ask(attempt).await.map_err(|failed| failed.last)?;
+        let attempt = |node| async move {
+            let head = self.request_in(node, followed, path).header(ACCEPT, BATCH);
+            let answer = self.long_answer(node, head).await?;
+            Ok((parse_page(answer.body())?, answer))
+        };
+        let (page, answer) = self.ask(attempt).await.map_err(|failed| failed.last)?;
 
         let headers = answer.headers();
         let mut events = Vec::new();
-        for received in parse_page(answer.body())? {
+        for received in page {
             match received {
                 Received::Event { sequence, data, .. } => events.push((sequence, data)),
                 Received::Gap(gap) => return Err(ClientError::Incomplete(gap)),

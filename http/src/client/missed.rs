@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 use strandline_core::{Filter, HistoryId};
 
 use super::error::ClientError;
+use super::refusal::foreign;
 use super::route::Route;
 use super::subscriber::Received;
 use super::{Client, Reuse};
@@ -104,8 +105,7 @@ impl Client {
 
 /// Parses the events and gaps of a page.
 pub(crate) fn parse_page(body: &[u8]) -> Result<VecDeque<Received>, ClientError> {
-    let events: Vec<&RawValue> =
-        serde_json::from_slice(body).map_err(|error| ClientError::Answer(error.to_string()))?;
+    let events: Vec<&RawValue> = serde_json::from_slice(body).map_err(foreign)?;
     events.into_iter().map(|event| parse_event(event.get())).collect()
 }
 

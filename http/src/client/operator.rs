@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use super::error::ClientError;
+use super::refusal::foreign;
 use super::route::{Repeats, Route};
 use super::{ANSWER_BYTES_MAX, Client, Reuse, subscription_path};
 use crate::compact::{CompactDocument, CompactRequest};
@@ -35,13 +36,14 @@ impl Client {
     /// # Errors
     /// Returns a [`ClientError`] if there is no such subscription, or the server does not answer.
     pub async fn remove_subscription(&self, subscription: &str) -> Result<(), ClientError> {
-        let path = subscription_path(subscription);
-        let remove = |node| {
-            let head = self.request(node, Method::DELETE, &path);
-            self.exchange(node, head, Bytes::new(), ANSWER_BYTES_MAX, Reuse::Never)
+        let path = &subscription_path(subscription);
+        let remove = |node| async move {
+            let head = self.request(node, Method::DELETE, path);
+            let answer = self.exchange(node, head, Bytes::new(), ANSWER_BYTES_MAX, Reuse::Never).await?;
+            if answer.body().is_empty() { Ok(()) } else { Err(foreign("it confirms no removal")) }
         };
         match self.ask(remove).await {
-            Ok(_) => Ok(()),
+            Ok(()) => Ok(()),
             // An earlier attempt may have removed it.
             Err(failed) if failed.is_uncertain && is_absent(&failed.last) => Ok(()),
             Err(failed) => Err(failed.last),
@@ -59,10 +61,11 @@ impl Client {
         struct Journal {
             first: u64,
         }
-        let attempt = |node| self.long_answer(node, self.request(node, Method::GET, "/v1/journal"));
-        let answer = self.ask(attempt).await.map_err(|failed| failed.last)?;
-        let journal: Journal =
-            serde_json::from_slice(answer.body()).map_err(|error| ClientError::Answer(error.to_string()))?;
+        let attempt = |node| async move {
+            let answer = self.long_answer(node, self.request(node, Method::GET, "/v1/journal")).await?;
+            serde_json::from_slice(answer.body()).map_err(foreign)
+        };
+        let journal: Journal = self.ask(attempt).await.map_err(|failed| failed.last)?;
         Ok(journal.first)
     }
 

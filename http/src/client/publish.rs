@@ -87,7 +87,8 @@ impl Client {
             Ok(_) => ClientError::Answer("it does not have one number for each event".into()),
             Err(error) => error,
         };
-        Err(Failed { is_uncertain: was_lost.into_inner() || self.is_uncertain(&last), last })
+        let is_uncertain = was_lost.into_inner() || self.is_uncertain(&last);
+        Err(Failed { is_uncertain, has_met_page: last.is_page(), last })
     }
 
     /// Publishes CloudEvents in JSON as one atomic batch: the bus stores all of them with adjacent numbers,

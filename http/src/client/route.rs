@@ -57,6 +57,9 @@ pub(super) struct Failed {
     pub(super) last: ClientError,
     /// Whether one of the attempts may have taken effect, or still can.
     pub(super) is_uncertain: bool,
+    /// Whether another program has answered an attempt. Even at an address that has never worked, that can be a proxy
+    /// which has passed the request on.
+    pub(super) has_met_page: bool,
 }
 
 impl Route {
@@ -92,12 +95,14 @@ impl Route {
     where
         F: Future<Output = Result<T, ClientError>>,
     {
+        let mut has_met_page = false;
         loop {
             let last = match self.attempt(request(self.node())).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
             let is_uncertain = self.attempts.is_uncertain() || self.client.is_uncertain(&last);
+            has_met_page |= last.is_page();
             let is_worth_repeating = match repeats {
                 Repeats::Never => false,
                 Repeats::AfterAnswer => last.is_temporary_answer() || self.client.is_detour(&last),
@@ -107,7 +112,7 @@ impl Route {
                 self.leave(&last);
             }
             if !is_worth_repeating || !self.pause().await {
-                return Err(Failed { last, is_uncertain });
+                return Err(Failed { last, is_uncertain, has_met_page });
             }
         }
     }
@@ -171,8 +176,7 @@ impl Route {
     /// Notes a failure after which another attempt can succeed.
     pub(super) fn move_on(&mut self, error: &ClientError) {
         let may_take_effect = self.client.is_uncertain(error);
-        let is_page = error.is_foreign() && !error.is_node_failure();
-        let cause = if is_page { Cause::Foreign } else { Cause::Temporary };
+        let cause = if error.is_page() { Cause::Foreign } else { Cause::Temporary };
         let failure = Failure { may_take_effect, ..Failure::new(cause, error) };
         let random = self.random.u64(..);
         self.client.step(|routing, now| self.attempts.note(routing, &failure, Peer::default(), now, random));
@@ -250,7 +254,7 @@ impl Client {
         // A single server with a full disk has not stored the event that it refuses.
         let is_full = !self.has_other_nodes() && error.status() == Some(StatusCode::INSUFFICIENT_STORAGE);
         // A proxy can show any page in the place of a 502.
-        let is_error_page = self.is_detour(error) && !matches!(error, ClientError::Tls(_));
+        let is_error_page = self.is_detour(error) && error.is_page();
         (error.may_take_effect() && !is_full) || is_error_page
     }
 

@@ -55,6 +55,9 @@ async fn only_the_refusal_of_an_event_proves_where_an_answered_batch_ended() {
         (Status(501), Status(501), 0),
         (Status(501), Status(401), 6),
         (Close, Status(501), 6),
+        (Status(404), Status(404), 6),
+        (Status(302), Status(401), 6),
+        (Status(401), Status(404), 1),
     ] {
         let mut batcher = Batcher::new(nodes([&[batch.clone(), single.clone()]]).0);
         batcher.publish(&EVENTS).await.unwrap_err();

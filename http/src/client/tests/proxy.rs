@@ -135,3 +135,15 @@ async fn a_new_client_asks_each_address_before_it_reports_a_page() {
         assert_eq!((a.count("/v1/"), b.count("/v1/")), (2, 2));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_notice_of_maintenance_is_neither_a_removal_nor_a_page_of_events() {
+    let notice = Json("maintenance");
+    let page = Page(200, "strandline-last-seen: 0", "[]");
+    let journal = Json(r#"{"first":3}"#);
+    let (client, _) = nodes([&[notice.clone(), Status(204), notice.clone(), page, notice, journal]]);
+    client.remove_subscription("d").await.unwrap_err();
+    client.remove_subscription("d").await.unwrap();
+    client.load(&Unchanged::new(&["s"], 0, None)).await.unwrap();
+    assert_eq!(client.first_retained().await.unwrap(), 3);
+}

@@ -15,6 +15,8 @@ const KINDS: [(Cause, &str); 6] = [
 
 /// The answer of a release without the route.
 const NO_ROUTE: &str = "there is nothing at /v1/store; see /v1/events";
+/// The beginning of the answer to any unknown path.
+const WRONG_PATH: &str = "there is nothing at ";
 
 /// Returns the member `kind` for a cause.
 pub(crate) fn kind_of(cause: Cause) -> Option<&'static str> {
@@ -46,6 +48,8 @@ pub(crate) fn parse(status: u16, body: &[u8], describe: impl FnOnce(Option<&str>
             "the server runs a release without `POST /v1/store`; upgrade it",
         );
     }
-    let sender = if detail.is_some() { Sender::Server } else { Sender::Proxy };
+    // A gateway can send such a document too, after it has passed the request on.
+    let is_from_server = detail.is_some_and(|detail| status == 429 || detail.starts_with(WRONG_PATH));
+    let sender = if is_from_server { Sender::Server } else { Sender::Proxy };
     Failure::of_status(status, sender, describe(detail))
 }
