@@ -1,13 +1,10 @@
 //! The condition of an append: optimistic concurrency for the events that match a query.
 
-use core::ops::ControlFlow;
-
 use bytes::Bytes;
 
 use crate::index::{IndexNeed, Search};
 use crate::{
-    AppendError, CommitId, EventFraming, Filter, OPEN_END, Query, ReadError, ReadRequest, SelectionEnd, Seq,
-    Trims, View,
+    AppendError, CommitId, EventFraming, Filter, OPEN_END, Query, ReadError, SelectionEnd, Seq, Trims, View,
 };
 
 /// The condition that no event which matches a filter or a query came after a number.
@@ -120,15 +117,15 @@ impl Condition {
     /// whose [`check`](Self::check) searches only the later events. `None` if that would save nothing.
     /// Keep `sealed` until that check, so that the journal keeps the index of the later events in memory.
     ///
-    /// `read` returns bytes of an index file, or `None` if this thread must not wait for the disk.
+    /// `serve` does what the search needs, or returns `None` if this thread must not wait for the disk.
     ///
     /// # Errors
-    /// Returns a read that was declined, or an index to rebuild. The caller must then start again.
+    /// Returns a need that was declined, or an index to rebuild. The caller must then start again.
     #[doc(hidden)]
     pub fn searched_in(
         &self,
         sealed: &View<EventFraming>,
-        mut read: impl FnMut(ReadRequest) -> Option<Bytes>,
+        serve: impl FnMut(IndexNeed) -> Option<Bytes>,
     ) -> Result<Option<Self>, IndexNeed> {
         let end = sealed.written_end();
         let mut left = self.first().max(sealed.first())..end;
@@ -136,22 +133,8 @@ impl Condition {
             return Ok(None);
         }
 
-        let mut search = Search::default();
-        let mut found = None;
-        while found.is_none() && !left.is_empty() {
-            match search.need() {
-                Some(need @ IndexNeed::Read(request)) => {
-                    let bytes = read(request).ok_or(need)?;
-                    search.handle(&bytes);
-                }
-                Some(need @ IndexNeed::Rebuild(_)) => return Err(need),
-                None => search.run(sealed, (&self.query).into(), &mut left, SelectionEnd::Newest, |hit| {
-                    found = Some(hit.seq);
-                    ControlFlow::Break(())
-                }),
-            }
-        }
-        Ok(Some(Self { searched: (end, found), ..self.clone() }))
+        let found = Search::collect(sealed, (&self.query).into(), &mut left, SelectionEnd::Newest, 1, serve)?;
+        Ok(Some(Self { searched: (end, found.first().copied()), ..self.clone() }))
     }
 
     /// Checks the condition against the written events of a journal. Events without an index count as unknown.
@@ -171,7 +154,9 @@ impl Condition {
         }
 
         let mut checked = events.segments().rev().take_while(|segment| segment.end() > from);
-        if let Some(segment) = checked.find(|segment| !segment.is_empty() && !segment.is_indexed()) {
+        if !events.is_indexed()
+            && let Some(segment) = checked.find(|segment| !segment.is_empty() && !segment.is_indexed())
+        {
             return Err(Unmet::Unknown { through: segment.end().previous() });
         }
         let (searched_end, found) = self.searched;

@@ -63,8 +63,8 @@ pub enum Verify {
     /// close, that is at most 1 MiB, and a few kilobytes for each segment. Corruption among the other events fails
     /// the reads that reach it.
     ///
-    /// The journal keeps its index in side files, and searches them without loading them. A bus, a session and a
-    /// journal of opaque records treat this value like [`Tail`](Self::Tail).
+    /// The journal keeps its index in side files, and searches them without loading them. A session and a journal of
+    /// opaque records treat this value like [`Tail`](Self::Tail). For a bus, it chooses only what is verified.
     ///
     /// The searches of a [`View`](crate::View) cannot read files. Use selections instead, or `Tail` with `index_events`.
     Quick,

@@ -198,7 +198,7 @@ impl View<EventFraming> {
     #[doc(hidden)]
     #[deprecated = "use `first_since`"]
     pub fn ages(&self) -> impl Iterator<Item = (Timestamp, Seq)> {
-        let all = self.indexes(self.first(), Seq::new(u64::MAX)).flat_map(|(_, events)| events.ages());
+        let all = self.indexes(self.first(), Seq::new(u64::MAX)).flat_map(|piece| piece.index.ages());
         let mut newest = None;
         all.filter(move |(at, _)| {
             let rises = Some(*at) > newest;

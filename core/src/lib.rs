@@ -109,8 +109,9 @@ pub mod side {
         Identify, Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable,
     };
     pub use crate::index::{
-        EventCache, Fingerprint, IndexComparison, IndexFile, IndexFileId, IndexNeed, IndexedPrefix,
-        ScannedSegment, SideFile, StoredIndex, TierLoad, large,
+        EventCache, Fingerprint, IndexComparison, IndexFile, IndexFileId, IndexHome, IndexNeed,
+        IndexedPrefix, ScannedSegment, SideFile, StoredIndex, SummaryBuilder, SummaryId, SummaryRead,
+        TierLoad, large,
     };
 }
 

@@ -146,6 +146,18 @@ impl<'a> Wanted<'a> {
         })
     }
 
+    pub(crate) fn has_tags(self) -> bool {
+        self.items().any(|(_, tags)| !tags.is_empty())
+    }
+
+    /// Returns the number of tags, sources and types. An item without any counts as one.
+    pub(crate) fn width(self) -> usize {
+        let texts = self
+            .items()
+            .map(|(filter, tags)| tags.len() + filter.sources().len() + filter.event_types().len());
+        texts.map(|texts| texts.max(1)).sum()
+    }
+
     /// Iterates over the items, each as a separate query.
     pub(crate) fn each(self) -> impl Iterator<Item = Self> {
         self.items().map(|first| Self { first, others: &[] })

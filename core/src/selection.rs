@@ -244,6 +244,11 @@ impl SelectionCursor {
         self.retain(|_| false);
     }
 
+    /// Returns a rough measure of the time that its searches have taken since the last call.
+    pub(crate) fn take_steps(&mut self) -> usize {
+        core::mem::take(&mut self.search.steps)
+    }
+
     pub(crate) const fn has_failed(&self) -> bool {
         self.has_failed
     }

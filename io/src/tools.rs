@@ -25,6 +25,7 @@ pub use crate::journal::membership::lift_node_refusal;
 pub use crate::journal::side_files::{
     RunningJournal, Unshared, adopt_side_files, load_tier, serve_index, store_index, store_last_index,
 };
+pub use crate::journal::summaries::store_summary;
 pub use crate::platform::codes;
 pub use crate::session::opening::{BlockingJournal, SessionJournals, restore_engine};
 pub use crate::session::provenance::{open_request, provenance};

@@ -1,5 +1,6 @@
 //! Reads past events without a subscription.
 
+use alloc::vec::Vec;
 use core::ops::Range;
 
 use bytes::Bytes;
@@ -8,9 +9,15 @@ use super::event_cursor::{EventCursor, EventStep};
 use super::gap::{GapReason, SubscriptionGap};
 use crate::cursor::ReadError;
 use crate::framing::Batch;
+use crate::index::{IndexNeed, Search};
+use crate::query::Wanted;
 use crate::{
-    Event, EventFraming, Filter, IoFailure, OPEN_END, Query, ReadRequest, Seq, Tags, Timestamp, Trims, View,
+    Event, EventFraming, Filter, IoFailure, OPEN_END, Query, ReadRequest, SelectionEnd, Seq, Tags, Timestamp,
+    Trims, View,
 };
+
+/// The most events that one search of index files finds.
+const SEARCHED_MAX: usize = 128;
 
 /// Selects past events by their numbers, a filter and their timestamps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,6 +88,11 @@ pub struct QueryCursor {
     end: Seq,
     /// The gap to return first if the query starts past the end of the journal.
     past_end: Option<SubscriptionGap>,
+    /// The matches that the last [search](Self::search) has found, ascending.
+    found: Vec<Seq>,
+    /// The exclusive end of the events that it has covered.
+    searched_end: Seq,
+    needs_search: bool,
 }
 
 impl QueryCursor {
@@ -97,14 +109,51 @@ impl QueryCursor {
             None
         };
         let by = query.filter.clone().into();
-        Self { query, by, cursor: EventCursor::for_query(from), end, past_end }
+        let cursor = EventCursor::for_query(from);
+        Self {
+            query,
+            by,
+            cursor,
+            end,
+            past_end,
+            found: Vec::new(),
+            searched_end: Seq::ZERO,
+            needs_search: false,
+        }
     }
 
-    /// Selects the events with a query in place of the filter. Polls can then return empty batches.
+    /// Selects the events with a query in place of the filter. Polls can then return empty batches, and the caller
+    /// must ask whether the cursor [needs a search](Self::needs_search).
     #[doc(hidden)]
     #[must_use]
     pub fn by(self, by: Query) -> Self {
         Self { by, ..self }
+    }
+
+    /// Whether the next poll makes no progress without a [search](Self::search).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn needs_search(&self) -> bool {
+        self.needs_search
+    }
+
+    /// Finds the next matches of tags that are indexed in files. This needs no lock, but a
+    /// [copy of the sealed segments](View::shared_sealed). `serve` works as for a condition.
+    ///
+    /// # Errors
+    /// Returns a need that was declined, or an index to rebuild. The caller must then search a newer copy.
+    #[doc(hidden)]
+    pub fn search(
+        &mut self,
+        sealed: &View<EventFraming>,
+        serve: impl FnMut(IndexNeed) -> Option<Bytes>,
+    ) -> Result<(), IndexNeed> {
+        let mut left = self.cursor.next_seq()..sealed.written_end().min(self.end);
+        let by = (&self.by).into();
+        self.found = Search::collect(sealed, by, &mut left, SelectionEnd::Oldest, SEARCHED_MAX, serve)?;
+        self.searched_end = left.start;
+        self.needs_search = false;
+        Ok(())
     }
 
     /// Whether an event of a returned batch belongs to the result.
@@ -131,13 +180,22 @@ impl QueryCursor {
         loop {
             let from = self.cursor.next_seq();
             let limit = self.skip_to_times(from, events);
-            let pause = self.pause_before(limit, events);
-            match self.cursor.next((&self.by).into(), pause.unwrap_or(limit), events) {
+            let is_in_files = self.is_in_files(limit, events);
+            let (by, pause) = if is_in_files {
+                ((&crate::filter::ALL).into(), Some(self.skip_to_found(limit, events)))
+            } else {
+                ((&self.by).into(), self.pause_before(limit, events))
+            };
+            match self.cursor.next(by, pause.unwrap_or(limit), events) {
                 EventStep::Events(batch, _) => return QueryStep::Events(batch),
                 EventStep::Read(request) => return QueryStep::Read(request),
                 EventStep::Corrupt(lost) => {
-                    let count = events.matching(&self.by, lost.start, lost.end).count() as u64;
-                    return QueryStep::Missing(gap(GapReason::Corrupt, lost, Some(count)));
+                    let count = if is_in_files {
+                        self.count_found(&lost)
+                    } else {
+                        Some(events.matching(&self.by, lost.start, lost.end).count() as u64)
+                    };
+                    return QueryStep::Missing(gap(GapReason::Corrupt, lost, count));
                 }
                 EventStep::Dropped(dropped) => {
                     self.cursor.skip_before(dropped.end);
@@ -156,6 +214,38 @@ impl QueryCursor {
         }
     }
 
+    /// Whether only a [search](Self::search) can find the next matches before `limit`.
+    fn is_in_files(&self, limit: Seq, events: &View<EventFraming>) -> bool {
+        let from = self.cursor.next_seq();
+        Wanted::from(&self.by).has_tags()
+            && (events.first()..limit).contains(&from)
+            && events.needs_index_file(from)
+    }
+
+    /// Skips the events that the last search has ruled out. Returns the end of the adjacent matches or lost events
+    /// that follow.
+    fn skip_to_found(&mut self, limit: Seq, events: &View<EventFraming>) -> Seq {
+        let from = self.cursor.next_seq();
+        if from >= self.searched_end {
+            self.needs_search = true;
+            return from;
+        }
+        let later = self.found.iter().copied().skip_while(|seq| *seq < from);
+        let start = later.clone().next().unwrap_or(self.searched_end).min(limit);
+        let end = later.fold(start, |end, seq| if seq == end { seq.next() } else { end });
+
+        let lost = events.first_lost(from, limit).filter(|lost| lost.start <= start);
+        let next = lost.unwrap_or(start..end.min(limit));
+        self.cursor.skip_before(next.start);
+        next.end
+    }
+
+    /// Returns the number of matches among some events. `None` if the last search has not covered all of them.
+    fn count_found(&self, events: &Range<Seq>) -> Option<u64> {
+        let count = self.found.iter().filter(|seq| events.contains(seq)).count();
+        (events.end <= self.searched_end).then_some(count as u64)
+    }
+
     /// Skips to the next range of events that may have the query's timestamps. Returns the end of that range.
     fn skip_to_times(&mut self, from: Seq, events: &View<EventFraming>) -> Seq {
         let Some(times) = &self.query.times else { return self.end };
@@ -164,7 +254,8 @@ impl QueryCursor {
             return self.end;
         }
 
-        let range = events.first_between(from, self.end, times).unwrap_or(self.end..self.end);
+        let range = if times.is_empty() { None } else { events.first_between(from, self.end, times) };
+        let range = range.unwrap_or(self.end..self.end);
         // The placeholder of a lost event has the time of the event before it. Its real time may be as late as that
         // of the next event, so the lost events just before the range belong to it.
         let mut start = range.start;

@@ -96,8 +96,6 @@ impl Budget {
                 .min(given.payload_bytes_max),
             waits_for_room: true,
             index_events: true,
-            // Counting the events of a gap must not depend on a read that can fail.
-            verify: given.verify.at_least_tail(),
             ..given.clone()
         }
     }

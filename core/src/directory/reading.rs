@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::{Fault, FaultKind, Manifest, Survey};
-use crate::index::IndexedPrefix;
+use crate::index::{IndexedPrefix, Summaries};
 use crate::{EventFraming, JournalName, Report, SegmentFile, SegmentView, Seq, View};
 
 /// The results of a scan that a later one takes over. That scan begins in the segment where this one has ended.
@@ -11,6 +11,7 @@ use crate::{EventFraming, JournalName, Report, SegmentFile, SegmentView, Seq, Vi
 #[derive(Debug)]
 pub struct EarlierScan {
     sealed: Vec<SegmentView>,
+    summaries: Summaries,
     last_salt: Option<u64>,
     has_prefix: bool,
     durable_end: Seq,
@@ -42,6 +43,7 @@ impl EarlierScan {
         let prefix = IndexedPrefix::of_scanned(last);
         Some(Self {
             sealed: view.segments().skip(earlier_count - count).take(count).cloned().collect(),
+            summaries: view.summaries.clone(),
             last_salt: last.salt,
             has_prefix: prefix.is_some(),
             durable_end: view.durable_end(),
@@ -67,6 +69,8 @@ impl EarlierScan {
         for segment in self.sealed.into_iter().chain(later.segments().cloned()) {
             view.push(segment);
         }
+        view.summaries = self.summaries;
+        view.summaries.forget_before(view.first());
         view.set_written_end(later.written_end());
         // The later scan has skipped the marks inside the prefix.
         view.set_durable_end(later.durable_end().max(self.durable_end));

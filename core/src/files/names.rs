@@ -71,6 +71,10 @@ impl<'a> FileName<'a> {
             ("old", "") => parse_segment(stem).map(|(journal, id)| Self::Kept(journal, id)),
             ("index", "") => side(SideFile::Index),
             ("ids", "") => side(SideFile::Identities),
+            ("summary", level @ ("1" | "2" | "3")) => {
+                let (journal, id) = parse_segment(&[stem, SUFFIX].concat())?;
+                Some(Self::Side(journal, id, SideFile::Summary(level.parse().ok()?)))
+            }
             ("manifest", "") => of_journal(Self::Manifest),
             ("bin", "") => of_journal(Self::Unnumbered),
             ("spare", "") => of_journal(Self::Spare),
@@ -117,6 +121,10 @@ impl fmt::Display for FileName<'_> {
             Self::Kept(journal, id) => write!(f, "{}.old", journal.segment_file(*id)),
             Self::Side(journal, id, SideFile::Index) => write!(f, "{}.index", journal.segment_file(*id)),
             Self::Side(journal, id, SideFile::Identities) => write!(f, "{}.ids", journal.segment_file(*id)),
+            // With the suffix of the segment in this name, older releases would warn of an unknown file.
+            Self::Side(journal, id, SideFile::Summary(level)) => {
+                write!(f, "{}.summary-{level}", journal.segment_file(*id).trim_end_matches(SUFFIX))
+            }
             Self::Torn(journal, TornCopy { segment, offset, k }) => {
                 write!(f, "{}.torn-{offset}", journal.segment_file(*segment))?;
                 if *k > 0 { write!(f, ".{k}") } else { Ok(()) }

@@ -1,4 +1,4 @@
-//! The blocks of an index file. Each has its own checksum, so a search can verify a few bytes without the rest.
+//! The blocks of an index file or a summary. Each has its own checksum, so a search can verify a few bytes without the rest.
 //!
 //! The *content* of a file is its bytes without these checksums.
 
@@ -28,7 +28,7 @@ impl Blocks {
     /// Returns the bytes of the file whose content consists of these parts.
     pub(super) fn encode(self, parts: &[Bytes]) -> Vec<u8> {
         let mut file = large::with_capacity(self.file_range(&(0..self.len)).end);
-        let mut block = Vec::with_capacity(CONTENT_LEN);
+        let mut block = Vec::with_capacity(BLOCK_LEN);
         let mut left = self.len;
         for mut part in parts.iter().map(|part| &part[..]) {
             while !part.is_empty() {
@@ -38,13 +38,23 @@ impl Blocks {
                 left -= taken.len();
                 part = rest;
                 if block.len() == CONTENT_LEN || left == 0 {
-                    let checksum = self.checksum(file.len() / BLOCK_LEN, &block);
+                    self.seal(file.len() / BLOCK_LEN, &mut block);
                     file.append(&mut block);
-                    file.put_u32_le(checksum);
                 }
             }
         }
         file
+    }
+
+    /// Adds the checksum to the content of the block with this number.
+    pub(super) fn seal(self, number: usize, block: &mut Vec<u8>) {
+        block.put_u32_le(self.checksum(number, block));
+    }
+
+    /// Returns the content of the block with this number. `None` if it is invalid.
+    pub(super) fn content_of(self, number: usize, block: &[u8]) -> Option<&[u8]> {
+        let (content, checksum) = block.split_last_chunk()?;
+        (self.checksum(number, content) == u32::from_le_bytes(*checksum)).then_some(content)
     }
 
     /// Extends a range of the content to whole blocks.
@@ -68,11 +78,7 @@ impl Blocks {
         let first = range.start / CONTENT_LEN;
         let mut content = large::with_capacity(bytes.len());
         for (number, block) in (first..).zip(bytes.chunks(BLOCK_LEN)) {
-            let (covered, checksum) = block.split_last_chunk()?;
-            if self.checksum(number, covered) != u32::from_le_bytes(*checksum) {
-                return None;
-            }
-            content.put_slice(covered);
+            content.put_slice(self.content_of(number, block)?);
         }
 
         let content = Bytes::from(content);

@@ -31,6 +31,8 @@ pub struct IndexBuilder {
     need: usize,
     /// The places where reading can continue after corruption.
     known: SparseIndex,
+    /// More such places: the offsets of all events, if the file that is replaced has them in memory.
+    pinned: Option<EventIndex>,
     index: EventIndex,
     /// Whether no more events can follow, so that the finished index can be packed.
     is_whole: bool,
@@ -100,8 +102,10 @@ impl IndexBuilder {
     /// Continues with the next event whose offset is known. A search for frames could find one in a payload.
     fn skip_unreadable(&mut self) {
         self.has_unreadable = true;
-        let known = self.known.points.iter().find(|(seq, _)| *seq > self.left.start);
-        let (next, offset) = known.map_or((self.left.end, self.end), |known| *known);
+        let following = self.left.start.next();
+        let exact = self.pinned.as_ref().and_then(|pinned| Some((following, pinned.offset(following)?)));
+        let known = exact.or_else(|| self.known.points.iter().copied().find(|(seq, _)| *seq >= following));
+        let (next, offset) = known.unwrap_or((self.left.end, self.end));
         while self.left.start < next.min(self.left.end) {
             self.index.note_unreadable(self.left.start, self.offset);
             self.left.start = self.left.start.next();
@@ -136,6 +140,7 @@ impl SegmentView {
             left,
             need: 0,
             known: self.index.clone(),
+            pinned: self.pinned().cloned(),
             index: EventIndex::new(seed),
             has_unreadable: false,
             _turn: turn,
@@ -184,16 +189,23 @@ impl<F: Framing> View<F> {
     /// Returns a builder for the events of a bad index file. `None` if the view no longer uses that file.
     #[must_use]
     pub fn rebuilder(&self, bad: IndexFileId, seed: u64) -> Option<IndexBuilder> {
-        let segment = self.segments.iter().find(|segment| segment.index_file() == Some(bad))?;
+        let segment = self.segment(bad.segment).filter(|segment| segment.index_file() == Some(bad))?;
+        Some(segment.builder(seed, Arc::default()))
+    }
+
+    /// Returns a builder for the oldest segment that a scan has left without an index.
+    #[must_use]
+    pub fn builder_after_scan(&self, seed: u64) -> Option<IndexBuilder> {
+        let segment = self.segments.iter().find(|segment| !segment.is_indexed())?;
         Some(segment.builder(seed, Arc::default()))
     }
 
     /// Takes the index of a finished builder. Ignores it if its segment was removed, or no longer needs it.
     pub fn add_index(&mut self, built: IndexBuilder) {
         self.sealed = None;
-        let Some(segment) = self.segments.iter_mut().rfind(|segment| segment.id == built.segment) else {
-            return;
-        };
+        let Some(at) = self.position_of(built.segment) else { return };
+        let Some(segment) = self.segments.get_mut(at) else { return };
+        let earlier = segment.fingerprint();
         let mut index = built.index;
         let unindexed_len = segment.first.until(segment.unindexed().end);
         if segment.events().is_some() || unindexed_len != index.len() {
@@ -209,5 +221,9 @@ impl<F: Framing> View<F> {
             segment.side.indexed_bytes = Some(0);
         }
         debug_assert!(segment.unindexed().is_empty(), "a build completes the index");
+        if segment.fingerprint() != earlier {
+            self.summaries.forget_around(segment.first);
+        }
+        self.update_lossy(at);
     }
 }

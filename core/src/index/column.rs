@@ -54,7 +54,7 @@ impl Column {
         }
     }
 
-    fn for_each_text<'a>(&'a self, visit: impl FnMut((&'a [u8], List<'a>))) {
+    pub(super) fn for_each_text<'a>(&'a self, visit: impl FnMut((&'a [u8], List<'a>))) {
         match self {
             Self::Growing(column) => {
                 (0..column.entries.len()).filter_map(|id| column.get(id)).for_each(visit);

@@ -9,6 +9,7 @@ use core::ops::Range;
 use super::column::Column;
 use super::numbers::Numbers;
 use super::positions::{List, PositionsInRange, Set, Stored};
+use super::search::IndexPiece;
 use super::sections::FromFile;
 use super::{SegmentView, View};
 use crate::query::Wanted;
@@ -16,6 +17,9 @@ use crate::{Event, EventFraming, Filter, Framing as _, LOST_TYPE, SegmentId, Seq
 
 /// Minimum difference in milliseconds between the timestamps of two entries of `EventIndex::ages`.
 const AGE_STRIDE_MS: i64 = 100;
+
+/// The bytes for more items of a query would leave the processor's cache before the search needs them.
+const PREFETCHED_ITEMS: usize = 16;
 
 /// A bit in the offset of an event that could not be read. The other bits are the end of the last valid frame.
 const UNREADABLE: u64 = 1 << 63;
@@ -380,7 +384,7 @@ impl View<EventFraming> {
         if filter.is_all() || from >= to {
             return from.until(to);
         }
-        self.indexes(from, to).map(|(_, events)| events.count(filter, from, to)).sum()
+        self.indexes(from, to).map(|piece| piece.index.count(filter, from, to)).sum()
     }
 
     /// Returns the first event in `from..to` that matches the filter.
@@ -410,7 +414,8 @@ impl View<EventFraming> {
     pub fn first_lost(&self, from: Seq, to: Seq) -> Option<Range<Seq>> {
         let from = from.max(self.first());
         let to = to.min(self.written_end());
-        let lost = self.pieces(from, to).find_map(|piece| piece.index.lost(from, to))?;
+        let mut pieces = self.lossy_parts(from, to).flat_map(|part| self.pieces(part.start, part.end));
+        let lost = pieces.find_map(|piece| piece.index.lost(from, to))?;
         debug_assert!(
             from <= lost.start && lost.start < lost.end && lost.end <= to,
             "a loss is in the range"
@@ -447,8 +452,8 @@ impl View<EventFraming> {
         // The index stores a timestamp only if it is larger than all earlier ones. After an event from the
         // future, the ages of the next events are therefore unknown.
         let mut unknown = None;
-        for (_, events) in self.indexes(self.first(), self.written_end()) {
-            for (at, seq) in events.ages() {
+        for piece in self.indexes(self.first(), self.written_end()) {
+            for (at, seq) in piece.index.ages() {
                 if at > now {
                     unknown = unknown.or(Some(seq));
                 } else if at >= oldest {
@@ -472,9 +477,9 @@ impl View<EventFraming> {
     pub fn first_between(&self, from: Seq, to: Seq, times: &Range<Timestamp>) -> Option<Range<Seq>> {
         let from = from.max(self.first());
         let to = to.min(self.written_end());
-        self.indexes(from, to).find_map(|(segment, events)| {
-            let first = events.first_between(times)?.max(from);
-            let end = segment.end().min(to);
+        self.indexes(from, to).find_map(|piece| {
+            let first = piece.index.first_between(times)?.max(from);
+            let end = piece.events.end.min(to);
             (first < end).then_some(first..end)
         })
     }
@@ -482,7 +487,8 @@ impl View<EventFraming> {
     /// Brings the bytes that a search in `from..to` needs first into the processor's cache. Here, many cache
     /// misses overlap. The search itself would wait for them one after the other.
     pub(crate) fn prefetch(&self, wanted: Wanted<'_>, from: Seq, to: Seq) {
-        for (filter, tags) in wanted.items() {
+        let from = from.max(self.summaries.wide_end());
+        for (filter, tags) in wanted.items().take(PREFETCHED_ITEMS) {
             let Some(text) = tags.first().map(|tag| &**tag).or_else(|| filter.sources().next()) else {
                 continue;
             };
@@ -499,18 +505,10 @@ impl View<EventFraming> {
         self.segments.range(begin..end).filter(|segment| !segment.is_empty())
     }
 
-    /// The indexes of the segments that overlap `from..to`. They must be in memory.
-    pub(crate) fn indexes(
-        &self,
-        from: Seq,
-        to: Seq,
-    ) -> impl DoubleEndedIterator<Item = (&SegmentView, &EventIndex)> {
-        self.overlapping(from, to).filter_map(move |segment| {
-            // A scan that starts inside a segment has not indexed the events before its start.
-            let is_covered = segment.unindexed().end <= from.max(self.first).max(segment.first);
-            let events = if is_covered { segment.events.as_deref() } else { None };
-            assert!(events.is_some(), "the view has no index of events");
-            Some((segment, events?))
+    /// The indexes that have events of `from..to`. Everything except their tags must be in memory.
+    pub(crate) fn indexes(&self, from: Seq, to: Seq) -> impl DoubleEndedIterator<Item = IndexPiece<'_>> {
+        self.pieces(from, to).inspect(|piece| {
+            assert!(piece.file.is_none_or(|file| file.is_pinned()), "the view has no index of events");
         })
     }
 }

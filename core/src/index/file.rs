@@ -5,11 +5,11 @@ use core::ops::Range;
 
 use bytes::{BufMut as _, Bytes};
 
-use super::EventIndex;
 use super::batches::Batches;
 use super::blocks::{BLOCK_LEN, Blocks};
-use super::sections::{Parts, Section, Tier, Tiers, UndecodedFields};
-use crate::{ReadRequest, SegmentId, Seq};
+use super::sections::{Parts, Section, Tier, TierContent, Tiers, UndecodedFields};
+use super::{EventIndex, IndexHome};
+use crate::{ReadRequest, SegmentFile, SegmentId, Seq};
 
 /// The magic and the version of a file with one checksum. It can only be read as a whole.
 const VERSION_2: u64 = u64::from_le_bytes(*b"SLIX\x02\0\0\0");
@@ -71,7 +71,7 @@ impl Body {
         let head = Head::decode(file)?;
         let content = head.blocks.verify(&(0..head.blocks.len), file)?;
         let tiers = head.tiers.clone().map(|range| Section::Memory(content.slice(range)));
-        head.body(tiers)
+        head.body(tiers.map(TierContent::unpinned))
     }
 
     pub(super) fn decode_version_2(file: &Bytes) -> Option<Self> {
@@ -130,7 +130,7 @@ impl Head {
         Some(Self { blocks, tiers, last_offset, has_lost, numbers: fields.numbers })
     }
 
-    fn body(&self, tiers: Tiers<Section>) -> Option<Body> {
+    fn body(&self, tiers: Tiers<TierContent>) -> Option<Body> {
         Body::of(UndecodedFields { numbers: self.numbers.clone(), tiers: Some(tiers) })
     }
 
@@ -165,8 +165,9 @@ impl IndexFileId {
 #[derive(Clone, Debug)]
 pub struct IndexFile {
     head: Head,
-    tiers: Tiers<Section>,
-    /// Only a [`Search`](super::search::Search) may look for events in it, because it notices missing bytes.
+    tiers: Tiers<TierContent>,
+    is_pinned: bool,
+    /// Only a [`Search`](super::search::Search) may use the parts that are not pinned, because it notices missing bytes.
     pub(super) body: Body,
 }
 
@@ -194,8 +195,51 @@ impl IndexFile {
         let content = head.blocks.verify(&head.opening(), start)?;
         let mut tiers = head.tiers.clone().map(Section::File);
         *Tier::Batches.of(tiers.each_mut()) = Section::Memory(content.slice(HEAD_LEN..));
+        let tiers = tiers.map(TierContent::unpinned);
         let body = head.body(tiers.clone())?;
-        Some(Self { head, tiers, body })
+        Some(Self { head, tiers, is_pinned: false, body })
+    }
+
+    /// Works like [`open`](Self::open) and [`at_home`](Self::at_home) for all bytes of a file.
+    #[must_use]
+    pub fn of_bytes(file: &[u8], home: IndexHome) -> Option<Self> {
+        let read = |request: ReadRequest| file.get(usize::try_from(request.offset).ok()?..);
+        Self::open(file, file.len() as u64)?.at_home(home, read)
+    }
+
+    /// Reads the parts of a newly opened file that must stay in memory. Returns `None` if they are invalid.
+    pub fn at_home<B: AsRef<[u8]>>(
+        mut self,
+        home: IndexHome,
+        mut read: impl FnMut(ReadRequest) -> Option<B>,
+    ) -> Option<Self> {
+        if home != IndexHome::TagsInFiles {
+            return Some(self);
+        }
+        for tier in [Tier::Filters, Tier::Offsets, Tier::Lists] {
+            // The tags come last in each tier.
+            let whole = self.range(tier);
+            let fields = whole.start..whole.end - self.body.events.len_of_tags(tier);
+            let bytes = read(self.id().request(&fields))?;
+            let pinned = self.head.blocks.verify(&fields, bytes.as_ref())?;
+            *tier.of(self.tiers.each_mut()) =
+                TierContent { pinned, rest: Section::File(fields.end..whole.end) };
+        }
+        self.body = self.head.body(self.tiers.clone())?;
+        self.is_pinned = true;
+        let events = &self.body.events;
+        (events.can_be_in(self.body.segment.bytes) && !events.has_lost()).then_some(self)
+    }
+
+    /// Whether everything except the tags stays in memory.
+    pub(super) const fn is_pinned(&self) -> bool {
+        self.is_pinned
+    }
+
+    /// Whether the index was made when its segment had this name and length.
+    #[must_use]
+    pub fn is_made_for(&self, segment: SegmentFile) -> bool {
+        self.id().segment == segment.id && self.body.segment.bytes == segment.len
     }
 
     pub(super) const fn id(&self) -> IndexFileId {
@@ -206,18 +250,22 @@ impl IndexFile {
         self.head.last_offset
     }
 
-    /// Returns the range of a tier in the content.
+    /// Returns the range in the content of the part of a tier that is not pinned.
     pub(super) fn range(&self, tier: Tier) -> Range<usize> {
-        tier.of(self.head.tiers.each_ref()).clone()
+        let whole = tier.of(self.head.tiers.each_ref());
+        whole.start + tier.of(self.tiers.each_ref()).pinned.len()..whole.end
     }
 
     pub(super) fn has_in_memory(&self, tier: Tier) -> bool {
-        matches!(tier.of(self.tiers.each_ref()), Section::Memory(_))
+        match &tier.of(self.tiers.each_ref()).rest {
+            Section::Memory(_) => true,
+            Section::File(range) => range.is_empty(),
+        }
     }
 
     /// Moves a tier into memory, or out of it.
     pub(super) fn set_tier(&mut self, tier: Tier, section: Section) {
-        *tier.of(self.tiers.each_mut()) = section;
+        tier.of(self.tiers.each_mut()).rest = section;
         let body = self.head.body(self.tiers.clone());
         self.body.events = body.expect("the numbers and the lengths were valid before").events;
     }

@@ -5,15 +5,35 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::View;
 use super::file::{IndexFile, IndexFileId};
 use super::sections::{Section, Tier};
-use crate::{Framing, ReadRequest};
+use super::{EventIndex, SegmentView, View};
+use crate::{Framing, ReadRequest, Seq, Verify};
+
+/// The place where a journal keeps the index of a segment that has an index file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IndexHome {
+    /// All of it is in memory.
+    Memory,
+    /// It is in the file, and a cache has some parts.
+    Files,
+    /// Only the tags are in the file, and the rest is *pinned* in memory. A bus counts gaps, lag and retention under its
+    /// lock, where no read may fail. It needs no tags for that, because a subscription has none.
+    TagsInFiles,
+}
+
+impl IndexHome {
+    /// Returns the place for a journal that is not part of a bus.
+    #[must_use]
+    pub const fn of_journal(verify: Verify) -> Self {
+        if matches!(verify, Verify::Quick) { Self::Files } else { Self::Memory }
+    }
+}
 
 /// An index stays in memory after this many rebuilds. Otherwise, a search on a failing disk would never end.
-const REBUILDS_MAX: u8 = 2;
+pub(super) const REBUILDS_MAX: u8 = 2;
 
-/// The most useful tier is first.
+/// The tiers that can leave the memory.
 const TIERS: [Tier; 3] = [Tier::Filters, Tier::Offsets, Tier::Lists];
 
 /// Reads one tier of an index file into memory. It needs no access to the journal.
@@ -48,16 +68,60 @@ impl TierLoad {
     }
 }
 
+impl SegmentView {
+    /// Returns the index in the file, if everything except its tags is in memory.
+    pub(super) fn pinned(&self) -> Option<&EventIndex> {
+        let file = self.file.as_deref()?;
+        file.is_pinned().then_some(&file.body.events)
+    }
+
+    /// Whether this segment can rule out a text without a read.
+    pub(super) fn has_filters_in_memory(&self) -> bool {
+        self.file_in_use().is_none_or(|file| file.has_in_memory(Tier::Filters))
+    }
+
+    fn set_file(&mut self, file: IndexFile) {
+        if file.is_pinned() {
+            // The file has the offset of every event.
+            self.index.points.truncate(1);
+            self.index.points.shrink_to_fit();
+        }
+        self.file = Some(Arc::new(file));
+    }
+}
+
 #[doc(hidden)]
 impl<F: Framing> View<F> {
+    /// Takes the index file of a segment that a scan has [left unindexed](crate::Scan::leave_unindexed). Ignores the
+    /// file unless it was made from exactly the events that the scan has read.
+    pub fn add_verified_file(&mut self, file: IndexFile) {
+        let Some(at) = self.position_of(file.id().segment) else { return };
+        let Some(segment) = self.segments.get_mut(at) else { return };
+        let has_same_events = segment.scanned == Some(file.body.fingerprint());
+        if has_same_events && segment.described() == Some(file.body.segment) {
+            segment.set_file(file);
+            self.update_lossy(at);
+        }
+    }
+
     /// Drops the tiers for which `bytes_max` has no room, and returns the most useful one that is still to be loaded.
-    /// The filters of all segments come first, and newer segments come before older ones.
+    /// Newer segments come before older ones.
     pub fn plan_index_memory(&mut self, bytes_max: usize) -> Option<TierLoad> {
         self.release_indexes();
         let mut room = bytes_max;
         let mut next = None;
-        for tier in TIERS {
-            for file in self.segments.iter_mut().rev().filter_map(|segment| segment.file.as_mut()) {
+        let summarised = self.summaries.end();
+        let all = Seq::ZERO..self.written_end;
+        // Every search needs the filters of segments without a summary. For each match, the offsets save two reads.
+        let by_use = [
+            (Tier::Filters, summarised..all.end),
+            (Tier::Offsets, all.clone()),
+            (Tier::Filters, all.start..summarised),
+            (Tier::Lists, all),
+        ];
+        for (tier, events) in by_use {
+            let segments = self.segments.iter_mut().rev().filter(|segment| events.contains(&segment.first));
+            for file in segments.filter_map(|segment| segment.file.as_mut()) {
                 let range = file.range(tier);
                 if range.len() <= room {
                     room -= range.len();
@@ -101,7 +165,7 @@ impl<F: Framing> View<F> {
     pub(crate) fn use_index_file(&mut self, file: IndexFile) {
         let Some(segment) = self.sealed_mut(file.id().segment) else { return };
         if segment.side.rebuilds < REBUILDS_MAX && file.body.describes_all_of(segment) {
-            segment.file = Some(Arc::new(file));
+            segment.set_file(file);
         }
         self.release_indexes();
     }

@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::View;
+use super::{SegmentView, View};
 use crate::query::Wanted;
 use crate::{EventFraming, Framing, ReadError, SelectionEnd, Seq};
 
@@ -45,7 +45,33 @@ pub(crate) fn check_reused(reused: impl Iterator<Item = Seq>, range: &Range<Seq>
     }
 }
 
+impl SegmentView {
+    /// Returns all events, unless an index shows that none of them is lost. No index file in use has lost events.
+    pub(super) fn events_if_lossy(&self) -> Option<Range<Seq>> {
+        let has_lost = self.events.as_ref().is_some_and(|events| events.has_lost());
+        (has_lost || !self.is_indexed()).then_some(self.first..self.end)
+    }
+}
+
 impl<F: Framing> View<F> {
+    /// Notes that the segment at this position has got another index.
+    pub(super) fn update_lossy(&mut self, at: usize) {
+        let is_sealed = at + 1 < self.segments.len();
+        let Some(segment) = self.segments.get(at).filter(|_| is_sealed) else { return };
+        let start = self.lossy.partition_point(|events| events.start < segment.first);
+        let end = self.lossy.partition_point(|events| events.start <= segment.first);
+        self.lossy.splice(start..end, segment.events_if_lossy());
+    }
+
+    /// Iterates over the parts of `from..to` that may have lost events.
+    pub(super) fn lossy_parts(&self, from: Seq, to: Seq) -> impl Iterator<Item = Range<Seq>> {
+        let passed = self.lossy.partition_point(|events| events.end <= from);
+        let sealed = self.lossy.iter().skip(passed).cloned();
+        let all = sealed.chain(self.last().and_then(SegmentView::events_if_lossy));
+        let parts = all.map(move |events| events.start.max(from)..events.end.min(to));
+        parts.take_while(|part| !part.is_empty())
+    }
+
     /// Checks a range for lost files that a reader would not notice. New events reuse the numbers of the newest lost
     /// ones, and the oldest lost ones look like trimmed events.
     ///

@@ -20,14 +20,14 @@ mod prefix;
 mod search;
 mod sections;
 mod stored;
+mod summary;
+mod tail;
 
 use alloc::collections::VecDeque;
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 use core::marker::PhantomData;
 use core::ops::Range;
-
-use bytes::Bytes;
 
 use crate::framing::records_in;
 use crate::{Framing, Layout, SegmentId, Seq};
@@ -39,7 +39,7 @@ pub use event_cache::EventCache;
 pub use events::EventPlace;
 pub(crate) use events::{EventIndex, Place, digest_of};
 pub use file::{IndexFile, IndexFileId};
-pub use memory::TierLoad;
+pub use memory::{IndexHome, TierLoad};
 pub(crate) use places::ReadSpan;
 pub use prefix::IndexedPrefix;
 pub(crate) use prefix::PrefixEnd;
@@ -47,6 +47,9 @@ pub use search::IndexNeed;
 pub(crate) use search::{Hit, Search};
 use stored::SideBytes;
 pub use stored::{Fingerprint, SideFile, StoredIndex};
+pub(crate) use summary::Summaries;
+pub use summary::{SummaryBuilder, SummaryId, SummaryRead};
+pub(crate) use tail::{Tail, TailCommit};
 
 /// The segments of a journal, and the ends of its written and durable records. The writer updates its view,
 /// and a scan creates one. A view is cheap to clone, so each reader can have its own.
@@ -70,6 +73,11 @@ pub struct View<F: Framing> {
     pub(crate) accepted: Arc<[Range<Seq>]>,
     /// The size of the side files of all segments, in bytes.
     side_bytes: u64,
+    /// The size of all segments except the last, in bytes.
+    sealed_bytes: u64,
+    /// The events of each segment before the last one that may have lost some, ascending.
+    lossy: Vec<Range<Seq>>,
+    pub(crate) summaries: Summaries,
     /// Alive while an [`IndexBuilder`] works for this view.
     builder: Weak<()>,
     /// A copy of the sealed segments, which a selection searches without the journal's lock. It also has the
@@ -94,6 +102,9 @@ impl<F: Framing> View<F> {
             unaccepted: Vec::new(),
             accepted: Arc::default(),
             side_bytes: 0,
+            sealed_bytes: 0,
+            lossy: Vec::new(),
+            summaries: Summaries::default(),
             builder: Weak::new(),
             sealed: None,
             copies: Vec::new(),
@@ -143,7 +154,7 @@ impl<F: Framing> View<F> {
     /// Returns the size of all segments in bytes, without preallocated zeros.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.segments.iter().map(SegmentView::bytes).sum()
+        self.sealed_bytes + self.last().map_or(0, SegmentView::bytes)
     }
 
     /// Returns the segment that contains the record `seq`.
@@ -172,6 +183,8 @@ impl<F: Framing> View<F> {
     pub(crate) fn push(&mut self, segment: SegmentView) {
         assert!(self.last().is_none_or(|last| last.end == segment.first), "segments have no gap or overlap");
         self.sealed = None;
+        self.sealed_bytes = self.bytes();
+        self.lossy.extend(self.last().and_then(SegmentView::events_if_lossy));
         self.segments.push_back(segment);
     }
 
@@ -181,14 +194,20 @@ impl<F: Framing> View<F> {
             "retained records stay in the view"
         );
         self.sealed = None;
-        self.segments.pop_front();
-        self.count_side_bytes();
+        let Some(oldest) = self.segments.pop_front() else { return };
+        self.sealed_bytes -= oldest.bytes;
+        self.side_bytes = self.side_bytes.saturating_sub(oldest.side_bytes());
+        self.lossy.retain(|events| events.start >= oldest.end);
+        self.summaries.forget_before(oldest.end);
     }
 
     pub(crate) fn pop_newest(&mut self) {
         debug_assert!(self.last().is_some_and(SegmentView::is_empty), "only an empty segment is replaced");
         self.sealed = None;
         self.segments.pop_back();
+        let Some(last) = self.segments.back() else { return };
+        self.sealed_bytes -= last.bytes;
+        self.lossy.retain(|events| events.end <= last.first);
     }
 
     /// Makes the copy of the sealed segments, if there is none.
@@ -204,13 +223,14 @@ impl<F: Framing> View<F> {
             segments.push_back(SegmentView { end, events: None, ..last.clone() });
         }
 
-        let copy = Arc::new(Self { segments, ..Self::empty(end) }.with_trimmed());
+        let summaries = self.summaries.clone();
+        let copy = Arc::new(Self { segments, summaries, ..Self::empty(end) }.with_trimmed());
         self.copies.retain(|copy| copy.strong_count() > 0);
         self.copies.push(Arc::downgrade(&copy));
         self.sealed = Some(copy);
     }
 
-    /// Returns the copy of the sealed segments. It also has their trimmed events.
+    /// Returns the copy of the sealed segments, which is only for searches. It also has their trimmed events.
     #[doc(hidden)]
     #[must_use]
     pub const fn shared_sealed(&self) -> Option<&Arc<Self>> {
@@ -417,7 +437,8 @@ impl SegmentView {
     /// Returns the offset of an event. `None` if events are not indexed.
     #[must_use]
     pub fn event_at(&self, seq: Seq) -> Option<u64> {
-        self.events.as_ref()?.offset(seq)
+        let in_memory = self.events.as_ref().and_then(|events| events.offset(seq));
+        in_memory.or_else(|| self.pinned()?.offset(seq))
     }
 
     /// The index of the events, if there is a complete one in memory.
@@ -495,60 +516,6 @@ impl SparseIndex {
     }
 }
 
-/// The records and marks of one commit, which were written together.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TailCommit {
-    pub(crate) first: Seq,
-    pub(crate) end: Seq,
-    pub(crate) frames: Bytes,
-}
-
-/// The newest commits in order, up to a limit in bytes. They stay in memory for readers at the end of the
-/// journal.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tail {
-    commits: VecDeque<TailCommit>,
-    bytes: usize,
-    bytes_max: usize,
-    /// The newest commit, if it alone exceeds the limit. It stays until the feeds have searched it.
-    oversized: Option<TailCommit>,
-}
-
-impl Tail {
-    pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { commits: VecDeque::new(), bytes: 0, bytes_max, oversized: None }
-    }
-
-    /// Adds the newest commit. Drops the oldest ones if the limit is exceeded.
-    pub(crate) fn push(&mut self, commit: TailCommit) {
-        debug_assert!(self.commits.back().is_none_or(|last| last.end == commit.first), "the tail has no gap");
-        self.bytes += commit.frames.len();
-        self.oversized = (commit.frames.len() > self.bytes_max).then(|| commit.clone());
-        self.commits.push_back(commit);
-        while self.bytes > self.bytes_max {
-            let Some(oldest) = self.commits.pop_front() else { break };
-            self.bytes -= oldest.frames.len();
-        }
-    }
-
-    /// Whether the record `seq` and all later ones are here.
-    pub(crate) fn has(&self, seq: Seq) -> bool {
-        self.commits.front().is_some_and(|oldest| oldest.first <= seq)
-    }
-
-    /// Returns the commit that contains `seq`.
-    pub(crate) fn find(&self, seq: Seq) -> Option<&TailCommit> {
-        let position = self.commits.partition_point(|commit| commit.end <= seq);
-        self.commits.get(position).filter(|commit| commit.first <= seq)
-    }
-
-    /// Works like [`find`](Self::find), but also returns a commit that is about to be dropped.
-    pub(crate) fn find_even_oversized(&self, seq: Seq) -> Option<&TailCommit> {
-        let oversized = self.oversized.as_ref().filter(|commit| (commit.first..commit.end).contains(&seq));
-        oversized.or_else(|| self.find(seq))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -565,24 +532,5 @@ mod tests {
         assert_eq!(index.seek(Seq::new(64)), Some((Seq::new(64), 16 + 64 * 1_024)));
         assert_eq!(index.seek(Seq::new(5_000)), Some((Seq::new(960), 16 + 960 * 1_024)));
         assert_eq!(SparseIndex::default().seek(Seq::new(1)), None);
-    }
-
-    fn commit(first: u64, end: u64, len: usize) -> TailCommit {
-        TailCommit { first: Seq::new(first), end: Seq::new(end), frames: Bytes::from(alloc::vec![0; len]) }
-    }
-
-    #[test]
-    fn a_full_tail_drops_its_oldest_commits() {
-        let mut tail = Tail::new(100);
-        tail.push(commit(0, 3, 60));
-        tail.push(commit(3, 4, 40));
-        assert_eq!(tail.find(Seq::new(2)).unwrap().first, Seq::new(0));
-        tail.push(commit(4, 9, 10));
-        assert_eq!(tail.find(Seq::new(2)), None);
-        assert_eq!(tail.find(Seq::new(3)).unwrap().end, Seq::new(4));
-        assert_eq!(tail.find(Seq::new(8)).unwrap().first, Seq::new(4));
-        assert_eq!(tail.find(Seq::new(9)), None);
-        tail.push(commit(9, 10, 101));
-        assert_eq!((tail.bytes, tail.commits.len()), (0, 0), "a commit larger than the limit is dropped");
     }
 }

@@ -186,6 +186,7 @@ impl Packed {
             if block.is_empty() {
                 break;
             }
+            large::reserve(&mut bits, BLOCK * size_of::<u64>());
             BlockLine::fit(&block).write(&block, &mut lines, &mut bits);
             len += block.len();
         }
@@ -198,6 +199,10 @@ impl Packed {
 
     pub(super) const fn len(&self) -> usize {
         self.len
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.lines.len() + self.bits.len()
     }
 
     pub(super) fn get(&self, at: usize, fetched: FromFile<'_>) -> Option<u64> {

@@ -1,6 +1,6 @@
 //! A [`Column`](super::column::Column) that no longer grows. Its bytes are the same in memory and in a file.
 //!
-//! Loading an entity looks up its texts in every segment, and spends most of its time on cache misses. To keep
+//! Loading an entity looks up its texts in many segments, and spends most of its time on cache misses. To keep
 //! these few, one look at a bucket rules out nearly every absent text, and a rare text has its positions next to it.
 
 use alloc::vec::Vec;
@@ -136,6 +136,15 @@ impl PackedColumn {
             }
         };
         Some((text, list))
+    }
+
+    /// Returns the bytes that the column takes in a tier.
+    pub(super) fn len_in(&self, tier: Tier) -> usize {
+        match tier {
+            Tier::Filters => self.buckets.len(),
+            Tier::Lists => self.entries.len() + self.positions.bytes(),
+            Tier::Batches | Tier::Offsets => 0,
+        }
     }
 
     pub(super) fn encode(&self, out: &mut Parts) {

@@ -4,7 +4,8 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::{EventIndex, EventPlace, SegmentView, TailCommit, View};
+use super::search::IndexPiece;
+use super::{EventPlace, SegmentView, TailCommit, View};
 use crate::query::Wanted;
 use crate::{Bounds, EventFraming, Framing, Query, ReadRequest, Seq};
 
@@ -74,9 +75,8 @@ impl ReadSpan {
 impl SegmentView {
     /// Returns the lowest known offset at which all records before `seq` have ended.
     pub(crate) fn end_before(&self, seq: Seq) -> u64 {
-        if let Some(events) = &self.events
-            && let Some(offset) = events.end_before(seq)
-        {
+        let mut indexes = self.events.as_deref().into_iter().chain(self.pinned());
+        if let Some(offset) = indexes.find_map(|events| events.end_before(seq)) {
             return offset;
         }
         let points = &self.index.points;
@@ -108,7 +108,7 @@ impl View<EventFraming> {
     /// Iterates over the numbers of the retained, written events in `from..to` that match a query.
     ///
     /// # Panics
-    /// Panics if the view has no index of events.
+    /// Panics if the view has no index of events, or if the tags of the query are indexed only in a file.
     #[doc(hidden)]
     pub fn matching(&self, query: &Query, from: Seq, to: Seq) -> impl DoubleEndedIterator<Item = Seq> {
         self.matches(query.into(), from, to).map(|found| found.seq)
@@ -117,7 +117,7 @@ impl View<EventFraming> {
     /// Returns the part of a range that a short search covers: its end if `is_back`, and otherwise its start.
     pub(crate) fn short_search(&self, wanted: Wanted<'_>, range: Range<Seq>, is_back: bool) -> Range<Seq> {
         let Range { start: from, end: to } = range;
-        let steps = |(_, events): (_, &EventIndex)| events.steps_max(wanted, from, to) as u64;
+        let steps = |piece: IndexPiece<'_>| piece.index.steps_max(wanted, from, to) as u64;
         // A journal with a lock searches its index files only in a copy of the view.
         if from.until(to) <= STEPS_MAX
             || self.needs_index_file(from)
@@ -137,8 +137,9 @@ impl View<EventFraming> {
     ) -> impl DoubleEndedIterator<Item = Extent<'a>> {
         let from = from.max(self.first);
         let to = to.min(self.written_end);
-        self.indexes(from, to).flat_map(move |(segment, events)| {
-            let matches = events.matches(wanted, from, to);
+        self.indexes(from, to).flat_map(move |IndexPiece { segment, index, file, .. }| {
+            assert!(file.is_none() || from >= to || !wanted.has_tags(), "only a search finds tags in a file");
+            let matches = index.matches(wanted, from, to);
             matches.map(move |place| {
                 debug_assert!(from <= place.seq && place.seq < to, "a match is in the range");
                 debug_assert!(

@@ -1,12 +1,17 @@
 //! Sets of events in one segment, and the search in their unions and intersections. An event is named by its
 //! position, which counts from the segment's first event.
 
+use alloc::boxed::Box;
+use alloc::collections::BinaryHeap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::numbers::Packed;
 use super::sections::FromFile;
 use crate::SelectionEnd;
+
+/// A union of more sets keeps them in a heap.
+const NARROW_SETS_MAX: usize = 8;
 
 /// Where the positions of a [`List`] are.
 #[derive(Clone, Copy)]
@@ -128,6 +133,8 @@ pub(super) enum Set<'a> {
     List(List<'a>),
     /// The events in one of these sets.
     Any(Vec<Self>),
+    /// The events in one of many sets.
+    Wide(Box<WideUnion<'a>>),
     /// The events in all of these sets.
     All(Vec<Self>),
 }
@@ -163,6 +170,7 @@ impl Set<'_> {
         match self {
             Self::List(list) => list.len(),
             Self::Any(sets) => sets.iter().map(Self::len_max).fold(0, usize::saturating_add),
+            Self::Wide(union) => union.sets.iter().map(Self::len_max).fold(0, usize::saturating_add),
             Self::All(sets) => sets.iter().map(Self::len_max).min().unwrap_or(0),
         }
     }
@@ -171,7 +179,13 @@ impl Set<'_> {
     fn find(&mut self, range: Range<usize>, end: SelectionEnd) -> Option<usize> {
         match self {
             Self::List(list) => list.find(range, end),
-            Self::Any(sets) => Self::find_in_any(sets, range, end),
+            Self::Any(sets) if sets.len() <= NARROW_SETS_MAX => Self::find_in_any(sets, range, end),
+            Self::Any(sets) => {
+                let union = WideUnion { sets: core::mem::take(sets), nearest: BinaryHeap::new(), end: None };
+                *self = Self::Wide(Box::new(union));
+                self.find(range, end)
+            }
+            Self::Wide(union) => union.find(range, end),
             Self::All(sets) => Self::find_in_all(sets, range, end),
         }
     }
@@ -213,6 +227,52 @@ impl Set<'_> {
             }
         }
         candidate
+    }
+}
+
+/// A union whose search does not ask each set for each event.
+pub(super) struct WideUnion<'a> {
+    sets: Vec<Set<'a>>,
+    /// The next event of each set that has one.
+    nearest: BinaryHeap<NextOfSet>,
+    /// The end to which `nearest` refers.
+    end: Option<SelectionEnd>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct NextOfSet {
+    /// It is higher for an event that is nearer to the end of the search.
+    nearness: usize,
+    position: usize,
+    set: usize,
+}
+
+impl WideUnion<'_> {
+    fn find(&mut self, range: Range<usize>, end: SelectionEnd) -> Option<usize> {
+        // A later call can reach further.
+        let unpassed = match end {
+            SelectionEnd::Oldest => range.start..usize::MAX,
+            SelectionEnd::Newest => 0..range.end,
+        };
+        if self.end.replace(end) != Some(end) {
+            self.nearest = (0..self.sets.len()).filter_map(|set| self.next_of(set, &unpassed, end)).collect();
+        }
+        loop {
+            let NextOfSet { position, set, .. } = *self.nearest.peek()?;
+            if unpassed.contains(&position) {
+                return range.contains(&position).then_some(position);
+            }
+            self.nearest.pop();
+            if let Some(next) = self.next_of(set, &unpassed, end) {
+                self.nearest.push(next);
+            }
+        }
+    }
+
+    fn next_of(&mut self, set: usize, range: &Range<usize>, end: SelectionEnd) -> Option<NextOfSet> {
+        let position = self.sets.get_mut(set)?.find(range.clone(), end)?;
+        let nearness = if end == SelectionEnd::Oldest { usize::MAX - position } else { position };
+        Some(NextOfSet { nearness, position, set })
     }
 }
 

@@ -6,15 +6,22 @@
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, Range};
 
+use bytes::Bytes;
+
 use super::blocks::CONTENT_LEN;
 use super::file::{IndexFile, IndexFileId};
 use super::sections::{Excerpt, Fetched, Miss};
-use super::{EventIndex, SegmentView, View};
+use super::summary::{Narrowed, Probes};
+use super::{EventIndex, SegmentView, SummaryId, SummaryRead, View};
 use crate::query::Wanted;
 use crate::{EventFraming, ReadRequest, SelectionEnd, Seq};
 
 /// The reads of one file double their length after this many. So a wide query needs few of them.
 const READS_OF_ONE_LEN: usize = 16;
+/// Looking up a text takes about as long as this many steps through a list of events.
+const STEPS_OF_A_TEXT: usize = 4;
+/// After this many steps, a search returns at the end of the segment, so that its caller can give up.
+const STEPS_OF_A_RUN: usize = 1 << 15;
 
 /// The work without which a search cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +30,10 @@ pub enum IndexNeed {
     Read(ReadRequest),
     /// The caller must replace this file with the help of [`View::rebuilder`], and then passes no bytes.
     Rebuild(IndexFileId),
+    /// The caller must read these bytes of a summary.
+    ReadSummary(SummaryRead),
+    /// The caller should [discard](View::discard_summary) this summary, and then passes no bytes.
+    DiscardSummary(SummaryId),
 }
 
 /// A matching event.
@@ -34,12 +45,12 @@ pub(crate) struct Hit<'a> {
 }
 
 /// The index of some adjacent events of a segment.
-pub(super) struct IndexPiece<'a> {
-    segment: &'a SegmentView,
-    events: Range<Seq>,
-    pub(super) index: &'a EventIndex,
+pub(crate) struct IndexPiece<'a> {
+    pub(super) segment: &'a SegmentView,
+    pub(super) events: Range<Seq>,
+    pub(crate) index: &'a EventIndex,
     /// `None` if the index is completely in memory.
-    file: Option<&'a IndexFile>,
+    pub(super) file: Option<&'a IndexFile>,
 }
 
 /// The reason why a search has stopped in a file.
@@ -50,18 +61,21 @@ enum SearchObstacle {
     Bad,
 }
 
-/// The state of a search between its reads.
+/// The state of the search for one query between its reads.
 #[derive(Debug, Default)]
 pub(crate) struct Search {
-    /// The file to which the other fields refer.
+    /// The file to which the next two fields refer.
     file: Option<IndexFileId>,
     excerpts: Vec<Excerpt>,
     obstacle: Option<SearchObstacle>,
+    probes: Probes,
+    /// A rough measure of the processor time so far.
+    pub(crate) steps: usize,
 }
 
 impl Search {
     /// Passes the matches at one end of `left` to `take`, and removes the searched numbers from `left`. Stops if
-    /// `take` breaks, or if the search has a [need](Self::need).
+    /// `take` breaks, if the search has a [need](Self::need), or if it has taken long.
     pub(crate) fn run<'a>(
         &mut self,
         view: &'a View<EventFraming>,
@@ -70,15 +84,55 @@ impl Search {
         end: SelectionEnd,
         mut take: impl FnMut(Hit<'a>) -> ControlFlow<()>,
     ) {
-        assert!(self.obstacle.is_none(), "a need is served before the search continues");
-        let mut pieces = view.pieces(left.start, left.end);
-        while let Some(piece) = end.next_of(&mut pieces) {
-            if self.run_in(&piece, wanted, left, end, &mut take).is_break() {
-                return;
-            }
-            end.pass(left, piece.events);
+        assert!(self.need().is_none(), "a need is served before the search continues");
+        let last_step = self.steps.saturating_add(STEPS_OF_A_RUN);
+        while left.start < left.end {
+            let searched = match self.probes.narrow(view, wanted, left.clone(), end) {
+                Narrowed::Waits => return,
+                Narrowed::RuledOut(events) => events,
+                Narrowed::Possible(events) => {
+                    let mut pieces = view.pieces(events.start, events.end);
+                    while let Some(piece) = end.next_of(&mut pieces) {
+                        if self.steps > last_step
+                            || self.run_in(&piece, wanted, left, end, &mut take).is_break()
+                        {
+                            return;
+                        }
+                        end.pass(left, piece.events);
+                    }
+                    events
+                }
+            };
+            end.pass(left, searched);
         }
-        end.pass(left, left.clone());
+    }
+
+    /// Returns up to `count` matches at one end of `left`, and removes the searched numbers from `left`. `serve` does
+    /// what the search needs, or returns `None` if this thread must not wait for the disk.
+    ///
+    /// # Errors
+    /// Returns a need that was declined, or an index to rebuild. The caller must then start again in a newer view.
+    pub(crate) fn collect(
+        view: &View<EventFraming>,
+        wanted: Wanted<'_>,
+        left: &mut Range<Seq>,
+        end: SelectionEnd,
+        count: usize,
+        mut serve: impl FnMut(IndexNeed) -> Option<Bytes>,
+    ) -> Result<Vec<Seq>, IndexNeed> {
+        let mut search = Self::default();
+        let mut found = Vec::new();
+        while found.len() < count && left.start < left.end {
+            match search.need() {
+                Some(need @ IndexNeed::Rebuild(_)) => return Err(need),
+                Some(need) => search.handle(&serve(need).ok_or(need)?),
+                None => search.run(view, wanted, left, end, |hit| {
+                    found.push(hit.seq);
+                    if found.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                }),
+            }
+        }
+        Ok(found)
     }
 
     fn run_in<'a>(
@@ -98,13 +152,19 @@ impl Search {
         let fetched = Fetched::new(&self.excerpts);
         let piece_bytes = piece.file.map_or(piece.segment.bytes, |file| file.body.segment.bytes);
         let mut matches = piece.index.search(wanted, left.start, left.end, Some(&fetched));
+        let steps_max = matches.set.len_max();
+        let width = wanted.width();
+        self.steps = self.steps.saturating_add(STEPS_OF_A_TEXT * width);
         let obstacle = loop {
             let at = end.next_of(&mut matches);
             let bytes = at.and_then(|at| piece.index.bytes_of(at, piece_bytes, Some(&fetched)));
             if let Some(miss) = fetched.miss() {
-                break SearchObstacle::Unread(read_around(miss, self.excerpts.len()));
+                break SearchObstacle::Unread(read_around(miss, self.excerpts.len(), width));
             }
-            let Some(at) = at else { return ControlFlow::Continue(()) };
+            let Some(at) = at else {
+                self.steps = self.steps.saturating_add(steps_max);
+                return ControlFlow::Continue(());
+            };
             let Some(bytes) = bytes else { break SearchObstacle::Bad };
             let seq = piece.index.seq(at);
             end.pass(left, seq..seq.next());
@@ -118,7 +178,8 @@ impl Search {
 
     /// Returns what the search waits for.
     pub(crate) fn need(&self) -> Option<IndexNeed> {
-        match self.obstacle.as_ref()? {
+        let Some(obstacle) = &self.obstacle else { return self.probes.need() };
+        match obstacle {
             SearchObstacle::Unread(range) => Some(IndexNeed::Read(self.file?.request(range))),
             SearchObstacle::Bad => Some(IndexNeed::Rebuild(self.file?)),
         }
@@ -126,7 +187,9 @@ impl Search {
 
     /// Takes the answer to the [need](Self::need). After a rebuild, the search must continue in a newer view.
     pub(crate) fn handle(&mut self, answer: &[u8]) {
-        let Some(SearchObstacle::Unread(range)) = self.obstacle.take() else { return };
+        let Some(SearchObstacle::Unread(range)) = self.obstacle.take() else {
+            return self.probes.handle(answer);
+        };
         let Some(file) = self.file else { return };
         let range = file.blocks.widen(&range);
         match file.blocks.verify(&range, answer) {
@@ -136,9 +199,11 @@ impl Search {
     }
 }
 
-/// Returns the content to read for a miss, after this many earlier reads of the same file.
-fn read_around(miss: &Miss, reads: usize) -> Range<usize> {
-    let doublings = (reads / READS_OF_ONE_LEN).min(16);
+/// Returns the content to read for a miss, after this many earlier reads of the same file. Each read makes the search
+/// look up all `width` texts of its query again, so a wide query begins with longer reads.
+fn read_around(miss: &Miss, reads: usize, width: usize) -> Range<usize> {
+    let head_start = (width / READS_OF_ONE_LEN).checked_ilog2().unwrap_or(0) as usize;
+    let doublings = (head_start + reads / READS_OF_ONE_LEN).min(16);
     let unit = CONTENT_LEN << doublings;
     let start = miss.wanted.start / unit * unit;
     let end = miss.wanted.end.div_ceil(unit).saturating_mul(unit);

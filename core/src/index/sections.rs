@@ -94,6 +94,29 @@ impl From<Vec<u8>> for Section {
     }
 }
 
+/// The sections of a tier.
+#[derive(Clone, Debug)]
+pub(super) struct TierContent {
+    /// The first sections, which never leave the memory.
+    pub(super) pinned: Bytes,
+    pub(super) rest: Section,
+}
+
+impl TierContent {
+    pub(super) const fn unpinned(rest: Section) -> Self {
+        Self { pinned: Bytes::new(), rest }
+    }
+
+    /// Splits off the first section.
+    fn take(&mut self, len: usize) -> Option<Section> {
+        match self.pinned.len() {
+            pinned if len <= pinned => Some(Section::Memory(self.pinned.split_to(len))),
+            0 => self.rest.take(len),
+            _ => None,
+        }
+    }
+}
+
 /// Verified bytes of a file's content.
 #[derive(Debug)]
 pub(super) struct Excerpt {
@@ -168,7 +191,7 @@ impl Parts {
 pub(super) struct UndecodedFields {
     pub(super) numbers: Bytes,
     /// `None` in version 2, which has each section between the numbers.
-    pub(super) tiers: Option<Tiers<Section>>,
+    pub(super) tiers: Option<Tiers<TierContent>>,
 }
 
 impl UndecodedFields {

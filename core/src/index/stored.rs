@@ -20,11 +20,23 @@ pub enum SideFile {
     Index,
     /// An [`IdentityTable`](super::identities::IdentityTable).
     Identities,
+    /// The summary of this level that begins with the segment. The lowest level is 1.
+    Summary(u8),
 }
 
 impl SideFile {
     /// All kinds.
-    pub const ALL: [Self; 2] = [Self::Index, Self::Identities];
+    pub const ALL: [Self; 5] =
+        [Self::Index, Self::Identities, Self::Summary(1), Self::Summary(2), Self::Summary(3)];
+
+    /// Returns the position in [`ALL`](Self::ALL).
+    const fn position(self) -> usize {
+        match self {
+            Self::Index => 0,
+            Self::Identities => 1,
+            Self::Summary(level) => 1 + level as usize,
+        }
+    }
 
     /// Returns the name of the file.
     #[must_use]
@@ -37,12 +49,13 @@ impl SideFile {
 /// write has failed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SideBytes {
-    index: Option<u64>,
-    identities: Option<u64>,
+    lens: [Option<u64>; SideFile::ALL.len()],
     /// The bytes of the segment that its index file describes. 0 if the file has to be replaced in any case.
     pub(super) indexed_bytes: Option<u64>,
     /// How often the index was rebuilt because its file was missing or invalid.
     pub(super) rebuilds: u8,
+    /// How often a summary that begins with the segment was found to be missing or invalid.
+    pub(super) bad_summaries: u8,
 }
 
 /// Identifies the events of a segment by their numbers, their offsets and their checksums.
@@ -112,7 +125,7 @@ impl StoredIndex {
             return None;
         }
         let mut events = self.body.events;
-        if let Some(later) = &segment.events {
+        if let Some(later) = segment.events.as_ref().filter(|later| later.len() > 0) {
             events.append(later);
         }
         Self::of(&segment.clone().with_events(Some(events)))
@@ -192,15 +205,12 @@ impl SegmentView {
     }
 
     /// Returns the length of a side file, as [`SideBytes`] has it.
-    pub(crate) const fn side_file(&self, kind: SideFile) -> Option<u64> {
-        match kind {
-            SideFile::Index => self.side.index,
-            SideFile::Identities => self.side.identities,
-        }
+    pub(crate) fn side_file(&self, kind: SideFile) -> Option<u64> {
+        *self.side.lens.get(kind.position())?
     }
 
-    fn side_bytes(&self) -> u64 {
-        self.side.index.unwrap_or(0).saturating_add(self.side.identities.unwrap_or(0))
+    pub(super) fn side_bytes(&self) -> u64 {
+        self.side.lens.into_iter().flatten().fold(0, u64::saturating_add)
     }
 
     /// The bytes that the removal of the segment frees.
@@ -225,8 +235,19 @@ impl<F: Framing> View<F> {
         whole.map(SegmentView::side_bytes).fold(self.bytes_since(seq), u64::saturating_add)
     }
 
+    pub(super) fn position_of(&self, id: SegmentId) -> Option<usize> {
+        self.segments.binary_search_by_key(&id, SegmentView::id).ok()
+    }
+
+    /// Returns a segment.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn segment(&self, id: SegmentId) -> Option<&SegmentView> {
+        self.segments.get(self.position_of(id)?)
+    }
+
     pub(crate) fn segment_mut(&mut self, id: SegmentId) -> Option<&mut SegmentView> {
-        let at = self.segments.binary_search_by_key(&id, SegmentView::id).ok()?;
+        let at = self.position_of(id)?;
         self.sealed = None;
         self.segments.get_mut(at)
     }
@@ -248,18 +269,13 @@ impl<F: Framing> View<F> {
     pub fn note_side_file(&mut self, segment: SegmentId, kind: SideFile, len: u64) -> bool {
         let segment = match kind {
             SideFile::Index => self.segment_mut(segment),
-            SideFile::Identities => self.sealed_mut(segment),
+            SideFile::Identities | SideFile::Summary(_) => self.sealed_mut(segment),
         };
-        let Some(SegmentView { side, .. }) = segment else { return false };
-        match kind {
-            SideFile::Index => side.index = Some(len),
-            SideFile::Identities => side.identities = Some(len),
-        }
-        self.count_side_bytes();
+        let Some(noted) = segment.and_then(|segment| segment.side.lens.get_mut(kind.position())) else {
+            return false;
+        };
+        let earlier = noted.replace(len).unwrap_or(0);
+        self.side_bytes = self.side_bytes.saturating_sub(earlier).saturating_add(len);
         true
-    }
-
-    pub(super) fn count_side_bytes(&mut self) {
-        self.side_bytes = self.segments.iter().map(SegmentView::side_bytes).fold(0, u64::saturating_add);
     }
 }

@@ -1,7 +1,7 @@
 //! Adds the index of events to a running journal.
 
 use super::Journal;
-use crate::side::{IndexFileId, TierLoad};
+use crate::side::{IndexFileId, SummaryBuilder, SummaryId, TierLoad};
 use crate::{EventFraming, Framing, IndexBuilder, View};
 
 #[doc(hidden)]
@@ -36,6 +36,22 @@ impl<F: Framing> Journal<F> {
     /// Takes the index of a finished builder.
     pub fn add_index(&mut self, built: IndexBuilder) {
         self.view.add_index(built);
+    }
+
+    /// Returns the builder of the next summary with this many parts that is due.
+    #[must_use]
+    pub fn summary_builder(&self, parts: usize) -> Option<SummaryBuilder> {
+        self.view.summary_builder(parts, self.config.salt_seed)
+    }
+
+    /// Works like [`View::add_summary`].
+    pub fn add_summary(&mut self, id: SummaryId, head: &[u8], file_len: u64) -> bool {
+        self.view.add_summary(id, head, file_len)
+    }
+
+    /// Works like [`View::discard_summary`].
+    pub fn discard_summary(&mut self, id: SummaryId) -> bool {
+        self.view.discard_summary(id)
     }
 
     /// Works like [`View::plan_index_memory`].

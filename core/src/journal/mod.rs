@@ -24,6 +24,7 @@ pub(crate) use segments::{Active, NewSegment, Preallocation, in_proportion, push
 
 use crate::config::Salts;
 use crate::copy::closing_mark;
+use crate::index::IndexHome;
 use crate::{
     CommitId, Completion, Config, Effect, EffectId, Framing, IoFailure, Layout, Monotonic, SegmentId, Seq,
     SyncPolicy, Timestamp, View,
@@ -47,6 +48,7 @@ use crate::{
 pub struct Journal<F: Framing> {
     config: Config,
     view: View<F>,
+    index_home: IndexHome,
     /// How new records are encoded. The first atomic batch and the first tag change it.
     layout: Layout,
     active: Active,
@@ -104,6 +106,7 @@ impl<F: Framing> Journal<F> {
         let layout = if keeps_layout { active.layout } else { wanted };
         Self {
             layout,
+            index_home: IndexHome::of_journal(config.verify),
             commits_until_zeros: segments::commits_until_zeros(&config, &active),
             active,
             queue: Queue::default(),

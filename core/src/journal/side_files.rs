@@ -3,8 +3,8 @@
 
 use super::Journal;
 use super::commit::{Phase, Unwritten};
-use crate::side::{Fingerprint, IndexFile, SideFile, StoredIndex};
-use crate::{Framing, SegmentId, SegmentView, Verify};
+use crate::side::{Fingerprint, IndexFile, IndexHome, SideFile, StoredIndex};
+use crate::{Framing, SegmentId, SegmentView};
 
 #[doc(hidden)]
 impl<F: Framing> Journal<F> {
@@ -32,9 +32,19 @@ impl<F: Framing> Journal<F> {
         self.view.note_indexed_bytes(segment, bytes);
     }
 
-    /// Takes an index file that was just written. With [`Verify::Quick`], it replaces the index in memory.
+    /// The place where the indexes of sealed segments stay.
+    pub const fn index_home(&self) -> IndexHome {
+        self.index_home
+    }
+
+    /// Sets that place. The scan must have got its index files for the same one.
+    pub const fn set_index_home(&mut self, home: IndexHome) {
+        self.index_home = home;
+    }
+
+    /// Takes an index file that was just written, and opened for the [home](Self::index_home) of the indexes.
     pub fn note_index_file(&mut self, file: IndexFile) {
-        if self.config.verify == Verify::Quick {
+        if self.index_home != IndexHome::Memory {
             self.view.use_index_file(file);
         }
     }

@@ -3,6 +3,7 @@
 //! Each node of a cluster has its own history, but all have the same events. So every node can check a digest, without
 //! stored or shared state. A digest also detects a directory that was replaced by an older copy of its files.
 
+use alloc::collections::BTreeMap;
 use core::hash::Hasher as _;
 use core::ops::Range;
 
@@ -13,6 +14,30 @@ use crate::{EventFraming, Framing as _, HistoryId, Position, Seq};
 /// The highest 16 bits of each digest. They distinguish it from almost all histories.
 const MARK: u64 = 0xc0de << 48;
 const HASH_BITS: u64 = (1 << 48) - 1;
+
+/// The cursor of a shorter event is quickly computed again.
+const LONG_FRAME_BYTES: usize = 4096;
+const KNOWN_MAX: usize = 1024;
+
+/// The cursors of long events. Most requests name the newest event, and must not read and hash it again. A durable
+/// event never changes while its journal is open.
+#[derive(Debug, Default)]
+pub struct KnownCursors(BTreeMap<Seq, Position>);
+
+impl KnownCursors {
+    pub(super) fn get(&self, seq: Seq) -> Option<Position> {
+        self.0.get(&seq).copied()
+    }
+
+    pub(super) fn offer(&mut self, cursor: Position, frame_bytes: usize) {
+        if frame_bytes >= LONG_FRAME_BYTES {
+            if self.0.len() == KNOWN_MAX {
+                self.0.pop_first();
+            }
+            self.0.insert(cursor.seq(), cursor);
+        }
+    }
+}
 
 /// Whether a position may have a digest.
 pub(super) const fn is_cursor(position: Position) -> bool {

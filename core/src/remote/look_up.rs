@@ -6,7 +6,7 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::cursor::{blank_cursor, cursor_of, is_cursor, toggle_losses};
+use super::cursor::{KnownCursors, blank_cursor, cursor_of, is_cursor, toggle_losses};
 use super::{After, Answer, Append, EventPositions, Page, Read, Request, StoreId};
 use crate::feed::{Part, PartStep};
 use crate::index::IndexNeed;
@@ -17,6 +17,8 @@ use crate::{
 
 /// The pages of one request have about this many bytes of events.
 const PAGES_BYTES: usize = 1 << 20;
+/// Any step of a selection, such as a read, takes about as long as this many steps of a search.
+const STEPS_OF_A_POLL: usize = 32;
 
 /// An indexed journal.
 pub trait Source {
@@ -51,6 +53,19 @@ pub trait Source {
     fn serve_index(&mut self, _need: IndexNeed) -> Result<Bytes, Stop> {
         Err(ReadError::NotIndexed.into())
     }
+
+    /// Counts work that the lookup has done. A step takes some tens of nanoseconds.
+    ///
+    /// # Errors
+    /// Fails if the lookup must not continue on this thread, or if nobody waits for it any longer.
+    fn count_steps(&mut self, _steps: usize) -> Result<(), Stop> {
+        Ok(())
+    }
+
+    /// Runs a short step with the cursors that the lookups of this open journal share. The default shares none.
+    fn with_cursors<R>(&mut self, step: impl FnOnce(&mut KnownCursors) -> R) -> R {
+        step(&mut KnownCursors::default())
+    }
 }
 
 /// The kind of place that has the journal. It determines the positions and cursors of an answer.
@@ -78,7 +93,7 @@ pub enum Found {
 pub enum Stop {
     /// A position does not fit, or events are missing or unreadable.
     Refused(ReadError),
-    /// The source has declined a read. Start again on a thread that may wait.
+    /// The source has declined a read, or further work. Start again on a thread that may wait.
     NeedsDisk,
 }
 
@@ -333,10 +348,19 @@ impl<S: Source> Lookup<'_, S> {
         if let Some(known) = self.cursors.get(&seq) {
             return Ok(Some(*known));
         }
+        if let Some(known) = self.source.with_cursors(|cursors| cursors.get(seq))
+            && self.source.with_view(|view| {
+                view.absence(seq..seq.next(), SelectionEnd::Oldest, Trims::Reported).is_none()
+            })
+        {
+            return Ok(Some(known));
+        }
+
         let mut selection = self.select(Filter::all().into(), seq.max(self.origin)..seq.next());
-        let frame = self.next_frame(&mut selection, SelectionEnd::Oldest)?;
-        let cursor = frame.and_then(|frame| cursor_of(&frame));
+        let Some(frame) = self.next_frame(&mut selection, SelectionEnd::Oldest)? else { return Ok(None) };
+        let cursor = cursor_of(&frame);
         if let Some(cursor) = cursor {
+            self.source.with_cursors(|cursors| cursors.offer(cursor, frame.len()));
             self.cursors.insert(seq, cursor);
         }
         Ok(cursor)
@@ -358,7 +382,9 @@ impl<S: Source> Lookup<'_, S> {
         }
         let mut part = self.source.with_view(|view| Part::new(read.query.clone(), range.clone(), view));
         loop {
-            match part.poll(self.bytes_left) {
+            let step = part.poll(self.bytes_left);
+            self.count_poll(part.selection())?;
+            match step {
                 PartStep::Plan => self.source.with_view(|view| part.plan(view))?,
                 PartStep::Read(request) => {
                     self.source.read_for(part.selection(), SelectionEnd::Oldest, request)?;
@@ -413,7 +439,9 @@ impl<S: Source> Lookup<'_, S> {
         side: SelectionEnd,
     ) -> Result<Option<Bytes>, Stop> {
         loop {
-            match selection.poll(side) {
+            let step = selection.poll(side);
+            self.count_poll(selection)?;
+            match step {
                 SelectionStep::Event(frame) => return Ok(Some(frame)),
                 SelectionStep::Plan => self.source.with_view(|view| selection.plan(side, view))?,
                 SelectionStep::Read(request) => self.source.read_for(selection, side, request)?,
@@ -421,6 +449,10 @@ impl<S: Source> Lookup<'_, S> {
                 SelectionStep::End => return Ok(None),
             }
         }
+    }
+
+    fn count_poll(&mut self, selection: &mut SelectionCursor) -> Result<(), Stop> {
+        self.source.count_steps(selection.take_steps().saturating_add(STEPS_OF_A_POLL))
     }
 
     fn assert_page(&self, read: &Read, page: &Page) {

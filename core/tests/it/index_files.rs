@@ -74,6 +74,7 @@ impl World {
                 build(&mut self.store, builder);
                 Bytes::new()
             }
+            IndexNeed::ReadSummary(_) | IndexNeed::DiscardSummary(_) => panic!("there is no summary"),
         }
     }
 
@@ -180,7 +181,7 @@ fn a_condition_finds_its_newest_conflict_in_a_file() {
     let copy = world.store.journal.view_to_search().shared_sealed().unwrap().clone();
     for (name, expected) in [("a", Err(Unmet::Conflict { seq: Seq::new(3) })), ("c", Ok(()))] {
         let condition = Condition::unmatched(source(name), Seq::ZERO);
-        let searched = condition.searched_in(&copy, |read| Some(world.read(read))).unwrap().unwrap();
+        let searched = condition.searched_in(&copy, |need| Some(world.serve(need))).unwrap().unwrap();
         assert_eq!(searched.check(world.store.view()), expected);
     }
 }

@@ -31,6 +31,7 @@ mod index_files;
 mod indexes;
 mod interests;
 mod joining;
+mod large_store;
 mod losses;
 mod manifest;
 mod marks;

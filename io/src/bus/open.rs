@@ -8,16 +8,16 @@ use std::sync::atomic::Ordering;
 use strandline_core::directory::{BusLimits, LimitsFrom, SizeRules};
 use strandline_core::{JournalName, Report, Retention};
 
-use super::opening::{OpenedBus, open_bus};
+use super::opening::{OpenedBus, index_policy, open_bus};
 use super::recording::Records;
 use super::{BusCloser, BusOpenError, BusSettings, BusState, EventBus, SharedBus};
 use crate::clock::{seeded, timestamp};
-use crate::journal::side_files::IndexFiles;
 use crate::journal::{EVENT_JOURNAL, Journal};
 use crate::poisoned::Poisoned;
 use crate::store::files::directory::Directory;
 use crate::store::files::listing::ListingError;
 use crate::store::open::error::OpenError;
+use crate::store::open::scan_files::IndexPolicy;
 use crate::sync::{Locked, Mutex, thread};
 use crate::threads::shifts::{Duty, Shifts};
 use crate::threads::standby::{FOR_BUSES, Standby};
@@ -75,12 +75,15 @@ impl EventBus {
         let OpenedBus { events, records, restore, budget, has_chosen_size } =
             open_bus(directory.disk(), &settings, limits, SizeRules::default())?;
 
-        let index_files = IndexFiles { above: budget.side_files_above, is_left_to_bus: true };
-        let no_files = IndexFiles { above: u64::MAX, ..index_files };
-        let (records, subscriptions) =
-            Journal::start(records, records_lease, &budget.records_config(&settings.events), no_files)?;
-        let (events, report) =
-            Journal::start(events, events_lease, &budget.events_config(&settings.events), index_files)?;
+        let records_config = budget.records_config(&settings.events);
+        let no_files = IndexPolicy::without_writes(&records_config);
+        let (records, subscriptions) = Journal::start(records, records_lease, &records_config, no_files)?;
+        let (events, report) = Journal::start(
+            events,
+            events_lease,
+            &budget.events_config(&settings.events),
+            index_policy(&budget),
+        )?;
 
         let config = budget.config;
         let own = config.retention;

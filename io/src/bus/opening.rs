@@ -7,6 +7,7 @@ use strandline_core::copy::Split;
 use strandline_core::directory::{
     Budget, BusRefusal, EVENT_JOURNAL, Keeper, LimitsFrom, SUBSCRIPTIONS, SizeRules, check_bus, keeps_all,
 };
+use strandline_core::side::IndexHome;
 use strandline_core::{Config, EventFraming, JournalName, RecordFraming, SegmentId, Seq, Verify};
 
 use super::settings::budget;
@@ -20,7 +21,8 @@ use crate::store::files::switch::finish_switch;
 use crate::store::inspect::offline::OfflineReader;
 use crate::store::inspect::positions::read_subscriptions;
 use crate::store::open::error::OpenError;
-use crate::store::open::{Examined, Opened, open_journal, step_failed};
+use crate::store::open::scan_files::IndexPolicy;
+use crate::store::open::{Examined, Opened, step_failed};
 
 /// The open journals of a bus. The caller starts the bus, records its gaps, and then calls
 /// [`note_gaps_recorded`](crate::Performer::note_gaps_recorded).
@@ -70,7 +72,8 @@ pub fn open_bus(
             .map_err(BusOpenError::from_subscriptions)?;
     let reader = OfflineReader::of(disk, &records_name, &records.view, records.view.first());
     let mut restore = read_subscriptions(reader)??;
-    let events = Examined::<EventFraming>::new(disk, &name, config.clone())?;
+    let examine = |config| Examined::<EventFraming>::with_policy(disk, &name, config, index_policy(&budget));
+    let events = examine(config.clone())?;
     check_bus(&events.view, &records.survey, (&budget, limits), settings.may_drop_at_open)
         .map_err(|refusal| refused(refusal, events.view.first()))?;
     if let Some(limits) = keeps_all(&events.view, [&events.survey, &records.survey], limits)
@@ -99,17 +102,13 @@ pub fn open_bus(
     noted.map_err(step_failed(&name, "write the manifest for", SegmentId(events.report.end)))?;
 
     let splits = Split::for_bus(events.core.view(), &budget);
-    if !splits.is_empty() && config.verify == Verify::Tail {
+    if !splits.is_empty() && config.verify != Verify::All {
         // A split reads all events, and could not report corruption as precisely.
-        Examined::<EventFraming>::new(disk, &name, Config { verify: Verify::All, ..config.clone() })?;
+        examine(Config { verify: Verify::All, ..config.clone() })?;
     }
     split_segments(&events, &splits, config.salt_seed).map_err(BusOpenError::Split)?;
     if !splits.is_empty() {
-        events = Opened {
-            report: events.report,
-            faults: events.faults,
-            ..open_journal(disk, &name, config, intent)?
-        };
+        events = Opened { report: events.report, faults: events.faults, ..examine(config)?.open(intent)? };
     }
 
     adopt_side_files(&mut events, budget.side_files_above);
@@ -117,6 +116,10 @@ pub fn open_bus(
         restore.set_history(manifest.history, manifest.reused_from);
     }
     Ok(OpenedBus { events, records, restore, budget, has_chosen_size: limits.size.is_some() })
+}
+
+pub(super) const fn index_policy(budget: &Budget) -> IndexPolicy {
+    IndexPolicy { home: IndexHome::TagsInFiles, above: budget.side_files_above }
 }
 
 const fn refused(refusal: BusRefusal, first: Seq) -> BusOpenError {

@@ -80,6 +80,7 @@ impl EventBus {
         let mut files = OpenJournalFiles::new(Arc::clone(events.shared()));
         let mut cursor = files.with_view(|view| QueryCursor::new(query, view))?.by(by);
         loop {
+            events.shared().search_for(&mut cursor)?;
             let passed = match events.with_view(|view| cursor.poll(view)) {
                 QueryStep::Events(batch) => {
                     let mut matching =

@@ -14,7 +14,6 @@ use crate::clock::timestamp;
 use crate::disk::Disk;
 use crate::journal::EVENT_JOURNAL;
 use crate::journal::changes::{RetentionAlarm, RetentionThread};
-use crate::journal::side_files::tend_index;
 use crate::store::files::listing::{entries, files_in};
 #[cfg(test)]
 use crate::sync::THREADLESS;
@@ -63,7 +62,8 @@ impl SharedBus {
         let turn = self.events.wait_for_retention_work(alarm, thread, resume);
         if turn == TaskStep::Worked {
             self.make_room();
-            while tend_index(&**self.events.shared(), self.budget.side_files_above) {
+            while self.events.shared().tend_next_index() {
+                self.events.shared().summarise_later();
                 self.make_room();
             }
         }
@@ -121,8 +121,11 @@ impl SharedBus {
     /// Applies the retention policy. It records the losses of subscribers and trims events until nothing is
     /// left to trim.
     pub(super) fn apply_retention(&self) -> Result<(), EventBusError> {
+        let retention = self.budget.config.retention;
+        let has_limit = retention.compact_above.min(retention.bytes_max) < u64::MAX;
         loop {
-            let occupied = self.occupied();
+            // The listing of the directory takes longer with each segment.
+            let occupied = if has_limit { self.occupied() } else { self.budget.occupied(0, 0) };
             let first = self.events.first();
             let mut state = self.lock();
             if !self.events.is_ending() {

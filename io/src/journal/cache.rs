@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{PoisonError, RwLock};
 
 use bytes::Bytes;
-use strandline_core::side::{EventCache, TierLoad};
-use strandline_core::{Config, EventFraming, ReadRequest, SelectionCursor, SelectionEnd, Verify};
+use strandline_core::side::{EventCache, IndexHome, TierLoad};
+use strandline_core::{EventFraming, ReadRequest, SelectionCursor, SelectionEnd};
 
 use crate::journal::EventJournal;
 use crate::journal::shared::Shared;
@@ -26,8 +26,8 @@ pub(crate) struct IndexMemory {
 }
 
 impl IndexMemory {
-    pub(crate) fn of(config: &Config) -> Option<Self> {
-        (config.verify == Verify::Quick).then(|| Self {
+    pub(crate) fn of(home: IndexHome) -> Option<Self> {
+        (home != IndexHome::Memory).then(|| Self {
             bytes_max: AtomicUsize::new(CACHE_BYTES),
             index_reads: ReadCounter::default(),
             event_reads: ReadCounter::default(),
@@ -60,7 +60,8 @@ impl EventJournal {
     /// holds events that were loaded and verified. The default is 24 MiB. A larger cache makes the loads of a large
     /// store faster.
     ///
-    /// This has an effect only with [`Verify::Quick`]. Otherwise, the whole index is in memory, and loads read the files.
+    /// This has an effect only in a bus, or with [`Verify::Quick`](crate::Verify::Quick). Otherwise, the whole index is in
+    /// memory, and loads read the files.
     pub fn set_index_cache_bytes(&self, bytes: usize) {
         let shared = self.shared();
         if let Some(memory) = &shared.index_memory {

@@ -5,8 +5,9 @@
 //! - When the journal is idle, it writes a mark, which proves that the last records are durable.
 //! - It preallocates space, and prepares a spare: a file of zeros that becomes the next segment.
 //! - It removes trimmed segments.
-//! - It lets a worker pack and store the index of a sealed segment. In a bus, the retention thread does that.
-//! - After a close, it stores the index of the last segment.
+//! - It lets a worker pack and store the index of a sealed segment, and write summaries. In a bus, the retention
+//!   thread sees to that.
+//! - After a close, it stores the index of the last segment, and the summaries that are still due.
 //!
 //! The thread sleeps until another thread wakes it or the core's next deadline is reached. Without work and
 //! without a deadline it retires, and the next wake-up starts a new one. So an idle journal has no thread. If
@@ -15,11 +16,13 @@
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
+use strandline_core::side::{IndexHome, SummaryBuilder};
 use strandline_core::{CommitId, Config, Framing, Monotonic, SegmentId, SegmentView};
 
 use crate::journal::commit::LeadUntil;
 use crate::journal::shared::{JournalState, Parked, Shared};
-use crate::journal::side_files::{store_last_index, tend_index};
+use crate::journal::side_files::{ask, store_last_index, tend_index};
+use crate::journal::summaries::store_summaries;
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{Locked, MutexGuard};
 use crate::threads::shifts::{Duty, IDLE, Shifts};
@@ -172,7 +175,7 @@ impl<F: Framing> Shared<F> {
             // A failure is harmless, because the next segment then gets a new file.
             let _ = self.performer.prepare_spare(len);
             state = self.lock();
-        } else if !self.index_files.is_left_to_bus && state.has_unpacked_index() {
+        } else if self.index_files.home != IndexHome::TagsInFiles && state.has_unpacked_index() {
             // A worker packs the index, because this thread must stay free to write the commits of tasks.
             let shared = state.housekeeping.shared.clone();
             state.housekeeping.has_packed = true;
@@ -180,6 +183,7 @@ impl<F: Framing> Shared<F> {
             let job = self.workers.run(move || {
                 if let Some(shared) = shared.upgrade() {
                     shared.tend_indexes();
+                    shared.summarise_later();
                 }
             });
             drop(job);
@@ -219,8 +223,30 @@ impl<F: Framing> Shared<F> {
 
     /// Returns when the indexes of all sealed segments are packed and stored, also by another thread.
     pub(super) fn tend_indexes(&self) {
+        while self.tend_next_index() {}
+    }
+
+    /// Packs and stores one index. Returns whether there was one.
+    pub(crate) fn tend_next_index(&self) -> bool {
         let _turn = self.tending.locked();
-        while tend_index(self, self.index_files.above) {}
+        tend_index(self, self.index_files.above)
+    }
+
+    /// Lets a worker write the summaries that are due. The caller must hold no lock.
+    pub(crate) fn summarise_later(&self) {
+        if !self.index_files.writes_files()
+            || ask(self, |core| core.summary_builder(SummaryBuilder::PARTS)).is_none()
+        {
+            return;
+        }
+        let shared = self.lock().housekeeping.shared.clone();
+        let job = self.workers.run_in_turn(move || {
+            if let Some(shared) = shared.upgrade() {
+                let _turn = shared.summarising.locked();
+                store_summaries(&*shared);
+            }
+        });
+        drop(job);
     }
 
     fn end_housekeeping(&self, state: MutexGuard<'_, JournalState<F>>) {
@@ -233,18 +259,26 @@ impl<F: Framing> Shared<F> {
             self.tend_indexes();
         }
         self.performer.discard_spare();
+        let is_closed = closed.is_some();
         if let Some(view) = closed
             && let Err(failure) = self.performer.note_closed(&view)
         {
             // The closing mark states the same, so nothing is lost.
             tracing::warn!("{}: the manifest was not updated: {failure}", self.performer.journal());
         }
-        if self.index_files.above < u64::MAX {
+
+        // No summary may be in progress when the side files close.
+        let summarising = self.summarising.locked();
+        if self.index_files.writes_files() {
             let _turn = self.tending.locked();
             store_last_index(self, self.index_files.above);
+            if is_closed {
+                store_summaries(self);
+            }
         }
-
         self.performer.release_manifest();
+        drop(summarising);
+
         self.performer.close_files();
         if closing {
             // If this thread or the leader dropped the last handle, `close` could not wait. So this thread

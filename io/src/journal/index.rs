@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use strandline_core::bus::QueryCursor;
 use strandline_core::side::IndexNeed;
-use strandline_core::{Condition, EventFraming, IndexBuilder, ReadError, ReadRequest, Seq, View};
+use strandline_core::{Condition, EventFraming, IndexBuilder, ReadError, Seq, View};
 
 use crate::journal::EventJournal;
 use crate::journal::error::AppendError;
 use crate::journal::read::reader::forked;
-use crate::journal::shared::Shared;
+use crate::journal::shared::{JournalState, Shared};
 use crate::journal::side_files::serve_index;
 use crate::poisoned::Poisoned;
 use crate::sync::Locked as _;
@@ -72,29 +73,31 @@ impl EventJournal {
 impl Shared<EventFraming> {
     fn search_sealed(&self, condition: &Condition) -> Result<Searched, AppendError> {
         loop {
-            match self.try_search(condition, |request| Some(self.read_index_blocks(request)))? {
+            match self.try_search(condition, |need| self.serve_index(need).ok())? {
                 Ok(searched) => return Ok(searched),
                 Err(need) => self.serve_index(need)?,
             };
         }
     }
 
-    /// Searches the current copy of the sealed segments, as far as `read` allows that.
+    /// Searches the current copy of the sealed segments, as far as `serve` allows that.
     fn try_search(
         &self,
         condition: &Condition,
-        read: impl FnMut(ReadRequest) -> Option<Bytes>,
+        serve: impl FnMut(IndexNeed) -> Option<Bytes>,
     ) -> Result<Result<Searched, IndexNeed>, Poisoned> {
         let sealed = self.try_lock()?.core()?.view_to_search().shared_sealed().cloned();
         let Some(sealed) = sealed else { return Ok(Ok(Searched::default())) };
-        let searched = condition.searched_in(&sealed, read);
+        let searched = condition.searched_in(&sealed, serve);
         Ok(searched.map(|condition| Searched { condition, _sealed: Some(sealed) }))
     }
 
     /// Does what the search of an index file needs. Call this without the journal's lock.
     pub(crate) fn serve_index(&self, need: IndexNeed) -> Result<Bytes, ReadError> {
-        if let IndexNeed::Read(request) = need {
-            return Ok(self.read_index_blocks(request));
+        match need {
+            IndexNeed::Read(request) => return Ok(self.read_index_blocks(request)),
+            IndexNeed::ReadSummary(read) => return Ok(self.performer.read_summary(read)),
+            IndexNeed::Rebuild(_) | IndexNeed::DiscardSummary(_) => {}
         }
         self.process.check().map_err(|_| forked(Seq::ZERO))?;
         // Threads that have found the same bad file wait here, and then have nothing left to do.
@@ -102,7 +105,19 @@ impl Shared<EventFraming> {
         let answer = serve_index(self, need);
         drop(turn);
         self.tend_indexes();
+        self.summarise_later();
         answer
+    }
+
+    /// Searches the index files for the next matches of a cursor. Call this without the journal's lock.
+    pub(crate) fn search_for(&self, cursor: &mut QueryCursor) -> Result<(), ReadError> {
+        while cursor.needs_search() {
+            let sealed = self.lock().sealed_copy();
+            if let Err(need) = cursor.search(&sealed, |need| self.serve_index(need).ok()) {
+                self.serve_index(need)?;
+            }
+        }
+        Ok(())
     }
 
     /// Indexes one segment after the other. After an error, the next call continues with the same segment.
@@ -140,6 +155,14 @@ impl Shared<EventFraming> {
         self.performer.run_builder(&mut builder)?;
         self.lock().core().map_err(|_| ReadError::NotIndexed)?.add_index(builder);
         Ok(())
+    }
+}
+
+impl JournalState<EventFraming> {
+    /// Returns a copy that has at least the sealed segments, also of a journal that has stopped.
+    fn sealed_copy(&mut self) -> Arc<View<EventFraming>> {
+        let shared = self.core().ok().and_then(|core| core.view_to_search().shared_sealed().cloned());
+        shared.unwrap_or_else(|| Arc::new(self.view().detached()))
     }
 }
 

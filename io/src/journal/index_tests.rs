@@ -1,5 +1,8 @@
 //! A store that searches its index in files.
 
+mod served;
+mod summaries;
+
 use std::fs;
 use std::io;
 use std::ops::Range;
@@ -59,11 +62,14 @@ impl Bank {
     }
 
     fn open_verifying(&self, verify: Verify) -> Result<EventStore, StoreError> {
-        let bytes = Arc::clone(&self.bytes_read);
-        let directory = Directory::open_through(self.root.path(), |below| Counting { below, bytes }).unwrap();
         let config =
             Config { verify, segment_bytes: SEGMENT_BYTES, preallocate_bytes: 0, ..Config::default() };
-        EventStore::open_with(&directory, config)
+        EventStore::open_with(&self.directory(), config)
+    }
+
+    fn directory(&self) -> Directory {
+        let bytes = Arc::clone(&self.bytes_read);
+        Directory::open_through(self.root.path(), |below| Counting { below, bytes }).unwrap()
     }
 
     fn take_bytes_read(&self) -> u64 {

@@ -22,6 +22,7 @@ pub(crate) mod replicate;
 pub(crate) mod shared;
 pub(crate) mod side_files;
 mod size_limit;
+pub(crate) mod summaries;
 pub(crate) mod ticket;
 
 #[cfg(test)]

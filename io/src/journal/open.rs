@@ -10,12 +10,13 @@ use crate::clock::seeded;
 use crate::disk::whole_file::read_whole;
 use crate::journal::housekeeping::Housekeeping;
 use crate::journal::shared::Shared;
-use crate::journal::side_files::{IndexFiles, STORED_ABOVE, adopt_side_files};
+use crate::journal::side_files::{STORED_ABOVE, adopt_side_files};
 use crate::journal::{EVENT_JOURNAL, EventJournal, Handle, Journal, RecordJournal};
 use crate::store::files::directory::{Directory, Lease};
 use crate::store::files::listing::files_of;
 use crate::store::open::error::OpenError;
-use crate::store::open::{Opened, open_journal};
+use crate::store::open::scan_files::IndexPolicy;
+use crate::store::open::{Examined, Opened};
 use crate::threads::standby::{FOR_JOURNALS, Standby};
 
 /// When a journal indexes its events while it opens.
@@ -134,14 +135,19 @@ impl<F: Framing> Journal<F> {
         // With `Verify::Tail`, the index would make the opening read segments that it otherwise skips.
         let may_index_tags = indexes == Indexes::IfTagged && config.verify == Verify::All;
         let index_events = config.index_events || (may_index_tags && has_tags::<F>(directory, &name));
-        let mut opened =
-            open_journal(directory.disk(), &name, Config { index_events, ..config.clone() }, intent)?;
-
         let above = if config.index_events { STORED_ABOVE } else { u64::MAX };
+        let policy = IndexPolicy { above, ..IndexPolicy::without_writes(&config) };
+        let examined = Examined::with_policy(
+            directory.disk(),
+            &name,
+            Config { index_events, ..config.clone() },
+            policy,
+        )?;
+        let mut opened = examined.open(intent)?;
         if config.index_events {
             adopt_side_files(&mut opened, above);
         }
-        Self::start(opened, lease, &config, IndexFiles { above, is_left_to_bus: false })
+        Self::start(opened, lease, &config, policy)
     }
 
     /// Starts the housekeeping of an open journal.
@@ -149,7 +155,7 @@ impl<F: Framing> Journal<F> {
         opened: Opened<F>,
         lease: Lease,
         config: &Config,
-        index_files: IndexFiles,
+        index_files: IndexPolicy,
     ) -> Result<(Self, Report), OpenError> {
         let Opened { core, performer, report, history, .. } = opened;
         let name = performer.journal().clone();

@@ -9,6 +9,7 @@ use std::task::Waker;
 
 use strandline_core::decide::Turns;
 use strandline_core::feed::Feeds;
+use strandline_core::remote::KnownCursors;
 use strandline_core::{
     CommitId, Config, Effect, EffectId, Framing, History, Journal as Core, Monotonic, Output, Seq, View,
 };
@@ -19,10 +20,10 @@ use crate::journal::commit::{CommitCounter, Commits, Outcome, SharedOutcome};
 use crate::journal::decide::running::Deciders;
 use crate::journal::error::AppendError;
 use crate::journal::housekeeping::{Housekeeping, SparePlan};
-use crate::journal::side_files::IndexFiles;
 use crate::poisoned::Poisoned;
 use crate::store::files::directory::Lease;
 use crate::store::files::perform::Performer;
+use crate::store::open::scan_files::IndexPolicy;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{Condvar, Locked, Mutex, MutexGuard};
@@ -55,11 +56,14 @@ pub(crate) struct Shared<F: Framing> {
     pub(crate) last_ends: LastEnds,
     /// It changes only when a journal opens.
     pub(crate) history: History,
-    pub(crate) index_files: IndexFiles,
+    pub(crate) index_files: IndexPolicy,
     /// `None` if the whole index stays in memory.
     pub(crate) index_memory: Option<IndexMemory>,
     /// Held by the thread that packs, rebuilds or stores indexes.
     pub(crate) tending: Mutex<()>,
+    /// Held by the thread that writes summaries. Take it before `tending`.
+    pub(crate) summarising: Mutex<()>,
+    pub(crate) cursors: Mutex<KnownCursors>,
     /// Distinguishes this journal from all others that the process has opened.
     pub(crate) id: u64,
     /// Why the journal accepts only the records of its cluster, although no node has attached to it.
@@ -205,7 +209,7 @@ impl<F: Framing> Shared<F> {
         history: History,
         lease: Lease,
         config: &Config,
-        index_files: IndexFiles,
+        index_files: IndexPolicy,
         housekeeping: Housekeeping<F>,
     ) -> Self {
         let counted = CommitCounter::from(core.view().written_end());
@@ -255,8 +259,10 @@ impl<F: Framing> Shared<F> {
             last_ends,
             history,
             index_files,
-            index_memory: IndexMemory::of(config),
+            index_memory: IndexMemory::of(index_files.home),
             tending: Mutex::new(()),
+            summarising: Mutex::new(()),
+            cursors: Mutex::default(),
             id: next_journal_id(),
             node_refusal: Mutex::new(None),
             has_unreported_limit: AtomicBool::new(false),

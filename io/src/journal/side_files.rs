@@ -3,13 +3,16 @@
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use strandline_core::side::{IdentityHead, IndexFile, IndexFileId, IndexNeed, SideFile, StoredIndex};
+use strandline_core::side::{
+    IdentityHead, IndexFile, IndexFileId, IndexNeed, SideFile, StoredIndex, SummaryId,
+};
 use strandline_core::{
     EventFraming, Framing, Journal as Core, ReadError, SegmentFile, SegmentId, SegmentView,
 };
 
 use crate::disk::whole_file::read_whole;
 use crate::journal::shared::Shared;
+use crate::journal::summaries::{discard_summary, store_summaries};
 use crate::store::files::perform::Performer;
 use crate::store::files::side_files::side_files;
 use crate::store::open::Opened;
@@ -20,15 +23,6 @@ pub(crate) const STORED_ABOVE: u64 = 64 * 1024;
 /// A close has to write the whole index of the last segment again. So it does that only if the new bytes exceed the
 /// threshold for sealed segments by this factor.
 const LAST_INDEX_FACTOR: u64 = 16;
-
-/// The index files that a journal writes.
-#[derive(Clone, Copy)]
-pub(crate) struct IndexFiles {
-    /// A sealed segment with more bytes gets one.
-    pub(crate) above: u64,
-    /// Whether a bus writes those of sealed segments. Otherwise, the housekeeping does.
-    pub(crate) is_left_to_bus: bool,
-}
 
 /// A journal that other threads may use between two calls.
 pub trait RunningJournal<F: Framing = EventFraming> {
@@ -132,7 +126,8 @@ fn store_index_of<F: Framing>(journal: &dyn RunningJournal<F>, segment: SegmentV
 
     let bytes = index.encode();
     let len = bytes.len() as u64;
-    let file = IndexFile::open(&bytes, len);
+    let home = ask(journal, |core| Some(core.index_home()));
+    let file = home.and_then(|home| IndexFile::of_bytes(&bytes, home));
     let is_written = store(journal, id, SideFile::Index, len, std::iter::once(bytes));
     ask(journal, |core| core.note_indexed_bytes(id, segment_bytes));
     if is_written && let Some(file) = file {
@@ -142,14 +137,17 @@ fn store_index_of<F: Framing>(journal: &dyn RunningJournal<F>, segment: SegmentV
 }
 
 /// Returns the packed index of all events of a segment, including those that only its file has.
-fn whole_index<F: Framing>(journal: &dyn RunningJournal<F>, segment: &SegmentView) -> Option<StoredIndex> {
+pub(super) fn whole_index<F: Framing>(
+    journal: &dyn RunningJournal<F>,
+    segment: &SegmentView,
+) -> Option<StoredIndex> {
     let Some(file) = segment.index_file() else { return StoredIndex::of(segment) };
     let earlier = journal.performer().read_index(segment.id(), segment.bytes());
     if let Some(whole) = earlier.and_then(|earlier| earlier.extended_to(segment)) {
         return Some(whole);
     }
     rebuild(journal, file).ok()?;
-    let rebuilt = ask(journal, |core| core.view().segments().find(|it| it.id() == segment.id()).cloned());
+    let rebuilt = ask(journal, |core| core.view().segment(segment.id()).cloned());
     StoredIndex::of(&rebuilt?)
 }
 
@@ -161,6 +159,11 @@ pub fn serve_index<F: Framing>(journal: &dyn RunningJournal<F>, need: IndexNeed)
     match need {
         IndexNeed::Read(request) => Ok(journal.performer().read_index_blocks(request)),
         IndexNeed::Rebuild(file) => rebuild(journal, file).map(|()| Bytes::new()),
+        IndexNeed::ReadSummary(read) => Ok(journal.performer().read_summary(read)),
+        IndexNeed::DiscardSummary(bad) => {
+            discard_summary(journal, bad);
+            Ok(Bytes::new())
+        }
     }
 }
 
@@ -183,7 +186,7 @@ pub fn load_tier<F: Framing>(journal: &dyn RunningJournal<F>, bytes_max: usize) 
     let Some(mut load) = ask(journal, |core| core.plan_index_memory(bytes_max)) else { return Ok(false) };
     let request = load.request();
     let bytes = journal.performer().read_index_blocks(request);
-    journal.performer().close_index_file(request.segment);
+    journal.performer().close_side_file(request.segment, SideFile::Index);
     load.handle_read(&bytes).map_err(IndexNeed::Rebuild)?;
     hand_over(journal, load, Core::add_tier);
     Ok(true)
@@ -211,7 +214,8 @@ pub(crate) fn tend_index<F: Framing>(journal: &dyn RunningJournal<F>, above: u64
 }
 
 /// Counts the side files of a journal that was just opened. Removes those that are wrong or have no room, and
-/// stores the missing indexes of segments of more than `above` bytes.
+/// stores the missing indexes of segments of more than `above` bytes. Unless that is `u64::MAX`, also stores the
+/// missing summaries.
 pub fn adopt_side_files<F: Framing>(opened: &mut Opened<F>, above: u64) {
     let Opened { core, performer, .. } = opened;
     performer.begin_side_files();
@@ -225,18 +229,54 @@ pub fn adopt_side_files<F: Framing>(opened: &mut Opened<F>, above: u64) {
             Some(last) if last.id == id => {
                 kind == SideFile::Index && adopt_last_index(core, performer, last, len)
             }
-            _ => {
-                let segment = core.view().segments().find(|segment| segment.id() == id);
-                let is_right = segment.is_some_and(|segment| is_right(performer, segment, kind, len));
-                is_right && core.reserve_side_file(id, kind, len)
-            }
+            _ => adopt_of_sealed(core, performer, id, kind, len),
         };
         if !stays {
+            if kind == SideFile::Index {
+                load_index(&Unshared::new(performer, core), id);
+            }
             performer.remove_side_file(id, kind);
         }
     }
 
-    while store_index(&Unshared::new(performer, core), above) {}
+    let journal = Unshared::new(performer, core);
+    while store_index(&journal, above) {}
+    if above < u64::MAX {
+        store_summaries(&journal);
+    }
+}
+
+/// Moves an index from its file into memory. After a failure, the next search builds it from its segment.
+fn load_index<F: Framing>(journal: &dyn RunningJournal<F>, id: SegmentId) {
+    let segment =
+        ask(journal, |core| core.view().segment(id).filter(|it| it.index_file().is_some()).cloned());
+    if let Some(index) = segment.and_then(|segment| whole_index(journal, &segment)) {
+        ask(journal, |core| core.take_packed(index.clone()));
+    }
+}
+
+/// Counts a side file of a sealed segment. Returns whether it can stay.
+fn adopt_of_sealed<F: Framing>(
+    core: &mut Core<F>,
+    performer: &Performer,
+    segment: SegmentId,
+    kind: SideFile,
+    len: u64,
+) -> bool {
+    let SideFile::Summary(level) = kind else {
+        let is_right =
+            core.view().segment(segment).is_some_and(|segment| is_right(performer, segment, kind, len));
+        return is_right && core.reserve_side_file(segment, kind, len);
+    };
+    let id = SummaryId { segment, level };
+    if !core.add_summary(id, &performer.read_summary_head(id), len) {
+        return false;
+    }
+    let has_room = core.reserve_side_file(segment, kind, len);
+    if !has_room {
+        core.discard_summary(id);
+    }
+    has_room
 }
 
 /// Counts the index file of the last segment. Returns whether it can stay.
@@ -257,7 +297,8 @@ fn adopt_last_index<F: Framing>(
 fn is_right(performer: &Performer, segment: &SegmentView, kind: SideFile, len: u64) -> bool {
     if kind == SideFile::Index {
         let read = || performer.read_index(segment.id(), segment.bytes());
-        return segment.has_stored_index() || read().is_some_and(|index| index.equals(segment));
+        let is_in_use = segment.has_stored_index() || segment.index_file().is_some();
+        return is_in_use || read().is_some_and(|index| index.equals(segment));
     }
 
     let name = kind.name(performer.journal(), segment.id());

@@ -16,6 +16,8 @@ use crate::sync::{Condvar, Locked, Mutex, thread};
 
 /// The most workers of one journal. This also limits the reads in progress, each of which can need 16 MiB.
 const THREADS_MAX: usize = 4;
+/// The most workers that do long work. The others stay free for short work.
+const LONG_MAX: usize = 2;
 /// How long a worker waits for more work before it ends.
 const IDLE: Duration = Duration::from_millis(100);
 
@@ -36,6 +38,22 @@ struct WorkQueue {
     idle: usize,
     /// The work that waits for its turn. `None` if no worker is assigned to such work.
     in_turn: Option<VecDeque<Work>>,
+    /// The number of [`LongTurn`]s, including those that are promised to waiting work.
+    long_turns: usize,
+    /// The long work that has no turn yet.
+    long: VecDeque<Work>,
+}
+
+/// The right of a worker to do long work.
+pub(crate) struct LongTurn(Arc<Workers>);
+
+impl Drop for LongTurn {
+    fn drop(&mut self) {
+        let mut queue = self.0.queue.locked();
+        let Some(next) = queue.long.pop_front() else { return queue.long_turns -= 1 };
+        drop(queue);
+        self.0.push(next);
+    }
 }
 
 /// The future result of work that a worker does. The work is done even if this is dropped.
@@ -97,6 +115,28 @@ impl Workers {
                 }
             }));
         }
+        job
+    }
+
+    /// Returns a turn for running work that turns out to be long, if one is free.
+    pub(crate) fn try_long_turn(self: &Arc<Self>) -> Option<LongTurn> {
+        let mut queue = self.queue.locked();
+        (queue.long_turns < LONG_MAX).then(|| {
+            queue.long_turns += 1;
+            LongTurn(Arc::clone(self))
+        })
+    }
+
+    /// Works like [`run`](Self::run), but the work first waits for a [`LongTurn`], without a worker.
+    pub(crate) fn run_long<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(LongTurn) -> T + Send + 'static,
+    ) -> Job<T> {
+        let workers = Arc::clone(self);
+        let (work, job) = with_job(move || work(LongTurn(workers)));
+        self.queue.locked().long.push_back(work);
+        // A turn that ends passes to the oldest such work.
+        drop(self.try_long_turn());
         job
     }
 

@@ -414,7 +414,8 @@ pub(crate) fn bytes(disk: &SimDisk) -> u64 {
 /// Returns the size of the segments of events, including preallocated zeros and side files, in bytes.
 pub(super) fn segment_bytes(disk: &SimDisk) -> u64 {
     let events = |name: &str| {
-        name.starts_with("event-journal-") && [".seg", ".index", ".ids"].iter().any(|it| name.ends_with(it))
+        name.starts_with("event-journal-")
+            && [".seg", ".index", ".ids", ".summary-1"].iter().any(|it| name.ends_with(it))
     };
     let entries = disk.list().unwrap_or_default();
     entries.iter().filter(|entry| events(&entry.name)).map(|entry| entry.len).sum()

@@ -79,10 +79,10 @@ impl Limits {
             tail_bytes_max: self.commit_bytes / 2,
             commit_bytes_max: self.commit_bytes,
             block_bytes: self.sector_bytes,
-            verify: if self.has_side_files && self.turns.is_multiple_of(2) {
-                Verify::Tail
-            } else {
-                Verify::All
+            verify: match self.turns % 3 {
+                1 if self.has_side_files => Verify::Tail,
+                2 if self.has_side_files => Verify::Quick,
+                _ => Verify::All,
             },
             ..Config::new(self.salt, Timestamp::from_millis(0))
         };

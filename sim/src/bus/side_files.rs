@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use sha2::{Digest as _, Sha256};
-use strandline::tools::{Identities, Unshared, store_index};
+use strandline::tools::{Identities, Unshared, serve_index, store_index};
 use strandline::{Access, Disk};
+use strandline_core::bus::{EventQuery, QueryCursor, QueryStep};
 use strandline_core::side::Identity;
 use strandline_core::{Filter, Query, Seq};
 
@@ -48,6 +49,34 @@ impl Machine {
         self.run()
     }
 
+    /// Returns the retained events that a query of the bus finds.
+    fn query_by(&mut self, query: &Query) -> Result<Vec<Seq>, Stopped> {
+        let events = &mut self.events;
+        let mut cursor = QueryCursor::new(EventQuery::default(), events.journal.view()).by(query.clone());
+        let mut found = Vec::new();
+        loop {
+            while cursor.needs_search() {
+                let sealed = events.journal.view_to_search().shared_sealed().cloned().expect("it is shared");
+                let journal = Unshared::new(&events.performer, &mut events.journal);
+                if let Err(need) = cursor.search(&sealed, |need| serve_index(&journal, need).ok()) {
+                    serve_index(&journal, need).map_err(stopped)?;
+                }
+            }
+            match cursor.poll(events.journal.view()) {
+                QueryStep::Events(batch) => {
+                    let selected =
+                        batch.records().tagged().filter(|(event, tags)| cursor.selects(event, *tags));
+                    found.extend(selected.map(|(event, _)| event.seq));
+                }
+                QueryStep::Missing(_) => {}
+                QueryStep::Read(request) => {
+                    cursor.handle_read(Ok(events.read(request)?), events.journal.view()).map_err(stopped)?;
+                }
+                QueryStep::End => return Ok(found),
+            }
+        }
+    }
+
     /// Looks up each retained event by its identity, its source and its tags. A wrong answer is a panic.
     pub(crate) fn check_side_files(&mut self) -> Result<(), Stopped> {
         let (mut by_identity, mut by_source) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
@@ -62,10 +91,6 @@ impl Machine {
             by_source.entry(event.source.to_string()).or_default().push(event.seq);
             Ok(())
         })?;
-        for (query, expected) in by_query {
-            let found = Vec::from_iter(view.matching(&query, view.first(), view.durable_end()));
-            assert!(found == expected, "B10: the index has {found:?} for {query:?}, not {expected:?}");
-        }
         for (source, expected) in by_source {
             let filter = Filter::all().source(&source);
             let next = |from: Seq| view.first_match(&filter, from, view.durable_end()).map(|place| place.seq);
@@ -74,6 +99,10 @@ impl Machine {
                 found == expected,
                 "B10: the index has {found:?} for the source {source}, not {expected:?}"
             );
+        }
+        for (query, expected) in by_query {
+            let found = self.query_by(&query)?;
+            assert!(found == expected, "B10: the index has {found:?} for {query:?}, not {expected:?}");
         }
         let (above, journal) =
             (self.budget.side_files_above, Unshared::new(&self.events.performer, &mut self.events.journal));

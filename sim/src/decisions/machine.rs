@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline::tools::{
-    Host, Locked, Unshared, Wait, adopt_side_files, load_tier, serve_index, store_index,
+    Host, Locked, Unshared, Wait, adopt_side_files, load_tier, serve_index, store_index, store_summary,
 };
 use strandline::{AppendError, Disk as _};
 use strandline_core::decide::Turns;
@@ -143,7 +143,7 @@ impl Machine {
         }
     }
 
-    /// Stores, loads or corrupts an index file.
+    /// Stores, loads or corrupts an index file or a summary.
     fn tend_index(&self, driven: &mut Driven<EventFraming>) {
         let journal = Unshared::new(&driven.performer, &mut driven.journal);
         match self.below(20) {
@@ -153,6 +153,7 @@ impl Machine {
                     serve_index(&journal, need).expect("reads work");
                 }
             }
+            4..8 => _ = store_summary(&journal, 2),
             _ => _ = store_index(&journal, 0),
         }
     }

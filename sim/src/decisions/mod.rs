@@ -10,9 +10,9 @@
 //! | F3 | an acknowledged decision is stored under its numbers, and a failed one is not stored |
 //! | F4 | every call ends without an unexpected error, and leaves no turn behind |
 //! | F5 | a receipt shows whether its append is stored, and leaves that open only if the clock was set back |
-//! | F6 | each selection, feed and condition equals a full scan, whatever has happened to the index files |
+//! | F6 | each selection, feed and condition equals a full scan, whatever has happened to the index files and summaries |
 //! | F7 | a journal that opens with index files has the start, the end and the batches that a full scan finds |
-//! | F8 | every search ends, a close stores an index, and no sound index file is rebuilt |
+//! | F8 | every search ends, a close stores an index, and no sound index file or summary is rebuilt |
 
 mod answers;
 mod callers;

@@ -258,6 +258,7 @@ impl State {
         let (events, view) = (&self.machine.events, self.machine.events.journal.view());
         let mut cursor = QueryCursor::new(query, view).by(by);
         loop {
+            assert!(!cursor.needs_search(), "this bus has no index files");
             let taken = match cursor.poll(view) {
                 QueryStep::Events(batch) => {
                     let mut selected =

@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 const BELOW_STORE: [&str; 7] = ["clock", "disk", "platform", "poisoned", "shell", "store", "sync"];
 
 /// The parts of file names that only the core may spell.
-const SUFFIXES: [&str; 12] = [
+const SUFFIXES: [&str; 13] = [
     ".seg",
     ".old",
     ".index",
     ".ids",
+    ".summary-",
     ".torn-",
     ".manifest",
     ".bin",

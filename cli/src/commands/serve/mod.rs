@@ -71,9 +71,12 @@ pub(crate) struct Flags {
     /// Largest number of missed events that a subscriber gets instead of a gap, or `none` [default: 1000]
     #[arg(long, value_name = "N", value_parser = parse_replay_limit)]
     replay_limit: Option<u64>,
-    /// Which events to verify at the start, where `quick` means `tail`. Readers always verify what they read
+    /// Which events to verify at the start. Readers always verify what they read
     #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::All)]
     verify: Verified,
+    /// Memory for parts of the index files, and for loaded events if those files are smaller [default: 24MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    index_cache: Option<u64>,
     #[command(flatten)]
     nodes: nodes::NodeFlags,
 }
@@ -144,6 +147,9 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
         if let strandline_core::Verdict::TornTail(cut) = &report.verdict {
             warn(format_args!("{}: {journal}: {cut}", flags.directory.display()));
         }
+    }
+    if let Some(bytes) = flags.index_cache {
+        bus.events().set_index_cache_bytes(usize::try_from(bytes).unwrap_or(usize::MAX));
     }
     flags.nodes.check_directory(&directory, &flags.directory, &bus)?;
 

@@ -8,6 +8,7 @@ use crate::index::column::Column;
 use crate::index::numbers::{Numbers, Packed, blocks};
 use crate::index::packed_column::PackedColumn;
 use crate::index::sections::{Parts, Tier, UndecodedFields};
+use crate::index::summary::Field;
 use crate::{EventFraming, Framing as _, LOST_TYPE, Seq, Timestamp};
 
 impl EventIndex {
@@ -43,6 +44,21 @@ impl EventIndex {
 
     pub(in crate::index) const fn has_lost(&self) -> bool {
         self.has_lost
+    }
+
+    /// Returns the bytes that the tags take in a tier.
+    pub(in crate::index) fn len_of_tags(&self, tier: Tier) -> usize {
+        self.tags.packed(self.offsets.len()).len_in(tier)
+    }
+
+    /// Calls `visit` once with each text of a field. The index must be completely in memory.
+    pub(in crate::index) fn for_each_text(&self, field: Field, mut visit: impl FnMut(&[u8])) {
+        let column = match field {
+            Field::Tag => &self.tags,
+            Field::Source => &self.sources,
+            Field::Type => &self.event_types,
+        };
+        column.for_each_text(|(text, _)| visit(text));
     }
 
     /// Whether events can have these offsets in a segment of this length.

@@ -6,10 +6,11 @@
 use alloc::boxed::Box;
 use core::marker::PhantomData;
 
+use super::Scan;
 use super::carry::Carry;
 use super::segment::{MarkTimes, SegmentHead, SegmentWalk, Walked, head_len, read_head};
-use super::{Scan, ScanOptions};
 use crate::files::Naming;
+use crate::index::StoredIndex;
 use crate::{Framing, ReadRequest, SegmentFile};
 
 /// The check of one segment. It needs no access to its scan.
@@ -17,7 +18,7 @@ use crate::{Framing, ReadRequest, SegmentFile};
 #[derive(Debug)]
 pub struct Ahead<F: Framing> {
     file: SegmentFile,
-    options: ScanOptions,
+    index_seed: Option<u64>,
     has_successor: bool,
     /// The bytes that the next read continues. `None` at the end of the valid frames.
     carry: Option<Carry>,
@@ -54,7 +55,7 @@ impl<F: Framing> Ahead<F> {
             && let Some(held) = bytes.get(..head_len::<F>())
             && let Ok(SegmentHead::Valid(head)) = read_head::<F>(held, self.file.id, Naming::Numbered, None)
         {
-            let walk = SegmentWalk::new(self.file, head, self.options.index_events, MarkTimes::default());
+            let walk = SegmentWalk::new(self.file, head, self.index_seed, MarkTimes::default());
             self.walk = Some(Box::new(walk));
         }
 
@@ -67,6 +68,21 @@ impl<F: Framing> Ahead<F> {
             _ => {}
         }
     }
+
+    /// Returns the index of a sealed segment whose frames are all valid.
+    #[must_use]
+    pub fn index(&self) -> Option<StoredIndex> {
+        let walk =
+            self.walk.as_ref().filter(|walk| self.has_successor && walk.position() == self.file.len)?;
+        walk.index()
+    }
+
+    /// Frees that index, because the caller will [add its file](crate::View::add_verified_file).
+    pub fn leave_unindexed(&mut self) {
+        if let Some(walk) = &mut self.walk {
+            walk.events = None;
+        }
+    }
 }
 
 #[doc(hidden)]
@@ -77,7 +93,7 @@ impl<F: Framing> Scan<F> {
         let files = self.files.iter().enumerate().filter(move |(at, _)| is_plain && !self.is_skipped(*at));
         files.map(|(at, file)| Ahead {
             file: *file,
-            options: self.options,
+            index_seed: self.index_seed_of(file.id),
             has_successor: at + 1 < self.files.len(),
             carry: Some(Carry::default()),
             walk: None,

@@ -158,6 +158,8 @@ pub struct Scan<F: Framing> {
     stored: BTreeMap<SegmentId, IndexedPrefix>,
     /// The segments of which the caller needs only the ends.
     unneeded: BTreeSet<SegmentId>,
+    /// The segments that are verified, but whose index the caller already has.
+    unindexed: BTreeSet<SegmentId>,
     /// The valid frames that were found [ahead](Ahead).
     checked: BTreeMap<SegmentId, Box<SegmentWalk>>,
 }
@@ -205,6 +207,7 @@ impl<F: Framing> Scan<F> {
             start: None,
             stored: BTreeMap::new(),
             unneeded: BTreeSet::new(),
+            unindexed: BTreeSet::new(),
             checked: BTreeMap::new(),
         });
         scan.begin_file()
@@ -387,8 +390,7 @@ impl<F: Framing> Scan<F> {
             return self.walk(*walk, &[], position, &mut VerifiedFrames::default());
         }
 
-        let index_seed = self.options.index_events;
-        let mut walk = SegmentWalk::new(file, head, index_seed, self.times);
+        let mut walk = SegmentWalk::new(file, head, self.index_seed_of(file.id), self.times);
         // The files may have changed since the point was found.
         if let Some(start) = self.start.take()
             && start.offset > 0

@@ -45,6 +45,17 @@ impl<F: Framing> Scan<F> {
         }
     }
 
+    /// Builds no index for this segment, because the caller will [add its file](crate::View::add_verified_file). Call
+    /// this before the first read.
+    #[doc(hidden)]
+    pub fn leave_unindexed(&mut self, segment: SegmentId) {
+        self.unindexed.insert(segment);
+    }
+
+    pub(super) fn index_seed_of(&self, segment: SegmentId) -> Option<u64> {
+        self.options.index_events.filter(|_| !self.unindexed.contains(&segment))
+    }
+
     /// The outstanding read, which [`skip`](Self::skip) may have shortened.
     #[doc(hidden)]
     #[must_use]

@@ -8,7 +8,7 @@ use super::report::{LastSegment, Proof, Refusal, SegmentReport};
 use super::verdict::Diagnosis;
 use crate::files::Naming;
 use crate::framing::{Frame, Front, front, records_in};
-use crate::index::{EventIndex, IndexedPrefix, PrefixEnd, SegmentView, digest_of};
+use crate::index::{EventIndex, IndexedPrefix, PrefixEnd, SegmentView, StoredIndex, digest_of};
 use crate::{Framing, Layout, Links, Mark, SegmentFile, SegmentId, Seq, Timestamp};
 
 /// The result of verifying one piece of a segment.
@@ -32,7 +32,7 @@ pub(super) struct SegmentWalk {
     file: SegmentFile,
     view: SegmentView,
     /// The index of events. `None` if events are not indexed.
-    events: Option<EventIndex>,
+    pub(super) events: Option<EventIndex>,
     /// The digest that an index of the events so far must have. `None` if some were skipped.
     digest: Option<u64>,
     salt: Option<u64>,
@@ -245,6 +245,13 @@ impl SegmentWalk {
     /// Packs the index, because no more events are expected.
     pub(super) fn pack(&mut self) {
         self.events = self.events.as_ref().map(EventIndex::packed);
+    }
+
+    /// Returns the index of the events so far.
+    pub(super) fn index(&self) -> Option<StoredIndex> {
+        let mut view = self.view.clone().with_events(self.events.clone());
+        view.extend(self.expected, self.position);
+        StoredIndex::of(&view)
     }
 
     pub(super) fn into_view(mut self, has_successor: bool) -> SegmentView {

@@ -2,13 +2,16 @@
 
 mod admission;
 mod appends;
+mod costs;
 mod cursors;
 mod pages;
 mod steps;
 mod turns;
 
 use bytes::Bytes;
-use strandline_core::remote::{After, Answer, Found, Page, Place, Read, Request, Source, Stop, look_up};
+use strandline_core::remote::{
+    After, Answer, Found, KnownCursors, Page, Place, Read, Request, Source, Stop, look_up,
+};
 use strandline_core::{
     Config, EventFraming, History, IoFailure, OwnedDraft, Position, ReadError, ReadRequest, Seq, View,
 };
@@ -21,6 +24,8 @@ struct Server {
     place: Place,
     /// The number of reads after which the thread must not wait for the disk.
     reads_left: usize,
+    steps_left: usize,
+    cursors: KnownCursors,
 }
 
 impl Server {
@@ -39,8 +44,14 @@ impl Server {
         Self::of(Place::Node, store)
     }
 
-    const fn of(place: Place, store: Store) -> Self {
-        Self { store, place, reads_left: usize::MAX }
+    fn of(place: Place, store: Store) -> Self {
+        Self {
+            store,
+            place,
+            reads_left: usize::MAX,
+            steps_left: usize::MAX,
+            cursors: KnownCursors::default(),
+        }
     }
 
     fn write(&mut self, batch: &[OwnedDraft]) {
@@ -85,6 +96,15 @@ impl Source for Server {
     fn read(&mut self, request: ReadRequest) -> Option<Result<Bytes, IoFailure>> {
         self.reads_left = self.reads_left.checked_sub(1)?;
         Some(Ok(self.store.read(request)))
+    }
+
+    fn count_steps(&mut self, steps: usize) -> Result<(), Stop> {
+        self.steps_left = self.steps_left.checked_sub(steps).ok_or(Stop::NeedsDisk)?;
+        Ok(())
+    }
+
+    fn with_cursors<R>(&mut self, step: impl FnOnce(&mut KnownCursors) -> R) -> R {
+        step(&mut self.cursors)
     }
 }
 

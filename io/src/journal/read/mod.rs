@@ -14,6 +14,8 @@ pub(crate) mod open_journal;
 
 #[cfg(test)]
 mod feed_tests;
+#[cfg(all(test, not(strandline_shuttle)))]
+mod look_up_tests;
 #[cfg(test)]
 mod query_tests;
 #[cfg(test)]

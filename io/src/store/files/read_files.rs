@@ -1,4 +1,4 @@
-//! The segments and index files that the selections of a journal share. The events of one entity are spread over many
+//! The segments and side files that the selections of a journal share. The events of one entity are spread over many
 //! segments, and opening a file costs more than reading an event.
 
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use strandline_core::side::{SideFile, large};
+use strandline_core::side::{SideFile, SummaryRead, large};
 use strandline_core::{IoFailure, IoOperation, ReadRequest, SegmentId};
 
 use crate::disk::failure::failed;
@@ -41,7 +41,7 @@ impl Drop for Share {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ReadFile {
     Segment(SegmentId),
-    Index(SegmentId),
+    Side(SegmentId, SideFile),
 }
 
 /// The files that stay open for selections.
@@ -72,15 +72,24 @@ impl Performer {
 
     /// Returns bytes of a segment's index file. After a failure it returns none, so that the index is rebuilt.
     pub(crate) fn read_index_blocks(&self, request: ReadRequest) -> Bytes {
-        let file = self.file_to_read(ReadFile::Index(request.segment));
+        self.read_side_file(SideFile::Index, request)
+    }
+
+    /// Works like [`read_index_blocks`](Self::read_index_blocks) for a summary.
+    pub(crate) fn read_summary(&self, read: SummaryRead) -> Bytes {
+        self.read_side_file(read.kind, read.request)
+    }
+
+    fn read_side_file(&self, kind: SideFile, request: ReadRequest) -> Bytes {
+        let file = self.file_to_read(ReadFile::Side(request.segment, kind));
         let buffer = large::zeros(request.len);
         file.and_then(|file| self.read_from(&file, request.offset, buffer)).unwrap_or_default()
     }
 
-    /// Closes an index file until it is read again, so that another file can use its share of the limit.
-    pub(crate) fn close_index_file(&self, segment: SegmentId) {
+    /// Closes a side file until it is read again, so that another file can use its share of the limit.
+    pub(crate) fn close_side_file(&self, segment: SegmentId, kind: SideFile) {
         if let Some(mut files) = self.read_files_if_free() {
-            files.open.remove(&ReadFile::Index(segment));
+            files.open.remove(&ReadFile::Side(segment, kind));
         }
     }
 
@@ -100,7 +109,7 @@ impl Performer {
 
         let name = match wanted {
             ReadFile::Segment(segment) => self.journal.segment_file(segment),
-            ReadFile::Index(segment) => SideFile::Index.name(&self.journal, segment),
+            ReadFile::Side(segment, kind) => kind.name(&self.journal, segment),
         };
         let open = || self.disk.open(&name, Access::Read).map_err(failed(IoOperation::Open));
         let mut opened = open();
@@ -136,7 +145,9 @@ impl Performer {
         let mut files = self.read_files.locked();
         files.begun += 1;
         files.open.remove(&ReadFile::Segment(segment));
-        files.open.remove(&ReadFile::Index(segment));
+        for kind in SideFile::ALL {
+            files.open.remove(&ReadFile::Side(segment, kind));
+        }
         drop(files);
         let result = change();
         self.read_files.locked().ended += 1;

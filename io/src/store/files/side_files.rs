@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use strandline_core::names::FileName;
-use strandline_core::side::{IndexFile, IndexedPrefix, SideFile, StoredIndex};
+use strandline_core::side::{IndexFile, IndexHome, IndexedPrefix, SideFile, StoredIndex, SummaryId};
 use strandline_core::{
     EventFraming, FileKind, Framing, IndexBuilder, IoFailure, IoOperation, JournalName, ReadError, Scan,
     ScanOptions, SegmentFile, SegmentId, Verify,
@@ -13,13 +14,15 @@ use strandline_core::{
 use crate::disk::failure::failed;
 use crate::disk::transfer::{read_full, write_all};
 use crate::disk::whole_file::{create_anew, read_whole};
-use crate::disk::{Access, Disk, Entry};
+use crate::disk::{Access, Disk, DiskFile, Entry};
 use crate::store::files::perform::Performer;
 use crate::store::inspect::segment_reader::SegmentReader;
 use crate::sync::Locked;
 
 /// The short parts of a file are collected up to this length before they are written.
 const WRITE_LEN: usize = 256 * 1024;
+/// A long file is synced in steps of this length, because one sync of all of it would delay the commits.
+const SYNC_BYTES: u64 = 32 << 20;
 
 /// The side files that a writer knows of.
 #[derive(Debug, Default)]
@@ -55,29 +58,44 @@ impl Performer {
 
     /// Reads only the start of an index file, or all of it if it cannot be used in parts.
     pub(super) fn open_index(&self, segment: SegmentFile) -> Option<IndexedPrefix> {
-        let prefix: IndexedPrefix = match self.read_start_of_index(segment.id) {
+        self.open_index_at(IndexHome::Files, segment)
+    }
+
+    fn open_index_at(&self, home: IndexHome, segment: SegmentFile) -> Option<IndexedPrefix> {
+        let prefix: IndexedPrefix = match self.open_index_file(segment.id, home) {
             Some(file) => file.into(),
             None => self.read_index(segment.id, segment.len)?.into(),
         };
         (prefix.segment() == segment.id).then_some(prefix)
     }
 
-    fn read_start_of_index(&self, segment: SegmentId) -> Option<IndexFile> {
+    /// Reads the parts of an index file that stay in memory, unless that is all of it.
+    pub(crate) fn open_index_file(&self, segment: SegmentId, home: IndexHome) -> Option<IndexFile> {
+        if home == IndexHome::Memory {
+            return None;
+        }
         let file = self.disk.open(&SideFile::Index.name(&self.journal, segment), Access::Read).ok()?;
         let file_len = self.disk.len(&file).ok()?;
-        let read = |len: usize| {
+        let read = |offset: u64, len: usize| {
             let mut bytes = vec![0; len.min(usize::try_from(file_len).ok()?)];
-            let len = read_full(&*self.disk, &file, 0, &mut bytes).ok()?;
+            let len = read_full(&*self.disk, &file, offset, &mut bytes).ok()?;
             bytes.truncate(len);
             Some(bytes)
         };
 
-        let mut start = read(IndexFile::FIRST_READ_LEN)?;
+        let mut start = read(0, IndexFile::FIRST_READ_LEN)?;
         let len = IndexFile::opening_len(&start)?;
         if len > start.len() {
-            start = read(len)?;
+            start = read(0, len)?;
         }
-        IndexFile::open(&start, file_len)
+        IndexFile::open(&start, file_len)?.at_home(home, |request| read(request.offset, request.len))
+    }
+
+    /// Returns the first block of a summary, or no bytes.
+    pub(crate) fn read_summary_head(&self, id: SummaryId) -> Bytes {
+        let head = self.read_summary(id.head());
+        self.close_side_file(id.segment, id.kind());
+        head
     }
 
     /// Passes the index files that a scan can use, before its first read.
@@ -86,17 +104,15 @@ impl Performer {
         scan: &mut Scan<F>,
         files: &[SegmentFile],
         options: ScanOptions,
+        home: IndexHome,
     ) {
         if options.index_events.is_none() {
             return;
         }
         for (at, file) in files.iter().enumerate() {
-            let prefix = match options.verify {
-                Verify::Quick => self.open_index(*file),
-                Verify::Tail if at + 1 < files.len() => self.read_index(file.id, file.len).map(Into::into),
-                _ => None,
-            };
-            if let Some(prefix) = prefix {
+            let is_skipped =
+                options.verify == Verify::Quick || (options.verify == Verify::Tail && at + 1 < files.len());
+            if is_skipped && let Some(prefix) = self.open_index_at(home, *file) {
                 scan.add_stored(prefix);
             }
         }
@@ -127,7 +143,12 @@ impl Performer {
 
         known.present.insert((segment, kind));
         let name = kind.name(&self.journal, segment);
-        let written = self.unshared(segment, || write_parts(&*self.disk, &name, parts));
+        let created = self.unshared(segment, || create_anew(&*self.disk, &name));
+        if let SideFile::Summary(_) = kind {
+            // It can take a minute, for which no removal may wait. A close waits for its writer instead.
+            drop(known);
+        }
+        let written = created.and_then(|file| write_parts(&*self.disk, &file, parts));
         if let Err(failure) = written {
             tracing::warn!(
                 "{name}: {failure}; the journal works without this file, and tries again when it next opens"
@@ -216,11 +237,11 @@ impl Performer {
 
 fn write_parts(
     disk: &dyn Disk,
-    name: &str,
+    file: &DiskFile,
     parts: &mut dyn Iterator<Item = Vec<u8>>,
 ) -> Result<(), IoFailure> {
-    let file = create_anew(disk, name)?;
     let mut offset = 0;
+    let mut synced = 0;
     let mut waiting = Vec::new();
     let mut parts = parts.peekable();
     while let Some(part) = parts.next() {
@@ -230,10 +251,14 @@ fn write_parts(
             waiting.extend(part);
         }
         if waiting.len() >= WRITE_LEN || parts.peek().is_none() {
-            write_all(disk, &file, offset, &waiting).map_err(failed(IoOperation::Write))?;
+            write_all(disk, file, offset, &waiting).map_err(failed(IoOperation::Write))?;
             offset += waiting.len() as u64;
             waiting.clear();
         }
+        if offset - synced >= SYNC_BYTES {
+            disk.sync(file).map_err(failed(IoOperation::Sync))?;
+            synced = offset;
+        }
     }
-    disk.sync(&file).map_err(failed(IoOperation::Sync))
+    disk.sync(file).map_err(failed(IoOperation::Sync))
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::directory::{EarlierScan, Manifest, Survey};
-use strandline_core::side::IndexNeed;
+use strandline_core::side::{IndexHome, IndexNeed, SideFile, SummaryId};
 use strandline_core::{
     EventFraming, JournalName, Listing, ReadError, ReadRequest, Report, Scan, ScanOptions, ScanStep,
     SegmentFile, SelectionCursor, SelectionEnd, SelectionStep, Verdict, Verify, View,
@@ -15,6 +15,7 @@ use super::segment_reader::{SegmentReader, Target};
 use super::{InspectError, Inspection, ScanInput, Scanner};
 use crate::disk::Disk;
 use crate::store::files::perform::Performer;
+use crate::store::files::side_files::side_files;
 
 /// This many zeros after the known frames probably belong to the preallocated end of a segment.
 const ZEROS_LEN: usize = 8 * 1024;
@@ -111,6 +112,13 @@ impl IndexedInspection {
                     }
                     cursor.handle_index(&[]);
                 }
+                SelectionStep::Index(IndexNeed::ReadSummary(read)) => {
+                    cursor.handle_index(&performer.read_summary(read));
+                }
+                SelectionStep::Index(IndexNeed::DiscardSummary(bad)) => {
+                    view.discard_summary(bad);
+                    cursor.handle_index(&[]);
+                }
                 SelectionStep::End => return Ok(None),
             }
         }
@@ -140,7 +148,19 @@ impl IndexedInspection {
         // One scan is enough although a writer may be active, because the caller continues it.
         let mut scanner = Scanner { options, ..Scanner::new(disk, target, options, 1) };
         let scanned = scanner.scan()?;
-        Ok(Self { inspection: scanner.settle(scanned)?, is_continued: false, name, options })
+        Ok(Self { inspection: scanner.settle(scanned)?, is_continued: false, name, options }.with_summaries())
+    }
+
+    /// Takes the summaries that a writer has stored.
+    fn with_summaries(mut self) -> Self {
+        let Inspection { disk, view, .. } = &mut self.inspection;
+        let performer = Performer::new(Arc::clone(disk), self.name.clone());
+        for (segment, kind, len) in side_files(&**disk, &self.name) {
+            let SideFile::Summary(level) = kind else { continue };
+            let id = SummaryId { segment, level };
+            view.add_summary(id, &performer.read_summary_head(id), len);
+        }
+        self
     }
 
     fn scan_rest(self, zeros: Zeros) -> Result<Self, InspectError> {
@@ -152,10 +172,12 @@ impl IndexedInspection {
         {
             // The scan would have to copy an index that this view shares.
             drop(view);
+            let has_rotated = earlier.files.len() > 1;
             if let Some((view, report)) = scan_after(earlier, &disk, now, options, zeros) {
                 let inspection =
                     Inspection { view, report, in_flight: false, warnings, disk, target, survey };
-                return Ok(Self { inspection, is_continued, name, options });
+                let continued = Self { inspection, is_continued, name, options };
+                return Ok(if has_rotated { continued.with_summaries() } else { continued });
             }
         }
         Self::scan_all(disk, name, options)
@@ -179,7 +201,7 @@ fn scan_after(
 
     let mut step = Scan::start(Listing::Segments(files), ScanOptions { verify: Verify::Quick, ..options });
     if let ScanStep::Read(_, scan) = &mut step {
-        performer.offer_indexes(scan, &earlier.files[1..], options);
+        performer.offer_indexes(scan, &earlier.files[1..], options, IndexHome::of_journal(options.verify));
         if let Some(prefix) = earlier.prefix.take() {
             scan.add_stored(prefix);
         }

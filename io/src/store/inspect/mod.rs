@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use strandline_core::directory::{ManifestError, Survey};
 use strandline_core::names::FileName;
+use strandline_core::side::IndexHome;
 use strandline_core::{
     Framing, FramingKind, IoCause, IoFailure, IoOperation, JournalName, Listing, ReadRequest, Report, Scan,
     ScanOptions, ScanStep, SegmentFile, Verdict, Verify, View,
@@ -335,7 +336,7 @@ impl Scanner {
             && let Some(survey) = &survey
         {
             let performer = Performer::new(Arc::clone(&self.disk), survey.name.clone());
-            performer.offer_indexes(scan, &survey.files, self.options);
+            performer.offer_indexes(scan, &survey.files, self.options, IndexHome::of_journal(verify));
             for file in &survey.files {
                 if self.skipped.contains(&survey.name.segment_file(file.id)) {
                     scan.skip(file.id);

@@ -5,6 +5,7 @@ mod adopt;
 pub(crate) mod error;
 pub(crate) mod parallel;
 pub(crate) mod recovery;
+pub(crate) mod scan_files;
 mod verify_ahead;
 
 use std::sync::Arc;
@@ -12,11 +13,12 @@ use std::sync::Arc;
 use strandline_core::directory::{Fault, Intent, Keeper, ManifestFile, Opening, Survey, partners};
 use strandline_core::{
     Completion, Config, Framing, History, IoFailure, IoOperation, Journal as Core, JournalName, Output,
-    Poison, ReadRequest, RecoveryError, Report, Scan, ScanOptions, ScanStep, SegmentId, SegmentView, Verdict,
-    Verify, View,
+    Poison, ReadError, ReadRequest, RecoveryError, Report, Scan, ScanOptions, ScanStep, SegmentId,
+    SegmentView, Verdict, Verify, View,
 };
 
-use self::verify_ahead::verify_ahead;
+use self::scan_files::{IndexPolicy, ScanFiles};
+use self::verify_ahead::{checks_for, verify_ahead};
 use crate::disk::Disk;
 use crate::disk::failure::failed;
 use crate::store::files::listing::ListingError;
@@ -37,6 +39,8 @@ pub(crate) struct Examined<F: Framing> {
     pub(crate) survey: Survey,
     pub(crate) view: View<F>,
     report: Report,
+    policy: IndexPolicy,
+    indexes: ScanFiles,
 }
 
 /// An open journal without threads. The caller performs its effects.
@@ -64,13 +68,21 @@ pub fn open_journal<F: Framing>(
     config: Config,
     intent: Intent,
 ) -> Result<Opened<F>, OpenError> {
-    let examined = Examined::new(disk, name, config)?;
-    let opening = examined.decide(intent)?;
-    examined.recover(opening)
+    Examined::new(disk, name, config)?.open(intent)
 }
 
 impl<F: Framing> Examined<F> {
     pub(crate) fn new(disk: &Arc<dyn Disk>, name: &JournalName, config: Config) -> Result<Self, OpenError> {
+        let policy = IndexPolicy::without_writes(&config);
+        Self::with_policy(disk, name, config, policy)
+    }
+
+    pub(crate) fn with_policy(
+        disk: &Arc<dyn Disk>,
+        name: &JournalName,
+        config: Config,
+        policy: IndexPolicy,
+    ) -> Result<Self, OpenError> {
         finish_switch(&**disk)?;
         let performer = Performer::new(Arc::clone(disk), name.clone());
         let listing = files_to_open::<F>(disk, name)?.listing;
@@ -82,9 +94,14 @@ impl<F: Framing> Examined<F> {
         let options = ScanOptions::for_recovery(&config);
         let mut buffer = Vec::new();
         let mut step = Scan::<F>::start(listing, options);
+        let indexes = ScanFiles::new(&performer, policy);
         if let ScanStep::Read(_, scan) = &mut step {
-            performer.offer_indexes(scan, &survey.files, options);
-            verify_ahead(&performer, scan);
+            performer.offer_indexes(scan, &survey.files, options, policy.home);
+            indexes.offer(scan, &survey.files, &config);
+            if let Some(checks) = checks_for(scan) {
+                indexes.allow_writes(&survey.files, &config);
+                verify_ahead(&performer, scan, checks, &indexes);
+            }
         }
         let (mut view, mut report) = loop {
             step = match step {
@@ -98,6 +115,12 @@ impl<F: Framing> Examined<F> {
                 source: RecoveryError::Refused { refusal, report },
             });
         }
+        match indexes.complete(&mut view, config.salt_seed) {
+            Err(ReadError::Failed { segment, failure, .. }) => {
+                return Err(step_failed(name, "index", segment)(failure));
+            }
+            completed => completed.expect("only a failed read ends a build"),
+        }
 
         let file =
             read_manifest_file(&**disk, name).map_err(step_failed(name, "read the manifest for", first))?;
@@ -107,7 +130,13 @@ impl<F: Framing> Examined<F> {
             options.index_events.is_some() && !view.segments().any(SegmentView::has_stored_index);
         let verified = if has_read_all { Verify::All } else { options.verify };
         survey.add_scan(&mut view, &mut report, verified);
-        Ok(Self { performer, config, file: file.and_then(Result::ok), survey, view, report: *report })
+        let file = file.and_then(Result::ok);
+        Ok(Self { performer, config, file, survey, view, report: *report, policy, indexes })
+    }
+
+    pub(crate) fn open(self, intent: Intent) -> Result<Opened<F>, OpenError> {
+        let opening = self.decide(intent)?;
+        self.recover(opening)
     }
 
     /// Lets the core decide whether the journal may open, and stores its new manifest.
@@ -165,12 +194,14 @@ impl<F: Framing> Examined<F> {
     }
 
     pub(crate) fn recover(self, opening: Opening) -> Result<Opened<F>, OpenError> {
-        let Self { performer, config, survey, view, report, .. } = self;
+        let Self { performer, config, survey, view, report, policy, indexes, .. } = self;
+        indexes.keep();
         let seed = config.salt_seed;
-        let (core, report) = run_recovery(&performer, opening.recover(config, view, report))
+        let (mut core, report) = run_recovery(&performer, opening.recover(config, view, report))
             .map_err(|source| OpenError::Recovery { journal: survey.name.clone(), source })?;
         let noted = unless_short(performer.note(|keeper| keeper.note_end(report.end)));
         noted.map_err(step_failed(&survey.name, "write the manifest for", SegmentId(report.end)))?;
+        core.set_index_home(policy.home);
         performer.remove_wrong_indexes(core.view(), seed);
         Ok(Opened { core, performer, report, faults: opening.faults, history: opening.manifest.history })
     }

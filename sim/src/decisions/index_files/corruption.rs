@@ -1,4 +1,4 @@
-//! Deletes, truncates, changes and replaces index files, whether or not their journal is open.
+//! Deletes, truncates, changes and replaces index files and summaries, whether or not their journal is open.
 
 use std::io;
 use std::rc::Rc;
@@ -24,9 +24,9 @@ impl Corrupter {
         Self { is_active, earlier: Vec::new() }
     }
 
-    /// Corrupts one index file, if there is any.
+    /// Corrupts one of these files, if there is any.
     pub(in crate::decisions) fn corrupt(&mut self, disk: &SimDisk, random: &mut ChaCha8Rng) {
-        let files = index_files(disk);
+        let files = side_files(disk, |_| true);
         if !self.is_active || files.is_empty() {
             return;
         }
@@ -59,13 +59,13 @@ impl Corrupter {
     }
 }
 
-/// Returns the names and the contents of the index files, oldest first.
-pub(super) fn index_files(disk: &SimDisk) -> Vec<(String, Rc<[u8]>)> {
+/// Returns the names and the contents of the side files of some kinds, oldest first.
+pub(super) fn side_files(disk: &SimDisk, is_wanted: fn(SideFile) -> bool) -> Vec<(String, Rc<[u8]>)> {
     let state = disk.state();
-    let is_index = |name: &str| matches!(FileName::of(name), FileName::Side(_, _, SideFile::Index));
+    let has_kind = |name: &str| matches!(FileName::of(name), FileName::Side(_, _, kind) if is_wanted(kind));
     state
         .files()
-        .filter(|(name, _)| is_index(name))
+        .filter(|(name, _)| has_kind(name))
         .map(|(name, bytes)| (name.into(), bytes.into()))
         .collect()
 }

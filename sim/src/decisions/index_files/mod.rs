@@ -9,6 +9,7 @@ use std::collections::HashSet;
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use strandline_core::side::SideFile;
 use strandline_core::{Config, Timestamp, Verify};
 
 use super::pick;
@@ -16,7 +17,7 @@ use crate::disk::{Detail, DiskState, SimDisk, Snapshot, Survivors};
 use crate::journal::explorer::guarded;
 use crate::{Broken, BrokenPromise, CrashPoint, Loss, Options, Statistics, Trace};
 pub(super) use corruption::Corrupter;
-use corruption::{index_files, replace};
+use corruption::{replace, side_files};
 use writer::Writer;
 pub(super) use writer::open;
 
@@ -45,7 +46,7 @@ struct Run {
 pub(super) fn explore(seed: u64, options: Options, trace: &mut Trace) -> Result<Statistics, BrokenPromise> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let config = Config {
-        segment_bytes: pick(&mut random, &[2_000, 5_000, 5_000, 1 << 20]),
+        segment_bytes: pick(&mut random, &[900, 2_000, 5_000, 1 << 20]),
         commit_bytes_max: pick(&mut random, &[700, 1 << 20]),
         tail_bytes_max: pick(&mut random, &[0, 1 << 20]),
         preallocate_bytes: pick(&mut random, &[0, 0, 512]),
@@ -62,6 +63,9 @@ pub(super) fn explore(seed: u64, options: Options, trace: &mut Trace) -> Result<
     for _ in 0..LIVES {
         if run.corrupter.is_active && run.random.random_ratio(1, 3) {
             run.truncate_and_continue();
+        }
+        if run.corrupter.is_active && run.random.random_ratio(1, 4) {
+            run.leave_stale_summaries();
         }
         run.live(trace);
         run.crash(&mut statistics)?;
@@ -87,6 +91,7 @@ impl Run {
             writer.append_some();
             if self.random.random() {
                 self.record(|| writer.store_index());
+                self.record(|| writer.store_summaries());
             }
             writer.disturb();
         }
@@ -118,10 +123,29 @@ impl Run {
         };
         let earlier = SimDisk::from_state(self.disk.state());
         write(&earlier, self.random.random()).store_last_index();
-        let (name, stale) = index_files(&earlier).pop().expect("F8: a close has stored no index");
+        let (name, stale) = side_files(&earlier, |kind| kind == SideFile::Index)
+            .pop()
+            .expect("F8: a close has stored no index");
         replace(&self.disk, &name, &stale).expect("the disk works");
         drop(write(&self.disk, self.random.random()));
         if !has_equal_end {
+            replace(&self.disk, &name, &stale).expect("the disk works");
+        }
+    }
+
+    /// Continues the journal and a copy with different events of the same lengths. The journal gets the summaries of
+    /// the copy.
+    fn leave_stale_summaries(&mut self) {
+        let seed = self.random.random();
+        let copy = SimDisk::from_state(self.disk.state());
+        for disk in [&copy, &self.disk] {
+            let mut writer = Writer::open(disk, &self.config, seed, self.corrupter.clone());
+            writer.adopt_side_files();
+            writer.append(20, self.random.random());
+            writer.store_summaries();
+            writer.close();
+        }
+        for (name, stale) in side_files(&copy, |kind| matches!(kind, SideFile::Summary(_))) {
             replace(&self.disk, &name, &stale).expect("the disk works");
         }
     }

@@ -170,7 +170,7 @@ impl Writer {
     fn judge(&mut self, condition: &Condition) -> Result<(), Unmet> {
         for _ in 0..STEPS_MAX {
             let sealed = Arc::clone(self.opened.core.view_to_search().shared_sealed().expect("it is shared"));
-            match condition.searched_in(&sealed, |request| Some(self.serve_late(IndexNeed::Read(request)))) {
+            match condition.searched_in(&sealed, |need| Some(self.serve_late(need))) {
                 Ok(searched) => {
                     self.disturb();
                     return searched.as_ref().unwrap_or(condition).check(self.view());

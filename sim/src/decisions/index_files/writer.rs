@@ -7,6 +7,7 @@ use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline::tools::{
     Opened, Unshared, adopt_side_files, load_tier, open_journal, serve_index, store_index, store_last_index,
+    store_summary,
 };
 use strandline_core::directory::Intent;
 use strandline_core::side::{EventCache, IndexNeed};
@@ -94,6 +95,12 @@ impl Writer {
         store_index(&self.unshared(), 0);
     }
 
+    /// Writes the summaries that are due. With few parts, a short journal has all levels.
+    pub(super) fn store_summaries(&mut self) {
+        let parts = if self.config.tail_bytes_max == 0 { 2 } else { 3 };
+        while store_summary(&self.unshared(), parts) {}
+    }
+
     pub(super) fn store_last_index(&mut self) {
         store_last_index(&self.unshared(), 0);
     }
@@ -142,6 +149,7 @@ impl Writer {
                 self.append_some();
                 self.store_index();
             }
+            9..11 => self.store_summaries(),
             5..9 => self.corrupter.corrupt(&self.disk, &mut self.random),
             _ => self.load_tiers(),
         }
@@ -161,12 +169,16 @@ impl Writer {
     /// Does what the search of an index file needs.
     pub(super) fn serve(&mut self, need: IndexNeed) -> Bytes {
         match need {
-            IndexNeed::Read(_) => self.reads += 1,
+            IndexNeed::Read(_) | IndexNeed::ReadSummary(_) => self.reads += 1,
             IndexNeed::Rebuild(file) if self.opened.core.rebuilder(file).is_some() => {
                 assert!(self.corrupter.is_active, "F8: a sound index file is rebuilt");
                 self.rebuilds += 1;
             }
-            IndexNeed::Rebuild(_) => {}
+            IndexNeed::DiscardSummary(bad) if self.view().segment(bad.segment).is_some() => {
+                assert!(self.corrupter.is_active, "F8: a sound summary is discarded");
+                self.rebuilds += 1;
+            }
+            IndexNeed::Rebuild(_) | IndexNeed::DiscardSummary(_) => {}
         }
         serve_index(&self.unshared(), need).unwrap_or_else(|error| panic!("F6: {error}"))
     }

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use strandline::core::side::IndexNeed;
 use strandline::core::{
     Condition, Framing as _, Query, ReadError, SelectionCursor, SelectionEnd, SelectionStep, Unmet,
 };
@@ -30,7 +29,12 @@ pub(super) fn check(mut journal: Opened<EventFraming>, is_sound: bool) {
     assert!(store_last_index(&unshared(&mut journal), 0), "a close has stored no index");
 }
 
-fn check_query(journal: &mut Opened<EventFraming>, query: &Query, range: &Range<Seq>, is_sound: bool) {
+pub(super) fn check_query(
+    journal: &mut Opened<EventFraming>,
+    query: &Query,
+    range: &Range<Seq>,
+    is_sound: bool,
+) {
     let mut wanted = scan(query);
     wanted.retain(|seq| range.contains(seq));
     let after = range.start.previous();
@@ -86,13 +90,13 @@ fn judge(journal: &mut Opened<EventFraming>, condition: &Condition) -> Result<()
             assert!(steps < STEPS_MAX, "the search of a condition does not end");
             serve_index(&unshared(journal), need).expect("the disk works")
         };
-        match condition.searched_in(&sealed, |request| Some(serve(IndexNeed::Read(request)))) {
+        match condition.searched_in(&sealed, |need| Some(serve(need))) {
             Ok(searched) => return searched.as_ref().unwrap_or(condition).check(journal.core.view()),
             Err(need) => _ = serve(need),
         }
     }
 }
 
-const fn unshared(journal: &mut Opened<EventFraming>) -> Unshared<'_> {
+pub(super) const fn unshared(journal: &mut Opened<EventFraming>) -> Unshared<'_> {
     Unshared::new(&journal.performer, &mut journal.core)
 }

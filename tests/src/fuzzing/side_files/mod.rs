@@ -2,11 +2,14 @@
 
 mod in_parts;
 mod index_bytes;
+mod summaries;
 
 use std::sync::{Arc, LazyLock};
 
 use strandline::core::directory::Intent;
-use strandline::core::side::{Identity, IdentityFilter, IdentityHead, IndexFile, SideFile, StoredIndex};
+use strandline::core::side::{
+    Identity, IdentityFilter, IdentityHead, IndexFile, IndexHome, SideFile, StoredIndex,
+};
 use strandline::core::{Filter, JournalName, OwnedDraft, Query, SegmentId, View};
 use strandline::tools::{
     Identities, Opened, Unshared, open_journal, side_files, store_index, store_last_index,
@@ -91,8 +94,12 @@ fn identify(payload: &[u8]) -> Option<Identity> {
 }
 
 fn open(disk: &SimDisk, verify: Verify) -> Opened<EventFraming> {
+    open_with(disk, verify, 16_000)
+}
+
+fn open_with(disk: &SimDisk, verify: Verify, segment_bytes: u64) -> Opened<EventFraming> {
     let new = Config::new(1, Timestamp::from_millis(0));
-    let config = Config { segment_bytes: 16_000, preallocate_bytes: 0, index_events: true, verify, ..new };
+    let config = Config { segment_bytes, preallocate_bytes: 0, index_events: true, verify, ..new };
     open_journal(&(Arc::new(disk.clone()) as _), &name(), config, Intent::default())
         .expect("no side file refuses a journal")
 }
@@ -120,12 +127,14 @@ pub(super) fn run(input: &[u8]) {
         }
     }
     identities(input);
+    summaries::run(input);
 }
 
 /// Changes the content of one index file, and searches the journal in each way that uses this file.
 fn check_index(segment: SegmentId, sound: &[u8], input: &[u8], with_checksums: fn(&[u8]) -> Vec<u8>) {
     let content = changed(sound, input);
     let is_unchanged = content == sound;
+    check_pinned(&with_checksums(&content));
     let file_name = SideFile::Index.name(&name(), segment);
     let settings: &[_] = if segment == SEGMENT { &[Verify::Tail, Verify::Quick] } else { &[Verify::Quick] };
     for &verify in settings {
@@ -145,6 +154,15 @@ fn check_index(segment: SegmentId, sound: &[u8], input: &[u8], with_checksums: f
             check_queries(view, is_sound);
         }
     }
+}
+
+/// Reads a file as a bus does, and searches its pinned parts.
+fn check_pinned(bytes: &[u8]) {
+    let Some(file) = IndexFile::of_bytes(bytes, IndexHome::TagsInFiles) else { return };
+    let mut journal = open(&SimDisk::from_state(SOUND.clone()), Verify::Tail);
+    journal.core.set_index_home(IndexHome::TagsInFiles);
+    journal.core.note_index_file(file);
+    check_filters(journal.core.view());
 }
 
 fn check_filters(view: &View<EventFraming>) {

@@ -1,0 +1,33 @@
+//! The work that a lookup saves, and the work that its source can end.
+
+use strandline_core::Query;
+
+use super::*;
+use crate::store::{EVENT_BYTES, uncached};
+
+#[test]
+fn a_long_event_is_read_once_for_its_cursor_while_it_is_retained() {
+    for (len, is_known) in [(4_096, true), (4_095, false)] {
+        let mut server = Server::of(Place::Node, Store::with(uncached(), ""));
+        for _ in 0..2 {
+            server.write(&[OwnedDraft::new("t", "b", vec![0; len - EVENT_BYTES])]);
+        }
+        let cursors = [server.cursor(1), server.cursor(2)];
+        server.reads_left = 0;
+        let found = server.page(resuming(cursors[0])).map(|page| page.cursor);
+        assert_eq!(found, if is_known { Ok(cursors[1]) } else { Err(Stop::NeedsDisk) });
+        server.trim_to(3);
+        assert_eq!(server.cursor(2), blank(2));
+    }
+}
+
+#[test]
+fn a_source_can_end_a_wide_lookup_that_reads_nothing() {
+    let wide = (0..1_000).map(|n| source(&n.to_string())).reduce(Query::or).unwrap();
+    for limit in [None, Some(5)] {
+        let mut server = Server::new(Place::Server, "a a");
+        server.steps_left = 2_000;
+        assert_eq!(server.page(Read { limit, ..after(0) }).unwrap().frames.len(), 2);
+        assert_eq!(server.page(Read { limit, query: wide.clone(), ..after(0) }), Err(Stop::NeedsDisk));
+    }
+}
