@@ -4,7 +4,7 @@
 //! whose names contain the word, or one of several with `|` between them, in the current directory.
 //! It needs a C compiler, `redis-server`,
 //! Debian's `postgresql` and `nats-server`.
-//! `--growth`, `--small-tasks` and `--index-memory` measure instead how costs grow with use.
+//! `--growth`, `--starts MILLIONS`, `--sharing`, `--small-tasks` and `--index-memory` measure instead how costs grow with use.
 
 mod accounts;
 mod appends;
@@ -22,6 +22,7 @@ mod stores;
 use anyhow::{Result, bail, ensure};
 
 use entities::small_tasks;
+use served::ages;
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -29,6 +30,8 @@ fn main() -> Result<()> {
         &[appends::CRASH_FLAG, store, path] => return appends::load_and_exit(store, path.as_ref()),
         &[floor::FLAG, path, address] => return floor::serve(path, address),
         &["--growth"] => return growth::print(),
+        &["--starts", millions] => return ages::print_starts(millions.parse()?),
+        &["--sharing"] => return ages::print_sharing(),
         &["--small-tasks"] => return small_tasks::print(),
         &["--index-memory"] => return small_tasks::print_memory(),
         &[small_tasks::DECIDER_FLAG, path, cache] => return small_tasks::decide(path, cache),
@@ -36,7 +39,9 @@ fn main() -> Result<()> {
         &["--chart", file, word] => (Some(file), word),
         &[word] if !word.starts_with('-') => (None, word),
         [] => (None, ""),
-        _ => bail!("the arguments are [--chart FILE] [WORD], --growth, --small-tasks or --index-memory"),
+        _ => bail!(
+            "the arguments are [--chart FILE] [WORD], --growth, --starts MILLIONS, --sharing, --small-tasks or --index-memory"
+        ),
     };
     let mut rows = [
         appends::rows(),
@@ -46,6 +51,7 @@ fn main() -> Result<()> {
         entities::rows(),
         network::rows(),
         served::rows(),
+        ages::rows(),
     ]
     .into_iter()
     .flatten()

@@ -3,6 +3,7 @@
 //! Each client is a thread with its own connection and its own cache, like a separate process. It debits either one
 //! account that all clients share, or accounts of its own.
 
+pub mod ages;
 mod latency;
 mod postgres;
 mod servers;
@@ -36,7 +37,7 @@ enum Setup {
     Server,
     /// Each round trip takes a millisecond longer.
     Distant,
-    /// Three nodes and three NATS servers, compared with one PostgreSQL without replicas.
+    /// Three nodes and three NATS servers, compared with a PostgreSQL that has two standbys.
     Cluster,
 }
 

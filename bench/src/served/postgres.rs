@@ -1,13 +1,15 @@
 //! The same debits in PostgreSQL, with a row for each balance and a row for each event.
 
+use std::fs::Permissions;
 use std::net::{SocketAddr, TcpListener};
-use std::os::unix::fs::{MetadataExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use postgres::{Client, NoTls, Statement};
 use tempfile::TempDir;
 
@@ -45,6 +47,7 @@ pub enum Way {
 pub struct Postgres {
     directory: TempDir,
     address: SocketAddr,
+    standbys: Vec<Self>,
 }
 
 struct Connection {
@@ -57,20 +60,55 @@ struct Connection {
 
 impl Postgres {
     pub(super) fn start(setup: Setup) -> Result<Self> {
-        let directory = tempfile::tempdir_in(".")?;
+        let mut server = Self::without_data()?;
+        server.run("initdb", &["--username=bench", "--auth=trust", "--no-sync"])?;
+        server.listen()?;
+        server.connect()?.batch_execute(SCHEMA)?;
+        match setup {
+            Setup::Server => {}
+            Setup::Distant => server.address = relay_to(server.address)?,
+            Setup::Cluster => server.add_standbys()?,
+        }
+        Ok(server)
+    }
+
+    fn without_data() -> Result<Self> {
+        let directory =
+            tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(".")?;
         if directory.path().metadata()?.uid() == 0 {
             chown(directory.path(), Some(NOBODY), Some(NOBODY))?;
         }
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-        let mut server = Self { directory, address };
-        server.run("initdb", &["--username=bench", "--auth=trust", "--no-sync"])?;
-        let options = format!("-h 127.0.0.1 -p {} -k ''", address.port());
-        server.run("pg_ctl", &["start", "--wait", "--options", &options])?;
-        server.connect()?.batch_execute(SCHEMA)?;
-        if setup == Setup::Distant {
-            server.address = relay_to(address)?;
+        Ok(Self { directory, address, standbys: Vec::new() })
+    }
+
+    fn listen(&self) -> Result<()> {
+        let options = format!("-h 127.0.0.1 -p {} -k '' -c wal_keep_size=256MB", self.address.port());
+        self.run("pg_ctl", &["start", "--wait", "--options", &options])
+    }
+
+    /// Starts two standbys. A commit then waits until one of them has synced it too.
+    fn add_standbys(&mut self) -> Result<()> {
+        let primary = format!("--dbname=host=127.0.0.1 port={} user=bench", self.address.port());
+        for _ in 0..2 {
+            let standby = Self::without_data()?;
+            standby.run("pg_basebackup", &[&primary, "--write-recovery-conf", "--checkpoint=fast"])?;
+            standby.listen()?;
+            self.standbys.push(standby);
         }
-        Ok(server)
+
+        let mut client = self.connect()?;
+        client.batch_execute("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'")?;
+        client.batch_execute("SELECT pg_reload_conf()")?;
+        let in_quorum =
+            "SELECT pid FROM pg_stat_replication WHERE sync_state = 'quorum' AND state = 'streaming'";
+        for _ in 0..300 {
+            if client.query(in_quorum, &[])?.len() == self.standbys.len() {
+                return Ok(());
+            }
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        bail!("the standbys do not join the quorum")
     }
 
     pub(super) fn measure(&self, load: Load, way: Way) -> Result<Sample> {
