@@ -2,6 +2,7 @@
 
 mod backend;
 mod identity;
+mod lookups;
 mod node;
 mod own;
 mod recorder;
@@ -33,6 +34,7 @@ use crate::network::Network;
 use crate::session::{COMMAND_BYTES_MAX, can_wait, instance};
 use crate::vitals::{DEADLINE, Vitals};
 use crate::{Background, Cluster};
+use lookups::Lookups;
 use node::Node;
 use recorder::Recorder;
 use requests::{Change, ChangeRequest, EventAnswer, Request, Requests, Run};
@@ -282,6 +284,7 @@ impl ReplicatedBus {
             len,
             waiting: Arc::clone(&shared.waiting),
             run,
+            searched: None,
         };
         if pending > WAITING_BYTES_MAX {
             return Err(AppendError::Full { pending, max: WAITING_BYTES_MAX });
@@ -431,6 +434,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             member,
             incoming,
             requests: Requests::default(),
+            lookups: Lookups::new(bus.events().clone()),
             work,
             applied,
             stop: Arc::clone(&stop),

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::Stop;
 use super::identity::{admit, adopt, explain};
+use super::lookups::Lookups;
 use super::own::LocalBus;
 use super::recorder::Work;
 use super::requests::{Request, Requests};
@@ -35,6 +36,7 @@ pub(super) struct Node {
     pub(super) member: BusMember,
     pub(super) incoming: mpsc::UnboundedReceiver<Request>,
     pub(super) requests: Requests,
+    pub(super) lookups: Lookups,
     pub(super) work: mpsc::UnboundedSender<Work>,
     pub(super) applied: mpsc::UnboundedReceiver<()>,
     pub(super) stop: Arc<Stop>,
@@ -45,6 +47,7 @@ impl Node {
     pub(super) async fn run<L: SharedLog, N: Network>(mut self, mut link: Link<L, N>) {
         while self.stop.get().is_none() {
             self.requests.cancel_abandoned(&mut self.member);
+            self.begin_lookups();
             self.perform(&mut link).await;
             if self.requests.release(&mut self.member, &self.bus) {
                 continue;
@@ -59,6 +62,7 @@ impl Node {
                 }
                 1.. = self.incoming.recv_many(&mut incoming, REQUESTS_MAX) => {}
                 Some(()) = self.applied.recv() => self.handle_applied(link.now()),
+                Some(finished) = self.lookups.next() => self.requests.take_lookup(finished, &mut self.member),
                 () = self.stop.changed.notified() => {}
                 () = sleep(TICK) => {}
             }
@@ -126,6 +130,14 @@ impl Node {
             return None;
         }
         Some(Status { position, ..self.member.replica.status() })
+    }
+
+    fn begin_lookups(&mut self) {
+        while let Some(lookup) = self.member.poll_lookup() {
+            if let Some(finished) = self.lookups.begin(lookup) {
+                self.requests.take_lookup(finished, &mut self.member);
+            }
+        }
     }
 
     fn handle_applied(&mut self, now: Monotonic) {

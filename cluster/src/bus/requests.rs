@@ -7,10 +7,13 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use strandline::bus::{AckRequest, EventBus, EventBusError, SubscribeRequest, Subscriber};
+use strandline::tools::Searched;
 use strandline::{AppendError, Condition, DraftError, Seq};
 use strandline_core::cluster::{BatchRefused, BusMember, Features, SubscriptionChange, Token};
 use strandline_http::BatchError;
 use tokio::sync::oneshot;
+
+use super::lookups::Finished;
 
 /// A request of a client to the task of the node.
 pub(super) enum Request {
@@ -46,6 +49,8 @@ pub(super) struct EventAnswer {
     pub(super) len: usize,
     pub(super) waiting: Arc<AtomicUsize>,
     pub(super) run: Option<Arc<Run>>,
+    /// Keeps the index of the events after the search in memory, for each check of the condition.
+    pub(super) searched: Option<Searched>,
 }
 
 /// A tagged event, and the events that its publisher sends after it without waiting. An older node can cause
@@ -115,6 +120,22 @@ impl Requests {
             }
             Request::Change(request) => self.held.push_back(*request),
             Request::Confirm(sequence, reader) => self.held_readers.push((sequence, reader)),
+        }
+    }
+
+    /// Passes on the result of a search, or refuses its batch.
+    pub(super) fn take_lookup(&mut self, Finished { lookup, searched }: Finished, member: &mut BusMember) {
+        let Some(answer) = self.events.get_mut(&lookup.token) else { return };
+        match searched {
+            Ok(searched) => {
+                answer.searched = Some(searched);
+                member.handle_lookup(lookup);
+            }
+            Err(error) => {
+                member.withdraw(lookup.token);
+                answer.send(Err(error.into()));
+                self.events.remove(&lookup.token);
+            }
         }
     }
 

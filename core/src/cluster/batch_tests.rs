@@ -60,6 +60,9 @@ impl Node {
 
     /// Returns the events of the record that the node appends, with a bar between batches.
     fn poll(&mut self) -> Option<alloc::string::String> {
+        while let Some(lookup) = self.member.poll_lookup() {
+            self.member.handle_lookup(lookup);
+        }
         while let Some(step) = self.member.poll(self.now) {
             match step {
                 MemberStep::Judge => self.member.judge(self.now, &View::empty(FIRST)),
@@ -373,6 +376,9 @@ impl Node {
     /// Returns the roles that the node announces now.
     fn announces(&mut self) -> Vec<Role> {
         let mut roles = Vec::new();
+        while let Some(lookup) = self.member.poll_lookup() {
+            self.member.handle_lookup(lookup);
+        }
         while let Some(step) = self.member.poll(self.now) {
             match step {
                 MemberStep::Judge => self.member.judge(self.now, &View::empty(FIRST)),
@@ -538,4 +544,19 @@ fn a_call_with_an_unknown_outcome_is_stored_once() {
         assert_eq!(node.poll(), None);
         assert_eq!(node.answers_when_stored(), expected);
     }
+}
+
+#[test]
+fn batches_keep_their_order_while_their_conditions_are_searched() {
+    let mut node = Node::new();
+    let [slow, failed] = ["a1", "b1"].map(|name| {
+        node.publish_if(name, 0);
+        node.member.poll_lookup().unwrap()
+    });
+    node.publish_if("c1", 0);
+    assert_eq!(node.poll(), None);
+
+    node.member.withdraw(failed.token);
+    node.member.handle_lookup(slow);
+    assert_eq!(node.poll().unwrap(), "a1|c1");
 }

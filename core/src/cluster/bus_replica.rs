@@ -221,7 +221,7 @@ impl BusReplica {
     /// Whether something waits, and this node may append a new record.
     pub(super) fn may_fill(&self, now: Monotonic) -> bool {
         let has_lost = self.journal_end > self.tail.end.next_command;
-        !self.outbox.is_empty() && !self.tail.appends() && !has_lost && self.may_append(now)
+        self.outbox.has_ready() && !self.tail.appends() && !has_lost && self.may_append(now)
     }
 
     /// Whether the next record must wait for a judge of its events.

@@ -16,7 +16,7 @@ use super::join::Joining;
 use super::judge::{BatchRefused, Judge};
 use super::log::RecordId;
 use super::monitor::Activity;
-use super::outbox::{BatchTerms, Token, Tokens};
+use super::outbox::{BatchTerms, Lookup, Token, Tokens};
 use super::record::Status;
 use super::support::Features;
 use crate::bus::record::LogPlace;
@@ -181,6 +181,21 @@ impl BusMember {
         let run = self.newest;
         self.replica.outbox.push_events(self.newest, run, events, Some(BatchTerms { condition, probe }));
         self.newest
+    }
+
+    /// Returns the next search that published events need. Searches may end in any order.
+    pub fn poll_lookup(&mut self) -> Option<Lookup> {
+        self.replica.outbox.lookups.pop_front()
+    }
+
+    /// Takes a finished search.
+    pub fn handle_lookup(&mut self, lookup: Lookup) {
+        self.replica.outbox.handle_lookup(lookup);
+    }
+
+    /// Drops a batch whose condition could not be searched. The caller answers its client.
+    pub fn withdraw(&mut self, token: Token) {
+        self.replica.outbox.withdraw(token);
     }
 
     /// Fills the next record, and decides its batches. `stored` is the journal, with its index.

@@ -83,6 +83,7 @@ pub use {
     member::{BusMember, MemberStep},
     membership::{ClusterAddress, Membership},
     monitor::{Activity, Monitor},
+    outbox::Lookup,
     position::{begin_log, reread},
     support::Features,
 };

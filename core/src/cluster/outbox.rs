@@ -22,12 +22,26 @@ pub type Identify = fn(payload: &[u8]) -> Option<Identity>;
 /// uses it to report what became of it.
 pub type Token = u64;
 
+/// A search in the files of a node. Its events, and all later ones, wait until it is
+/// [returned](super::BusMember::handle_lookup).
+#[derive(Clone, Debug)]
+pub struct Lookup {
+    /// The token of the events.
+    pub token: Token,
+    /// The condition of a batch. Replace it with the result of [`Condition::searched_in`], and keep the searched
+    /// segments until the token is answered, because each retry checks the condition again.
+    pub condition: Option<Condition>,
+}
+
 /// The waiting events and changes, and the identities of all retained events.
 #[derive(Debug)]
 pub(super) struct Outbox {
     identify: Identify,
+    /// In the order of their tokens, if they need lookups.
     events: VecDeque<WaitingEvents>,
     changes: VecDeque<Change>,
+    /// The lookups that the caller has not begun.
+    pub(super) lookups: VecDeque<Lookup>,
     /// The waiting change that further reads may share, because it has never been in a record.
     pub(super) open_barrier: Option<Token>,
     /// Whether the next event is so long that it needs a record without changes.
@@ -78,6 +92,8 @@ struct WaitingEvents {
     run: Token,
     /// Whether it is left out of the record that the node appends, and only keeps its place in the order.
     is_deferred: bool,
+    /// Whether its [`Lookup`] is outstanding.
+    is_held: bool,
 }
 
 /// The terms of an atomic batch.
@@ -193,6 +209,7 @@ impl Outbox {
             identify,
             events: VecDeque::new(),
             changes: VecDeque::new(),
+            lookups: VecDeque::new(),
             open_barrier: None,
             needs_own_record: false,
             sent: SentRecord { events: Vec::new(), changes: Vec::new() },
@@ -206,6 +223,11 @@ impl Outbox {
         self.events.is_empty() && self.changes.is_empty()
     }
 
+    /// Whether a change or the next event can go into a record.
+    pub(super) fn has_ready(&self) -> bool {
+        !self.changes.is_empty() || self.events.front().is_some_and(|waiting| !waiting.is_held)
+    }
+
     /// Returns the features that the waiting events need.
     pub(super) fn needs(&self) -> Features {
         self.events.iter().fold(Features::NONE, |needs, waiting| needs | waiting.needs)
@@ -217,7 +239,7 @@ impl Outbox {
         token: Token,
         run: Token,
         events: impl IntoIterator<Item = Bytes>,
-        batch: Option<BatchTerms>,
+        mut batch: Option<BatchTerms>,
     ) {
         let identified = |bytes: Bytes| {
             let identity = decode_tagged(&bytes).ok().and_then(|(event, _)| (self.identify)(event.payload));
@@ -232,7 +254,38 @@ impl Outbox {
 
         let needs = if batch.is_some() { Features::BATCHES } else { Features::NONE };
         let needs = events.iter().fold(needs, |needs, event| needs | features_of(&event.bytes));
-        self.events.push_back(WaitingEvents { token, events, batch, needs, run, is_deferred: false });
+        let condition = batch.as_mut().and_then(|batch| batch.condition.take());
+        let is_held = condition.is_some();
+        if is_held {
+            self.lookups.push_back(Lookup { token, condition });
+        }
+        self.events.push_back(WaitingEvents {
+            token,
+            events,
+            batch,
+            needs,
+            run,
+            is_deferred: false,
+            is_held,
+        });
+    }
+
+    /// Takes a finished lookup. Its events may have been refused meanwhile, as a part of their run.
+    pub(super) fn handle_lookup(&mut self, lookup: Lookup) {
+        let at = self.events.binary_search_by_key(&lookup.token, |waiting| waiting.token);
+        let Some(waiting) = at.ok().and_then(|at| self.events.get_mut(at)) else { return };
+        assert!(waiting.is_held, "a lookup ends once");
+        waiting.is_held = false;
+        if let Some(batch) = &mut waiting.batch {
+            batch.condition = lookup.condition;
+        }
+    }
+
+    /// Drops a batch whose lookup has failed. It has been in no record.
+    pub(super) fn withdraw(&mut self, token: Token) {
+        let at = self.events.binary_search_by_key(&token, |waiting| waiting.token);
+        let withdrawn = at.ok().and_then(|at| self.events.remove(at));
+        assert!(withdrawn.is_some_and(|batch| batch.is_held), "the log cannot have a withdrawn batch");
     }
 
     pub(super) fn push_change(&mut self, token: Token, parts: Vec<Bytes>) {
@@ -337,7 +390,7 @@ impl Outbox {
     ) {
         let SentRecord { events: sent_events, changes: sent_changes } = &mut self.sent;
         let mut identities = BTreeSet::new();
-        while let Some(waiting) = self.events.front() {
+        while let Some(waiting) = self.events.front().filter(|waiting| !waiting.is_held) {
             let WaitingEvents { token, needs, run, .. } = *waiting;
             let ruling = match (waiting.repeats(&self.known), &waiting.batch, &judge) {
                 (.., None) if needs_judge(needs, settled) => break,

@@ -17,9 +17,9 @@ use crate::sync::Locked as _;
 
 /// The result of searching the sealed segments for a condition. Keep it until the journal has checked the condition.
 #[derive(Default)]
-pub(super) struct Searched {
+pub struct Searched {
     /// The condition to use in place of the original one, if any.
-    pub(super) condition: Option<Condition>,
+    pub condition: Option<Condition>,
     /// While this copy exists, the index of all later events stays in memory.
     _sealed: Option<Arc<View<EventFraming>>>,
 }
@@ -35,10 +35,8 @@ impl EventJournal {
     }
 
     /// Works like [`search_sealed`](Self::search_sealed), but leaves all reads to a worker.
-    pub(super) async fn search_sealed_async(
-        &self,
-        condition: Option<&Condition>,
-    ) -> Result<Searched, AppendError> {
+    #[doc(hidden)]
+    pub async fn search_sealed_async(&self, condition: Option<&Condition>) -> Result<Searched, AppendError> {
         let Some(condition) = condition else { return Ok(Searched::default()) };
         self.ensure_index_async().await?;
         if let Ok(searched) = self.shared().try_search(condition, |_| None)? {

@@ -17,7 +17,7 @@ pub(crate) mod changes;
 pub(crate) mod commit;
 pub(crate) mod error;
 pub(crate) mod housekeeping;
-mod index;
+pub(crate) mod index;
 pub(crate) mod replicate;
 pub(crate) mod shared;
 pub(crate) mod side_files;

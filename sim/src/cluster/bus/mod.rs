@@ -3,6 +3,7 @@
 mod batches;
 mod clients;
 mod faults;
+mod lookups;
 mod node;
 
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::Monotonic;
 use strandline_core::cluster::{
-    AppendFailure, BusReplica, Condition, Features, JoinError, MemberStep, PositionError, RecordId,
+    AppendFailure, BusReplica, Condition, Features, JoinError, Lookup, MemberStep, PositionError, RecordId,
     ReplicaError, SharedLog as _, Status, Token, recall, reread,
 };
 
@@ -92,6 +93,11 @@ enum Event {
         node: usize,
         instance: u64,
     },
+    LookedUp {
+        node: usize,
+        instance: u64,
+        lookup: Box<Lookup>,
+    },
     Publish {
         publisher: usize,
         number: u64,
@@ -168,6 +174,7 @@ impl<'a> BusWorld<'a> {
     pub(super) fn run(&mut self, end: u64) -> Result<(), String> {
         while let Some(event) = self.schedule.next(end) {
             self.handle(event)?;
+            self.begin_lookups();
             self.kill_doomed();
             self.nodes.iter_mut().try_for_each(BusNode::check_batches)?;
         }
@@ -224,6 +231,7 @@ impl<'a> BusWorld<'a> {
                 self.poll(node)?;
             }
             Event::Tick(..) | Event::Appended { .. } | Event::Record { .. } => {}
+            Event::LookedUp { node, instance, lookup } => self.nodes[node].end_lookup(instance, *lookup),
             Event::Publish { publisher, number } => self.publish(publisher, number),
             Event::Repeat { publisher, number } => self.submit(publisher, number),
             Event::Published { publisher, number, event } => self.published(publisher, number, event)?,

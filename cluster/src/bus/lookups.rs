@@ -1,0 +1,49 @@
+//! Searches the files of this node for the events that wait, without blocking its task.
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use strandline::tools::Searched;
+use strandline::{AppendError, EventJournal};
+use strandline_core::cluster::Lookup;
+
+/// The searches in progress.
+pub(super) struct Lookups {
+    events: EventJournal,
+    running: FuturesUnordered<BoxFuture<'static, Finished>>,
+}
+
+/// A search that has ended.
+pub(super) struct Finished {
+    pub(super) lookup: Lookup,
+    pub(super) searched: Result<Searched, AppendError>,
+}
+
+impl Lookups {
+    pub(super) fn new(events: EventJournal) -> Self {
+        Self { events, running: FuturesUnordered::new() }
+    }
+
+    /// Begins a search. Most need no file, and end at once.
+    pub(super) fn begin(&mut self, lookup: Lookup) -> Option<Finished> {
+        let mut search = search(self.events.clone(), lookup).boxed();
+        let finished = search.as_mut().now_or_never();
+        if finished.is_none() {
+            self.running.push(search);
+        }
+        finished
+    }
+
+    /// Waits until a search ends. Returns `None` if there is none.
+    pub(super) async fn next(&mut self) -> Option<Finished> {
+        self.running.next().await
+    }
+}
+
+async fn search(events: EventJournal, mut lookup: Lookup) -> Finished {
+    let mut searched = events.search_sealed_async(lookup.condition.as_ref()).await;
+    if let Ok(searched) = &mut searched {
+        lookup.condition = searched.condition.take().or(lookup.condition);
+    }
+    Finished { lookup, searched }
+}
