@@ -485,8 +485,11 @@ impl Backend for EventBus {
     ) -> Result<R, Problem> {
         let _permit = READS.acquire().await;
         let bus = self.clone();
+        let waiting = Arc::new(());
+        let waiter = Arc::downgrade(&waiting);
         blocking(move || {
-            let read = Self::query_tagged(&bus, query, by, |found, tags| each(&mut state, found, tags));
+            let is_wanted = || waiter.strong_count() > 0;
+            let read = bus.query_while(is_wanted, query, by, |found, tags| each(&mut state, found, tags));
             read.map(|()| state).map_err(unreadable)
         })
         .await

@@ -94,12 +94,15 @@ impl SegmentView {
 impl<F: Framing> View<F> {
     /// Takes the index file of a segment that a scan has [left unindexed](crate::Scan::leave_unindexed). Ignores the
     /// file unless it was made from exactly the events that the scan has read.
-    pub fn add_verified_file(&mut self, file: IndexFile) {
+    pub fn add_verified_file(&mut self, file: IndexFile, seed: u64) {
         let Some(at) = self.position_of(file.id().segment) else { return };
         let Some(segment) = self.segments.get_mut(at) else { return };
         let has_same_events = segment.scanned == Some(file.body.fingerprint());
         if has_same_events && segment.described() == Some(file.body.segment) {
             segment.set_file(file);
+            // The segment grows again if recovery removes an unfinished successor.
+            segment.events = Some(Arc::new(EventIndex::new(seed)));
+            segment.side.indexed_bytes = Some(segment.bytes);
             self.update_lossy(at);
         }
     }

@@ -449,6 +449,10 @@ impl SegmentView {
     /// Adds the events in `frames` to the index, if there is one. `frames` contains verified records and
     /// marks, which begin at `offset` in the file.
     pub(crate) fn note_events<F: Framing>(&mut self, frames: &[u8], offset: u64) {
+        assert!(
+            self.events.is_some() || self.file.is_none(),
+            "the events after an index file are indexed too"
+        );
         let Some(events) = self.events.as_mut().map(Arc::make_mut) else { return };
         for (at, frame, record) in records_in::<F>(frames) {
             if let Some(event) = F::as_event(&record) {

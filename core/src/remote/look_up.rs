@@ -18,7 +18,7 @@ use crate::{
 /// The pages of one request have about this many bytes of events.
 const PAGES_BYTES: usize = 1 << 20;
 /// Any step of a selection, such as a read, takes about as long as this many steps of a search.
-const STEPS_OF_A_POLL: usize = 32;
+const STEPS_OF_A_POLL: usize = 16;
 
 /// An indexed journal.
 pub trait Source {

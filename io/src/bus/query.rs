@@ -74,13 +74,31 @@ impl EventBus {
         &self,
         query: EventQuery,
         by: Query,
+        each: impl FnMut(Found<'_>, Tags<'_>) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        self.query_while(|| true, query, by, each)
+    }
+
+    /// Works like [`query_tagged`](Self::query_tagged), but ends early once `is_wanted` returns `false`.
+    ///
+    /// # Errors
+    /// Returns the errors of [`query`](Self::query).
+    #[doc(hidden)]
+    pub fn query_while(
+        &self,
+        is_wanted: impl Fn() -> bool,
+        query: EventQuery,
+        by: Query,
         mut each: impl FnMut(Found<'_>, Tags<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let events = self.events();
         let mut files = OpenJournalFiles::new(Arc::clone(events.shared()));
         let mut cursor = files.with_view(|view| QueryCursor::new(query, view))?.by(by);
-        loop {
-            events.shared().search_for(&mut cursor)?;
+        while is_wanted() {
+            if cursor.needs_search() {
+                events.shared().search_for(&mut cursor, &is_wanted)?;
+                continue;
+            }
             let passed = match events.with_view(|view| cursor.poll(view)) {
                 QueryStep::Events(batch) => {
                     let mut matching =
@@ -99,8 +117,9 @@ impl EventBus {
                 QueryStep::End => return Ok(()),
             };
             if passed.is_break() {
-                return Ok(());
+                break;
             }
         }
+        Ok(())
     }
 }

@@ -267,14 +267,15 @@ impl<F: Framing> Shared<F> {
             tracing::warn!("{}: the manifest was not updated: {failure}", self.performer.journal());
         }
 
-        // No summary may be in progress when the side files close.
-        let summarising = self.summarising.locked();
         if self.index_files.writes_files() {
             let _turn = self.tending.locked();
             store_last_index(self, self.index_files.above);
-            if is_closed {
-                store_summaries(self);
-            }
+        }
+
+        // No summary may be in progress when the side files close.
+        let summarising = self.summarising.locked();
+        if is_closed && self.index_files.writes_files() {
+            store_summaries(self);
         }
         self.performer.release_manifest();
         drop(summarising);

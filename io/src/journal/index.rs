@@ -14,6 +14,10 @@ use crate::journal::shared::{JournalState, Shared};
 use crate::journal::side_files::serve_index;
 use crate::poisoned::Poisoned;
 use crate::sync::Locked as _;
+use crate::threads::effort::Effort;
+
+/// The steps that a read of a side file counts for a condition, whose search reports none itself.
+const STEPS_OF_A_READ: usize = 128;
 
 /// The result of searching the sealed segments for a condition. Keep it until the journal has checked the condition.
 #[derive(Default)]
@@ -31,7 +35,7 @@ impl EventJournal {
         if self.needs_index()? {
             self.shared().ensure_index()?;
         }
-        self.shared().search_sealed(condition)
+        self.shared().search_sealed(condition, Effort::OF_CALLER).expect("nothing stops a caller")
     }
 
     /// Works like [`search_sealed`](Self::search_sealed), but leaves all reads to a worker.
@@ -45,7 +49,7 @@ impl EventJournal {
         self.shared().process.check()?;
         let shared = Arc::clone(self.shared());
         let condition = condition.clone();
-        self.shared().workers.run(move || shared.search_sealed(&condition)).await
+        self.shared().workers.search(move |effort| shared.search_sealed(&condition, effort)).await
     }
 
     /// Waits until the events are indexed. However many tasks wait, they keep only one worker.
@@ -69,13 +73,28 @@ impl EventJournal {
 }
 
 impl Shared<EventFraming> {
-    fn search_sealed(&self, condition: &Condition) -> Result<Searched, AppendError> {
-        loop {
-            match self.try_search(condition, |need| self.serve_index(need).ok())? {
-                Ok(searched) => return Ok(searched),
-                Err(need) => self.serve_index(need)?,
+    /// Returns `None` if the effort has stopped the search.
+    fn search_sealed(
+        &self,
+        condition: &Condition,
+        mut effort: Effort,
+    ) -> Option<Result<Searched, AppendError>> {
+        while effort.continues_after(0) {
+            let serve = |need| {
+                let bytes = self.serve_index(need).ok()?;
+                effort.count_read(bytes.len());
+                effort.continues_after(STEPS_OF_A_READ).then_some(bytes)
             };
+            let served = match self.try_search(condition, serve) {
+                Ok(Ok(searched)) => return Some(Ok(searched)),
+                Ok(Err(need)) => self.serve_index(need).map_err(AppendError::from),
+                Err(poisoned) => Err(poisoned.into()),
+            };
+            if let Err(error) = served {
+                return Some(Err(error));
+            }
         }
+        None
     }
 
     /// Searches the current copy of the sealed segments, as far as `serve` allows that.
@@ -107,15 +126,17 @@ impl Shared<EventFraming> {
         answer
     }
 
-    /// Searches the index files for the next matches of a cursor. Call this without the journal's lock.
-    pub(crate) fn search_for(&self, cursor: &mut QueryCursor) -> Result<(), ReadError> {
-        while cursor.needs_search() {
-            let sealed = self.lock().sealed_copy();
-            if let Err(need) = cursor.search(&sealed, |need| self.serve_index(need).ok()) {
-                self.serve_index(need)?;
-            }
+    /// Makes one attempt to find the next matches of a cursor in the index files. Call this without the journal's lock.
+    pub(crate) fn search_for(
+        &self,
+        cursor: &mut QueryCursor,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<(), ReadError> {
+        let sealed = self.lock().sealed_copy();
+        match cursor.search(&sealed, |need| self.serve_index(need).ok().filter(|_| is_wanted())) {
+            Err(need) if is_wanted() => self.serve_index(need).map(drop),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     /// Indexes one segment after the other. After an error, the next call continues with the same segment.

@@ -61,7 +61,7 @@ pub(crate) struct Shared<F: Framing> {
     pub(crate) index_memory: Option<IndexMemory>,
     /// Held by the thread that packs, rebuilds or stores indexes.
     pub(crate) tending: Mutex<()>,
-    /// Held by the thread that writes summaries. Take it before `tending`.
+    /// Held by the thread that writes summaries.
     pub(crate) summarising: Mutex<()>,
     pub(crate) cursors: Mutex<KnownCursors>,
     /// Distinguishes this journal from all others that the process has opened.

@@ -21,7 +21,9 @@ impl EventJournal {
 
     /// Logs the warning if the journal has stored tags, because a program then probably decides on its events.
     pub(crate) fn warn_of_size_limit_if_tagged(&self) {
-        if self.with_view(|view| view.segments().any(|segment| segment.layout().has_tags())) {
+        if self.shared().has_unreported_limit.load(Ordering::Relaxed)
+            && self.with_view(|view| view.segments().any(|segment| segment.layout().has_tags()))
+        {
             self.warn_of_size_limit();
         }
     }

@@ -18,11 +18,11 @@ pub fn store_summary<F: Framing>(journal: &dyn RunningJournal<F>, parts: usize) 
     let Some(builder) = ask(journal, |core| core.summary_builder(parts)) else { return false };
     let Some(builder) = builder.with_indexes(|segment| whole_index(journal, segment)) else { return false };
     let id = builder.id();
-    if let Some(len) = write(journal, &builder) {
-        let head = journal.performer().read_summary_head(id);
-        if ask(journal, |core| core.add_summary(id, &head, len)) {
-            return true;
-        }
+    // Without room, the summary stays due.
+    let Some(len) = write(journal, &builder) else { return false };
+    let head = journal.performer().read_summary_head(id);
+    if ask(journal, |core| core.add_summary(id, &head, len)) {
+        return true;
     }
 
     journal.performer().remove_side_file(id.segment, id.kind());

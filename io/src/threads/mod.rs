@@ -14,6 +14,7 @@
 //! | `lookout` | asks whether the cluster of a directory has returned | while that directory is written without it | `journal/membership.rs` |
 //! | `close` | closes a bus or session | if its own thread drops the last handle | `bus/`, `session/` |
 
+pub(crate) mod effort;
 pub(crate) mod fork;
 pub(crate) mod shifts;
 pub(crate) mod standby;

@@ -46,7 +46,9 @@ impl<F: Framing> View<F> {
         let retained = self.segments.partition_point(|segment| segment.end <= self.first);
         for level in 1..=LEVELS {
             let count = parts.pow(level.into());
-            let mut start = retained;
+            // The next trim would remove a summary of the oldest segments, and make another one due.
+            let is_at_risk = self.first > self.origin() && self.summaries.of_level(level).is_empty();
+            let mut start = if is_at_risk { retained + count / 2 } else { retained };
             while let Some(events) = self.sealed_events(start..start + count) {
                 if self.segments.get(start)?.gets_no_summary(level) {
                     start += count;

@@ -90,8 +90,7 @@ impl Large {
 fn a_query_by_tags_has_the_same_events_and_gaps_as_in_memory() {
     let [mut in_files, mut in_memory] = [TagsInFiles, Memory].map(|home| {
         let is_lost = |seq| (130..133).contains(&seq);
-        let event =
-            |seq| if is_lost(seq) { EventDraft::lost().into() } else { event(seq).tag("all") };
+        let event = |seq| if is_lost(seq) { EventDraft::lost().into() } else { event(seq).tag("all") };
         let mut large = Large::with(home, 5, 60, event);
         large.store.journal.trim_to(Seq::new(61));
         large.store.run();
@@ -153,7 +152,7 @@ fn a_full_scan_takes_only_the_file_of_the_events_that_it_has_read() {
         assert!(file.is_made_for(SegmentFile { id: segment(1), len }));
         assert!(!file.is_made_for(SegmentFile { id: segment(1), len: len + 1 }));
         let mut view = finish(&large, |scan| scan.leave_unindexed(segment(1)));
-        view.add_verified_file(file);
+        view.add_verified_file(file, 7);
         assert_eq!(view.builder_after_scan(7).is_none(), is_taken);
     }
 }

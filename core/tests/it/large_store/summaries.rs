@@ -202,10 +202,13 @@ fn a_trim_ends_the_summaries_that_begin_with_its_segments() {
         large.check(&request(0));
         assert_eq!((large.summary_reads(), large.visited()), (summary_reads, visited));
     }
+}
 
-    let mut large = Large::new(Files, 3, 1);
+#[test]
+fn the_first_summary_of_a_trimmed_journal_outlasts_some_further_trims() {
+    let mut large = Large::new(Files, 10, 1);
     large.store.journal.trim_to(Seq::new(2));
-    assert_eq!(large.summarise(2), [(1, 2)]);
+    assert_eq!(large.summarise(6), [(1, 5)]);
 }
 
 #[test]

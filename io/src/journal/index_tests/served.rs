@@ -78,3 +78,30 @@ fn the_first_start_reads_the_events_once_and_a_refused_one_leaves_no_index() {
     assert!(bank.take_bytes_read() < 3 * SEGMENT_BYTES + 500_000);
     assert_eq!(bank.files("index").len(), 2);
 }
+
+#[test]
+fn a_segment_that_continues_after_an_unfinished_rotation_indexes_its_new_events() {
+    let bank = Bank::new();
+    let starts = [(Verify::All, true), (Verify::All, false), (Verify::Quick, false), (Verify::Tail, true)];
+    for (seq, (verify, has_files)) in (EVENTS + 1..).zip(starts) {
+        fs::write(bank.root.path().join(format!("event-journal-{seq:020}.seg")), b"").unwrap();
+        if !has_files {
+            bank.remove("index");
+        }
+        let bus = bank.serve(verify).unwrap();
+        bus.events().append_tagged(None, &[event(seq)]).unwrap();
+        assert_eq!(bus.events().view().segments().len(), 3);
+        assert_eq!(query(&bus, Query::tagged(&format!("request:{seq}"))), [seq]);
+        bus.close().unwrap();
+    }
+}
+
+#[test]
+fn a_query_that_nobody_wants_reads_no_further() {
+    let bank = Bank::new();
+    let bus = bank.serve(Verify::Quick).unwrap();
+    bank.take_bytes_read();
+    let is_wanted = || bank.bytes_read.load(Ordering::Relaxed) == 0;
+    bus.query_while(is_wanted, EventQuery::default(), account(), |found, _| panic!("{found:?}")).unwrap();
+    assert!(bank.take_bytes_read() <= 1_024);
+}

@@ -1,6 +1,6 @@
 //! Performs the reads of a store's request on an open journal.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::remote::{Cause, Failure, Found, KnownCursors, Place, Request, Source, Stop, look_up};
@@ -13,44 +13,19 @@ use crate::journal::EventJournal;
 use crate::journal::shared::Shared;
 use crate::store::files::read_files::LastFile;
 use crate::sync::Locked as _;
-use crate::threads::workers::LongTurn;
+use crate::threads::effort::Effort;
 
 /// A task searches the index itself only for a request with up to this many tags, types and sources.
 const TASK_VALUES_MAX: usize = 64;
 /// A task uses the cache only this often. A worker does a longer load, which would delay other tasks.
 const TASK_READS_MAX: usize = 16;
-/// A lookup of more [steps](Source::count_steps) is long. It has taken a few milliseconds by then.
-const SHORT_STEPS_MAX: usize = 1 << 16;
-/// Reading and verifying this many bytes counts as a step.
-const STEP_BYTES: usize = 128;
-
-/// The thread that performs a lookup.
-enum Runner {
-    /// The caller's own thread, which may take any time.
-    Caller,
-    /// An async task, which must not wait for the disk.
-    Task,
-    /// A worker, which does a long lookup only in its turn.
-    Worker {
-        turn: Option<LongTurn>,
-        /// Alive while a task waits for the result.
-        waiter: Weak<()>,
-    },
-}
 
 struct OpenJournal<'a> {
     shared: &'a Shared<EventFraming>,
-    runner: Runner,
+    effort: Effort,
     file: LastFile,
     /// The number of reads that the selections have requested.
     reads: usize,
-    steps: usize,
-}
-
-impl OpenJournal<'_> {
-    const fn may_block(&self) -> bool {
-        !matches!(self.runner, Runner::Task)
-    }
 }
 
 impl Source for OpenJournal<'_> {
@@ -69,8 +44,8 @@ impl Source for OpenJournal<'_> {
     }
 
     fn read(&mut self, request: ReadRequest) -> Option<Result<Bytes, IoFailure>> {
-        self.steps = self.steps.saturating_add(request.len / STEP_BYTES);
-        self.may_block().then(|| self.shared.performer.read_shared(request, &mut self.file))
+        self.effort.count_read(request.len);
+        self.effort.may_block().then(|| self.shared.performer.read_shared(request, &mut self.file))
     }
 
     fn read_for(
@@ -80,7 +55,7 @@ impl Source for OpenJournal<'_> {
         request: ReadRequest,
     ) -> Result<(), Stop> {
         self.reads += 1;
-        let may_use_cache = self.may_block() || self.reads <= TASK_READS_MAX;
+        let may_use_cache = self.effort.may_block() || self.reads <= TASK_READS_MAX;
         if may_use_cache && self.shared.take_cached(selection, end) {
             return Ok(());
         }
@@ -91,23 +66,16 @@ impl Source for OpenJournal<'_> {
     }
 
     fn serve_index(&mut self, need: IndexNeed) -> Result<Bytes, Stop> {
-        if self.may_block() { Ok(self.shared.serve_index(need)?) } else { Err(Stop::NeedsDisk) }
+        if !self.effort.may_block() {
+            return Err(Stop::NeedsDisk);
+        }
+        let bytes = self.shared.serve_index(need)?;
+        self.effort.count_read(bytes.len());
+        Ok(bytes)
     }
 
     fn count_steps(&mut self, steps: usize) -> Result<(), Stop> {
-        self.steps = self.steps.saturating_add(steps);
-        let is_short = self.steps <= SHORT_STEPS_MAX;
-        let continues = match &mut self.runner {
-            Runner::Caller => true,
-            Runner::Task => is_short,
-            Runner::Worker { turn, waiter } => {
-                if !is_short && turn.is_none() {
-                    *turn = self.shared.workers.try_long_turn();
-                }
-                waiter.strong_count() > 0 && (is_short || turn.is_some())
-            }
-        };
-        if continues { Ok(()) } else { Err(Stop::NeedsDisk) }
+        if self.effort.continues_after(steps) { Ok(()) } else { Err(Stop::NeedsDisk) }
     }
 
     fn with_cursors<R>(&mut self, step: impl FnOnce(&mut KnownCursors) -> R) -> R {
@@ -122,21 +90,21 @@ impl EventJournal {
     /// # Errors
     /// Fails if the result could be incomplete or outdated.
     pub fn look_up(&self, place: Place, request: &Request, stored: Option<Seq>) -> Result<Found, Failure> {
-        let found = self.look_up_on(Runner::Caller, place, request, stored)?;
+        let found = self.try_look_up(Effort::OF_CALLER, place, request, stored)?;
         Ok(found.expect("this thread declines no work"))
     }
 
-    /// Returns `None` if the runner has declined some of the work.
-    fn look_up_on(
+    /// Returns `None` if the effort has stopped the lookup.
+    fn try_look_up(
         &self,
-        runner: Runner,
+        effort: Effort,
         place: Place,
         request: &Request,
         stored: Option<Seq>,
     ) -> Result<Option<Found>, Failure> {
-        let mut journal = OpenJournal { shared: self.shared(), runner, file: None, reads: 0, steps: 0 };
+        let mut journal = OpenJournal { shared: self.shared(), effort, file: None, reads: 0 };
         if !self.is_ready_for_lookup(place)? {
-            if !journal.may_block() {
+            if !journal.effort.may_block() {
                 return Ok(None);
             }
             self.shared().ensure_index()?;
@@ -169,28 +137,17 @@ impl EventJournal {
         stored: Option<Seq>,
     ) -> Result<Found, Failure> {
         if request.items().max(request.values()) <= TASK_VALUES_MAX
-            && let Some(found) = self.look_up_on(Runner::Task, place, request, stored)?
+            && let Some(found) = self.try_look_up(Effort::OF_TASK, place, request, stored)?
         {
             return Ok(found);
         }
         self.is_ready_for_lookup(place)?;
         self.shared().ensure_index_on_worker().await?;
 
-        let waiting = Arc::new(());
-        let work = || {
-            let journal = self.clone();
-            let request = Arc::clone(request);
-            let waiter = Arc::downgrade(&waiting);
-            move |turn| journal.look_up_on(Runner::Worker { turn, waiter }, place, &request, stored)
-        };
-        let workers = &self.shared().workers;
-        let at_once = work();
-        if let Some(found) = workers.run(move || at_once(None)).await? {
-            return Ok(found);
-        }
-        let in_turn = work();
-        let found = workers.run_long(move |turn| in_turn(Some(turn))).await?;
-        Ok(found.expect("a lookup with a turn and a waiter declines no work"))
+        let journal = self.clone();
+        let request = Arc::clone(request);
+        let look_up = move |effort| journal.try_look_up(effort, place, &request, stored).transpose();
+        self.shared().workers.search(look_up).await
     }
 
     /// Returns whether the journal has an index, and readers see all acknowledged events.

@@ -13,9 +13,9 @@ use crate::disk::{Disk, DiskFile, DiskLayer};
 use crate::event_store::remote::link::block_on;
 use crate::{Directory, EventJournal, StdDisk};
 
-const EVENTS: usize = 6_000;
+const EVENTS: usize = 10_000;
 /// A lookup of every second event is long when it reaches this offset.
-const LATE_OFFSET: u64 = 2_000_000;
+const LATE_OFFSET: u64 = 4_800_000;
 
 /// Holds the reads of late events while a test has the write lock.
 #[derive(Default)]

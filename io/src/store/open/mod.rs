@@ -195,12 +195,12 @@ impl<F: Framing> Examined<F> {
 
     pub(crate) fn recover(self, opening: Opening) -> Result<Opened<F>, OpenError> {
         let Self { performer, config, survey, view, report, policy, indexes, .. } = self;
-        indexes.keep();
         let seed = config.salt_seed;
         let (mut core, report) = run_recovery(&performer, opening.recover(config, view, report))
             .map_err(|source| OpenError::Recovery { journal: survey.name.clone(), source })?;
         let noted = unless_short(performer.note(|keeper| keeper.note_end(report.end)));
         noted.map_err(step_failed(&survey.name, "write the manifest for", SegmentId(report.end)))?;
+        indexes.keep();
         core.set_index_home(policy.home);
         performer.remove_wrong_indexes(core.view(), seed);
         Ok(Opened { core, performer, report, faults: opening.faults, history: opening.manifest.history })

@@ -114,7 +114,7 @@ impl ScanFiles {
             return Ok(());
         }
         for file in files {
-            view.add_verified_file(file);
+            view.add_verified_file(file, seed);
         }
         while let Some(mut builder) = view.builder_after_scan(seed) {
             self.performer.run_builder(&mut builder)?;
