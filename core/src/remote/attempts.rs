@@ -350,7 +350,8 @@ impl Attempts {
 
     /// Tells the handle about a failure, and chooses the address of the next attempt.
     fn reroute(&mut self, routing: &mut Routing, cause: Cause, silence: &Silence, now: Monotonic) {
-        if !self.is_over {
+        // Another IP address of the name may lead to the server, so the next request must not begin with this one.
+        if !self.is_over || cause == Cause::Foreign {
             routing.reconnect(self.address, silence.began, now);
         }
         if self.limits.choice == Choice::Same {

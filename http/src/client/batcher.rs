@@ -164,7 +164,7 @@ fn is_unanswered(failed: &Failed) -> bool {
 }
 
 /// Returns whether an event is invalid, is too long, is not supported or has no space. A stored event gets none
-/// of these answers. Only the status counts, because a proxy can replace the text.
+/// of these answers.
 fn refuses_event(error: &ClientError) -> bool {
     error.status().is_some_and(|status| matches!(status.as_u16(), 400 | 413 | 501 | 507))
 }

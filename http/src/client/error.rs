@@ -3,7 +3,7 @@
 use std::io;
 
 use axum::http::StatusCode;
-use strandline_core::remote::Cause;
+use strandline_core::remote::{Cause, Failure, Sender};
 
 use super::refusal::{FROM_PROXY, NOT_FROM_BUS};
 use super::sse::SseError;
@@ -114,6 +114,13 @@ impl ClientError {
     /// Whether such a program has got the request, and has answered it.
     pub(super) fn is_page(&self) -> bool {
         self.is_foreign() && !matches!(self, Self::Tls(_))
+    }
+
+    /// Whether another program has answered, possibly after it has passed the request on.
+    pub(super) fn may_hide_answer(&self) -> bool {
+        let status = self.status().filter(|_| self.is_from_proxy());
+        let failure = status.map(|status| Failure::of_status(status.as_u16(), Sender::Proxy, ""));
+        self.is_page() || failure.is_some_and(|failure| failure.cause == Cause::Foreign)
     }
 
     /// Whether the cause is in one node, so that another node can do better.

@@ -3,7 +3,9 @@
 use strandline_core::remote::Cause::{
     Corrupt, Foreign, Invalid, MissingEvents, Refused, StalePosition, Storage, Temporary, TooLong, Untrusted,
 };
-use strandline_core::remote::{After, Failure, Next, Read, Request, StoreHost, StoreIdentity, TIMEOUT_MS};
+use strandline_core::remote::{
+    After, Chore, Failure, Next, Read, Request, StoreHost, StoreIdentity, TIMEOUT_MS,
+};
 
 use super::{Call, Handle, READY, read};
 use crate::identities::identity;
@@ -171,4 +173,13 @@ fn a_lasting_refusal_is_followed_by_a_pause_from_the_16th_try_on() {
     }
     assert_eq!(handle.ms, 10);
     assert_eq!(handle.next(&mut call), Next::Pause(20));
+}
+
+#[test]
+fn the_call_after_the_page_of_another_program_begins_at_another_ip_address() {
+    for (cause, reconnects) in [(Foreign, 1), (Invalid, 0)] {
+        let mut handle = Handle::new(&[READY]);
+        handle.fail_all(&mut handle.call(read()), &[cause]);
+        assert_eq!(handle.times_of(&Chore::Reconnect(0)).len(), reconnects);
+    }
 }

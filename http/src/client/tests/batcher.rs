@@ -40,21 +40,23 @@ async fn batches_grow_again_after_another_failure() {
 
 #[tokio::test(start_paused = true)]
 async fn only_the_refusal_of_an_event_proves_where_an_answered_batch_ended() {
-    let busy = Problem(429, r#"{"detail":""}"#);
+    let own = |status| Problem(status, r#"{"detail":""}"#);
     for (batch, single, unconfirmed) in [
         (Status(507), Status(507), 0),
         (Status(413), Status(413), 0),
-        (Status(400), Status(400), 0),
+        (own(400), own(400), 0),
+        (Status(400), Status(400), 6),
+        (Status(401), Status(424), 1),
         (Status(401), Status(401), 0),
         (Status(507), Status(401), 6),
-        (busy, Status(401), 6),
+        (own(429), Status(401), 6),
         (Close, Status(507), 6),
-        (Status(502), Status(400), 6),
-        (TWO, Status(400), 6),
+        (Status(502), own(400), 6),
+        (TWO, own(400), 6),
         (Status(401), Status(505), 1),
-        (Status(501), Status(501), 0),
-        (Status(501), Status(401), 6),
-        (Close, Status(501), 6),
+        (own(501), own(501), 0),
+        (own(501), Status(401), 6),
+        (Close, own(501), 6),
         (Status(404), Status(404), 6),
         (Status(302), Status(401), 6),
         (Status(401), Status(404), 1),
