@@ -4,7 +4,7 @@
 use std::ffi::c_int;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -19,6 +19,10 @@ const DELAY_MAX: Duration = Duration::from_secs(2);
 static ENDS_AT_ONCE: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 /// The deferred signal, or 0.
 static RECEIVED: LazyLock<Arc<AtomicUsize>> = LazyLock::new(Arc::default);
+/// Whether [`defer`] was called.
+static IS_DEFERRED: AtomicBool = AtomicBool::new(false);
+/// The code with which a deferred signal ends the process, if the command has chosen one.
+static EXIT_CODE: OnceLock<c_int> = OnceLock::new();
 
 /// Installs the handlers of all commands. If one cannot be installed, its signal keeps its default effect.
 pub(crate) fn install() {
@@ -38,8 +42,12 @@ pub(crate) fn as_future() -> io::Result<impl Future<Output = ()>> {
     system::next().inspect(|_| leave_to_command())
 }
 
-/// Makes a signal end the process with this exit code.
+/// Makes a signal end the process with this exit code. Deferred signals stay deferred.
 pub(crate) fn as_exit_code(code: c_int) {
+    if IS_DEFERRED.load(Ordering::SeqCst) {
+        EXIT_CODE.get_or_init(|| code);
+        return;
+    }
     system::exit_on_signal(code);
     leave_to_command();
 }
@@ -60,6 +68,7 @@ fn leave_to_command() {
 /// Lets the command continue after a signal, which it finds with [`received`]. A second Ctrl-C ends it at once. A
 /// second SIGTERM does not, because programs such as `timeout` send two.
 pub(crate) fn defer() {
+    IS_DEFERRED.store(true, Ordering::SeqCst);
     system::defer(&ENDS_AT_ONCE, &RECEIVED);
     leave_to_command();
 }
@@ -89,9 +98,22 @@ pub(crate) fn received() -> Option<c_int> {
     c_int::try_from(RECEIVED.load(Ordering::Relaxed)).ok().filter(|signal| *signal != 0)
 }
 
+/// Waits for a deferred signal. Needs a runtime.
+pub(crate) async fn until_received() {
+    if !IS_DEFERRED.load(Ordering::SeqCst) {
+        return std::future::pending().await;
+    }
+    while received().is_none() {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
 /// Ends the process by the deferred signal, so that its parent does not take it for complete.
 pub(crate) fn end_if_received() {
     if let Some(signal) = received() {
-        system::end_by(signal);
+        match EXIT_CODE.get() {
+            Some(code) => std::process::exit(*code),
+            None => system::end_by(signal),
+        }
     }
 }

@@ -143,9 +143,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 }
 
 async fn soon_after_signal() {
-    while signals::received().is_none() {
-        tokio::time::sleep(signals::CHECK_INTERVAL).await;
-    }
+    signals::until_received().await;
     tokio::time::sleep(LAST_WAIT).await;
 }
 

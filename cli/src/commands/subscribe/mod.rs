@@ -1,5 +1,6 @@
 //! `sub`: prints the events of a server.
 
+mod printer;
 mod tagged;
 
 use std::time::Duration;
@@ -17,6 +18,7 @@ use crate::output::terminal::print_json;
 use crate::output::trimmed::warn_of_trimmed;
 use crate::platform::ReaderWatch;
 use crate::signals;
+use printer::Printer;
 
 /// The time to wait for the first message of a connection that may have none.
 const FIRST_MESSAGE_WAIT: Duration = Duration::from_secs(3);
@@ -25,8 +27,9 @@ const FIRST_MESSAGE_WAIT: Duration = Duration::from_secs(3);
 ///
 /// Prints one line for each event, {"sequence":..,"event":{..}}, with the event as a CloudEvent. Prints
 /// {"gap":{..}} if events are missing. After a connection failure, `sub` reconnects and continues with the
-/// next event. With --durable, it acknowledges every event after printing it, and the server stores the
-/// position for the next run. Exit code 1 if events were missing.
+/// next event. With --durable, it acknowledges events after printing them, and the server stores the
+/// position for the next run. After kill -9, that run repeats up to 1,000 events. Exit code 1 if events were
+/// missing.
 ///
 /// With --tag, `sub` follows one entity, and stores nothing on the server. So it cannot be --durable. It gets
 /// all missed events that are retained, as with --fetch-missed.
@@ -98,41 +101,48 @@ async fn warn_if_partial(client: &Client, flags: &Flags) {
 
 async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Result<Outcome, Failure> {
     warn_if_partial(&client, flags).await;
+    if flags.durable.is_some() {
+        signals::defer();
+        signals::limit_delay();
+    }
     let subscriber = client.subscribe(request.clone());
-    let mut subscriber = if flags.fetch_missed { subscriber.fetch_missed() } else { subscriber };
+    let subscriber = if flags.fetch_missed { subscriber.fetch_missed() } else { subscriber };
+    let mut printer = Printer::new(subscriber, flags);
     let mut last = None;
     let mut has_expired = false;
     let watched = ReaderWatch::of_stdout();
-    let failure = |error| flags.server.failure(error);
     let mut left = flags.limit.unwrap_or(u64::MAX);
     let mut outcome = Outcome::Sound;
 
     while left > 0 {
         let delivered = tokio::select! {
             biased;
-            () = watched.gone() => return Ok(outcome),
-            delivered = subscriber.recv() => delivered,
+            () = watched.gone() => break,
+            () = signals::until_received() => break,
+            delivered = printer.subscriber.recv() => delivered,
         };
-        let processed = match delivered.map_err(failure)? {
+        match delivered.map_err(|error| flags.server.failure(error))? {
             Received::Event { sequence, data, .. } => {
                 left -= 1;
                 last = Some(sequence);
-                print_event(sequence, &data)?;
-                sequence
+                printer.print(sequence, data).await?;
             }
             Received::Gap(gap) => {
                 outcome = Outcome::Problem;
                 has_expired |= gap.reason == "expired";
                 print_gap(&gap)?;
-                gap.resume_after
+                printer.acknowledge(gap.resume_after).await?;
             }
-            Received::AwaitingAck { sequence } => sequence,
-        };
-        subscriber.acknowledge(processed).await.map_err(failure)?;
+            Received::AwaitingAck { sequence } => printer.acknowledge(sequence).await?,
+        }
+    }
+    printer.end_batch().await?;
+    if left > 0 {
+        return Ok(outcome);
     }
 
-    let connection = subscriber.connection();
-    if let Err(error) = subscriber.close().await {
+    let connection = printer.subscriber.connection();
+    if let Err(error) = printer.subscriber.close().await {
         warn(format_args!("the last acknowledgement: {error}; expect the next run to repeat events"));
     } else if flags.fetch_missed
         && let Some(name) = &flags.durable

@@ -28,6 +28,8 @@ pub(super) struct OpenStream {
     pub(super) holder: Option<Arc<Holder>>,
     /// The history of the events on this connection.
     pub(super) history: Option<HistoryId>,
+    /// The failure of a read ahead, which the next read returns.
+    failure: Option<ClientError>,
 }
 
 impl OpenStream {
@@ -37,6 +39,9 @@ impl OpenStream {
 
     /// Waits for the next bytes and returns the messages that they complete.
     pub(super) async fn read(&mut self) -> Result<Vec<Message>, ClientError> {
+        if let Some(failure) = self.failure.take() {
+            return Err(failure);
+        }
         let silent = |_| {
             std::io::Error::new(std::io::ErrorKind::TimedOut, "the server sent nothing, not even a heartbeat")
         };
@@ -56,6 +61,27 @@ impl OpenStream {
 }
 
 impl Subscriber {
+    /// Waits until `deadline` for the next message. Returns whether [`recv`](Self::recv) will return a new event at
+    /// once, whose acknowledgement can cover the earlier ones.
+    #[doc(hidden)]
+    pub async fn has_event_by(&mut self, deadline: Instant) -> bool {
+        if self.is_fetching() {
+            return false;
+        }
+        let Some(connection) = &mut self.connection else { return false };
+        while connection.messages.is_empty() && connection.failure.is_none() {
+            match timeout_at(deadline, connection.read()).await {
+                Ok(Ok(messages)) => connection.messages.extend(messages),
+                Ok(Err(failure)) => connection.failure = Some(failure),
+                Err(_) => break,
+            }
+        }
+
+        let Some(Message { event, id: Some(id), .. }) = connection.messages.front() else { return false };
+        let is_event = !event.is_empty() && !event.starts_with("strandline.");
+        is_event && id.parse().ok() > self.last
+    }
+
     /// Returns the parameter that names the last received event. If the server's journal ends before this
     /// event, the server knows that the client followed another journal.
     fn received_parameter(&self) -> String {
@@ -130,6 +156,7 @@ impl Subscriber {
             last_data_at: Instant::now(),
             holder: None,
             history,
+            failure: None,
         })
     }
 }

@@ -1,0 +1,82 @@
+//! Prints the events of a subscription, and acknowledges them in batches.
+//!
+//! A batch ends whenever `sub` would have to wait for the server or for its output. So only a kill repeats events.
+
+use std::time::Duration;
+
+use strandline_http::client::Subscriber;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Flags, print_event};
+use crate::outcome::Failure;
+
+/// The most events that share an acknowledgement. After a kill, the next run repeats at most these.
+const BATCH_EVENTS_MAX: u32 = 1_000;
+/// The longest time for which a printed event stays unacknowledged.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(200);
+/// The time for which a batch waits for its next event.
+const NEXT_EVENT_WAIT: Duration = Duration::from_millis(5);
+
+pub(super) struct Printer<'a> {
+    pub(super) subscriber: Subscriber,
+    flags: &'a Flags,
+    /// If there is a batch, the subscriber already has the next event.
+    batch: Option<Batch>,
+}
+
+/// Events that are printed, but not acknowledged.
+#[derive(Clone, Copy)]
+struct Batch {
+    last: u64,
+    events: u32,
+    due: Instant,
+}
+
+impl<'a> Printer<'a> {
+    pub(super) const fn new(subscriber: Subscriber, flags: &'a Flags) -> Self {
+        Self { subscriber, flags, batch: None }
+    }
+
+    /// Prints an event. Acknowledges it, unless the next event follows at once.
+    pub(super) async fn print(&mut self, sequence: u64, data: String) -> Result<(), Failure> {
+        if let Err(failure) = self.write(sequence, data).await {
+            self.end_batch().await?;
+            return Err(failure);
+        }
+        if self.flags.durable.is_none() {
+            return Ok(());
+        }
+
+        let now = Instant::now();
+        let batch = self.batch.get_or_insert(Batch { last: sequence, events: 0, due: now + BATCH_TIME_MAX });
+        batch.last = sequence;
+        batch.events += 1;
+        let has_room = batch.events < BATCH_EVENTS_MAX && now < batch.due;
+        if has_room && self.subscriber.has_event_by(now + NEXT_EVENT_WAIT).await {
+            return Ok(());
+        }
+        self.end_batch().await
+    }
+
+    /// Acknowledges the printed events.
+    pub(super) async fn end_batch(&mut self) -> Result<(), Failure> {
+        let Some(batch) = self.batch.take() else { return Ok(()) };
+        self.acknowledge(batch.last).await
+    }
+
+    pub(super) async fn acknowledge(&mut self, sequence: u64) -> Result<(), Failure> {
+        self.subscriber.acknowledge(sequence).await.map_err(|error| self.flags.server.failure(error))
+    }
+
+    /// Writes the line of an event. A full pipe can block for ever, and must not hold back the earlier events.
+    async fn write(&mut self, sequence: u64, data: String) -> Result<(), Failure> {
+        let Some(Batch { due, .. }) = self.batch else { return print_event(sequence, &data) };
+        let mut writing = spawn_blocking(move || print_event(sequence, &data));
+        if let Ok(written) = timeout_at(due, &mut writing).await {
+            return written.map_err(Failure::problem)?;
+        }
+        self.end_batch().await?;
+        writing.await.map_err(Failure::problem)?
+    }
+}
