@@ -25,6 +25,7 @@ mod limits;
 mod look_up;
 mod message;
 mod outage;
+mod proofs;
 #[allow(clippy::indexing_slicing, reason = "only `Routing` chooses the index of an address")]
 mod routing;
 mod serving;
@@ -49,6 +50,7 @@ pub use message::{
     After, Answer, Append, EventPositions, InvalidRequest, Page, Read, Request, check_own_tags,
 };
 pub use outage::Outage;
+pub use proofs::{Proofs, Stamp};
 pub use routing::{AskedPause, Chore, Probed, Routing};
 pub use serving::{Serving, Step, Wake};
 pub use silence::{Check, Ending, Traffic};

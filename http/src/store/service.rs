@@ -1,23 +1,27 @@
 //! Performs the steps of a request that [`Serving`] chooses, on a bus or on a node of a cluster.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use strandline::AppendError;
 use strandline::tools::{Boxed, SharedTurn, SharedTurns, Timer, append_failure};
 use strandline_core::cluster::Health;
 use strandline_core::remote::{
-    Answer, Cause, Expectation, Failure, KeptTurns, Place, Reply, Request, ServedStore, Serving, Statement,
-    Step, Wake,
+    Answer, Cause, Expectation, Failure, KeptTurns, Place, Proofs, Reply, Request, ServedStore, Serving,
+    Stamp, Statement, Step, Wake,
 };
 use strandline_core::{Condition, Monotonic, Seq};
-use tokio::time::{Instant, sleep};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::reads::StoreReads;
 use crate::backend::Backend;
 use crate::connections::Shutdown;
 use crate::publish::BatchError;
+
+/// The longest time for which a follower waits for the barrier of another one.
+const OTHER_BARRIER_WAIT: Duration = Duration::from_millis(200);
 
 /// The clock of the current runtime.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +51,9 @@ pub(crate) struct StoreService<S> {
     place: Place,
     turns: SharedTurns,
     clock: RuntimeClock,
+    proofs: Mutex<Proofs>,
+    /// Held by the follower whose barrier is outstanding.
+    follower_barrier: Semaphore,
 }
 
 /// The result of a request.
@@ -62,6 +69,7 @@ struct Call<'a, S> {
     reads: &'a dyn StoreReads,
     request: &'a Arc<Request>,
     serving: Serving,
+    arrived: Stamp,
     turn: Option<SharedTurn<'a>>,
     appended: Option<Result<(), AppendError>>,
 }
@@ -70,7 +78,15 @@ impl<S: Backend> StoreService<S> {
     pub(crate) fn new(backend: S) -> Self {
         let place = if backend.health().is_some() { Place::Node } else { Place::Server };
         let reads = backend.store_reads();
-        Self { backend, reads, place, turns: SharedTurns::default(), clock: RuntimeClock::new() }
+        Self {
+            backend,
+            reads,
+            place,
+            turns: SharedTurns::default(),
+            clock: RuntimeClock::new(),
+            proofs: Mutex::default(),
+            follower_barrier: Semaphore::new(1),
+        }
     }
 
     pub(crate) async fn serve(
@@ -88,9 +104,10 @@ impl<S: Backend> StoreService<S> {
             Err(reply) => return Outcome { reply, appended: None },
         };
 
+        let arrived = self.stamp();
         let turn = self.take_turn(request).await;
         let serving = Serving::new(self.place, self.clock.now());
-        let mut call = Call { service: self, reads, request, serving, turn, appended: None };
+        let mut call = Call { service: self, reads, request, serving, arrived, turn, appended: None };
         let store = served.id(self.place);
         let mut answer = call.run(shutdown).await.map(|answer| Answer { store, ..answer });
 
@@ -108,6 +125,15 @@ impl<S: Backend> StoreService<S> {
     /// Returns the reason why the server refuses every request, if its directory belongs to a cluster.
     pub(crate) fn refusal(&self) -> Option<String> {
         self.reads.as_ref()?.served_store().refusal
+    }
+
+    fn proofs(&self) -> MutexGuard<'_, Proofs> {
+        self.proofs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn stamp(&self) -> Stamp {
+        let now = self.clock.now();
+        self.proofs().stamp(now)
     }
 
     /// Fails while the node is cut off from the log, so that the client can try another node at once.
@@ -186,7 +212,7 @@ impl<S: Backend> Call<'_, S> {
             match step {
                 Step::Answer(answer) => return Ok(answer),
                 Step::Refuse(failure) => return Err(failure),
-                Step::Confirm => self.confirm(Seq::LAST).await?,
+                Step::Confirm => Box::pin(self.prove()).await?,
                 Step::Append(condition) => self.append(&condition).await?,
                 Step::Wait { wake, until } => Box::pin(self.wait(wake, until, shutdown)).await,
             }
@@ -196,6 +222,23 @@ impl<S: Backend> Call<'_, S> {
     async fn look_up(&mut self) -> Step {
         let found = self.reads.look_up(self.service.place, self.request, self.serving.stored()).await;
         self.serving.next_step(self.request, found, self.service.clock.now())
+    }
+
+    /// Waits until the node has all events that any node had acknowledged when the request arrived.
+    async fn prove(&self) -> Result<(), Failure> {
+        let service = self.service;
+        let is_proven = || service.proofs().covers(self.arrived, service.clock.now());
+        // A follower has arrived long ago, so an outstanding barrier probably covers it.
+        let _permit = match self.request.wait_ms > 0 && !is_proven() {
+            true => timeout(OTHER_BARRIER_WAIT, service.follower_barrier.acquire()).await.ok(),
+            false => None,
+        };
+        if !is_proven() {
+            let began = service.stamp();
+            self.confirm(Seq::LAST).await?;
+            service.proofs().note_proven(began);
+        }
+        Ok(())
     }
 
     async fn confirm(&self, sequence: Seq) -> Result<(), Failure> {
@@ -211,6 +254,7 @@ impl<S: Backend> Call<'_, S> {
         }
 
         let events = self.request.append.as_ref().map_or(&[][..], |append| append.events());
+        let offered = self.service.stamp();
         let stored = self.service.backend.publish_atomic_tagged(events, Some(condition));
         if self.request.turn.is_none() {
             // Appends without a decision share their syncs.
@@ -222,6 +266,7 @@ impl<S: Backend> Call<'_, S> {
                 // The next decision on these entities can read the events now.
                 self.turn = None;
                 self.appended = Some(Ok(()));
+                self.service.proofs().note_proven(offered);
                 self.serving.note_stored(numbers.start);
                 Ok(())
             }

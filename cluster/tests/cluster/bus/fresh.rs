@@ -103,3 +103,31 @@ async fn a_load_that_cannot_be_confirmed_fails() {
     let answer = page(server, "last=1000&after=0&tag=a").await;
     assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
 }
+
+/// Waits for a tag that no event has, and returns the whole answer.
+async fn wait_in_vain(server: std::net::SocketAddr, wait_ms: u64) -> String {
+    let mut stream = tokio::net::TcpStream::connect(server).await.unwrap();
+    let body = format!(r#"{{"reads":[{{"query":[{{"tags":["quiet"]}}]}}],"wait_ms":{wait_ms}}}"#);
+    let request = format!(
+        "POST /v1/store HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.unwrap();
+    answer
+}
+
+#[tokio::test]
+async fn followers_whose_waits_end_at_different_times_share_a_barrier() {
+    let nodes = Nodes::new(1);
+    let a = nodes.open(0);
+    let server = listen(&a).await;
+    let before = nodes.log.end();
+    for answer in join_all((0..50).map(|follower| wait_in_vain(server, 500 + 10 * follower))).await {
+        assert!(answer.contains(r#""fresh":true"#), "{answer}");
+    }
+    // One is enough, unless the machine stalls for so long that its proof expires.
+    let records = before.until(nodes.log.end());
+    assert!((1..=10).contains(&records), "{records}");
+}

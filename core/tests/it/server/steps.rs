@@ -1,6 +1,8 @@
 //! When a server answers, appends, waits or asks its cluster.
 
-use strandline_core::remote::{Answer, Cause, Failure, Found, Place, Read, Request, Serving, Step, Wake};
+use strandline_core::remote::{
+    Answer, Cause, Failure, Found, Place, Proofs, Read, Request, Serving, Step, Wake,
+};
 use strandline_core::{Condition, Monotonic, Query, Seq};
 
 use super::{Server, after};
@@ -113,4 +115,17 @@ fn a_node_confirms_that_a_fresh_wait_has_missed_no_event() {
     let relaxed = Request { is_fresh: false, ..fresh };
     let mut serving = Serving::new(Place::Node, START);
     assert!(!answer_of(step(&mut serving, &relaxed, "", 900)).is_fresh);
+}
+
+#[test]
+fn a_proof_covers_only_earlier_requests_and_only_for_a_second() {
+    let mut proofs = Proofs::default();
+    let [slow_proof, earlier, proof, later] = [(); 4].map(|()| proofs.stamp(START));
+    assert!(!proofs.covers(earlier, START));
+
+    proofs.note_proven(proof);
+    proofs.note_proven(slow_proof);
+    assert!(proofs.covers(earlier, START.after(999)));
+    assert!(!proofs.covers(earlier, START.after(1_000)));
+    assert!(!proofs.covers(later, START));
 }
