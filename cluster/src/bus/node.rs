@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use strandline::bus::EventBus;
 use strandline_core::Monotonic;
 use strandline_core::cluster::{
-    BusMember, MemberStep, OwnBus as _, ReplicaError, SharedLog, Status, join_bus, recall,
+    BusMember, GroupStep, MemberStep, OwnBus as _, ReplicaError, SharedLog, Status, join_bus, recall,
 };
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -26,9 +26,6 @@ const TICK: Duration = Duration::from_millis(10);
 
 /// The largest number of requests that the task takes at once.
 const REQUESTS_MAX: usize = 4_096;
-
-/// The node stops reading while this number of records waits for its disk.
-const WORK_MAX: usize = 16;
 
 /// Everything that the task of a node uses, besides its link.
 pub(super) struct Node {
@@ -57,7 +54,7 @@ impl Node {
             let mut incoming = Vec::new();
             let mut handled = Ok(());
             tokio::select! {
-                event = link.next(self.member.unapplied() < WORK_MAX) => {
+                event = link.next(self.member.has_room()) => {
                     handled = self.handle(link.now(), event);
                 }
                 1.. = self.incoming.recv_many(&mut incoming, REQUESTS_MAX) => {}
@@ -84,7 +81,10 @@ impl Node {
         &mut self,
         link: &mut Link<L, N>,
     ) -> Result<(), ClusterOpenError> {
-        while self.member.unapplied() > 0 {
+        while self.member.has_unapplied() {
+            if let Some(steps) = self.member.flush() {
+                self.record(steps);
+            }
             match self.applied.try_recv() {
                 Ok(()) => self.handle_applied(link.now()),
                 Err(_) => {
@@ -140,6 +140,12 @@ impl Node {
         }
     }
 
+    fn record(&mut self, steps: Vec<GroupStep>) {
+        let clients = self.requests.clients_of(&steps);
+        // If the recorder has ended, it has set `stop`.
+        let _ = self.work.send(Work { steps, clients });
+    }
+
     fn handle_applied(&mut self, now: Monotonic) {
         for (token, number) in self.member.handle_applied(now) {
             self.requests.answer(token, number);
@@ -176,15 +182,7 @@ impl Node {
         while let Some(step) = self.member.poll(link.now()) {
             match step {
                 MemberStep::Append(after, records) => link.append(after, records),
-                MemberStep::Apply(read) => {
-                    let changes =
-                        read.tokens.iter().map(|token| self.requests.changes.remove(token)).collect();
-                    let barriers =
-                        read.tokens.iter().filter_map(|token| self.requests.barriers.remove(token));
-                    let readers = barriers.flatten().collect();
-                    // If the recorder has ended, it has set `stop`.
-                    let _ = self.work.send(Work { read, changes, readers });
-                }
+                MemberStep::Apply(steps) => self.record(steps),
                 MemberStep::Repeated(token, number) => self.requests.answer(token, number),
                 MemberStep::Announce(status) => {
                     link.announce(status, self.member.activity()).await;

@@ -1,11 +1,14 @@
 //! The thread that records the events of the log on this node.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use strandline::bus::{EventBus, EventBusError};
-use strandline::{AppendError, DraftError, EventDraft, EventFraming, NodeGuard, Seq, Tags, timestamp};
-use strandline_core::cluster::{ChangeRefused, EventBlock, ReadBlock, batches, compare, decode_tagged};
+use strandline::{AppendError, DraftError, EventFraming, NodeGuard, Seq, timestamp};
+use strandline_core::cluster::{
+    ChangeRefused, EventBlock, GroupStep, ReadBlock, Token, batches, compare, decode_tagged,
+};
 use tokio::sync::{mpsc, watch};
 
 use super::Stop;
@@ -17,13 +20,18 @@ use crate::vitals::Vitals;
 /// The time after which a full disk is tried again.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 
-/// A record of the log, with the clients of this node that wait for it.
+/// A group of records, with the clients of this node that wait for it.
 pub(super) struct Work {
-    pub(super) read: ReadBlock,
-    /// The clients that wait for the changes. Empty if the record comes from another node.
-    pub(super) changes: Vec<Option<ChangeRequest>>,
-    /// The clients that wait until the node has all earlier records.
-    pub(super) readers: Vec<Confirmation>,
+    pub(super) steps: Vec<GroupStep>,
+    pub(super) clients: Clients,
+}
+
+/// The clients that wait for the changes in a group.
+#[derive(Default)]
+pub(super) struct Clients {
+    pub(super) changes: HashMap<Token, ChangeRequest>,
+    /// The clients that wait until the node has all records before a barrier.
+    pub(super) readers: HashMap<Token, Vec<Confirmation>>,
 }
 
 /// Applies the records of the log to the bus of this node.
@@ -32,7 +40,7 @@ pub(super) struct Recorder {
     pub(super) stop: Arc<Stop>,
     /// The end of the recorded events.
     pub(super) recorded: watch::Sender<Seq>,
-    /// Signals each applied record.
+    /// Signals each applied group.
     pub(super) applied: mpsc::UnboundedSender<()>,
     pub(super) vitals: Arc<Vitals>,
     /// This thread can outlive the last handle.
@@ -88,18 +96,31 @@ impl Recorder {
         }
     }
 
-    fn apply(&self, Work { read, changes, readers }: Work) -> Result<(), String> {
-        let applied = self.bus.with_core(|core, events| read.apply(core, timestamp(), events));
-        let applied = applied.map_err(|error| {
-            format!("a change in the log is invalid: {error}; use the newest version on all nodes")
-        })?;
+    fn apply(&self, Work { steps, mut clients }: Work) -> Result<(), String> {
+        steps.iter().try_for_each(|step| match step {
+            GroupStep::Changes(records) => self.apply_changes(records, &mut clients),
+            GroupStep::Events(block) => self.with_space(|| self.record(block)),
+        })
+    }
 
-        // All earlier records are durable, so the readers need no write of this one.
-        for reader in readers {
+    fn apply_changes(&self, records: &[ReadBlock], clients: &mut Clients) -> Result<(), String> {
+        let mut must_record = false;
+        let mut results = Vec::new();
+        for read in records {
+            let applied = self.bus.with_core(|core, events| read.apply(core, timestamp(), events));
+            let applied = applied.map_err(|error| {
+                format!("a change in the log is invalid: {error}; use the newest version on all nodes")
+            })?;
+            must_record |= applied.must_record;
+            results.extend(read.tokens.iter().zip(applied.results));
+        }
+
+        // All earlier events are durable, so the readers need no write of these records.
+        for reader in results.iter().filter_map(|(token, _)| clients.readers.remove(token)).flatten() {
             let _ = reader.send(());
         }
 
-        if applied.must_record {
+        if must_record {
             self.with_space(|| {
                 self.bus.record_changes().map_err(|error| match error {
                     EventBusError::NoSpace => RecordFailure::Full(AppendError::NoSpace),
@@ -108,8 +129,8 @@ impl Recorder {
             })?;
         }
 
-        for (request, result) in changes.into_iter().zip(applied.results) {
-            let Some(ChangeRequest { change, answer }) = request else { continue };
+        for (token, result) in results {
+            let Some(ChangeRequest { change, answer }) = clients.changes.remove(token) else { continue };
             let outcome = match (change, result) {
                 (Change::Connect(request), Ok(())) => self.bus.subscribe(request).map(Some),
                 (_, Ok(())) => Ok(None),
@@ -120,7 +141,7 @@ impl Recorder {
             // The client may be gone. Then its connection ends at once.
             let _ = answer.send(outcome);
         }
-        self.with_space(|| self.record(&read.block))
+        Ok(())
     }
 
     /// Repeats a write until the disk has space for it.
@@ -144,40 +165,12 @@ impl Recorder {
         let new = compare(&LocalBus(&self.bus), block)
             .map_err(|error| RecordFailure::Stopped(ClusterOpenError::from(error).to_string()))?;
 
-        let mut number = block.end().get() - new.len() as u64;
-        let mut last = None;
-        let mut drafts = Vec::new();
-        for batch in batches(new) {
-            drafts.clear();
-            for event in batch {
-                drafts.push(decode_tagged(event).map_err(|error| RecordFailure::Stopped(error.to_string()))?);
-            }
-            last = Some(self.append(Seq::new(number), &drafts, last)?);
-            number += batch.len() as u64;
-        }
+        let drafts: Result<Vec<_>, _> = new.iter().map(|event| decode_tagged(event)).collect();
+        let drafts = drafts.map_err(|error| RecordFailure::Stopped(error.to_string()))?;
+        let mut rest = &drafts[..];
+        let batches = batches(new).map_while(|batch| rest.split_off(..batch.len()));
 
-        if let Some(last) = last {
-            last.wait()?;
-        }
-        Ok(())
-    }
-
-    /// Appends an event or an atomic batch. If too many wait for a commit, first waits for the previous one.
-    fn append(
-        &self,
-        number: Seq,
-        drafts: &[(EventDraft<'_>, Tags<'_>)],
-        previous: Option<Ticket>,
-    ) -> Result<Ticket, AppendError> {
-        let append = || self.bus.events().append_replicated(number, drafts.iter().copied());
-        match (append(), previous) {
-            (Err(AppendError::Full { .. }), Some(previous)) => {
-                previous.wait()?;
-                append()
-            }
-            (appended, _) => appended,
-        }
+        let first = Seq::new(block.end().get() - new.len() as u64);
+        Ok(self.bus.events().store_replicated(first, batches.map(|batch| batch.iter().copied()))?)
     }
 }
-
-type Ticket = strandline::Ticket<EventFraming>;

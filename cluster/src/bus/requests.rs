@@ -9,11 +9,12 @@ use bytes::Bytes;
 use strandline::bus::{AckRequest, EventBus, EventBusError, SubscribeRequest, Subscriber};
 use strandline::tools::Searched;
 use strandline::{AppendError, Condition, DraftError, Seq};
-use strandline_core::cluster::{BatchRefused, BusMember, Features, SubscriptionChange, Token};
+use strandline_core::cluster::{BatchRefused, BusMember, Features, GroupStep, SubscriptionChange, Token};
 use strandline_http::BatchError;
 use tokio::sync::oneshot;
 
 use super::lookups::Finished;
+use super::recorder::Clients;
 
 /// A request of a client to the task of the node.
 pub(super) enum Request {
@@ -80,11 +81,11 @@ impl Drop for EventAnswer {
 #[derive(Default)]
 pub(super) struct Requests {
     events: HashMap<Token, EventAnswer>,
-    pub(super) changes: HashMap<Token, ChangeRequest>,
+    changes: HashMap<Token, ChangeRequest>,
     /// The changes that wait until the node has joined.
     held: VecDeque<ChangeRequest>,
     /// The readers that wait for each barrier.
-    pub(super) barriers: HashMap<Token, Vec<Confirmation>>,
+    barriers: HashMap<Token, Vec<Confirmation>>,
     /// The readers that wait until the node has joined.
     held_readers: Vec<(Seq, Confirmation)>,
     /// The last node that was logged as too old.
@@ -177,6 +178,19 @@ impl Requests {
             let is_cancelled = readers.is_empty() && member.cancel(*token);
             !is_cancelled
         });
+    }
+
+    /// Removes the clients that wait for the changes in a group.
+    pub(super) fn clients_of(&mut self, steps: &[GroupStep]) -> Clients {
+        let mut clients = Clients::default();
+        for step in steps {
+            let GroupStep::Changes(records) = step else { continue };
+            for token in records.iter().flat_map(|read| &read.tokens) {
+                clients.changes.extend(self.changes.remove_entry(token));
+                clients.readers.extend(self.barriers.remove_entry(token));
+            }
+        }
+        clients
     }
 
     pub(super) fn answer(&mut self, token: Token, number: Seq) {

@@ -129,6 +129,20 @@ fn an_event_that_is_published_again_through_another_node_keeps_its_number() {
     }
 }
 
+#[tokio::test]
+async fn a_node_that_catches_up_shares_its_syncs() {
+    let nodes = Nodes::new(2);
+    let a = nodes.open(0);
+    for id in 0..1_000 {
+        publish(&a, &id.to_string()).await.unwrap();
+    }
+    let b = nodes.open(1);
+    assert_eq!(events(&b, 1_000), events(&a, 1_000));
+    // Each group may also record the node's place in the log.
+    let commits = strandline_http::Backend::commits(&b).commits;
+    assert!(commits <= 25, "{commits}");
+}
+
 /// Serves a node over HTTP. Returns its client.
 async fn serve(bus: &ReplicatedBus) -> Client {
     Client::new(&format!("http://{}", listen(bus).await)).unwrap()

@@ -202,6 +202,12 @@ impl BusReplica {
         now >= self.append_due && !yields && !self.others.values().any(is_ahead)
     }
 
+    /// Whether another node has recorded events that this one has not read.
+    pub(super) fn is_behind(&self, now: Monotonic) -> bool {
+        let mut alive = self.others.values().filter(|other| now < other.heard.after(ALIVE_FOR));
+        alive.any(|other| other.journal_end > self.tail.end.next_command)
+    }
+
     fn another_waits(&self, now: Monotonic) -> bool {
         self.others.values().any(|other| other.is_waiting && now < other.heard.after(ALIVE_FOR))
     }

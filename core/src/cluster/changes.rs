@@ -12,8 +12,7 @@ use crate::bus::shared::{Applying, ChangeRefused, ChangeStep};
 use crate::sbe::SbeError;
 use crate::{EventFraming, Timestamp, View};
 
-/// A record that a node has read. The node [applies](Self::apply) its changes, makes them durable, and then
-/// records its events.
+/// A record that a node has read. [`GroupStep`](super::GroupStep) orders its changes and its events.
 #[derive(Clone, Debug)]
 pub struct ReadBlock {
     /// The record.

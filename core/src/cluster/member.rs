@@ -3,12 +3,11 @@
 //! A node knows that it has read the whole log only when its own append succeeds, because any other
 //! answer can be stale. So it appends a change without an effect.
 
-use alloc::boxed::Box;
-use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::backlog::{Backlog, GroupStep, Unapplied};
 use super::bus_record::SubscriptionChange;
 use super::bus_replica::{BusReplica, BusStep};
 use super::changes::{ReadBlock, changes_of};
@@ -16,7 +15,7 @@ use super::join::Joining;
 use super::judge::{BatchRefused, Judge};
 use super::log::RecordId;
 use super::monitor::Activity;
-use super::outbox::{BatchTerms, Lookup, Token, Tokens};
+use super::outbox::{BatchTerms, Lookup, Token};
 use super::record::Status;
 use super::support::Features;
 use crate::bus::record::LogPlace;
@@ -35,25 +34,17 @@ pub struct BusMember {
     pub replica: BusReplica,
     phase: JoinPhase,
     newest: Token,
-    unapplied: VecDeque<Unapplied>,
+    unapplied: Backlog,
     /// The outcomes of batches that need no record, each with the end that the journal must reach first.
     judged: Vec<(Seq, Token, Result<Seq, BatchRefused>)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum JoinPhase {
-    Reading { until: Token, may_lack: bool },
+    Reading { until: Token, may_lack: bool, log_end: Seq },
     SharesAt(Monotonic),
     Sharing { until: Token },
     Joined,
-}
-
-#[derive(Debug)]
-struct Unapplied {
-    first: Seq,
-    events: Vec<Bytes>,
-    tokens: Tokens,
-    removed: BTreeSet<Box<str>>,
 }
 
 /// A request of [`BusMember::poll`]. Those without a description are the same as in [`BusStep`].
@@ -61,8 +52,8 @@ struct Unapplied {
 #[allow(missing_docs)]
 pub enum MemberStep {
     Append(RecordId, Vec<Bytes>),
-    /// Apply and record this after all earlier ones. Then call [`BusMember::handle_applied`].
-    Apply(ReadBlock),
+    /// Record a group of records with these steps. Then call [`BusMember::handle_applied`].
+    Apply(Vec<GroupStep>),
     Repeated(Token, Seq),
     Announce(Status),
     Recall(core::ops::Range<Seq>),
@@ -83,7 +74,7 @@ impl BusMember {
             replica,
             phase: JoinPhase::Sharing { until: 0 },
             newest: 0,
-            unapplied: VecDeque::new(),
+            unapplied: Backlog::new(),
             judged: Vec::new(),
         }
     }
@@ -108,7 +99,7 @@ impl BusMember {
         }
 
         let until = self.change(&SubscriptionChange::nothing());
-        self.phase = JoinPhase::Reading { until, may_lack };
+        self.phase = JoinPhase::Reading { until, may_lack, log_end: joining.log_end };
     }
 
     /// Continues on a log that no other node reads. All changes count as made without the cluster.
@@ -155,10 +146,16 @@ impl BusMember {
         }
     }
 
-    /// The number of records that are read, but not applied.
+    /// Whether some records are read, but not applied.
     #[must_use]
-    pub fn unapplied(&self) -> usize {
-        self.unapplied.len()
+    pub fn has_unapplied(&self) -> bool {
+        !self.unapplied.is_empty()
+    }
+
+    /// Whether the node may read more records, or has to wait for its disk.
+    #[must_use]
+    pub fn has_room(&self) -> bool {
+        self.unapplied.has_room()
     }
 
     /// Publishes an encoded event. With `run`, it joins the run of the earlier event that has this token. If an
@@ -205,10 +202,8 @@ impl BusMember {
         }
         let first = self.replica.log_end().next_command;
         let mut judge = Judge::new(stored, first, self.replica.support.readers(now));
-        for Unapplied { first, events, .. } in &self.unapplied {
-            for (event, number) in events.iter().zip(first.get()..) {
-                judge.add_read(Seq::new(number), event);
-            }
+        for (number, event) in self.unapplied.events() {
+            judge.add_read(number, event);
         }
 
         for (token, outcome) in self.replica.fill_block(now, Some(judge)) {
@@ -261,8 +256,7 @@ impl BusMember {
     }
 
     fn change_together(&mut self, changes: &[SubscriptionChange]) -> Token {
-        let is_removed = |name| self.unapplied.iter().any(|record| record.removed.contains(name));
-        if matches!(changes, [change] if change.is_position() && is_removed(change.name())) {
+        if matches!(changes, [change] if change.is_position() && self.unapplied.removes(change.name())) {
             return self.change(&SubscriptionChange::nothing());
         }
         self.newest += 1;
@@ -305,19 +299,29 @@ impl BusMember {
         };
     }
 
-    /// Notes that the oldest unapplied record is applied and durable. Returns the numbers of this node's
-    /// events.
+    /// Returns the steps of the next [`MemberStep::Apply`], for a node that no longer polls because it has to join
+    /// again.
+    pub fn flush(&mut self) -> Option<Vec<GroupStep>> {
+        self.unapplied.begin_group()
+    }
+
+    /// Notes that all steps of the group are durable. Returns the numbers of this node's events.
     pub fn handle_applied(&mut self, now: Monotonic) -> Vec<(Token, Seq)> {
-        let Some(Unapplied { first, tokens, .. }) = self.unapplied.pop_front() else { return Vec::new() };
-        match self.phase {
-            JoinPhase::Reading { until, may_lack } if tokens.changes.contains(&until) => {
-                let wait = if may_lack { OTHERS_SHARE_FOR } else { 0 };
-                self.phase = JoinPhase::SharesAt(now.after(wait));
+        let mut numbers = Vec::new();
+        for Unapplied { read, publishers, .. } in self.unapplied.end_group() {
+            match self.phase {
+                JoinPhase::Reading { until, may_lack, .. } if read.tokens.contains(&until) => {
+                    let wait = if may_lack { OTHERS_SHARE_FOR } else { 0 };
+                    self.phase = JoinPhase::SharesAt(now.after(wait));
+                }
+                JoinPhase::Sharing { until } if read.tokens.contains(&until) => {
+                    self.phase = JoinPhase::Joined;
+                }
+                _ => {}
             }
-            JoinPhase::Sharing { until } if tokens.changes.contains(&until) => self.phase = JoinPhase::Joined,
-            _ => {}
+            numbers.extend(publishers.into_iter().zip((read.block.first.get()..).map(Seq::new)));
         }
-        tokens.events.into_iter().zip((first.get()..).map(Seq::new)).collect()
+        numbers
     }
 
     /// Returns the next request. Take all of them after each event, and at least every 50 ms.
@@ -329,39 +333,50 @@ impl BusMember {
             });
         }
 
-        let Some(step) = self.replica.poll(now) else {
-            // The replica has no step left, so each record that it has read is stored or in `unapplied`.
-            if self.replica.may_fill(now) && self.replica.needs_judge(now) {
-                return Some(MemberStep::Judge);
-            }
-            // A node that starts may have lost subscriptions that the log no longer has.
-            let is_due = matches!(self.phase, JoinPhase::SharesAt(due) if now >= due)
-                || self.is_joined() && self.replica.has_newcomer;
-            return is_due.then_some(MemberStep::Share);
-        };
+        while let Some(step) = self.replica.poll(now) {
+            return Some(match step {
+                BusStep::Apply { block, tokens } => {
+                    let RecordId { number: position, checksum } = self.replica.polled;
+                    let place = LogPlace { position, checksum, first: block.first };
+                    self.unapplied.push(
+                        now,
+                        ReadBlock { block, tokens: tokens.changes, place },
+                        tokens.events,
+                    );
+                    continue;
+                }
+                // An unapplied record may show that the journal has another history.
+                BusStep::Recall { .. } if self.has_unapplied() => return self.poll_group(now),
+                BusStep::Recall { from, end } => MemberStep::Recall(from..end),
+                BusStep::Append { after, records } => MemberStep::Append(after, records),
+                BusStep::Repeated(token, number) => MemberStep::Repeated(token, number),
+                BusStep::Announce(status) => MemberStep::Announce(status),
+                BusStep::Reread(position) => MemberStep::Reread(position),
+            });
+        }
+        if let Some(group) = self.poll_group(now) {
+            return Some(group);
+        }
 
-        Some(match step {
-            BusStep::Apply { block, tokens } => {
-                let RecordId { number: position, checksum } = self.replica.polled;
-                let first = block.first;
-                let changes = tokens.changes.clone();
-                let events = block.events.clone();
-                let removed = block.removed();
-                self.unapplied.push_back(Unapplied { first, events, tokens, removed });
-                MemberStep::Apply(ReadBlock {
-                    block,
-                    tokens: changes,
-                    place: LogPlace { position, checksum, first },
-                })
-            }
-            // An unapplied record may show that the journal has another history.
-            BusStep::Recall { .. } if !self.unapplied.is_empty() => return None,
-            BusStep::Recall { from, end } => MemberStep::Recall(from..end),
-            BusStep::Append { after, records } => MemberStep::Append(after, records),
-            BusStep::Repeated(token, number) => MemberStep::Repeated(token, number),
-            BusStep::Announce(status) => MemberStep::Announce(status),
-            BusStep::Reread(position) => MemberStep::Reread(position),
-        })
+        // The replica has no step left, so each record that it has read is stored or in `unapplied`.
+        if self.replica.may_fill(now) && self.replica.needs_judge(now) {
+            return Some(MemberStep::Judge);
+        }
+        // A node that starts may have lost subscriptions that the log no longer has.
+        let is_due = matches!(self.phase, JoinPhase::SharesAt(due) if now >= due)
+            || self.is_joined() && self.replica.has_newcomer;
+        is_due.then_some(MemberStep::Share)
+    }
+
+    /// Begins the next group, unless the node knows that more records are on their way.
+    fn poll_group(&mut self, now: Monotonic) -> Option<MemberStep> {
+        let read_end = self.replica.log_end().next_command;
+        let is_behind = matches!(self.phase, JoinPhase::Reading { log_end, .. } if read_end < log_end)
+            || self.replica.is_behind(now);
+        if is_behind && self.unapplied.may_gather(now) {
+            return None;
+        }
+        self.unapplied.begin_group().map(MemberStep::Apply)
     }
 }
 

@@ -25,12 +25,14 @@
 //! | `judge.rs`, `support.rs` | whether it may append an atomic batch or tags: the condition, and the releases of the others |
 //! | `join.rs`, `member.rs` | whether a bus belongs to a log, and how its node joins |
 //! | `join_session.rs` | whether a session belongs to a log |
+//! | `backlog.rs` | which records of the log share the syncs of a node |
 //! | `changes.rs` | what a record does to the subscriptions |
 //! | `health.rs`, `monitor.rs` | the health of a node, and which node begins an empty log |
 //! | `contact.rs` | whether a node is cut off from the servers of the log |
 //! | `membership.rs`, `reports.rs` | whether a directory may be written without its cluster |
 //! | `lineage.rs` | which store a log has, and whether joining it would undo a restore |
 
+mod backlog;
 mod bus_record;
 mod bus_replica;
 mod by_client;
@@ -73,6 +75,7 @@ pub use tail::ReplicaError;
 pub use {
     crate::bus::record::LogPlace,
     crate::bus::shared::ChangeRefused,
+    backlog::GroupStep,
     bus_record::{batches, continues, decode_tagged, encode_batch, encode_in_batch},
     changes::{AppliedChanges, ReadBlock},
     contact::Contact,

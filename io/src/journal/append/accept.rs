@@ -22,7 +22,7 @@ impl<F: Framing> JournalState<F> {
     }
 
     /// Fails unless the next record gets the `expected` number.
-    pub(super) fn check_next(&self, expected: Seq) -> Result<(), AppendError> {
+    pub(in crate::journal) fn check_next(&self, expected: Seq) -> Result<(), AppendError> {
         let next = self.next_seq();
         // If the journal is poisoned or closed, the append reports that instead. The caller could not append
         // with another number either.

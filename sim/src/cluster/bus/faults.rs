@@ -2,7 +2,7 @@
 
 use rand::Rng as _;
 use strandline_core::bus::SubscribeRequest;
-use strandline_core::cluster::{ClusterAddress, Membership};
+use strandline_core::cluster::{ClusterAddress, GroupStep, Membership};
 use strandline_core::{Monotonic, Seq};
 
 use super::batches::Order;
@@ -27,8 +27,8 @@ impl BusWorld<'_> {
     /// Carries out the kill that waits, if its time has come. It lapses if the operator has begun meanwhile.
     pub(super) fn kill_doomed(&mut self) {
         let is_due = |doomed: &mut Doomed| {
-            let records_several =
-                self.nodes[doomed.node].work.front().is_some_and(|it| it.block.events.len() > 1);
+            let has_several = |step: &_| matches!(step, GroupStep::Events(block) if block.events.len() > 1);
+            let records_several = self.nodes[doomed.node].work.iter().any(has_several);
             records_several || self.schedule.now >= doomed.latest
         };
         if let Some(Doomed { node, for_ms, .. }) = self.doomed.take_if(is_due).filter(|_| !self.is_operating)
@@ -108,7 +108,7 @@ impl BusWorld<'_> {
             }
             Operation::LeaveAndReturn => {
                 self.poll(node)?;
-                while !self.nodes[node].work.is_empty() {
+                while self.nodes[node].has_work() {
                     self.record(node)?;
                 }
                 if self.nodes[node].searches {

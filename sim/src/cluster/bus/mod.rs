@@ -306,7 +306,7 @@ impl<'a> BusWorld<'a> {
 
     /// Lets a node find its position. If the log no longer has it, copies the directory of another node.
     fn search(&mut self, node: usize) -> Result<(), String> {
-        while !self.nodes[node].work.is_empty() {
+        while self.nodes[node].has_work() {
             self.record(node)?;
         }
         let (now, Some(status)) = (self.time(), self.nodes[node].waiting_status()) else { return Ok(()) };
@@ -355,7 +355,9 @@ impl<'a> BusWorld<'a> {
                 continue;
             }
             let next = self.log.get(member.replica.log_end().position.next());
-            let Some((position, record)) = next.filter(|_| !self.log.is_down()) else { break };
+            let Some((position, record)) = next.filter(|_| member.has_room() && !self.log.is_down()) else {
+                break;
+            };
             self.tell(node, |replica, now| replica.handle_record(now, position, &record))?;
         }
         Ok(())
@@ -377,9 +379,13 @@ impl<'a> BusWorld<'a> {
                 self.schedule.add(APPEND_TIMEOUT, outcome);
                 self.send(Event::Append { node, instance, after, records });
             }
-            MemberStep::Apply(read) => {
-                own.work.push_back(read);
-                self.schedule.add(self.random.random_range(0..10), Event::Record { node, instance });
+            MemberStep::Apply(steps) => {
+                // The records that arrive during a slow sync form a large group.
+                let longest = if self.random.random_bool(0.05) { 100 } else { 10 };
+                for _ in &steps {
+                    self.schedule.add(self.random.random_range(0..longest), Event::Record { node, instance });
+                }
+                own.work.extend(steps);
             }
             MemberStep::Repeated(token, event) => self.answer(node, token, Some(event.get()))?,
             MemberStep::Announce(status) => {

@@ -6,8 +6,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use strandline_core::bus::{BusConfig, BusRequest, ConnectionId, Delivery, EventBus, Restore};
 use strandline_core::cluster::{
-    BusMember, BusReplica, Condition, Identity, JoinError, LogEnd, LogPlace, Monitor, OwnBus, ReadBlock,
-    Status, Token, batches, compare, decode_tagged, join_bus,
+    AppliedChanges, BusMember, BusReplica, Condition, GroupStep, Identity, JoinError, LogEnd, LogPlace,
+    Monitor, OwnBus, ReadBlock, Status, Token, batches, compare, decode_tagged, join_bus,
 };
 use strandline_core::{
     Answer, Completion, Config, DiskUsage, Effect, EventFraming, Journal, Listing, Monotonic, Output,
@@ -51,7 +51,8 @@ pub(super) struct BusNode {
     /// `None` if the node drops nothing.
     retention: Option<Retention>,
     pub(super) bus: EventBus,
-    pub(super) work: VecDeque<ReadBlock>,
+    /// The remaining steps of the group that the node records.
+    pub(super) work: VecDeque<GroupStep>,
     /// Until when the process does nothing.
     pub(super) frozen_until: u64,
 }
@@ -197,16 +198,26 @@ impl BusNode {
         Ok(())
     }
 
-    /// Ends the process. The first `survive` writes for the oldest unapplied record reach the disk.
-    pub(super) fn crash(&mut self, survive: usize) {
-        if let Some(read) = self.work.pop_front() {
-            let kept = self.records.len() + survive;
-            read.apply(&mut self.bus, WALL, self.index.view()).expect("the changes are valid");
-            self.flush();
-            self.records.truncate(kept);
-            let new = compare(self, &read.block).unwrap_or_default();
-            // The journal keeps or loses each of its appends as a whole.
-            self.append(&new[..batches(new).take(kept - self.records.len()).map(<[_]>::len).sum()]);
+    /// Ends the process. The first `survive` writes of the current group reach the disk.
+    pub(super) fn crash(&mut self, mut survive: usize) {
+        while let Some(step) = self.work.pop_front().filter(|_| survive > 0) {
+            match step {
+                GroupStep::Changes(records) => {
+                    let kept = self.records.len() + survive;
+                    for read in records {
+                        read.apply(&mut self.bus, WALL, self.index.view()).expect("the changes are valid");
+                    }
+                    self.flush();
+                    self.records.truncate(kept);
+                    survive = kept - self.records.len();
+                }
+                GroupStep::Events(block) => {
+                    let new = compare(self, &block).unwrap_or_default();
+                    // The journal keeps or loses each of its appends as a whole.
+                    self.append(&new[..batches(new).take(survive).map(<[_]>::len).sum()]);
+                    survive = survive.saturating_sub(batches(new).count());
+                }
+            }
         }
         (self.member, self.instance, self.condition) = (None, self.instance + 1, Condition::Stopped);
         self.work.clear();
@@ -300,9 +311,41 @@ impl BusNode {
         }
     }
 
-    /// Records the oldest record that the node has read.
+    /// Begins the next group without waiting. Returns whether the node has something to record.
+    pub(super) fn has_work(&mut self) -> bool {
+        self.work.extend(self.member.as_mut().and_then(BusMember::flush).unwrap_or_default());
+        !self.work.is_empty()
+    }
+
+    /// Performs the next step of the current group.
     pub(super) fn record(&mut self, now: Monotonic) -> Result<Answered, String> {
-        let Some(read) = self.work.pop_front() else { return Ok(Default::default()) };
+        let mut changes = Vec::new();
+        match self.work.pop_front() {
+            None => return Ok(Answered::default()),
+            Some(GroupStep::Changes(records)) => {
+                let mut must_record = false;
+                for read in records {
+                    let applied = self.apply(&read)?;
+                    must_record |= applied.must_record;
+                    changes.extend(read.tokens.into_iter().zip(applied.results.iter().map(Result::is_ok)));
+                }
+                if must_record {
+                    self.flush();
+                }
+            }
+            Some(GroupStep::Events(block)) => {
+                self.append(compare(self, &block).map_err(|error| format!("C3: {}: {error:?}", self.name))?);
+            }
+        }
+        if !self.work.is_empty() {
+            return Ok((Vec::new(), changes));
+        }
+        self.note_retained();
+        let member = self.member.as_mut().expect("only a process has work");
+        Ok((member.handle_applied(now), changes))
+    }
+
+    fn apply(&mut self, read: &ReadBlock) -> Result<AppliedChanges, String> {
         let positions =
             |node: &Self| if read.block.changes.is_empty() { BTreeMap::new() } else { node.positions() };
         let (before, first) = (positions(self), read.block.first);
@@ -313,15 +356,6 @@ impl BusNode {
         {
             return Err(format!("C6: at {}, a record before event {first} moves {name} to {to}", self.name));
         }
-        if applied.must_record {
-            self.flush();
-        }
-        self.append(compare(self, &read.block).map_err(|error| format!("C3: {}: {error:?}", self.name))?);
-        self.note_retained();
-        let member = self.member.as_mut().expect("only a process has work");
-        Ok((
-            member.handle_applied(now),
-            read.tokens.into_iter().zip(applied.results.iter().map(Result::is_ok)).collect(),
-        ))
+        Ok(applied)
     }
 }
