@@ -90,6 +90,7 @@ mod framing;
 mod history;
 mod index;
 mod journal;
+mod published;
 mod query;
 #[doc(hidden)]
 pub mod receipt;
@@ -113,6 +114,7 @@ pub mod side {
         IndexedPrefix, ScannedSegment, SideFile, StoredIndex, SummaryBuilder, SummaryId, SummaryRead,
         TierLoad, large,
     };
+    pub use crate::published::{RecentIds, Repetition};
 }
 
 pub use bus::retention::{DiskUsage, Retention, TrimReason};

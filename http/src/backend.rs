@@ -18,7 +18,7 @@ use tokio::task::spawn_blocking;
 
 use crate::fetch::unreadable;
 use crate::problem::Problem;
-use crate::publish::{BatchError, OlderIds, event_identity};
+use crate::publish::{BatchError, OlderIds};
 use crate::store::reads::StoreReads;
 use crate::tags::names_tags;
 use crate::transport::BoxFuture;
@@ -187,8 +187,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
         0
     }
 
-    /// Returns the identities of the retained events, if the bus keeps them in files. Otherwise, the server calls
-    /// [`read_back`](Self::read_back), and keeps them in memory.
+    /// Returns the identities of the retained events. Without them, the server knows only the events from
+    /// [`read_back`](Self::read_back), and those that it publishes.
     #[doc(hidden)]
     fn older_ids(&self) -> Option<OlderIds> {
         None
@@ -438,8 +438,7 @@ impl Backend for EventBus {
     }
 
     fn older_ids(&self) -> Option<OlderIds> {
-        let (identities, journal) = self.identities(event_identity)?;
-        Some(OlderIds::new(identities, journal))
+        Some(OlderIds::of(self))
     }
 
     fn store_reads(&self) -> Option<Arc<dyn StoreReads>> {

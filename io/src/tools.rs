@@ -4,7 +4,7 @@
 
 pub use strandline_core::directory::LimitsFrom;
 
-pub use crate::bus::identities::{Identities, SharedJournal};
+pub use crate::bus::identities::{Identities, NewIdentities, SharedJournal};
 pub use crate::bus::node::{history_of, state_identity};
 pub use crate::bus::opening::{OpenedBus, open_bus};
 pub use crate::bus::recording::{Recorder, Records};

@@ -12,7 +12,9 @@ use strandline::bus::{
 use strandline::{AppendError, CommitCounts, Condition, EventDraft, OwnedDraft, Query, Seq, Tags};
 use strandline_core::cluster::{Health, SubscriptionChange};
 use strandline_core::{Event, HistoryId, ReadError};
-use strandline_http::{Backend, BatchError, JournalStatus, Problem, StoreReads, ThreadedSubscriber};
+use strandline_http::{
+    Backend, BatchError, JournalStatus, OlderIds, Problem, StoreReads, ThreadedSubscriber,
+};
 use tokio::time::timeout;
 
 use super::requests::Change;
@@ -190,13 +192,16 @@ impl Backend for ReplicatedBus {
         self.local().store_reads()
     }
 
-    /// The node itself recognises events that are published again, so the server need not read them.
+    fn older_ids(&self) -> Option<OlderIds> {
+        Some(self.shared.older.clone())
+    }
+
     async fn read_back<R: Send + 'static>(
         &self,
         state: R,
-        _: fn(&mut R, &Event<'_>),
+        each: fn(&mut R, &Event<'_>),
     ) -> Result<R, ReadError> {
-        Ok(state)
+        self.local().read_back(state, each).await
     }
 
     async fn query<R: Send + 'static>(

@@ -1,15 +1,23 @@
 //! Searches the files of this node for the events that wait, without blocking its task.
 
+use std::time::Duration;
+
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use strandline::tools::Searched;
 use strandline::{AppendError, EventJournal};
 use strandline_core::cluster::Lookup;
+use strandline_http::OlderIds;
+use tokio::time::sleep;
+
+/// The time after which identities are searched again, if the process had no file descriptor or memory for that.
+const SHORTAGE_RETRY: Duration = Duration::from_millis(200);
 
 /// The searches in progress.
 pub(super) struct Lookups {
     events: EventJournal,
+    pub(super) older: OlderIds,
     running: FuturesUnordered<BoxFuture<'static, Finished>>,
 }
 
@@ -20,13 +28,13 @@ pub(super) struct Finished {
 }
 
 impl Lookups {
-    pub(super) fn new(events: EventJournal) -> Self {
-        Self { events, running: FuturesUnordered::new() }
+    pub(super) fn new(events: EventJournal, older: OlderIds) -> Self {
+        Self { events, older, running: FuturesUnordered::new() }
     }
 
     /// Begins a search. Most need no file, and end at once.
     pub(super) fn begin(&mut self, lookup: Lookup) -> Option<Finished> {
-        let mut search = search(self.events.clone(), lookup).boxed();
+        let mut search = search(self.events.clone(), self.older.clone(), lookup).boxed();
         let finished = search.as_mut().now_or_never();
         if finished.is_none() {
             self.running.push(search);
@@ -40,7 +48,15 @@ impl Lookups {
     }
 }
 
-async fn search(events: EventJournal, mut lookup: Lookup) -> Finished {
+async fn search(events: EventJournal, older: OlderIds, mut lookup: Lookup) -> Finished {
+    // A refusal would let the publisher's later events overtake this one. So it waits, as it would for the log.
+    lookup.found = loop {
+        match older.find(lookup.wanted.clone()).await {
+            Ok(found) => break found,
+            Err(_) => sleep(SHORTAGE_RETRY).await,
+        }
+    };
+
     let mut searched = events.search_sealed_async(lookup.condition.as_ref()).await;
     if let Ok(searched) = &mut searched {
         lookup.condition = searched.condition.take().or(lookup.condition);

@@ -25,7 +25,7 @@ use strandline_core::cluster::{
     BusMember, BusReplica, Condition, Health, LogEnd, SharedLog, Status, encode_batch, encode_in_batch,
 };
 use strandline_core::{DraftError, Monotonic};
-use strandline_http::{Backend, BatchError, event_identity};
+use strandline_http::{Backend, BatchError, OlderIds, event_identity};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
@@ -58,6 +58,7 @@ pub struct ReplicatedBus {
 
 struct RunningBus {
     bus: EventBus,
+    older: OlderIds,
     requests: mpsc::UnboundedSender<Request>,
     /// The length of all events that wait for the log.
     waiting: Arc<AtomicUsize>,
@@ -388,15 +389,15 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
 
         let journal_end = bus.events().durable_end();
         self.check_membership(&**bus.disk(), journal_end)?;
-        let mut replica = BusReplica::new(
+        let replica = BusReplica::new(
             (&self.node, instance()),
             event_identity,
             LogEnd::default(),
             journal_end,
             Monotonic::default(),
         );
-        remember_events(&bus, &mut replica)?;
         let mut member = BusMember::new(replica);
+        member.handle_older(Seq::ZERO..journal_end);
         bus.with_core(|_, events| member.remember_features(events));
 
         let bus = self.start_bus(bus, member, guard)?;
@@ -413,6 +414,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         member: BusMember,
         guard: Arc<NodeGuard<EventFraming>>,
     ) -> Result<ReplicatedBus, ClusterOpenError> {
+        let older = OlderIds::of_node(&bus);
         let stop = Arc::<Stop>::default();
         let mut link = self.link()?;
         let (work, received) = mpsc::unbounded_channel();
@@ -434,7 +436,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             member,
             incoming,
             requests: Requests::default(),
-            lookups: Lookups::new(bus.events().clone()),
+            lookups: Lookups::new(bus.events().clone(), older.clone()),
             work,
             applied,
             stop: Arc::clone(&stop),
@@ -459,6 +461,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
 
         let handle = RunningBus {
             bus,
+            older,
             requests,
             waiting: Arc::default(),
             changes: Semaphore::new(CHANGES_MAX),
@@ -472,13 +475,4 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         };
         Ok(ReplicatedBus { shared: Arc::new(handle) })
     }
-}
-
-/// Lets the replica recognise events that are published again.
-fn remember_events(bus: &EventBus, replica: &mut BusReplica) -> Result<(), ClusterOpenError> {
-    for event in bus.events().events(..).surviving() {
-        let event = event.map_err(|error| ClusterOpenError::Session(Box::new(error)))?;
-        replica.remember(event.seq(), event.payload());
-    }
-    Ok(())
 }

@@ -1,5 +1,6 @@
 //! The task of a node: it reads the log, appends to it, and talks to other nodes.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -42,6 +43,7 @@ pub(super) struct Node {
 impl Node {
     /// Runs until the node stops.
     pub(super) async fn run<L: SharedLog, N: Network>(mut self, mut link: Link<L, N>) {
+        let mut renewal = pin!(self.lookups.older.clone().next_renewal());
         while self.stop.get().is_none() {
             self.requests.cancel_abandoned(&mut self.member);
             self.begin_lookups();
@@ -60,6 +62,12 @@ impl Node {
                 1.. = self.incoming.recv_many(&mut incoming, REQUESTS_MAX) => {}
                 Some(()) = self.applied.recv() => self.handle_applied(link.now()),
                 Some(finished) = self.lookups.next() => self.requests.take_lookup(finished, &mut self.member),
+                older = &mut renewal => {
+                    for events in older {
+                        self.member.handle_older(events);
+                    }
+                    renewal.set(self.lookups.older.clone().next_renewal());
+                }
                 () = self.stop.changed.notified() => {}
                 () = sleep(TICK) => {}
             }

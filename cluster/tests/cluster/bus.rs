@@ -2,6 +2,7 @@
 
 mod atomic;
 mod fresh;
+mod large;
 mod local_writes;
 mod operating;
 mod tags;

@@ -1,7 +1,6 @@
 //! Atomic batches, tags and conditions at one node, with a log that the test controls.
 
-use alloc::{format, vec};
-use core::ops::Range;
+use alloc::format;
 
 use super::super::{
     AppendFailure, EventBlock, Health, JoinError, LogEnd, LogRecord, OwnBus, ReplicaError, Role, batches,
@@ -559,4 +558,22 @@ fn batches_keep_their_order_while_their_conditions_are_searched() {
     node.member.withdraw(failed.token);
     node.member.handle_lookup(slow);
     assert_eq!(node.poll().unwrap(), "a1|c1");
+}
+
+#[test]
+fn an_event_is_recognised_if_its_identity_moves_to_the_files_during_its_lookup() {
+    let mut node = Node::new();
+    node.member.handle_older(Seq::ZERO..FIRST);
+    let token = node.publish("a1", None);
+    let found_nothing = node.member.poll_lookup().unwrap();
+
+    node.read_other(batch("a1")).unwrap();
+    node.member.handle_older(Seq::ZERO..FIRST.next());
+    node.member.handle_lookup(found_nothing);
+    assert_eq!(node.poll(), None);
+    assert_eq!(node.answers, [(token, Ok(FIRST))]);
+
+    // Only the files have it now, and the lookups of this test find nothing there.
+    node.publish("a1", None);
+    assert_eq!(node.poll().unwrap(), "a1");
 }

@@ -121,7 +121,7 @@ impl BusReplica {
             node: node.into(),
             instance,
             tail: LogTail::new(log),
-            outbox: Outbox::new(identify),
+            outbox: Outbox::new(identify, instance),
             support: Support::default(),
             status_due: now,
             journal_end,
@@ -167,7 +167,7 @@ impl BusReplica {
     /// its number.
     pub fn publish(&mut self, token: Token, event: Bytes) {
         let run = token;
-        self.outbox.push_events(token, run, [event], None);
+        self.outbox.push_events(token, run, vec![event], None);
     }
 
     /// Changes a subscription on all nodes. `change` is an encoded
@@ -179,7 +179,7 @@ impl BusReplica {
     /// Notes that the journal has all events from `first` up to `end`, which is exclusive.
     pub fn handle_recorded(&mut self, first: Seq, end: Seq) {
         self.journal_end = end;
-        self.outbox.forget_before(first);
+        self.outbox.forget(Seq::ZERO..first);
     }
 
     /// Takes the events that [`BusStep::Recall`] requested, from the first one on.

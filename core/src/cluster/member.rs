@@ -3,7 +3,9 @@
 //! A node knows that it has read the whole log only when its own append succeeds, because any other
 //! answer can be stale. So it appends a change without an effect.
 
+use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use bytes::Bytes;
 
@@ -56,7 +58,7 @@ pub enum MemberStep {
     Apply(Vec<GroupStep>),
     Repeated(Token, Seq),
     Announce(Status),
-    Recall(core::ops::Range<Seq>),
+    Recall(Range<Seq>),
     Reread(Seq),
     /// Call [`BusMember::share`].
     Share,
@@ -163,7 +165,7 @@ impl BusMember {
     pub fn publish(&mut self, event: Bytes, run: Option<Token>) -> Token {
         self.newest += 1;
         let run = run.unwrap_or(self.newest);
-        self.replica.outbox.push_events(self.newest, run, [event], None);
+        self.replica.outbox.push_events(self.newest, run, vec![event], None);
         self.newest
     }
 
@@ -178,6 +180,12 @@ impl BusMember {
         let run = self.newest;
         self.replica.outbox.push_events(self.newest, run, events, Some(BatchTerms { condition, probe }));
         self.newest
+    }
+
+    /// Notes that each [`Lookup`] that begins from now on finds these events, so their identities leave the memory.
+    /// Pass the events that the journal has at the start before the first publish.
+    pub fn handle_older(&mut self, events: Range<Seq>) {
+        self.replica.outbox.move_to_files(events);
     }
 
     /// Returns the next search that published events need. Searches may end in any order.
@@ -386,8 +394,6 @@ mod batch_tests;
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec;
-
     use super::super::{EventBlock, LogEnd, LogRecord, encode_event};
     use super::*;
     use crate::bus::{BusConfig, Restore};

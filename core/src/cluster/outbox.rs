@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
+use core::ops::Range;
 
 use bytes::Bytes;
 
@@ -11,6 +12,7 @@ use super::bus_record::{EventBlock, SubscriptionChange, decode_tagged, features_
 use super::judge::{BatchRefused, Judge, Ruling};
 use super::support::Features;
 use super::tail::BLOCK_BYTES;
+use crate::side::{RecentIds, Repetition};
 use crate::{Condition, Seq};
 
 /// A digest that identifies an event. It stays the same if the event is published again.
@@ -31,9 +33,13 @@ pub struct Lookup {
     /// The condition of a batch. Replace it with the result of [`Condition::searched_in`], and keep the searched
     /// segments until the token is answered, because each retry checks the condition again.
     pub condition: Option<Condition>,
+    /// The identities to search among the [older events](super::BusMember::handle_older).
+    pub wanted: Vec<Identity>,
+    /// The place for the oldest retained event with each of these identities.
+    pub found: Vec<(Identity, Seq)>,
 }
 
-/// The waiting events and changes, and the identities of all retained events.
+/// The waiting events and changes, and the identities of the newer events.
 #[derive(Debug)]
 pub(super) struct Outbox {
     identify: Identify,
@@ -47,11 +53,9 @@ pub(super) struct Outbox {
     /// Whether the next event is so long that it needs a record without changes.
     needs_own_record: bool,
     sent: SentRecord,
-    /// An identity has several numbers if a node that had dropped its event has accepted a repetition,
-    /// or if a store has appended equal payloads.
-    known: BTreeSet<(Identity, Seq)>,
-    /// The same identities, in the order of their events.
-    by_number: VecDeque<(Seq, Identity)>,
+    recent: RecentIds,
+    /// Whether the identities of some events are only in files.
+    has_older: bool,
 }
 
 /// The tokens of the events and changes in a record.
@@ -84,7 +88,11 @@ struct SentRecord {
 #[derive(Debug)]
 struct WaitingEvents {
     token: Token,
-    events: Vec<WaitingEvent>,
+    events: Vec<Bytes>,
+    /// The identity of each event. Empty for a call to a store.
+    identities: Vec<Option<Identity>>,
+    /// The equal events that are not in memory: the lookup has found them, or they have left it since.
+    older: BTreeMap<Identity, Seq>,
     batch: Option<BatchTerms>,
     /// The features that all nodes must have.
     needs: Features,
@@ -104,61 +112,31 @@ pub(super) struct BatchTerms {
     pub(super) probe: Option<Token>,
 }
 
-#[derive(Debug)]
-struct WaitingEvent {
-    bytes: Bytes,
-    identity: Option<Identity>,
-    /// The number of an equal event that the journal has dropped while this one waited.
-    dropped_as: Option<Seq>,
-}
-
-impl WaitingEvent {
-    /// Returns the number of the oldest equal event that was published before.
-    fn number_in(&self, known: &BTreeSet<(Identity, Seq)>) -> Option<Seq> {
-        let identity = self.identity?;
-        if self.dropped_as.is_some() {
-            return self.dropped_as;
-        }
-        let (other, number) = known.range((identity, Seq::ZERO)..).next()?;
-        (*other == identity).then_some(*number)
-    }
-}
-
 impl WaitingEvents {
-    /// Returns the first number if all events were published before, in this order and without others between
-    /// them. Returns an error if only some were, or if two events are equal.
-    fn repeats(&self, known: &BTreeSet<(Identity, Seq)>) -> Result<Option<Seq>, BatchRefused> {
-        let numbers = || self.events.iter().map(|event| event.number_in(known));
-        if let Some(first) = numbers().next().flatten()
-            && numbers().zip(first.get()..).all(|(number, expected)| number == Some(Seq::new(expected)))
-        {
-            return Ok(Some(first));
-        }
+    /// Returns the number of the oldest equal event that was published before.
+    fn find(&self, identity: &Identity, recent: &RecentIds) -> Option<Seq> {
+        self.older.get(identity).copied().or_else(|| recent.find(identity))
+    }
 
-        let mut seen = BTreeSet::new();
-        let is_duplicate = |event: &WaitingEvent| {
-            event.number_in(known).is_some() || event.identity.is_some_and(|identity| !seen.insert(identity))
-        };
-        match self.events.iter().position(is_duplicate) {
-            Some(index) => Err(BatchRefused::Duplicate(index)),
-            None => Ok(None),
+    /// Keeps the numbers of the equal events that are about to leave the memory.
+    fn keep_numbers(&mut self, leaving: &Range<Seq>, recent: &RecentIds) {
+        for identity in self.identities.iter().flatten() {
+            if let Some(number) = recent.find(identity).filter(|number| *number < leaving.end) {
+                self.older.entry(*identity).or_insert(number);
+            }
         }
     }
 
     fn identities(&self) -> impl Iterator<Item = Identity> {
-        self.events.iter().filter_map(|event| event.identity)
-    }
-
-    fn bytes(&self) -> impl Iterator<Item = &Bytes> + Clone {
-        self.events.iter().map(|event| &event.bytes)
+        self.identities.iter().flatten().copied()
     }
 }
 
 /// Returns whether a batch is a request to a store. Its payloads are opaque, so equal ones are not duplicates. Its
 /// condition covers its own call tag, and so refuses a second copy of the batch.
-fn is_store_call(batch: &BatchTerms, events: &[WaitingEvent]) -> bool {
+fn is_store_call(batch: &BatchTerms, events: &[Bytes]) -> bool {
     let has_call_tag =
-        |event: &WaitingEvent| decode_tagged(&event.bytes).is_ok_and(|(_, tags)| tags.without_call() != tags);
+        |event: &Bytes| decode_tagged(event).is_ok_and(|(_, tags)| tags.without_call() != tags);
     batch.condition.is_some() && events.iter().any(has_call_tag)
 }
 
@@ -204,7 +182,7 @@ impl Change {
 }
 
 impl Outbox {
-    pub(super) const fn new(identify: Identify) -> Self {
+    pub(super) fn new(identify: Identify, seed: u64) -> Self {
         Self {
             identify,
             events: VecDeque::new(),
@@ -213,8 +191,8 @@ impl Outbox {
             open_barrier: None,
             needs_own_record: false,
             sent: SentRecord { events: Vec::new(), changes: Vec::new() },
-            known: BTreeSet::new(),
-            by_number: VecDeque::new(),
+            recent: RecentIds::new(seed),
+            has_older: false,
         }
     }
 
@@ -238,30 +216,30 @@ impl Outbox {
         &mut self,
         token: Token,
         run: Token,
-        events: impl IntoIterator<Item = Bytes>,
+        events: Vec<Bytes>,
         mut batch: Option<BatchTerms>,
     ) {
-        let identified = |bytes: Bytes| {
-            let identity = decode_tagged(&bytes).ok().and_then(|(event, _)| (self.identify)(event.payload));
-            WaitingEvent { bytes, identity, dropped_as: None }
+        let identify =
+            |event: &Bytes| decode_tagged(event).ok().and_then(|(event, _)| (self.identify)(event.payload));
+        let identities = match &batch {
+            Some(batch) if is_store_call(batch, &events) => Vec::new(),
+            _ => events.iter().map(identify).collect(),
         };
-        let mut events: Vec<_> = events.into_iter().map(identified).collect();
-        if batch.as_ref().is_some_and(|batch| is_store_call(batch, &events)) {
-            for event in &mut events {
-                event.identity = None;
-            }
-        }
-
         let needs = if batch.is_some() { Features::BATCHES } else { Features::NONE };
-        let needs = events.iter().fold(needs, |needs, event| needs | features_of(&event.bytes));
+        let needs = events.iter().fold(needs, |needs, event| needs | features_of(event));
+
         let condition = batch.as_mut().and_then(|batch| batch.condition.take());
-        let is_held = condition.is_some();
+        let wanted = if self.has_older { identities.iter().flatten().copied().collect() } else { Vec::new() };
+        let is_held = condition.is_some() || !wanted.is_empty();
         if is_held {
-            self.lookups.push_back(Lookup { token, condition });
+            self.lookups.push_back(Lookup { token, condition, wanted, found: Vec::new() });
         }
+        let older = BTreeMap::new();
         self.events.push_back(WaitingEvents {
             token,
             events,
+            identities,
+            older,
             batch,
             needs,
             run,
@@ -276,6 +254,7 @@ impl Outbox {
         let Some(waiting) = at.ok().and_then(|at| self.events.get_mut(at)) else { return };
         assert!(waiting.is_held, "a lookup ends once");
         waiting.is_held = false;
+        waiting.older.extend(lookup.found);
         if let Some(batch) = &mut waiting.batch {
             batch.condition = lookup.condition;
         }
@@ -318,28 +297,24 @@ impl Outbox {
     /// Remembers the identity of an event in the log or the journal.
     pub(super) fn remember(&mut self, number: Seq, payload: &[u8]) {
         let Some(identity) = (self.identify)(payload) else { return };
-        if self.known.insert((identity, number)) {
-            self.by_number.push_back((number, identity));
-        }
+        self.recent.add(number, identity);
     }
 
-    /// Forgets the events before `first`, which the journal no longer retains. A waiting event keeps the
-    /// number of its equal, because its client may have published it through another node meanwhile.
-    pub(super) fn forget_before(&mut self, first: Seq) {
-        if self.by_number.front().is_some_and(|(oldest, _)| *oldest < first) {
-            let sent_events = &mut self.sent.events;
-            let waiting = self.events.iter_mut().chain(sent_events).flat_map(|waiting| &mut waiting.events);
-            for event in waiting.filter(|event| event.dropped_as.is_none()) {
-                event.dropped_as = event.number_in(&self.known).filter(|number| *number < first);
+    /// Forgets events that are trimmed or in files. A waiting event keeps the number of its equal, because its
+    /// client may have published it through another node since its lookup.
+    pub(super) fn forget(&mut self, events: Range<Seq>) {
+        if self.recent.has_any(&events) {
+            for waiting in self.events.iter_mut().chain(&mut self.sent.events) {
+                waiting.keep_numbers(&events, &self.recent);
             }
         }
+        self.recent.forget(events);
+    }
 
-        while let Some(&(number, identity)) = self.by_number.front()
-            && number < first
-        {
-            self.known.remove(&(identity, number));
-            self.by_number.pop_front();
-        }
+    /// Leaves the identities of these events to the lookups.
+    pub(super) fn move_to_files(&mut self, events: Range<Seq>) {
+        self.has_older |= !events.is_empty();
+        self.forget(events);
     }
 
     /// Moves waiting events and changes to a new record. Without a judge, it ends before the first event
@@ -392,9 +367,11 @@ impl Outbox {
         let mut identities = BTreeSet::new();
         while let Some(waiting) = self.events.front().filter(|waiting| !waiting.is_held) {
             let WaitingEvents { token, needs, run, .. } = *waiting;
-            let ruling = match (waiting.repeats(&self.known), &waiting.batch, &judge) {
+            let repetition =
+                Repetition::of(&waiting.identities, |identity| waiting.find(identity, &self.recent));
+            let ruling = match (repetition, &waiting.batch, &judge) {
                 (.., None) if needs_judge(needs, settled) => break,
-                (Ok(Some(number)), batch, _) => {
+                (Repetition::Whole(number), batch, _) => {
                     match batch {
                         Some(_) => taken.judged.push((token, Ok(number))),
                         None => taken.repeated.push((token, number)),
@@ -402,7 +379,7 @@ impl Outbox {
                     self.events.pop_front();
                     continue;
                 }
-                (Err(refused), ..) => Ruling::Refuse(refused),
+                (Repetition::Partial(index), ..) => Ruling::Refuse(BatchRefused::Duplicate(index)),
                 // If the same event waits twice, the second one waits until the first has a number.
                 _ if waiting.identities().any(|identity| identities.contains(&identity)) => break,
                 (_, Some(batch), Some(judge)) => {
@@ -432,15 +409,15 @@ impl Outbox {
                     self.events.pop_front();
                     continue;
                 }
-                Ruling::Append if !size.add(waiting.bytes()) => {
+                Ruling::Append if !size.add(&waiting.events) => {
                     self.needs_own_record = taken.events.is_empty();
                     break;
                 }
                 Ruling::Append => {
                     identities.extend(waiting.identities());
-                    taken.events.extend(waiting.bytes().cloned());
+                    taken.events.extend_from_slice(&waiting.events);
                     if let Some(judge) = &mut judge {
-                        for event in waiting.bytes() {
+                        for event in &waiting.events {
                             judge.add_taken(event);
                         }
                     }

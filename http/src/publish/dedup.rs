@@ -1,19 +1,19 @@
 //! Publishes each event once. If a new event has the source and the id of a retained event, it is not stored.
 //! Its publisher then gets the number of the retained event.
 
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
 
 use futures_util::future::FutureExt as _;
 use sha2::{Digest as _, Sha256};
-use strandline_core::side::Identity;
+use strandline::random_seed;
+use strandline_core::side::{Identity, RecentIds, Repetition};
 use strandline_core::{Condition, Event, OwnedDraft, ReadError, Seq};
 use tokio::sync::oneshot;
 
 use super::atomic::{self, BatchError, StoredBatch};
-use super::older::{OlderIds, Sought};
+use super::older::{OlderIds, RENEWAL, Sought};
 use super::parse::Incoming;
 use super::progress::{Progress, Receipt, Stored};
 use crate::backend::Backend;
@@ -26,26 +26,19 @@ pub(super) type Decided = oneshot::Receiver<atomic::Outcome>;
 /// The maximum number of events that one request publishes before other requests get the lock.
 const CHUNK_EVENTS_MAX: usize = 64;
 
-/// How often the server checks for sealed segments, whose identities can leave its memory.
-const RENEWAL: Duration = Duration::from_secs(1);
-
 /// The retained events, by source and id.
 #[derive(Debug, Default)]
 pub(crate) struct Published {
     known: Mutex<KnownIds>,
+    /// `None` if the backend gives no access to its journal.
+    older: Option<OlderIds>,
 }
 
 #[derive(Debug, Default)]
 struct KnownIds {
-    /// The events that are not in the other fields.
-    older: Option<OlderIds>,
     /// The events that are not durable yet.
     pending: HashMap<Identity, PendingEvent>,
-    by_identity: HashMap<Identity, Seq>,
-    /// The later copies of events that the journal has more than once. Each counts once the earlier ones are gone.
-    copies: BTreeSet<(Identity, Seq)>,
-    /// The durable events in the order of their numbers, so that the oldest are removed first.
-    durable: VecDeque<(Seq, Identity)>,
+    recent: RecentIds,
 }
 
 /// An event that the bus has accepted.
@@ -98,11 +91,15 @@ pub(super) fn identity_of(event: &Incoming) -> Option<Identity> {
     event.id.as_ref().map(|id| identity(event.source(), id))
 }
 
-/// Returns the range of the numbers if all are known, and each follows the one before it.
-fn adjacent(numbers: &[Option<u64>]) -> Option<Range<Seq>> {
-    let first = (*numbers.first()?)?;
-    let follow = numbers.iter().zip(first..).all(|(number, expected)| *number == Some(expected));
-    follow.then(|| Seq::new(first)..Seq::new(first + numbers.len() as u64))
+/// Returns the numbers of the events of a request that are stored from `first` on.
+const fn numbers_from(first: Seq, sought: &Sought) -> Range<Seq> {
+    first..Seq::new(first.get() + sought.identities.len() as u64)
+}
+
+fn add_event(recent: &mut RecentIds, event: &Event<'_>) {
+    if let Some(identity) = event_identity(event.payload) {
+        recent.add(event.seq, identity);
+    }
 }
 
 /// Returns a digest of the source and the `id` of a CloudEvent, as the server stores it. Two events with the
@@ -116,59 +113,68 @@ pub fn event_identity(payload: &[u8]) -> Option<[u8; 16]> {
 impl Published {
     /// Reads the identities of the retained events, so that no request has to wait for them.
     pub(crate) async fn read_back<S: Backend>(backend: &S) -> Result<Arc<Self>, ReadError> {
-        let Some(older) = backend.older_ids() else {
-            let known = backend.read_back(KnownIds::default(), KnownIds::add).await?;
-            return Ok(Arc::new(Self { known: Mutex::new(known) }));
-        };
-        older.load().await;
-        let known = KnownIds { older: Some(older), ..KnownIds::default() };
-        let published = Arc::new(Self { known: Mutex::new(known) });
-        tokio::spawn(Self::keep_renewing(Arc::downgrade(&published)));
+        let older = backend.older_ids();
+        let in_files = older.clone().filter(|older| older.current().has_files());
+        let mut recent = RecentIds::new(random_seed());
+        if let Some(older) = &in_files {
+            // A node has read what it needs for its start.
+            if backend.health().is_none() {
+                older.load().await;
+            }
+            recent.move_to_files(Seq::ZERO..older.current().end());
+        } else {
+            let end = backend.last().next();
+            recent = backend.read_back(recent, add_event).await?;
+            recent.note_read(Seq::ZERO..end);
+        }
+
+        let known = Mutex::new(KnownIds { pending: HashMap::new(), recent });
+        let published = Arc::new(Self { known, older });
+        if in_files.is_some() {
+            tokio::spawn(Self::keep_renewing(Arc::downgrade(&published)));
+        }
         Ok(published)
     }
 
     async fn keep_renewing(published: Weak<Self>) {
-        let mut has_failed = false;
         loop {
             tokio::time::sleep(RENEWAL).await;
             let Some(published) = published.upgrade() else { return };
-            let renewed = published.renew().await;
-            if !has_failed && let Err(error) = renewed {
-                tracing::warn!("the ids of older events stay in memory for now: {error}");
-            }
-            has_failed = renewed.is_err();
+            published.renew().await;
         }
     }
 
     /// Moves the identities of sealed segments out of memory.
-    async fn renew(&self) -> Result<(), ReadError> {
-        let Some(older) = self.lock().older.clone() else { return Ok(()) };
-        let mut older = older.renewed().await?;
-
-        let doubtful = older.doubtful();
-        let mut known = self.lock();
-        // The identities of a segment stay while some of its events cannot be read.
-        let mut from = Seq::ZERO;
-        let before = known.durable.len();
-        for kept in doubtful {
-            known.forget(from..kept.start);
-            from = kept.end;
+    async fn renew(&self) {
+        let Some(older) = &self.older else { return };
+        for events in older.renew().await {
+            self.lock().recent.move_to_files(events);
         }
-        known.forget(from..older.end());
-        if known.durable.len() < before {
-            older.generation += 1;
-        }
-        known.older = Some(older);
-        Ok(())
     }
 
     /// Looks up the events of a request among the older ones. Call this before each attempt to publish.
-    pub(super) async fn look_up(&self, sought: &mut Sought) -> Result<(), ReadError> {
-        let older = match &self.lock().older {
-            Some(older) if older.generation != sought.generation => older.clone(),
-            _ => return Ok(()),
-        };
-        sought.look_up(older).await
+    pub(super) async fn look_up(&self, backend: &impl Backend, sought: &mut Sought) -> Result<(), ReadError> {
+        let Some(older) = &self.older else { return Ok(()) };
+        if sought.identities.iter().any(Option::is_some) {
+            self.read_commits(older, backend.last()).await?;
+        }
+        let generation = self.lock().recent.generation();
+        sought.look_up(older, generation).await
+    }
+
+    /// Adds the events up to `last` that no request has reported: those of the store, of the bus's handle, and of
+    /// other nodes.
+    async fn read_commits(&self, older: &OlderIds, last: Seq) -> Result<(), ReadError> {
+        let unread = || self.lock().recent.end();
+        while unread() <= last {
+            let Some(new) = Box::pin(older.read_new(unread)).await? else { break };
+            let recent = &mut self.lock().recent;
+            for (identity, number) in new.found {
+                recent.add(number, identity);
+            }
+            recent.note_read(new.events);
+        }
+        Ok(())
     }
 
     /// Takes the lock, and returns the oldest retained event. Returns `None` if identities have left the memory
@@ -180,9 +186,8 @@ impl Published {
     fn lock_for(&self, backend: &impl Backend, sought: &Sought) -> Option<(MutexGuard<'_, KnownIds>, Seq)> {
         let mut known = self.lock();
         let first = backend.first();
-        known.forget(Seq::ZERO..first);
-        let generation = known.older.as_ref().map_or(0, |older| older.generation);
-        if generation != sought.generation {
+        known.recent.forget(Seq::ZERO..first);
+        if known.recent.generation() != sought.generation {
             return None;
         }
         Some((known, first))
@@ -273,45 +278,31 @@ impl Published {
         condition: Option<&Condition>,
     ) -> Attempt {
         let identities = &sought.identities;
-        let mut seen = HashSet::new();
-        for (index, identity) in identities.iter().enumerate() {
-            if let Some(identity) = identity
-                && !seen.insert(*identity)
-            {
-                return Attempt::Done(Err(BatchError::Duplicate { index }));
-            }
-        }
-
         let Some((mut known, first)) = self.lock_for(backend, sought) else {
             return Attempt::Blocked(Box::pin(async {}));
         };
-        let mut numbers = Vec::with_capacity(events.len());
-        for identity in identities {
-            let Some(identity) = identity else {
-                numbers.push(None);
-                continue;
-            };
+        for identity in identities.iter().flatten() {
             if let Some(pending) = known.pending.get_mut(identity) {
                 return Attempt::Blocked(pending.settled());
             }
-            numbers.push(known.number(identity, sought, first).map(Seq::get));
         }
-        if let Some(stored) = adjacent(&numbers) {
-            return Attempt::Done(Ok(StoredBatch { numbers: stored, is_new: false }));
-        }
-        // The server of a node knows only the events of its own clients, so the node decides.
-        if let Some(index) = numbers.iter().position(Option::is_some)
-            && backend.health().is_none()
-        {
-            return Attempt::Done(Err(BatchError::Duplicate { index }));
+
+        let find = |identity: &Identity| known.number(identity, sought, first);
+        match Repetition::of(identities, find) {
+            Repetition::Whole(first) => {
+                return Attempt::Done(Ok(StoredBatch {
+                    numbers: numbers_from(first, sought),
+                    is_new: false,
+                }));
+            }
+            // The journal of a node may still lack some of the events, so the node decides.
+            Repetition::Partial(_) if backend.health().is_some() => {}
+            Repetition::Partial(index) => return Attempt::Done(Err(BatchError::Duplicate { index })),
+            Repetition::New => {}
         }
 
         let stored = backend.publish_atomic_tagged(events, condition);
-        let new = identities
-            .iter()
-            .zip(numbers)
-            .map(|(identity, number)| if number.is_none() { *identity } else { None });
-        Attempt::Submitted(self.record_batch(&mut known, stored, new.collect()))
+        Attempt::Submitted(self.record_batch(&mut known, stored, identities.clone()))
     }
 
     /// Returns the numbers of the events if all are durable, adjacent and in this order.
@@ -321,12 +312,14 @@ impl Published {
         sought: &mut Sought,
     ) -> Result<Option<Range<Seq>>, ReadError> {
         loop {
-            self.look_up(sought).await?;
+            self.look_up(backend, sought).await?;
             let Some((known, first)) = self.lock_for(backend, sought) else { continue };
-            let number =
-                |identity: &Option<Identity>| known.number(identity.as_ref()?, sought, first).map(Seq::get);
-            let numbers: Vec<_> = sought.identities.iter().map(number).collect();
-            return Ok(adjacent(&numbers));
+            return Ok(
+                match Repetition::of(&sought.identities, |identity| known.number(identity, sought, first)) {
+                    Repetition::Whole(first) => Some(numbers_from(first, sought)),
+                    Repetition::New | Repetition::Partial(_) => None,
+                },
+            );
         }
     }
 
@@ -368,58 +361,15 @@ impl Published {
 impl KnownIds {
     /// Returns the number of an event of a request, if it is durable. `first` is the oldest retained event.
     fn number(&self, identity: &Identity, sought: &Sought, first: Seq) -> Option<Seq> {
-        if let Some(seq) = sought.found(identity)
-            && seq >= first
-        {
-            return Some(seq);
-        }
-        if let Some(seq) = self.by_identity.get(identity) {
-            return Some(*seq);
-        }
-        let (_, oldest_copy) = self.copies.range((*identity, Seq::ZERO)..=(*identity, Seq::LAST)).next()?;
-        Some(*oldest_copy)
+        sought.found(identity).filter(|seq| *seq >= first).or_else(|| self.recent.find(identity))
     }
 
-    /// Adds an event that is already durable.
-    fn add(&mut self, event: &Event<'_>) {
-        let Some(identity) = event_identity(event.payload) else { return };
-        let original = *self.by_identity.entry(identity).or_insert(event.seq);
-        if original != event.seq {
-            self.copies.insert((identity, event.seq));
-        }
-        self.durable.push_back((event.seq, identity));
-    }
-
+    /// Records the outcome of an event. If it was not stored, it can be published again.
     fn settle(&mut self, identity: Identity, stored: Option<Seq>) -> PendingEvent {
-        // If the event was not stored, it can be published again.
-        let pending = self.pending.remove(&identity).unwrap_or_default();
-        let Some(seq) = stored else { return pending };
-        self.by_identity.insert(identity, seq);
-
-        // Events with higher numbers may be in the list already, because the requests of one commit finish in
-        // any order.
-        let near = self.durable.iter().rev().take(64).position(|(before, _)| *before < seq);
-        let at = match near {
-            Some(later) => self.durable.len() - later,
-            None => self.durable.partition_point(|(before, _)| *before < seq),
-        };
-        self.durable.insert(at, (seq, identity));
-        pending
-    }
-
-    /// Removes events that are no longer retained, or are among the older ones.
-    fn forget(&mut self, events: Range<Seq>) {
-        if self.durable.front().is_none_or(|(oldest, _)| *oldest >= events.end) {
-            return;
+        if let Some(seq) = stored {
+            self.recent.add(seq, identity);
         }
-        let start = self.durable.partition_point(|(seq, _)| *seq < events.start);
-        let end = self.durable.partition_point(|(seq, _)| *seq < events.end);
-        for (seq, identity) in self.durable.drain(start..end) {
-            self.copies.remove(&(identity, seq));
-            if self.by_identity.get(&identity) == Some(&seq) {
-                self.by_identity.remove(&identity);
-            }
-        }
+        self.pending.remove(&identity).unwrap_or_default()
     }
 }
 

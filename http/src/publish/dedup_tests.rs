@@ -92,7 +92,7 @@ async fn a_repetition_gets_the_oldest_retained_copy() {
         assert!(bus.publish(&event, &mut progress).is_none());
         assert_eq!(Vec::from_iter(progress.outcomes().await), [Ok((Seq::new(first), first == 5))]);
     }
-    assert!(bus.0.lock().copies.is_empty());
+    assert_eq!(bus.0.lock().recent.count(), 1);
 }
 
 #[tokio::test]

@@ -161,7 +161,7 @@ impl<S: Backend> Request<S> {
     /// Publishes one event after the other.
     async fn publish_each(mut self: Box<Self>) -> Result<Response, Problem> {
         let looked_up = loop {
-            if let Err(error) = self.server.published.look_up(&mut self.sought).await {
+            if let Err(error) = self.server.published.look_up(&self.server.backend, &mut self.sought).await {
                 break Err(unreadable(error));
             }
             let step = |Self { server, events, sought, progress, .. }: &mut Self| {
@@ -217,7 +217,7 @@ impl<S: Backend> Request<S> {
 
         let after = self.atomic.as_ref().and_then(Atomic::after);
         let outcome = loop {
-            server.published.look_up(&mut self.sought).await.map_err(unreadable)?;
+            server.published.look_up(&server.backend, &mut self.sought).await.map_err(unreadable)?;
             let step = |Self { server, events, atomic, sought, .. }: &mut Self| {
                 let condition = atomic.as_ref().and_then(|atomic| atomic.condition.as_ref());
                 server.published.publish_atomic(&server.backend, events, sought, condition)

@@ -1,83 +1,149 @@
-//! Looks up the identities of a request among the older events of a large bus, which are not in memory.
+//! Reads the identities that a server or a node does not have in memory.
 
 use std::fmt;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use strandline::tools::{Identities, SharedJournal};
+use strandline::bus::EventBus;
+use strandline::tools::{Identities, NewIdentities, SharedJournal};
 use strandline_core::side::Identity;
 use strandline_core::{ReadError, Seq};
 use tokio::sync::{Semaphore, oneshot};
 
-use super::dedup::identity_of;
+use super::dedup::{event_identity, identity_of};
 use super::parse::Incoming;
 use crate::backend::blocking;
 
-/// The identities of all retained events before some number, as [`Backend::older_ids`] returns them.
-///
-/// [`Backend::older_ids`]: crate::Backend::older_ids
+/// How often a server or node checks for sealed segments, whose identities can leave its memory.
+pub(super) const RENEWAL: Duration = Duration::from_secs(1);
+
+/// More identities are checked on another thread, because they would delay other requests.
+const INLINE_MAX: usize = 64;
+
+/// The identities of all retained events before some number, which only rises. A node shares them with its server.
 #[doc(hidden)]
 #[derive(Clone)]
-pub struct OlderIds {
-    identities: Arc<Identities>,
+pub struct OlderIds(Arc<SharedIds>);
+
+struct SharedIds {
+    identities: Mutex<Arc<Identities>>,
     journal: SharedJournal,
     /// Limits the threads that wait while the events of a segment are read.
-    readers: Arc<Semaphore>,
-    /// Rises whenever identities move here from the memory, so that earlier lookups no longer count.
-    pub(super) generation: u64,
+    readers: Semaphore,
+    /// Keeps a slow renewal from replacing a later one.
+    renewal: Semaphore,
+    has_failed: AtomicBool,
 }
 
 impl OlderIds {
-    pub(crate) fn new(identities: Identities, journal: SharedJournal) -> Self {
-        Self {
-            identities: Arc::new(identities),
+    /// Covers the events that are durable now. Reads nothing.
+    pub(crate) fn of(bus: &EventBus) -> Self {
+        let (identities, journal) = bus.identities(event_identity);
+        Self(Arc::new(SharedIds {
+            identities: Mutex::new(Arc::new(identities)),
             journal,
-            readers: Arc::new(Semaphore::new(4)),
-            generation: 1,
+            readers: Semaphore::new(4),
+            renewal: Semaphore::new(1),
+            has_failed: AtomicBool::new(false),
+        }))
+    }
+
+    /// Covers the events that are durable now. Blocks while it reads the filters, and builds the missing files.
+    #[must_use]
+    pub fn of_node(bus: &EventBus) -> Self {
+        let older = Self::of(bus);
+        older.current().load_sealed(&*older.0.journal);
+        older
+    }
+
+    /// Waits for the next renewal. Returns the events that each later search finds.
+    pub async fn next_renewal(self) -> Vec<Range<Seq>> {
+        tokio::time::sleep(RENEWAL).await;
+        self.renew().await
+    }
+
+    /// Returns the oldest retained event with each of these identities.
+    ///
+    /// # Errors
+    /// Returns a [`ReadError`] if a shortage prevents a read.
+    pub async fn find(&self, mut wanted: Vec<Identity>) -> Result<Vec<(Identity, Seq)>, ReadError> {
+        let identities = self.current();
+        if wanted.len() <= INLINE_MAX {
+            wanted.retain(|identity| identities.may_have(identity));
         }
+        if wanted.is_empty() {
+            return Ok(Vec::new());
+        }
+        Box::pin(self.find_in_files(identities, wanted)).await
     }
 
-    /// The exclusive end of the events.
-    pub(super) fn end(&self) -> Seq {
-        self.identities.end()
-    }
-
-    /// The events whose identities may be missing, because some could not be read.
-    pub(super) fn doubtful(&self) -> Vec<Range<Seq>> {
-        self.identities.doubtful()
+    pub(super) fn current(&self) -> Arc<Identities> {
+        Arc::clone(&self.0.identities.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Reads all that the first lookup needs. If the future is dropped, the work ends after the current segments.
     pub(super) async fn load(&self) {
-        let Self { identities, journal, .. } = self.clone();
+        let older = self.clone();
         let (caller, _waiting) = oneshot::channel::<()>();
-        blocking(move || identities.load(&*journal, || !caller.is_closed())).await;
+        blocking(move || older.current().load(&*older.0.journal, || !caller.is_closed())).await;
     }
 
-    /// Returns identities that reach up to the last segment, once their files are written.
-    pub(super) async fn renewed(&self) -> Result<Self, ReadError> {
-        let renewed = Self { identities: Arc::new(self.identities.renewed(&*self.journal)), ..self.clone() };
-        renewed.prepare().await?;
-        Ok(renewed)
+    /// Returns the identities of the next durable events. `from` returns the first event that is still needed.
+    pub(super) async fn read_new(&self, from: impl Fn() -> Seq) -> Result<Option<NewIdentities>, ReadError> {
+        let may_block = false;
+        if let Some(new) = self.current().read_from(&*self.0.journal, from(), may_block)? {
+            return Ok(Some(new));
+        }
+        let _permit = self.0.readers.acquire().await;
+        let older = self.clone();
+        let from = from();
+        let may_block = true;
+        blocking(move || older.current().read_from(&*older.0.journal, from, may_block)).await
+    }
+
+    /// Covers all sealed segments, once their files are written. Returns the events that each later search finds, or
+    /// none after a failure.
+    pub(super) async fn renew(&self) -> Vec<Range<Seq>> {
+        let renewed = self.try_renew().await;
+        let had_failed = self.0.has_failed.swap(renewed.is_err(), Ordering::Relaxed);
+        if !had_failed && let Err(error) = renewed {
+            tracing::warn!("the ids of older events stay in memory for now: {error}");
+        }
+        renewed.unwrap_or_default()
+    }
+
+    async fn try_renew(&self) -> Result<Vec<Range<Seq>>, ReadError> {
+        let _permit = self.0.renewal.acquire().await;
+        let renewed = Arc::new(self.current().renewed(&*self.0.journal));
+        self.prepare(&renewed).await?;
+        let complete = renewed.complete();
+        *self.0.identities.lock().unwrap_or_else(PoisonError::into_inner) = renewed;
+        Ok(complete)
     }
 
     /// Reads one segment at a time, so that the end of the server need not wait for all.
-    async fn prepare(&self) -> Result<(), ReadError> {
+    async fn prepare(&self, identities: &Arc<Identities>) -> Result<(), ReadError> {
         loop {
-            let Self { identities, journal, .. } = self.clone();
+            let identities = Arc::clone(identities);
+            let journal = Arc::clone(&self.0.journal);
             if !blocking(move || identities.prepare(&*journal)).await? {
                 return Ok(());
             }
         }
     }
 
-    /// Returns the events that have one of these identities.
-    async fn find(&self, wanted: Vec<Identity>) -> Result<Vec<(Identity, Seq)>, ReadError> {
-        let _permit = self.readers.acquire().await;
-        if self.identities.has_unread() {
-            self.prepare().await?;
+    async fn find_in_files(
+        &self,
+        identities: Arc<Identities>,
+        wanted: Vec<Identity>,
+    ) -> Result<Vec<(Identity, Seq)>, ReadError> {
+        let _permit = self.0.readers.acquire().await;
+        if identities.has_unread() {
+            self.prepare(&identities).await?;
         }
-        let Self { identities, journal, .. } = self.clone();
+        let journal = Arc::clone(&self.0.journal);
         blocking(move || {
             let numbers = identities.find(&*journal, &wanted)?;
             Ok(wanted.into_iter().zip(numbers).filter_map(|(identity, seq)| Some((identity, seq?))).collect())
@@ -88,7 +154,7 @@ impl OlderIds {
 
 impl fmt::Debug for OlderIds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.identities.fmt(f)
+        self.current().fmt(f)
     }
 }
 
@@ -96,7 +162,7 @@ impl fmt::Debug for OlderIds {
 #[derive(Debug)]
 pub(super) struct Sought {
     pub(super) identities: Vec<Option<Identity>>,
-    /// The generation of the older events among which they were looked up, or 0.
+    /// The generation in which they were looked up. In generation 0, no identity is in a file.
     pub(super) generation: u64,
     /// The older events with these identities, sorted.
     found: Vec<(Identity, Seq)>,
@@ -107,15 +173,12 @@ impl Sought {
         Self { identities: events.iter().map(identity_of).collect(), generation: 0, found: Vec::new() }
     }
 
-    pub(super) async fn look_up(&mut self, older: OlderIds) -> Result<(), ReadError> {
-        /// More identities are checked on another thread, because they would delay other requests.
-        const INLINE_MAX: usize = 64;
-        let is_long = self.identities.len() > INLINE_MAX;
-        let may_be_older = |identity: &Identity| is_long || older.identities.may_have(identity);
-        let wanted: Vec<_> = self.identities.iter().flatten().copied().filter(may_be_older).collect();
-        self.found = if wanted.is_empty() { Vec::new() } else { Box::pin(older.find(wanted)).await? };
-        self.found.sort_unstable();
-        self.generation = older.generation;
+    pub(super) async fn look_up(&mut self, older: &OlderIds, generation: u64) -> Result<(), ReadError> {
+        if generation != self.generation {
+            self.found = older.find(self.identities.iter().flatten().copied().collect()).await?;
+            self.found.sort_unstable();
+            self.generation = generation;
+        }
         Ok(())
     }
 

@@ -42,7 +42,7 @@ async fn publish(published: &Arc<Published>, bus: &EventBus, events: &[Incoming]
     for event in events.chunks(1) {
         let (mut sought, mut progress) = (Sought::new(event), Progress::new(published));
         loop {
-            published.look_up(&mut sought).await.unwrap();
+            published.look_up(bus, &mut sought).await.unwrap();
             let Some(blocked) = published.publish(bus, &drafts(event), &sought, &mut progress) else {
                 break;
             };
@@ -77,8 +77,8 @@ fn files(root: &TempDir, suffix: &str) -> Vec<PathBuf> {
 async fn the_identities_of_sealed_segments_leave_the_memory_and_are_still_recognised() {
     let root = TempDir::new().unwrap();
     let (published, bus) = filled(&root).await;
-    published.renew().await.unwrap();
-    assert_eq!((files(&root, "ids").len(), published.lock().by_identity.len()), (3, 4));
+    published.renew().await;
+    assert_eq!((files(&root, "ids").len(), published.lock().recent.count()), (3, 4));
     assert_all_known(&published, &bus).await;
     let (batch, stored) = (events(&[10, 11, 12, 13]), Seq::new(11)..Seq::new(15));
     let mut sought = Sought::new(&batch);
@@ -95,9 +95,9 @@ async fn a_request_looks_again_if_its_event_has_left_the_memory_meanwhile() {
     let bus = open(&root, Verify::All);
     let published = read_back(&bus).await;
     let (mut sought, mut progress) = (Sought::new(&repeated), Progress::new(&published));
-    published.look_up(&mut sought).await.unwrap();
+    published.look_up(&bus, &mut sought).await.unwrap();
     publish(&published, &bus, &long_events(0..EVENTS)).await;
-    published.renew().await.unwrap();
+    published.renew().await;
     assert!(published.publish(&bus, &drafts(&repeated), &sought, &mut progress).is_some());
     assert!(matches!(published.publish_atomic(&bus, &drafts(&repeated), &sought, None), Attempt::Blocked(_)));
     assert_eq!(Backend::last(&bus).get(), u64::from(EVENTS));
@@ -107,9 +107,9 @@ async fn a_request_looks_again_if_its_event_has_left_the_memory_meanwhile() {
 async fn an_event_is_recognised_exactly_as_long_as_it_is_retained() {
     let (root, looked_up) = (TempDir::new().unwrap(), events(&[14]));
     let (published, bus) = filled(&root).await;
-    published.renew().await.unwrap();
+    published.renew().await;
     let (mut sought, mut progress) = (Sought::new(&looked_up), Progress::new(&published));
-    published.look_up(&mut sought).await.unwrap();
+    published.look_up(&bus, &mut sought).await.unwrap();
     bus.trim_to(Seq::new(16)).unwrap();
     published.publish(&bus, &drafts(&looked_up), &sought, &mut progress);
     assert_eq!(progress.outcomes().await.next().unwrap(), Ok((Seq::new(41), true)));
@@ -125,7 +125,7 @@ async fn an_event_is_recognised_exactly_as_long_as_it_is_retained() {
 async fn missing_corrupt_and_swapped_files_are_built_again() {
     let root = TempDir::new().unwrap();
     let (published, bus) = filled(&root).await;
-    published.renew().await.unwrap();
+    published.renew().await;
     drop((published, bus));
     drop(open(&root, Verify::All));
     for (suffix, verify) in
@@ -151,7 +151,7 @@ async fn no_file_is_written_after_the_bus_is_closed() {
     let published = read_back(&bus).await;
     bus.close().unwrap();
     files(&root, "ids").iter().for_each(|path| fs::remove_file(path).unwrap());
-    published.renew().await.unwrap();
+    published.renew().await;
     assert_eq!(files(&root, "ids"), Vec::<PathBuf>::new());
 }
 
@@ -161,18 +161,18 @@ async fn a_segment_that_is_absent_for_a_while_loses_no_identity_and_stops_no_pub
     let (published, bus) = filled(&root).await;
     let (segment, away) = (files(&root, "seg").remove(1), root.path().join("away"));
     fs::rename(&segment, &away).unwrap();
-    published.renew().await.unwrap();
-    assert_eq!((files(&root, "ids").len(), published.lock().by_identity.len()), (2, 12 + 4));
+    published.renew().await;
+    assert_eq!((files(&root, "ids").len(), published.lock().recent.count()), (2, 12 + 4));
     assert_all_known(&published, &bus).await;
     assert_eq!(publish(&published, &bus, &events(&[99])).await, [(41, true)]);
     let repeated = events(&[14]);
     let mut sought = Sought::new(&repeated);
-    published.look_up(&mut sought).await.unwrap();
+    published.look_up(&bus, &mut sought).await.unwrap();
     fs::rename(&away, &segment).unwrap();
     for _ in 0..60 {
-        published.renew().await.unwrap();
+        published.renew().await;
     }
-    assert_eq!((files(&root, "ids").len(), published.lock().by_identity.len()), (3, 5));
+    assert_eq!((files(&root, "ids").len(), published.lock().recent.count()), (3, 5));
     assert!(
         published.publish(&bus, &drafts(&repeated), &sought, &mut Progress::new(&published)).is_some(),
         "it must look again"
@@ -187,7 +187,7 @@ async fn each_limit_above_the_default_brings_side_files() {
         let bus = open_limited(&root, Verify::All, bytes_max);
         let published = read_back(&bus).await;
         publish(&published, &bus, &long_events(0..EVENTS)).await;
-        published.renew().await.unwrap();
+        published.renew().await;
         drop((published, bus));
         drop(open_limited(&root, Verify::All, bytes_max));
         assert_eq!([files(&root, "ids").len(), files(&root, "index").len()], [expected; 2]);
@@ -212,9 +212,55 @@ async fn a_start_reads_all_ids_so_that_no_request_reads_a_segment() {
 async fn a_cancelled_start_reads_no_more_ids() {
     let root = TempDir::new().unwrap();
     let (_, bus) = filled(&root).await;
-    let (identities, journal) = bus.identities(event_identity).unwrap();
+    let (identities, journal) = bus.identities(event_identity);
     identities.load(&*journal, || false);
     assert!(files(&root, "ids").is_empty());
     identities.load(&*journal, || true);
     assert!(!identities.has_unread());
+}
+
+#[tokio::test]
+async fn events_of_other_writers_are_recognised_in_memory_in_segments_and_in_files() {
+    for (bytes_max, is_renewed) in [(50 << 20, false), (60 << 20, false), (60 << 20, true)] {
+        let root = TempDir::new().unwrap();
+        let bus = open_limited(&root, Verify::All, bytes_max);
+        let published = read_back(&bus).await;
+        for event in long_events(0..EVENTS) {
+            bus.publish(event.draft.as_draft()).unwrap();
+        }
+        if is_renewed {
+            published.renew().await;
+        }
+        assert_all_known(&published, &bus).await;
+        assert_eq!(published.lock().recent.count(), if is_renewed { 4 } else { 40 });
+    }
+}
+
+#[tokio::test]
+async fn a_corrupt_event_of_another_writer_stops_no_publish_and_hides_no_other_event() {
+    let root = TempDir::new().unwrap();
+    let bus = open(&root, Verify::All);
+    let published = read_back(&bus).await;
+    for event in long_events(0..EVENTS) {
+        bus.publish(event.draft.as_draft()).unwrap();
+    }
+    let segment = files(&root, "seg").remove(0);
+    let mut bytes = fs::read(&segment).unwrap();
+    bytes[150_000] ^= 1;
+    fs::write(segment, bytes).unwrap();
+    assert_eq!(publish(&published, &bus, &events(&[0, 1, 2])).await, [(1, false), (41, true), (3, false)]);
+}
+
+#[tokio::test]
+async fn a_node_reads_the_newest_segment_only_for_its_first_lookup() {
+    let root = TempDir::new().unwrap();
+    let (_, bus) = filled(&root).await;
+    let older = OlderIds::of_node(&bus);
+    assert_eq!(files(&root, "ids").len(), 3);
+    older.renew().await;
+    assert!(older.current().has_unread());
+
+    let newest = identity("/a", "39");
+    assert_eq!(older.find(vec![newest]).await, Ok(vec![(newest, Seq::new(40))]));
+    assert!(!older.current().has_unread());
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use strandline_core::side::{
     Fingerprint, Identify, Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable, SideFile,
 };
-use strandline_core::{ReadError, Seq};
+use strandline_core::{Cursor, CursorStep, ReadError, ReadUpTo, SegmentView, Seq};
 
 use super::EventBus;
 use crate::disk::transfer::read_full;
@@ -43,6 +43,14 @@ struct SegmentIdentities {
     table: Mutex<Option<IdentityTable>>,
     /// Whether some events could not be read.
     has_skipped: AtomicBool,
+}
+
+/// The identities of some consecutive events.
+pub struct NewIdentities {
+    /// The events, including those without an identity.
+    pub events: Range<Seq>,
+    /// Their identities.
+    pub found: Vec<(Identity, Seq)>,
 }
 
 impl SegmentIdentities {
@@ -115,11 +123,23 @@ impl Identities {
         self.segments.last().map_or(Seq::ZERO, |segment| segment.events.end())
     }
 
-    /// The events of the segments in which some could not be read. Their identities may be missing.
+    /// Whether the bus is so large that it keeps identities in files.
     #[must_use]
-    pub fn doubtful(&self) -> Vec<Range<Seq>> {
-        let doubtful = self.segments.iter().filter(|segment| segment.has_skipped.load(Ordering::Relaxed));
-        doubtful.map(|segment| segment.events.segment().0..segment.events.end()).collect()
+    pub const fn has_files(&self) -> bool {
+        self.above < u64::MAX
+    }
+
+    /// Returns the covered events, without the segments in which some could not be read.
+    #[must_use]
+    pub fn complete(&self) -> Vec<Range<Seq>> {
+        let mut complete = Vec::new();
+        let mut from = Seq::ZERO;
+        for doubtful in self.segments.iter().filter(|segment| segment.has_skipped.load(Ordering::Relaxed)) {
+            complete.push(from..doubtful.events.segment().0);
+            from = doubtful.events.end();
+        }
+        complete.push(from..self.end());
+        complete
     }
 
     /// Returns identities that also cover the segments that were sealed meanwhile, and not those that were
@@ -151,15 +171,28 @@ impl Identities {
     ///
     /// A shortage ends the work too. The next lookup then reads the other segments, or reports the shortage.
     pub fn load(&self, journal: &(dyn RunningJournal + Sync), is_wanted: impl Fn() -> bool + Sync) {
+        self.load_segments(journal, self.segments.iter().rev().collect(), is_wanted);
+    }
+
+    /// Works like [`load`](Self::load), but leaves the newest segment, which has no file, to the first lookup.
+    pub fn load_sealed(&self, journal: &(dyn RunningJournal + Sync)) {
+        self.load_segments(journal, self.segments.iter().rev().skip(1).collect(), || true);
+    }
+
+    fn load_segments(
+        &self,
+        journal: &(dyn RunningJournal + Sync),
+        segments: Vec<&Arc<SegmentIdentities>>,
+        is_wanted: impl Fn() -> bool + Sync,
+    ) {
         let task = format!("{}: reading ids", journal.performer().journal());
-        let newest_first = self.segments.iter().rev().collect();
-        for_each_segment(&task, newest_first, |segment| {
+        for_each_segment(&task, segments, |segment| {
             is_wanted() && self.find_in(journal, segment, &[], Seq::ZERO).is_ok()
         });
     }
 
-    /// Does one step of the work that spares later lookups time or memory: reads the identities of a segment that
-    /// has no file, or stores them. Returns `false` if no step is possible.
+    /// Does one step of the work that spares later lookups time or memory: reads the identities of a sealed segment
+    /// that has no file, or stores them. Returns `false` if no step is possible.
     ///
     /// # Errors
     /// Returns a [`ReadError`] if a segment cannot be read now.
@@ -168,8 +201,7 @@ impl Identities {
             return Ok(false);
         }
         let unstored: BTreeSet<_> = ask(journal, |core| {
-            let segments = core.without_side_file(SideFile::Identities, 0).map(|segment| segment.id());
-            segments.chain(core.view().segments().next_back().map(|last| last.id())).collect()
+            core.without_side_file(SideFile::Identities, 0).map(SegmentView::id).collect()
         });
         for segment in self.segments.iter().rev() {
             if !unstored.contains(&segment.events.segment()) {
@@ -225,6 +257,44 @@ impl Identities {
             }
         }
         Ok(found)
+    }
+
+    /// Returns the identities of the next durable events from `from` on. Returns `None` if there are none, or if they
+    /// are not in memory and `may_block` is false. Skips a corrupt event, because it must not stop all later publishes.
+    ///
+    /// # Errors
+    /// Returns a [`ReadError`] if only a shortage has prevented the read.
+    pub fn read_from(
+        &self,
+        journal: &dyn RunningJournal,
+        from: Seq,
+        may_block: bool,
+    ) -> Result<Option<NewIdentities>, ReadError> {
+        let mut cursor = Cursor::new(from, ReadUpTo::Durable);
+        let mut found = Vec::new();
+        let end = loop {
+            match ask(journal, |core| Some(cursor.poll(core.view()))) {
+                Some(CursorStep::Records(batch)) => {
+                    for event in batch.records() {
+                        found.extend((self.identify)(event.payload).map(|identity| (identity, event.seq)));
+                    }
+                    break batch.end();
+                }
+                Some(CursorStep::Trimmed { first }) => break first,
+                Some(CursorStep::Read(request)) if may_block => {
+                    let mut files = SegmentReader::of(journal.performer());
+                    let read = files.read(request).or_else(|_| files.read(request));
+                    let is_shortage = read.as_ref().is_err_and(|failure| failure.shortage().is_some());
+                    match cursor.handle_read(read) {
+                        Ok(()) => {}
+                        Err(error) if is_shortage => return Err(error),
+                        Err(_) => break cursor.next_seq().next(),
+                    }
+                }
+                _ => return Ok(None),
+            }
+        };
+        Ok(Some(NewIdentities { events: from..end, found }))
     }
 
     /// Looks up identities in one segment. Its filter is in memory afterwards.
@@ -315,17 +385,11 @@ impl fmt::Debug for Identities {
 pub type SharedJournal = Arc<dyn RunningJournal + Send + Sync>;
 
 impl EventBus {
-    /// Returns the identities of the durable events, and their journal. Returns `None` if the size limit is so low
-    /// that no side files are needed.
+    /// Returns the identities of the durable events, and their journal.
     #[doc(hidden)]
     #[must_use]
-    pub fn identities(&self, identify: Identify) -> Option<(Identities, SharedJournal)> {
-        let budget = self.inner.budget;
+    pub fn identities(&self, identify: Identify) -> (Identities, SharedJournal) {
         let journal = Arc::clone(self.events().shared());
-        let above = budget.side_files_above;
-        if budget.event_segment <= above {
-            return None;
-        }
-        Some((Identities::new(&*journal, identify, above), journal))
+        (Identities::new(&*journal, identify, self.inner.budget.side_files_above), journal)
     }
 }

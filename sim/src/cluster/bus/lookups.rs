@@ -1,10 +1,22 @@
 //! The searches of simulated nodes in their sealed segments. Some take so long that the publisher tries another node.
 
-use rand::Rng as _;
-use strandline_core::cluster::Lookup;
+use std::collections::BTreeSet;
 
-use super::node::BusNode;
+use rand::Rng as _;
+use strandline_core::Seq;
+use strandline_core::cluster::{Identity, Lookup};
+
+use super::batches::decoded;
+use super::node::{BusNode, identify};
 use super::{BusWorld, Event};
+
+/// A model of the files with the identities of a node's older events.
+#[derive(Default)]
+pub(super) struct OlderIds {
+    found: BTreeSet<(Identity, Seq)>,
+    /// The number of covered events.
+    events: usize,
+}
 
 impl BusWorld<'_> {
     /// Searches the journals as they are now. The nodes get the results later.
@@ -20,8 +32,25 @@ impl BusWorld<'_> {
 }
 
 impl BusNode {
+    /// Moves the identities of all recorded events out of the memory of the process.
+    pub(super) fn store_identities(&mut self) {
+        for (event, number) in self.journal.iter().zip(1..).skip(self.older.events) {
+            self.older.found.extend(identify(decoded(event).payload).zip(Some(Seq::new(number))));
+        }
+        self.older.events = self.journal.len();
+        let end = self.end();
+        if let Some(member) = &mut self.member {
+            member.handle_older(Seq::ZERO..end);
+        }
+    }
+
     fn look_up(&mut self) -> Option<Box<Lookup>> {
         let mut lookup = self.member.as_mut()?.poll_lookup()?;
+        for &identity in &lookup.wanted {
+            lookup
+                .found
+                .extend(self.older.found.range((identity, self.first())..(identity, Seq::LAST)).next());
+        }
         if let Some(condition) = &lookup.condition
             && let Some(sealed) = self.index.view_to_search().shared_sealed()
         {

@@ -298,6 +298,9 @@ impl<'a> BusWorld<'a> {
         }
         self.nodes[node].monitor.handle_state(now, state);
         self.nodes[node].apply_retention(now);
+        if self.random.random_bool(0.05) {
+            self.nodes[node].store_identities();
+        }
         if self.nodes[node].searches {
             self.search(node)?;
         }

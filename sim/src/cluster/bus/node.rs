@@ -15,6 +15,7 @@ use strandline_core::{
 };
 
 use super::batches::{check_batches, index};
+use super::lookups::OlderIds;
 use crate::cluster::log::ModelLog;
 use crate::cluster::node::run;
 
@@ -53,12 +54,13 @@ pub(super) struct BusNode {
     pub(super) bus: EventBus,
     /// The remaining steps of the group that the node records.
     pub(super) work: VecDeque<GroupStep>,
+    pub(super) older: OlderIds,
     /// Until when the process does nothing.
     pub(super) frozen_until: u64,
 }
 
 /// Returns the payload as the identity of an event. The payloads of the simulation are short.
-fn identify(payload: &[u8]) -> Option<Identity> {
+pub(super) fn identify(payload: &[u8]) -> Option<Identity> {
     let mut identity = [0; 16];
     identity.get_mut(..payload.len())?.copy_from_slice(payload);
     Some(identity)
@@ -133,6 +135,7 @@ impl BusNode {
             retention,
             index,
             work: VecDeque::new(),
+            older: OlderIds::default(),
             frozen_until: 0,
         }
     }
@@ -167,14 +170,13 @@ impl BusNode {
     pub(super) fn start(&mut self, now: Monotonic) {
         self.instance += 1;
         self.bus = open(&self.records, &self.index, self.retention, now);
-        let mut replica =
+        let replica =
             BusReplica::new((&self.name, self.instance), identify, LogEnd::default(), self.end(), now);
-        for (number, event) in self.read(self.retained()).flatten() {
-            replica.remember(number, decode_tagged(&event).map_or(&[][..], |it| it.0.payload));
-        }
         let mut member = BusMember::new(replica);
         member.remember_features(self.index.view());
         (self.member, self.monitor, self.searches) = (Some(member), Monitor::default(), true);
+        self.older = OlderIds::default();
+        self.store_identities();
     }
 
     /// Returns the report of a process that searches.
