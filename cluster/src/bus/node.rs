@@ -1,5 +1,6 @@
 //! The task of a node: it reads the log, appends to it, and talks to other nodes.
 
+use std::iter;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use strandline_core::cluster::{
     BusMember, GroupStep, MemberStep, OwnBus as _, ReplicaError, SharedLog, Status, join_bus, recall,
 };
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::Stop;
 use super::identity::{admit, adopt, explain};
@@ -43,6 +44,8 @@ pub(super) struct Node {
 impl Node {
     /// Runs until the node stops.
     pub(super) async fn run<L: SharedLog, N: Network>(mut self, mut link: Link<L, N>) {
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut renewal = pin!(self.lookups.older.clone().next_renewal());
         while self.stop.get().is_none() {
             self.requests.cancel_abandoned(&mut self.member);
@@ -53,13 +56,12 @@ impl Node {
             }
 
             link.read(Some(self.member.replica.log_end().position.next()));
-            let mut incoming = Vec::new();
             let mut handled = Ok(());
             tokio::select! {
                 event = link.next(self.member.has_room()) => {
                     handled = self.handle(link.now(), event);
                 }
-                1.. = self.incoming.recv_many(&mut incoming, REQUESTS_MAX) => {}
+                Some(request) = self.incoming.recv() => self.requests.take(request, &mut self.member),
                 Some(()) = self.applied.recv() => self.handle_applied(link.now()),
                 Some(finished) = self.lookups.next() => self.requests.take_lookup(finished, &mut self.member),
                 older = &mut renewal => {
@@ -69,9 +71,10 @@ impl Node {
                     renewal.set(self.lookups.older.clone().next_renewal());
                 }
                 () = self.stop.changed.notified() => {}
-                () = sleep(TICK) => {}
+                _ = ticks.tick() => {}
             }
-            for request in incoming {
+            // The next record may be filled now, and a request that misses it waits for a whole append.
+            for request in iter::from_fn(|| self.incoming.try_recv().ok()).take(REQUESTS_MAX) {
                 self.requests.take(request, &mut self.member);
             }
 

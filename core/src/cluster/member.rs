@@ -210,8 +210,10 @@ impl BusMember {
         }
         let first = self.replica.log_end().next_command;
         let mut judge = Judge::new(stored, first, self.replica.support.readers(now));
-        for (number, event) in self.unapplied.events() {
-            judge.add_read(number, event);
+        if let Some(seen) = self.replica.outbox.seen_by_all() {
+            for (number, event) in self.unapplied.events().filter(|(number, _)| *number > seen) {
+                judge.add_read(number, event);
+            }
         }
 
         for (token, outcome) in self.replica.fill_block(now, Some(judge)) {

@@ -206,6 +206,12 @@ impl Outbox {
         !self.changes.is_empty() || self.events.front().is_some_and(|waiting| !waiting.is_held)
     }
 
+    /// Returns the last event that the clients of all conditions have read. `None` if no condition is ready.
+    pub(super) fn seen_by_all(&self) -> Option<Seq> {
+        let conditions = self.events.iter().filter_map(|waiting| waiting.batch.as_ref()?.condition.as_ref());
+        conditions.map(Condition::after).min()
+    }
+
     /// Returns the features that the waiting events need.
     pub(super) fn needs(&self) -> Features {
         self.events.iter().fold(Features::NONE, |needs, waiting| needs | waiting.needs)
