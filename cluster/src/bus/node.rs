@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
 use strandline::bus::EventBus;
 use strandline_core::Monotonic;
 use strandline_core::cluster::{
@@ -131,6 +132,10 @@ impl Node {
     fn while_waiting(&mut self) -> Option<Status> {
         while let Ok(request) = self.incoming.try_recv() {
             self.requests.take(request, &mut self.member);
+        }
+        // A search that is not polled would hold back those of the server.
+        while let Some(finished) = self.lookups.next().now_or_never().flatten() {
+            self.requests.take_lookup(finished, &mut self.member);
         }
         self.requests.cancel_abandoned(&mut self.member);
         self.requests.expire(Instant::now());

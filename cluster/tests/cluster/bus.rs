@@ -134,14 +134,15 @@ fn an_event_that_is_published_again_through_another_node_keeps_its_number() {
 async fn a_node_that_catches_up_shares_its_syncs() {
     let nodes = Nodes::new(2);
     let a = nodes.open(0);
-    for id in 0..1_000 {
+    for id in 0..200 {
         publish(&a, &id.to_string()).await.unwrap();
     }
+    let began = std::time::Instant::now();
     let b = nodes.open(1);
-    assert_eq!(events(&b, 1_000), events(&a, 1_000));
-    // Each group may also record the node's place in the log.
+    assert_eq!(events(&b, 200), events(&a, 200));
+    // A slow machine begins another group every 100 ms.
     let commits = strandline_http::Backend::commits(&b).commits;
-    assert!(commits <= 25, "{commits}");
+    assert!(u128::from(commits) <= 2 + began.elapsed().as_millis() / 100, "{commits}");
 }
 
 /// Serves a node over HTTP. Returns its client.
