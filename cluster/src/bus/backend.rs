@@ -196,12 +196,13 @@ impl Backend for ReplicatedBus {
         Some(self.shared.older.clone())
     }
 
+    /// The node itself recognises events that are published again, so the server need not read them.
     async fn read_back<R: Send + 'static>(
         &self,
         state: R,
-        each: fn(&mut R, &Event<'_>),
+        _: fn(&mut R, &Event<'_>),
     ) -> Result<R, ReadError> {
-        self.local().read_back(state, each).await
+        Ok(state)
     }
 
     async fn query<R: Send + 'static>(

@@ -577,3 +577,18 @@ fn an_event_is_recognised_if_its_identity_moves_to_the_files_during_its_lookup()
     node.publish("a1", None);
     assert_eq!(node.poll().unwrap(), "a1");
 }
+
+#[test]
+fn a_call_passes_a_search_and_returns_to_its_place_after_a_lost_append() {
+    let mut node = Node::new();
+    node.publish_if("a1", 0);
+    let slow = node.member.poll_lookup().unwrap();
+    node.publish("b1", None);
+    node.publish_call("c1", 1);
+    assert_eq!(node.poll().unwrap(), "c1");
+
+    node.read_other(batch("d1")).unwrap();
+    node.member.handle_lookup(slow);
+    node.now = node.now.after(1_000);
+    assert_eq!(node.poll().unwrap(), "a1|b1|c1");
+}

@@ -130,6 +130,16 @@ impl WaitingEvents {
     fn identities(&self) -> impl Iterator<Item = Identity> {
         self.identities.iter().flatten().copied()
     }
+
+    const fn is_call(&self) -> bool {
+        self.identities.is_empty()
+    }
+}
+
+/// Returns the events that go into a record next, and their position. Publishers rely on the order of their events.
+/// Calls to a store have none, so they pass the long lookup of another client.
+fn next_ready(events: &VecDeque<WaitingEvents>) -> Option<(usize, &WaitingEvents)> {
+    events.iter().enumerate().find(|(at, waiting)| !waiting.is_held && (*at == 0 || waiting.is_call()))
 }
 
 /// Returns whether a batch is a request to a store. Its payloads are opaque, so equal ones are not duplicates. Its
@@ -201,9 +211,9 @@ impl Outbox {
         self.events.is_empty() && self.changes.is_empty()
     }
 
-    /// Whether a change or the next event can go into a record.
+    /// Whether a change or an event can go into a record.
     pub(super) fn has_ready(&self) -> bool {
-        !self.changes.is_empty() || self.events.front().is_some_and(|waiting| !waiting.is_held)
+        !self.changes.is_empty() || next_ready(&self.events).is_some()
     }
 
     /// Returns the last event that the clients of all conditions have read. `None` if no condition is ready.
@@ -371,7 +381,7 @@ impl Outbox {
     ) {
         let SentRecord { events: sent_events, changes: sent_changes } = &mut self.sent;
         let mut identities = BTreeSet::new();
-        while let Some(waiting) = self.events.front().filter(|waiting| !waiting.is_held) {
+        while let Some((at, waiting)) = next_ready(&self.events) {
             let WaitingEvents { token, needs, run, .. } = *waiting;
             let repetition =
                 Repetition::of(&waiting.identities, |identity| waiting.find(identity, &self.recent));
@@ -382,7 +392,7 @@ impl Outbox {
                         Some(_) => taken.judged.push((token, Ok(number))),
                         None => taken.repeated.push((token, number)),
                     }
-                    self.events.pop_front();
+                    self.events.remove(at);
                     continue;
                 }
                 (Repetition::Partial(index), ..) => Ruling::Refuse(BatchRefused::Duplicate(index)),
@@ -412,7 +422,7 @@ impl Outbox {
                 }
                 Ruling::Refuse(refused) => {
                     taken.judged.push((token, Err(refused)));
-                    self.events.pop_front();
+                    self.events.remove(at);
                     continue;
                 }
                 Ruling::Append if !size.add(&waiting.events) => {
@@ -431,7 +441,7 @@ impl Outbox {
                 Ruling::Defer => {}
             }
 
-            if let Some(mut waiting) = self.events.pop_front() {
+            if let Some(mut waiting) = self.events.remove(at) {
                 waiting.is_deferred = matches!(ruling, Ruling::Defer);
                 sent_events.push(waiting);
             }
@@ -443,7 +453,7 @@ impl Outbox {
         let SentRecord { events, changes } = mem::take(&mut self.sent);
         let (deferred, events): (Vec<_>, Vec<_>) = events.into_iter().partition(|sent| sent.is_deferred);
         for batch in deferred.into_iter().rev() {
-            self.events.push_front(batch);
+            self.wait_again(batch);
         }
         Tokens {
             events: events.iter().flat_map(|sent| sent.events.iter().map(|_| sent.token)).collect(),
@@ -451,11 +461,18 @@ impl Outbox {
         }
     }
 
+    /// Gives events their old place.
+    fn wait_again(&mut self, sent: WaitingEvents) {
+        let at =
+            if sent.is_call() { self.events.partition_point(|passed| passed.token < sent.token) } else { 0 };
+        self.events.insert(at, sent);
+    }
+
     /// Puts the events and changes of the last record back, because the log has another one in its place.
     pub(super) fn put_back(&mut self) {
         let SentRecord { events, changes } = mem::take(&mut self.sent);
         for event in events.into_iter().rev() {
-            self.events.push_front(event);
+            self.wait_again(event);
         }
         for change in changes.into_iter().rev() {
             self.changes.push_front(change);

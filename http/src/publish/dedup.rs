@@ -114,11 +114,12 @@ impl Published {
     /// Reads the identities of the retained events, so that no request has to wait for them.
     pub(crate) async fn read_back<S: Backend>(backend: &S) -> Result<Arc<Self>, ReadError> {
         let older = backend.older_ids();
-        let in_files = older.clone().filter(|older| older.current().has_files());
+        let is_node = backend.health().is_some();
+        let in_files = older.clone().filter(|older| is_node || older.current().has_files());
         let mut recent = RecentIds::new(random_seed());
         if let Some(older) = &in_files {
             // A node has read what it needs for its start.
-            if backend.health().is_none() {
+            if !is_node {
                 older.load().await;
             }
             recent.move_to_files(Seq::ZERO..older.current().end());
@@ -288,6 +289,7 @@ impl Published {
         }
 
         let find = |identity: &Identity| known.number(identity, sought, first);
+        let are_distinct = || Repetition::of(identities, |_| None) == Repetition::New;
         match Repetition::of(identities, find) {
             Repetition::Whole(first) => {
                 return Attempt::Done(Ok(StoredBatch {
@@ -296,7 +298,7 @@ impl Published {
                 }));
             }
             // The journal of a node may still lack some of the events, so the node decides.
-            Repetition::Partial(_) if backend.health().is_some() => {}
+            Repetition::Partial(_) if backend.health().is_some() && are_distinct() => {}
             Repetition::Partial(index) => return Attempt::Done(Err(BatchError::Duplicate { index })),
             Repetition::New => {}
         }

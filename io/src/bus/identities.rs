@@ -288,7 +288,11 @@ impl Identities {
                     match cursor.handle_read(read) {
                         Ok(()) => {}
                         Err(error) if is_shortage => return Err(error),
-                        Err(_) => break cursor.next_seq().next(),
+                        Err(_) if ask(journal, |core| core.view().first()) > cursor.next_seq() => {}
+                        Err(error) => {
+                            tracing::error!("{error}; a repetition of this event may be stored again");
+                            break cursor.next_seq().next();
+                        }
                     }
                 }
                 _ => return Ok(None),

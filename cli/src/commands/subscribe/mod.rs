@@ -125,7 +125,10 @@ async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Resu
             Received::Event { sequence, data, .. } => {
                 left -= 1;
                 last = Some(sequence);
-                printer.print(sequence, data).await?;
+                if let Err(failure) = printer.print(sequence, data).await {
+                    printer.leave().await;
+                    return Err(failure);
+                }
             }
             Received::Gap(gap) => {
                 outcome = Outcome::Problem;
@@ -138,6 +141,7 @@ async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Resu
     }
     printer.end_batch().await?;
     if left > 0 {
+        printer.leave().await;
         return Ok(outcome);
     }
 

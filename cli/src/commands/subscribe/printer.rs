@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use strandline_http::client::Subscriber;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Flags, print_event};
-use crate::outcome::Failure;
+use crate::outcome::{Failure, warn};
 
 /// The most events that share an acknowledgement. After a kill, the next run repeats at most these.
 const BATCH_EVENTS_MAX: u32 = 1_000;
@@ -17,6 +17,8 @@ const BATCH_EVENTS_MAX: u32 = 1_000;
 const BATCH_TIME_MAX: Duration = Duration::from_millis(200);
 /// The time for which a batch waits for its next event.
 const NEXT_EVENT_WAIT: Duration = Duration::from_millis(5);
+/// The time that an early end has for its last acknowledgement. A signal ends the process a little later.
+const LEAVE_WAIT: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Printer<'a> {
     pub(super) subscriber: Subscriber,
@@ -63,6 +65,15 @@ impl<'a> Printer<'a> {
     pub(super) async fn end_batch(&mut self) -> Result<(), Failure> {
         let Some(batch) = self.batch.take() else { return Ok(()) };
         self.acknowledge(batch.last).await
+    }
+
+    /// Ends early. Repeats the last acknowledgement if the server has not confirmed it.
+    pub(super) async fn leave(self) {
+        if !matches!(timeout(LEAVE_WAIT, self.subscriber.close()).await, Ok(Ok(()))) {
+            warn(
+                "the server has not confirmed the last acknowledgement; expect the next run to repeat events",
+            );
+        }
     }
 
     pub(super) async fn acknowledge(&mut self, sequence: u64) -> Result<(), Failure> {
