@@ -298,7 +298,8 @@ impl<'a> BusWorld<'a> {
         }
         self.nodes[node].monitor.handle_state(now, state);
         self.nodes[node].apply_retention(now);
-        if self.random.random_bool(0.05) {
+        // In half of the runs, identities stay in memory for so long that their events are dropped or repeated.
+        if self.random.random_bool(0.05) && self.scenario.seed % 4 < 2 {
             self.nodes[node].store_identities();
         }
         if self.nodes[node].searches {
