@@ -72,7 +72,7 @@ impl Large {
                 }
                 QueryStep::Missing(gap) => seen.push(format!("{}-{} {:?}", gap.from, gap.to, gap.count)),
                 QueryStep::Read(read) => {
-                    _ = cursor.handle_read(Ok(self.store.read(read)), self.store.view()).unwrap()
+                    _ = cursor.handle_read(Ok(self.store.read(read)), self.store.view()).unwrap();
                 }
                 QueryStep::End => return seen,
             }
