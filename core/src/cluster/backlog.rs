@@ -65,7 +65,10 @@ impl Backlog {
 
     /// Returns the steps of the next group, unless one is being recorded.
     pub(super) fn begin_group(&mut self) -> Option<Vec<GroupStep>> {
-        let first = self.records.front().filter(|_| self.recording == 0)?;
+        if self.recording > 0 {
+            return None;
+        }
+        let first = self.records.front()?;
         let mut events = EventBlock { changes: Vec::new(), ..first.read.block.clone() };
         let mut bytes = first.bytes;
         let mut later = Vec::new();

@@ -93,6 +93,12 @@ impl IndexBuilder {
         Ok(())
     }
 
+    /// Whether some events were corrupt or missing.
+    #[must_use]
+    pub const fn has_unreadable(&self) -> bool {
+        self.has_unreadable
+    }
+
     /// Returns the digest of the events. `None` unless all of them were read.
     pub(super) fn digest(&self) -> Option<u64> {
         let is_complete = self.left.is_empty() && !self.has_unreadable;

@@ -56,8 +56,10 @@ impl SegmentView {
 impl<F: Framing> View<F> {
     /// Notes that the segment at this position has got another index.
     pub(super) fn update_lossy(&mut self, at: usize) {
-        let is_sealed = at + 1 < self.segments.len();
-        let Some(segment) = self.segments.get(at).filter(|_| is_sealed) else { return };
+        if at + 1 == self.segments.len() {
+            return;
+        }
+        let Some(segment) = self.segments.get(at) else { return };
         let start = self.lossy.partition_point(|events| events.start < segment.first);
         let end = self.lossy.partition_point(|events| events.start <= segment.first);
         self.lossy.splice(start..end, segment.events_if_lossy());

@@ -118,9 +118,12 @@ impl ClientError {
 
     /// Whether another program has answered, possibly after it has passed the request on.
     pub(super) fn may_hide_answer(&self) -> bool {
-        let status = self.status().filter(|_| self.is_from_proxy());
-        let failure = status.map(|status| Failure::of_status(status.as_u16(), Sender::Proxy, ""));
-        self.is_page() || failure.is_some_and(|failure| failure.cause == Cause::Foreign)
+        match self.status() {
+            Some(status) if self.is_from_proxy() => {
+                Failure::of_status(status.as_u16(), Sender::Proxy, "").cause == Cause::Foreign
+            }
+            _ => self.is_page(),
+        }
     }
 
     /// Whether the cause is in one node, so that another node can do better.

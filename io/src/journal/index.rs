@@ -133,7 +133,8 @@ impl Shared<EventFraming> {
         is_wanted: impl Fn() -> bool,
     ) -> Result<(), ReadError> {
         let sealed = self.lock().sealed_copy();
-        match cursor.search(&sealed, |need| self.serve_index(need).ok().filter(|_| is_wanted())) {
+        let serve = |need| if is_wanted() { self.serve_index(need).ok() } else { None };
+        match cursor.search(&sealed, serve) {
             Err(need) if is_wanted() => self.serve_index(need).map(drop),
             _ => Ok(()),
         }

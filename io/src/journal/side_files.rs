@@ -174,6 +174,17 @@ fn rebuild<F: Framing>(journal: &dyn RunningJournal<F>, bad: IndexFileId) -> Res
     let name = SideFile::Index.name(journal.performer().journal(), bad.segment());
     tracing::warn!("{name}: this cache is missing or invalid, so it is built again from its segment");
     journal.performer().run_builder(&mut builder)?;
+    let is_retained = || {
+        ask(journal, |core| {
+            core.view().segment(bad.segment()).is_some_and(|it| it.end() > core.view().first())
+        })
+    };
+    if builder.has_unreadable() && is_retained() {
+        let file = journal.performer().journal().segment_file(bad.segment());
+        tracing::error!(
+            "{file}: some events are corrupt or missing, so queries treat them as lost; run `strandline doctor`"
+        );
+    }
     hand_over(journal, builder, Core::add_index);
     Ok(())
 }

@@ -165,7 +165,7 @@ impl SummaryHead {
         self.block_count() as u64 * BLOCK_LEN as u64
     }
 
-    pub(super) const fn segments(&self) -> usize {
-        self.parts.pow(self.level as u32)
+    pub(super) fn segments(&self) -> usize {
+        self.parts.pow(self.level.into())
     }
 }

@@ -53,7 +53,7 @@ impl<F: Framing> Scan<F> {
     }
 
     pub(super) fn index_seed_of(&self, segment: SegmentId) -> Option<u64> {
-        self.options.index_events.filter(|_| !self.unindexed.contains(&segment))
+        if self.unindexed.contains(&segment) { None } else { self.options.index_events }
     }
 
     /// The outstanding read, which [`skip`](Self::skip) may have shortened.
