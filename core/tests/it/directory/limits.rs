@@ -186,9 +186,9 @@ fn reopened_subscriptions_get_their_zeros_with_the_first_commit() {
 }
 
 #[test]
-fn a_bus_verifies_at_least_its_newest_segment() {
-    for (verify, expected) in [(Verify::Quick, Verify::Tail), (Verify::All, Verify::All)] {
+fn a_bus_verifies_what_its_caller_chooses() {
+    for verify in [Verify::Quick, Verify::Tail, Verify::All] {
         let events = budget(MIB).unwrap().events_config(&Config { verify, ..small(2) });
-        assert_eq!(events.verify, expected);
+        assert_eq!(events.verify, verify);
     }
 }
