@@ -108,8 +108,8 @@ class _Race:
             raise self._failure
 
         for key, _ in self._running.select(SLICE):
-            attempt: socket.socket
-            place, attempt = key.data
+            runner: tuple[int, socket.socket] = key.data
+            place, attempt = runner
             self._running.unregister(attempt)
             code = attempt.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
             if not code:
