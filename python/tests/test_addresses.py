@@ -125,7 +125,7 @@ def test_the_answer_of_another_program_is_explained(alone, status, body, error, 
             journal.select()
 
 
-@pytest.mark.parametrize("status", [400, 408, 424])
+@pytest.mark.parametrize("status", [400, 403, 408, 424])
 def test_the_problem_of_a_gateway_does_not_deny_an_append(alone, status):
     with Proxy(alone.address) as proxy, strandline.open(proxy.address, timeout=2) as journal:
         journal.append(EVENT)
@@ -231,7 +231,7 @@ def test_an_expired_certificate_gets_its_own_advice(alone, tmp_path, monkeypatch
         strandline.open(proxy.address.replace("127.0.0.1", "localhost")).select()
 
 
-@pytest.mark.parametrize("status", [200, 302, 400, 404])
+@pytest.mark.parametrize("status", [200, 302, 400, 403, 404])
 def test_the_page_of_a_proxy_does_not_deny_the_first_append(alone, status):
     with Proxy(alone.address) as proxy, strandline.open(proxy.address, timeout=600) as journal:
         proxy.change = lambda *_: response(status, b"<html>")

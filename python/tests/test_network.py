@@ -57,6 +57,7 @@ OUTAGES = {
 }
 PAGES = {
     "not_found": response(404, "404 page not found", "text/plain"),
+    "forbidden": response(403, "<html>403 Forbidden</html>"),
     "redirect": response(302, "", headers="Location: /maintenance\r\n"),
     "maintenance": response(200, "<html>We will be back soon.</html>"),
 }

@@ -105,25 +105,16 @@ impl ClientError {
             Self::Answer(why) => why.ends_with(NOT_FROM_BUS),
             Self::Refused { status, .. } => {
                 let is_from_other = self.is_from_proxy() || status.is_redirection();
-                is_from_other && Cause::of_status(status.as_u16()) == Cause::Foreign
+                is_from_other
+                    && Failure::of_status(status.as_u16(), Sender::Proxy, "").cause == Cause::Foreign
             }
             _ => false,
         }
     }
 
-    /// Whether such a program has got the request, and has answered it.
+    /// Whether such a program has answered the request, possibly after it has passed it on.
     pub(super) fn is_page(&self) -> bool {
         self.is_foreign() && !matches!(self, Self::Tls(_))
-    }
-
-    /// Whether another program has answered, possibly after it has passed the request on.
-    pub(super) fn may_hide_answer(&self) -> bool {
-        match self.status() {
-            Some(status) if self.is_from_proxy() => {
-                Failure::of_status(status.as_u16(), Sender::Proxy, "").cause == Cause::Foreign
-            }
-            _ => self.is_page(),
-        }
     }
 
     /// Whether the cause is in one node, so that another node can do better.

@@ -88,7 +88,7 @@ impl Client {
             Err(error) => error,
         };
         let is_uncertain = was_lost.into_inner() || self.is_uncertain(&last);
-        Err(Failed { is_uncertain, has_met_page: last.may_hide_answer(), last })
+        Err(Failed { is_uncertain, has_met_page: last.is_page(), last })
     }
 
     /// Publishes CloudEvents in JSON as one atomic batch: the bus stores all of them with adjacent numbers,

@@ -102,7 +102,7 @@ impl Route {
                 Err(error) => error,
             };
             let is_uncertain = self.attempts.is_uncertain() || self.client.is_uncertain(&last);
-            has_met_page |= last.may_hide_answer();
+            has_met_page |= last.is_page();
             let is_worth_repeating = match repeats {
                 Repeats::Never => false,
                 Repeats::AfterAnswer => last.is_temporary_answer() || self.client.is_detour(&last),

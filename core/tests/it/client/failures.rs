@@ -22,8 +22,10 @@ fn a_status_gives_the_cause_and_whether_the_request_may_take_effect() {
             assert_eq!(Failure::of_status(status, sender, "why").at(&"here"), expected, "{status}");
         }
     }
-    assert_eq!(Failure::of_status(400, Sender::Proxy, ""), Failure::of_status(404, Sender::Proxy, ""));
-    assert_eq!(Failure::of_status(400, Sender::Server, ""), Failure::new(Cause::Refused, ""));
+    for status in [400, 403] {
+        assert_eq!(Failure::of_status(status, Sender::Proxy, ""), Failure::of_status(404, Sender::Proxy, ""));
+        assert_eq!(Failure::of_status(status, Sender::Server, ""), Failure::new(Cause::Refused, ""));
+    }
 }
 
 #[test]
