@@ -1,5 +1,7 @@
 //! Searches the files of this node for the events that wait, without blocking its task.
 
+use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -7,9 +9,12 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use strandline::tools::Searched;
 use strandline::{AppendError, EventJournal};
+use strandline_core::ReadError;
 use strandline_core::cluster::Lookup;
 use strandline_http::OlderIds;
 use tokio::time::sleep;
+
+use super::Stop;
 
 /// The time after which identities are searched again, if the process had no file descriptor or memory for that.
 const SHORTAGE_RETRY: Duration = Duration::from_millis(200);
@@ -18,6 +23,7 @@ const SHORTAGE_RETRY: Duration = Duration::from_millis(200);
 pub(super) struct Lookups {
     events: EventJournal,
     pub(super) older: OlderIds,
+    stop: Arc<Stop>,
     running: FuturesUnordered<BoxFuture<'static, Finished>>,
 }
 
@@ -28,13 +34,14 @@ pub(super) struct Finished {
 }
 
 impl Lookups {
-    pub(super) fn new(events: EventJournal, older: OlderIds) -> Self {
-        Self { events, older, running: FuturesUnordered::new() }
+    pub(super) fn new(events: EventJournal, older: OlderIds, stop: Arc<Stop>) -> Self {
+        Self { events, older, stop, running: FuturesUnordered::new() }
     }
 
     /// Begins a search. Most need no file, and end at once.
     pub(super) fn begin(&mut self, lookup: Lookup) -> Option<Finished> {
-        let mut search = search(self.events.clone(), self.older.clone(), lookup).boxed();
+        let mut search =
+            search(self.events.clone(), self.older.clone(), Arc::clone(&self.stop), lookup).boxed();
         let finished = search.as_mut().now_or_never();
         if finished.is_none() {
             self.running.push(search);
@@ -48,11 +55,17 @@ impl Lookups {
     }
 }
 
-async fn search(events: EventJournal, older: OlderIds, mut lookup: Lookup) -> Finished {
+async fn search(events: EventJournal, older: OlderIds, stop: Arc<Stop>, mut lookup: Lookup) -> Finished {
     // A refusal would let the publisher's later events overtake this one. So it waits, as it would for the log.
     lookup.found = loop {
-        match older.find(lookup.wanted.clone()).await {
+        match older.find_all(lookup.wanted.clone()).await {
             Ok(found) => break found,
+            Err(ReadError::Corrupt { segment, expected, .. }) => {
+                stop.fail(&format_args!(
+                    "event {expected} in segment {segment} cannot be read, so this node could store it twice; replace its directory with a copy of another node"
+                ));
+                return pending().await;
+            }
             Err(_) => sleep(SHORTAGE_RETRY).await,
         }
     };

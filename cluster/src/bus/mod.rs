@@ -436,7 +436,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             member,
             incoming,
             requests: Requests::default(),
-            lookups: Lookups::new(bus.events().clone(), older.clone()),
+            lookups: Lookups::new(bus.events().clone(), older.clone(), Arc::clone(&stop)),
             work,
             applied,
             stop: Arc::clone(&stop),

@@ -211,7 +211,7 @@ pub struct IdentityTable {
     entries: Vec<IdentityEntry>,
     /// Whether these are the identities of the very events that the head names.
     is_whole: bool,
-    has_skipped: bool,
+    skipped: Option<ReadError>,
 }
 
 impl IdentityTable {
@@ -221,10 +221,10 @@ impl IdentityTable {
         &self.filter
     }
 
-    /// Whether some events could not be read.
+    /// Returns the error of the last event that could not be read.
     #[must_use]
-    pub const fn has_skipped(&self) -> bool {
-        self.has_skipped
+    pub const fn skipped(&self) -> Option<ReadError> {
+        self.skipped
     }
 
     /// Returns the first event from `from` on that has this identity.
@@ -258,7 +258,7 @@ pub struct IdentityBuilder {
     next: Seq,
     /// The digest of the events that were read.
     digest: u64,
-    has_skipped: bool,
+    skipped: Option<ReadError>,
     entries: Vec<IdentityEntry>,
 }
 
@@ -276,7 +276,7 @@ impl IdentityBuilder {
             identify,
             next,
             digest: 0,
-            has_skipped: false,
+            skipped: None,
             entries,
         }
     }
@@ -336,7 +336,7 @@ impl IdentityBuilder {
             fields.put_u32(position);
             self.entries.push(entry);
         } else {
-            self.has_skipped = true;
+            self.skipped = Some(ReadError::Corrupt { segment: self.segment.id, offset, expected: self.next });
         }
     }
 
@@ -354,7 +354,7 @@ impl IdentityBuilder {
         IdentityTable {
             filter,
             entries: self.entries,
-            has_skipped: self.has_skipped,
+            skipped: self.skipped,
             is_whole: self.digest == self.events.digest,
         }
     }

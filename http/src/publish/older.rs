@@ -64,12 +64,29 @@ impl OlderIds {
         self.renew().await
     }
 
-    /// Returns the oldest retained event with each of these identities.
+    /// Returns the oldest retained event with each of these identities, for a node.
     ///
     /// # Errors
-    /// Returns a [`ReadError`] if a shortage prevents a read.
-    pub async fn find(&self, mut wanted: Vec<Identity>) -> Result<Vec<(Identity, Seq)>, ReadError> {
+    /// Returns [`ReadError::Corrupt`] if an unreadable event may have one of them. Other nodes can still read that event,
+    /// so they would have it twice. Returns another error if a shortage prevents a read.
+    pub async fn find_all(&self, wanted: Vec<Identity>) -> Result<Vec<(Identity, Seq)>, ReadError> {
         let identities = self.current();
+        let count = wanted.len();
+        let found = self.find(Arc::clone(&identities), wanted).await?;
+        if found.len() < count
+            && let Some(error) = identities.skipped()
+        {
+            return Err(error);
+        }
+        Ok(found)
+    }
+
+    /// Returns the oldest retained and readable event with each of these identities.
+    async fn find(
+        &self,
+        identities: Arc<Identities>,
+        mut wanted: Vec<Identity>,
+    ) -> Result<Vec<(Identity, Seq)>, ReadError> {
         if wanted.len() <= INLINE_MAX {
             wanted.retain(|identity| identities.may_have(identity));
         }
@@ -175,7 +192,8 @@ impl Sought {
 
     pub(super) async fn look_up(&mut self, older: &OlderIds, generation: u64) -> Result<(), ReadError> {
         if generation != self.generation {
-            self.found = older.find(self.identities.iter().flatten().copied().collect()).await?;
+            let wanted = self.identities.iter().flatten().copied().collect();
+            self.found = older.find(older.current(), wanted).await?;
             self.found.sort_unstable();
             self.generation = generation;
         }

@@ -261,6 +261,6 @@ async fn a_node_reads_the_newest_segment_only_for_its_first_lookup() {
     assert!(older.current().has_unread());
 
     let newest = identity("/a", "39");
-    assert_eq!(older.find(vec![newest]).await, Ok(vec![(newest, Seq::new(40))]));
+    assert_eq!(older.find_all(vec![newest]).await, Ok(vec![(newest, Seq::new(40))]));
     assert!(!older.current().has_unread());
 }

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use strandline_core::side::{
@@ -41,8 +40,8 @@ struct SegmentIdentities {
     filter: OnceLock<IdentityFilter>,
     /// The identities, while they are in no file.
     table: Mutex<Option<IdentityTable>>,
-    /// Whether some events could not be read.
-    has_skipped: AtomicBool,
+    /// The error of an event that could not be read.
+    skipped: OnceLock<ReadError>,
 }
 
 /// The identities of some consecutive events.
@@ -55,12 +54,7 @@ pub struct NewIdentities {
 
 impl SegmentIdentities {
     fn new(events: Fingerprint) -> Arc<Self> {
-        Arc::new(Self {
-            events,
-            filter: OnceLock::new(),
-            table: Mutex::new(None),
-            has_skipped: AtomicBool::new(false),
-        })
+        Arc::new(Self { events, filter: OnceLock::new(), table: Mutex::new(None), skipped: OnceLock::new() })
     }
 
     fn may_have(&self, identity: &Identity) -> bool {
@@ -134,12 +128,18 @@ impl Identities {
     pub fn complete(&self) -> Vec<Range<Seq>> {
         let mut complete = Vec::new();
         let mut from = Seq::ZERO;
-        for doubtful in self.segments.iter().filter(|segment| segment.has_skipped.load(Ordering::Relaxed)) {
+        for doubtful in self.segments.iter().filter(|segment| segment.skipped.get().is_some()) {
             complete.push(from..doubtful.events.segment().0);
             from = doubtful.events.end();
         }
         complete.push(from..self.end());
         complete
+    }
+
+    /// Returns the error of an event whose identity the lookups so far could not read.
+    #[must_use]
+    pub fn skipped(&self) -> Option<ReadError> {
+        self.segments.iter().find_map(|segment| segment.skipped.get().copied())
     }
 
     /// Returns identities that also cover the segments that were sealed meanwhile, and not those that were
@@ -150,7 +150,7 @@ impl Identities {
         let known = |events: Fingerprint| {
             let at = self.segments.binary_search_by_key(&events.segment(), |known| known.events.segment());
             let known = self.segments.get(at.ok()?)?;
-            let is_retried = renewals == 0 && known.has_skipped.load(Ordering::Relaxed);
+            let is_retried = renewals == 0 && known.skipped.get().is_some();
             Some(if is_retried { SegmentIdentities::new(known.events) } else { Arc::clone(known) })
         };
         let segments = ask(journal, |core| {
@@ -345,10 +345,12 @@ impl Identities {
         }
 
         let table = builder.finish();
-        if table.has_skipped() && segment.events.end() > ask(journal, |core| core.view().first()) {
-            segment.has_skipped.store(true, Ordering::Relaxed);
+        if let Some(error) = table.skipped()
+            && segment.events.end() > ask(journal, |core| core.view().first())
+        {
+            segment.skipped.get_or_init(|| error);
             tracing::error!(
-                "{}: some events cannot be read, so their repetitions may be stored again; run `strandline doctor`",
+                "{}: some events cannot be read, so their repetitions cannot be recognised; run `strandline doctor`",
                 performer.journal().segment_file(id)
             );
         }
