@@ -75,6 +75,12 @@ impl Column {
         }
     }
 
+    /// Whether a filter in memory shows that no event has a text.
+    #[inline]
+    pub(super) fn rules_out(&self, text: &[u8]) -> bool {
+        matches!(self, Self::Packed(column) if column.rules_out(hash(column.seed, text), None))
+    }
+
     /// Touches the bucket and the entries that [`find`](Self::find) would search in each column. Each step has its
     /// own short loop, because the processor overlaps only loads that are a few instructions apart.
     pub(super) fn prefetch<'a>(columns: impl Iterator<Item = &'a Self>, text: &[u8]) {
@@ -93,6 +99,7 @@ impl Column {
             touched ^= column.first_byte_of_bucket(*hash);
         }
 
+        hashed.retain(|(column, _)| column.has_entries_in_memory());
         let entries: Vec<&[u8]> =
             hashed.iter().filter_map(|(column, hash)| column.candidates(*hash, None)).collect();
         for entries in entries {

@@ -221,6 +221,17 @@ impl EventIndex {
         self.search(wanted, from, to, None).set.len_max()
     }
 
+    /// Whether the filters in memory show that nothing matches. For most segments of a load, this is much faster than a
+    /// [search](Self::search).
+    #[inline]
+    pub(super) fn rules_out(&self, wanted: Wanted<'_>) -> bool {
+        wanted.items().all(|(filter, tags)| match tags.first() {
+            Some(tag) => self.tags.rules_out(tag.as_bytes()),
+            None if filter.sources().len() == 0 => false,
+            None => filter.sources().all(|source| self.sources.rules_out(source.as_bytes())),
+        })
+    }
+
     /// Returns the positions of the events in `from..to` that match.
     pub(super) fn search<'a>(
         &'a self,

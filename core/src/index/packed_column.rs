@@ -93,14 +93,29 @@ impl PackedColumn {
         self.buckets.get(self.bucket_at(hash), 1, None).and_then(<[u8]>::first).copied().unwrap_or(0)
     }
 
+    pub(super) const fn has_entries_in_memory(&self) -> bool {
+        matches!(self.entries, Section::Memory(_))
+    }
+
+    /// Whether the filter of its bucket is at hand, and lacks a hash.
+    #[inline]
+    pub(super) fn rules_out(&self, hash: u64, fetched: FromFile<'_>) -> bool {
+        let filter = self.bucket_field(self.bucket_at(hash), fetched);
+        filter.is_some_and(|filter| filter & bits(hash) != bits(hash))
+    }
+
+    #[inline]
+    fn bucket_field(&self, at: usize, fetched: FromFile<'_>) -> Option<u64> {
+        self.buckets.get(at, 8, fetched)?.try_get_u64_le().ok()
+    }
+
     /// Returns the entries that may contain a text with this hash. `None` if the column certainly lacks it.
     pub(super) fn candidates<'a>(&'a self, hash: u64, fetched: FromFile<'a>) -> Option<&'a [u8]> {
-        let field = |at: usize| self.buckets.get(at, 8, fetched)?.try_get_u64_le().ok();
-        let first_entry = |bucket: usize| usize::try_from(field(bucket + 8)?).ok();
-        let bucket = self.bucket_at(hash);
-        if field(bucket)? & bits(hash) != bits(hash) {
+        if self.rules_out(hash, fetched) {
             return None;
         }
+        let first_entry = |bucket: usize| usize::try_from(self.bucket_field(bucket + 8, fetched)?).ok();
+        let bucket = self.bucket_at(hash);
         let start = first_entry(bucket)?;
         let end = first_entry(bucket + BUCKET_LEN).unwrap_or(self.entries.len());
         self.entries.get(start, end.checked_sub(start)?, fetched)

@@ -143,6 +143,12 @@ impl Search {
         end: SelectionEnd,
         take: &mut impl FnMut(Hit<'a>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
+        let width = wanted.width();
+        self.steps = self.steps.saturating_add(STEPS_OF_A_TEXT * width);
+        if piece.index.rules_out(wanted) {
+            return ControlFlow::Continue(());
+        }
+
         let file = piece.file.map(IndexFile::id);
         if self.file != file {
             self.file = file;
@@ -153,8 +159,6 @@ impl Search {
         let piece_bytes = piece.file.map_or(piece.segment.bytes, |file| file.body.segment.bytes);
         let mut matches = piece.index.search(wanted, left.start, left.end, Some(&fetched));
         let steps_max = matches.set.len_max();
-        let width = wanted.width();
-        self.steps = self.steps.saturating_add(STEPS_OF_A_TEXT * width);
         let obstacle = loop {
             let at = end.next_of(&mut matches);
             let bytes = at.and_then(|at| piece.index.bytes_of(at, piece_bytes, Some(&fetched)));
