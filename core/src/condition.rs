@@ -117,7 +117,7 @@ impl Condition {
     /// whose [`check`](Self::check) searches only the later events. `None` if that would save nothing.
     /// Keep `sealed` until that check, so that the journal keeps the index of the later events in memory.
     ///
-    /// `serve` does what the search needs, or returns `None` if this thread must not wait for the disk.
+    /// `serve` does what the search needs, or returns `None` if this thread must not wait for that.
     ///
     /// # Errors
     /// Returns a need that was declined, or an index to rebuild. The caller must then start again.
@@ -128,13 +128,14 @@ impl Condition {
         serve: impl FnMut(IndexNeed) -> Option<Bytes>,
     ) -> Result<Option<Self>, IndexNeed> {
         let end = sealed.written_end();
-        let mut left = self.first().max(sealed.first())..end;
+        let (searched_end, earlier) = self.searched;
+        let mut left = self.first().max(sealed.first()).max(searched_end)..end;
         if left.is_empty() || !sealed.is_indexed() {
             return Ok(None);
         }
 
         let found = Search::collect(sealed, (&self.query).into(), &mut left, SelectionEnd::Newest, 1, serve)?;
-        Ok(Some(Self { searched: (end, found.first().copied()), ..self.clone() }))
+        Ok(Some(Self { searched: (end, found.first().copied().or(earlier)), ..self.clone() }))
     }
 
     /// Checks the condition against the written events of a journal. Events without an index count as unknown.

@@ -84,6 +84,13 @@ impl Query {
         Wanted::from(self).items()
     }
 
+    /// Returns the number of tags, sources and types. An item without any counts as one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn width(&self) -> usize {
+        Wanted::from(self).width()
+    }
+
     /// Returns the filter that matches the same events, unless the query has tags or several items.
     #[doc(hidden)]
     #[must_use]

@@ -466,9 +466,10 @@ impl Backend for EventBus {
         mut state: R,
         each: fn(&mut R, Found<'_>) -> ControlFlow<()>,
     ) -> Result<R, ReadError> {
-        let _permit = READS.acquire().await;
+        let permits = wait_to_read(&query.filter.clone().into()).await;
         let bus = self.clone();
         blocking(move || {
+            let _permits = permits;
             Self::query(&bus, query, |found| each(&mut state, found))?;
             Ok(state)
         })
@@ -482,11 +483,12 @@ impl Backend for EventBus {
         mut state: R,
         each: fn(&mut R, Found<'_>, Tags<'_>) -> ControlFlow<()>,
     ) -> Result<R, Problem> {
-        let _permit = READS.acquire().await;
+        let permits = wait_to_read(&by).await;
         let bus = self.clone();
         let waiting = Arc::new(());
         let waiter = Arc::downgrade(&waiting);
         blocking(move || {
+            let _permits = permits;
             let is_wanted = || waiter.strong_count() > 0;
             let read = bus.query_while(is_wanted, query, by, |found, tags| each(&mut state, found, tags));
             read.map(|()| state).map_err(unreadable)
@@ -520,6 +522,16 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
 
 /// Limits how many requests read files at once, because each of them may need memory for an event of 16 MiB.
 static READS: Semaphore = Semaphore::const_new(4);
+/// Wide queries get only some of these places, so that the load of an entity does not wait behind them.
+static WIDE_READS: Semaphore = Semaphore::const_new(2);
+/// A query with more tags, sources and types is wide.
+const NARROW_WIDTH_MAX: usize = 8;
+
+/// Waits until a query may read files. It may do so until the result is dropped.
+async fn wait_to_read(query: &Query) -> impl Send + use<> {
+    let wide = if query.width() > NARROW_WIDTH_MAX { Some(WIDE_READS.acquire().await) } else { None };
+    (wide, READS.acquire().await)
+}
 
 /// A subscriber of an [`EventBus`]. It receives new events from memory, and a thread of the bus reads older
 /// events from files.
@@ -544,5 +556,23 @@ impl Subscriber for ThreadedSubscriber {
 
     fn status(&self) -> Option<ConnectionStatus> {
         self.subscriber.status()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn wide_queries_leave_places_for_narrow_ones() {
+        let of_width =
+            |width| (0..width).map(|tag| Query::tagged(&format!("{tag}"))).reduce(Query::or).unwrap();
+        let wide = of_width(9);
+        let _running = [wait_to_read(&wide).await, wait_to_read(&wide).await];
+        let mut waiting = [(); 4].map(|()| Box::pin(wait_to_read(&wide)));
+        assert!(waiting.iter_mut().all(|read| read.now_or_never().is_none()));
+        wait_to_read(&of_width(8)).await;
     }
 }

@@ -34,6 +34,8 @@ pub enum IndexNeed {
     ReadSummary(SummaryRead),
     /// The caller should [discard](View::discard_summary) this summary, and then passes no bytes.
     DiscardSummary(SummaryId),
+    /// The search has taken this many more steps. The caller passes no bytes, unless its thread has no more time.
+    Time(usize),
 }
 
 /// A matching event.
@@ -108,7 +110,7 @@ impl Search {
     }
 
     /// Returns up to `count` matches at one end of `left`, and removes the searched numbers from `left`. `serve` does
-    /// what the search needs, or returns `None` if this thread must not wait for the disk.
+    /// what the search needs, or returns `None` if this thread must not wait for that.
     ///
     /// # Errors
     /// Returns a need that was declined, or an index to rebuild. The caller must then start again in a newer view.
@@ -126,6 +128,10 @@ impl Search {
             match search.need() {
                 Some(need @ IndexNeed::Rebuild(_)) => return Err(need),
                 Some(need) => search.handle(&serve(need).ok_or(need)?),
+                None if search.steps > STEPS_OF_A_RUN => {
+                    let need = IndexNeed::Time(core::mem::take(&mut search.steps));
+                    serve(need).ok_or(need)?;
+                }
                 None => search.run(view, wanted, left, end, |hit| {
                     found.push(hit.seq);
                     if found.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

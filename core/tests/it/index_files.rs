@@ -75,6 +75,7 @@ impl World {
                 Bytes::new()
             }
             IndexNeed::ReadSummary(_) | IndexNeed::DiscardSummary(_) => panic!("there is no summary"),
+            IndexNeed::Time(_) => Bytes::new(),
         }
     }
 

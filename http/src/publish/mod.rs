@@ -204,6 +204,18 @@ impl<S: Backend> Request<S> {
         Ok(self.answer(&sequences, are_new))
     }
 
+    /// Does the long part of checking the condition before the bus gets the batch. Here, that search ends with its request,
+    /// and the later events of other publishers do not wait for it.
+    async fn search_sealed(&mut self) {
+        let condition = self.atomic.as_mut().and_then(|atomic| atomic.condition.as_mut());
+        if let Some(condition) = condition
+            && let Some(reads) = self.server.backend.store_reads()
+            && let Some(searched) = reads.search_sealed(condition).await
+        {
+            *condition = searched;
+        }
+    }
+
     /// Publishes all events or none.
     async fn publish_atomic(mut self: Box<Self>) -> Result<Response, Problem> {
         let server = Arc::clone(&self.server);
@@ -215,6 +227,7 @@ impl<S: Backend> Request<S> {
             return Ok(self.answer(&listed(numbers), 0));
         }
 
+        self.search_sealed().await;
         let after = self.atomic.as_ref().and_then(Atomic::after);
         let outcome = loop {
             server.published.look_up(&server.backend, &mut self.sought).await.map_err(unreadable)?;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use strandline::bus::EventBus;
-use strandline_core::Seq;
 use strandline_core::remote::{Failure, Found, Place, Request, ServedStore, Wake};
+use strandline_core::{Condition, Seq};
 
 use crate::transport::BoxFuture;
 
@@ -17,6 +17,11 @@ pub trait StoreReads: Send + Sync {
         request: &'a Arc<Request>,
         stored: Option<Seq>,
     ) -> BoxFuture<'a, Result<Found, Failure>>;
+
+    /// Searches the sealed segments for a condition, and returns one that spares its append this search, if there is one.
+    fn search_sealed<'a>(&'a self, _condition: &'a Condition) -> BoxFuture<'a, Option<Condition>> {
+        Box::pin(async { None })
+    }
 
     /// Waits for a new durable event, or until a lookup would fail.
     fn wait(&self, wake: Wake) -> BoxFuture<'_, ()>;
@@ -43,6 +48,11 @@ impl StoreReads for EventBus {
         stored: Option<Seq>,
     ) -> BoxFuture<'a, Result<Found, Failure>> {
         Box::pin(self.events().look_up_async(place, request, stored))
+    }
+
+    fn search_sealed<'a>(&'a self, condition: &'a Condition) -> BoxFuture<'a, Option<Condition>> {
+        // The append meets the same error, and reports it.
+        Box::pin(async move { self.events().search_sealed_async(Some(condition)).await.ok()?.condition })
     }
 
     fn has_tags(&self) -> bool {

@@ -16,7 +16,7 @@ use crate::poisoned::Poisoned;
 use crate::sync::Locked as _;
 use crate::threads::effort::Effort;
 
-/// The steps that a read of a side file counts for a condition, whose search reports none itself.
+/// The steps that a read of a side file counts for a condition.
 const STEPS_OF_A_READ: usize = 128;
 
 /// The result of searching the sealed segments for a condition. Keep it until the journal has checked the condition.
@@ -38,7 +38,7 @@ impl EventJournal {
         self.shared().search_sealed(condition, Effort::OF_CALLER).expect("nothing stops a caller")
     }
 
-    /// Works like [`search_sealed`](Self::search_sealed), but leaves all reads to a worker.
+    /// Works like [`search_sealed`](Self::search_sealed), but leaves all reads and long searches to a worker.
     #[doc(hidden)]
     pub async fn search_sealed_async(&self, condition: Option<&Condition>) -> Result<Searched, AppendError> {
         let Some(condition) = condition else { return Ok(Searched::default()) };
@@ -83,7 +83,8 @@ impl Shared<EventFraming> {
             let serve = |need| {
                 let bytes = self.serve_index(need).ok()?;
                 effort.count_read(bytes.len());
-                effort.continues_after(STEPS_OF_A_READ).then_some(bytes)
+                let steps = if let IndexNeed::Time(steps) = need { steps } else { STEPS_OF_A_READ };
+                effort.continues_after(steps).then_some(bytes)
             };
             let served = match self.try_search(condition, serve) {
                 Ok(Ok(searched)) => return Some(Ok(searched)),
@@ -114,6 +115,7 @@ impl Shared<EventFraming> {
         match need {
             IndexNeed::Read(request) => return Ok(self.read_index_blocks(request)),
             IndexNeed::ReadSummary(read) => return Ok(self.performer.read_summary(read)),
+            IndexNeed::Time(_) => return Ok(Bytes::new()),
             IndexNeed::Rebuild(_) | IndexNeed::DiscardSummary(_) => {}
         }
         self.process.check().map_err(|_| forked(Seq::ZERO))?;

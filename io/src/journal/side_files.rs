@@ -164,6 +164,7 @@ pub fn serve_index<F: Framing>(journal: &dyn RunningJournal<F>, need: IndexNeed)
             discard_summary(journal, bad);
             Ok(Bytes::new())
         }
+        IndexNeed::Time(_) => Ok(Bytes::new()),
     }
 }
 

@@ -115,6 +115,7 @@ impl Large {
             IndexNeed::Read(read) => return self.read(SideFile::Index, read),
             IndexNeed::ReadSummary(read) => return self.read(read.kind, read.request),
             IndexNeed::DiscardSummary(bad) => assert!(self.store.journal.discard_summary(bad)),
+            IndexNeed::Time(_) => {}
             IndexNeed::Rebuild(bad) => {
                 let mut builder = self.store.journal.rebuilder(bad).unwrap();
                 while let Some(read) = builder.next_read() {

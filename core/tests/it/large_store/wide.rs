@@ -1,7 +1,7 @@
 //! Queries with many alternatives.
 
-use strandline_core::Filter;
 use strandline_core::side::IndexHome::{Files, Memory};
+use strandline_core::{Condition, Filter, Unmet};
 
 use super::*;
 
@@ -47,4 +47,22 @@ fn a_long_search_without_a_match_returns_between_segments() {
         assert!(plans < 9);
     }
     assert_eq!(plans, 4, "three for the sealed segments, and one for the last");
+}
+
+#[test]
+fn a_long_search_for_a_condition_asks_for_time_and_is_not_repeated() {
+    let mut large = Large::new(Memory, 7, 1);
+    let sealed = large.store.journal.view_to_search().shared_sealed().unwrap().clone();
+    let condition = Condition::unmatched(requests(100..4_195).or(request(1)), Seq::ZERO);
+    let three_segments = IndexNeed::Time(3 * 4 * 4_096);
+    assert_eq!(condition.searched_in(&sealed, |_| None), Err(three_segments));
+
+    let searched = condition.searched_in(&sealed, |need| Some(large.serve(need))).unwrap().unwrap();
+    assert_eq!(large.needs, [three_segments; 2]);
+    assert_eq!(searched.searched_in(&sealed, |_| None), Ok(None));
+
+    let mut longer = Large::new(Memory, 9, 1);
+    let sealed = longer.store.journal.view_to_search().shared_sealed().unwrap().clone();
+    let searched = searched.searched_in(&sealed, |_| None).unwrap().unwrap();
+    assert_eq!(searched.check(longer.store.view()), Err(Unmet::Conflict { seq: Seq::new(1) }));
 }

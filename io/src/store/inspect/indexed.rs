@@ -119,6 +119,7 @@ impl IndexedInspection {
                     view.discard_summary(bad);
                     cursor.handle_index(&[]);
                 }
+                SelectionStep::Index(IndexNeed::Time(_)) => cursor.handle_index(&[]),
                 SelectionStep::End => return Ok(None),
             }
         }

@@ -178,7 +178,7 @@ impl Writer {
                 assert!(self.corrupter.is_active, "F8: a sound summary is discarded");
                 self.rebuilds += 1;
             }
-            IndexNeed::Rebuild(_) | IndexNeed::DiscardSummary(_) => {}
+            IndexNeed::Rebuild(_) | IndexNeed::DiscardSummary(_) | IndexNeed::Time(_) => {}
         }
         serve_index(&self.unshared(), need).unwrap_or_else(|error| panic!("F6: {error}"))
     }
