@@ -156,7 +156,8 @@ fn wide_queries_and_both_directions_find_all_events_in_the_files() {
 
 #[test]
 fn a_bad_block_changes_no_answer_and_its_file_is_replaced() {
-    let taken = || Query::tagged("request:7");
+    // The filter of an absent tag can be in an intact block, so each query begins with one that all segments have.
+    let taken = || account().tag("request:7");
     let is_conflict = |result| matches!(result, Err(StoreError::Conflict { .. }));
     let counts = States::new(1, 0, |count: &mut u64, _| {
         *count += 1;
