@@ -68,9 +68,9 @@ impl Cause {
 impl Failure {
     /// Returns the failure of a response that states no cause.
     pub fn of_status(status: u16, sender: Sender, message: impl Display) -> Self {
-        // A proxy can show almost any page after it has passed the request on. Only credentials and the length are always
+        // A proxy can show almost any page after it has passed the request on. Only credentials and lengths are always
         // checked before that.
-        let may_be_passed_on = sender == Sender::Proxy && !matches!(status, 401 | 407 | 413);
+        let may_be_passed_on = sender == Sender::Proxy && !matches!(status, 401 | 407 | 413 | 414 | 431);
         let cause = match Cause::of_status(status) {
             Cause::Refused if may_be_passed_on => Cause::Foreign,
             cause => cause,
