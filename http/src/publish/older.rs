@@ -74,7 +74,7 @@ impl OlderIds {
         let count = wanted.len();
         let found = self.find(Arc::clone(&identities), wanted).await?;
         if found.len() < count
-            && let Some(error) = identities.skipped()
+            && let Some(error) = identities.skipped(&*self.0.journal)
         {
             return Err(error);
         }

@@ -264,3 +264,19 @@ async fn a_node_reads_the_newest_segment_only_for_its_first_lookup() {
     assert_eq!(older.find_all(vec![newest]).await, Ok(vec![(newest, Seq::new(40))]));
     assert!(!older.current().has_unread());
 }
+
+#[tokio::test]
+async fn a_node_doubts_new_ids_only_while_it_retains_an_unreadable_event() {
+    let root = TempDir::new().unwrap();
+    let (_, bus) = filled(&root).await;
+    let segment = files(&root, "seg").remove(0);
+    let mut bytes = fs::read(&segment).unwrap();
+    bytes[150_000] ^= 1;
+    fs::write(segment, bytes).unwrap();
+
+    let older = OlderIds::of_node(&bus);
+    for (first, is_doubted) in [(2, true), (3, false)] {
+        bus.trim_to(Seq::new(first)).unwrap();
+        assert_eq!(older.find_all(vec![identity("/a", "new")]).await.is_err(), is_doubted);
+    }
+}

@@ -40,7 +40,7 @@ struct SegmentIdentities {
     filter: OnceLock<IdentityFilter>,
     /// The identities, while they are in no file.
     table: Mutex<Option<IdentityTable>>,
-    /// The error of an event that could not be read.
+    /// The error of the last event that could not be read.
     skipped: OnceLock<ReadError>,
 }
 
@@ -136,10 +136,13 @@ impl Identities {
         complete
     }
 
-    /// Returns the error of an event whose identity the lookups so far could not read.
+    /// Returns the error of a retained event whose identity the lookups so far could not read.
     #[must_use]
-    pub fn skipped(&self) -> Option<ReadError> {
-        self.segments.iter().find_map(|segment| segment.skipped.get().copied())
+    pub fn skipped(&self, journal: &dyn RunningJournal) -> Option<ReadError> {
+        let newest = *self.segments.iter().rev().find_map(|segment| segment.skipped.get())?;
+        let first = ask(journal, |core| core.view().first());
+        let is_trimmed = matches!(newest, ReadError::Corrupt { expected, .. } if expected < first);
+        (!is_trimmed).then_some(newest)
     }
 
     /// Returns identities that also cover the segments that were sealed meanwhile, and not those that were
