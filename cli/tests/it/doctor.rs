@@ -3,7 +3,9 @@ use std::io;
 use std::sync::Arc;
 
 use serde_json::json;
+use strandline::tools::write_membership;
 use strandline::{Disk, DiskFile, DiskLayer, FramingKind, JournalName, JournalSalvage, Seq, StdDisk};
+use strandline_core::cluster::{ClusterAddress, Membership};
 
 use crate::corrupt::{Fault, Random, sample, write};
 use crate::program::Place;
@@ -125,6 +127,18 @@ fn only_subscribers_that_still_need_a_corrupt_event_are_named() {
     );
     assert_eq!(problem["unacknowledged_by"], json!(["late"]));
     assert_eq!(journals[1]["problems"], json!([]));
+}
+
+#[test]
+fn the_first_way_out_for_a_node_is_a_copy_of_another_one() {
+    let place = Place::new();
+    bus(&place);
+    corrupt_event_10(&place);
+    let first_way = || place.run("doctor", &["--json"]).json()[0]["journals"][0]["ways_out"][0].to_string();
+    assert!(!first_way().contains("node"));
+    let membership = Membership::new(ClusterAddress::default());
+    write_membership(&StdDisk::open(&place.journal).unwrap(), &membership).unwrap();
+    assert!(first_way().contains("a copy of another node"));
 }
 
 #[test]

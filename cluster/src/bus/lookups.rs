@@ -66,6 +66,12 @@ async fn search(events: EventJournal, older: OlderIds, stop: Arc<Stop>, mut look
                 ));
                 return pending().await;
             }
+            Err(ReadError::Lost { from, .. }) => {
+                stop.fail(&format_args!(
+                    "event {from} is lost here, so this node could store it twice; replace its directory with a copy of another node, or run `strandline accept-loss` if no node has the event"
+                ));
+                return pending().await;
+            }
             Err(_) => sleep(SHORTAGE_RETRY).await,
         }
     };

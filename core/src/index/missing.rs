@@ -142,6 +142,14 @@ impl View<EventFraming> {
         covers(&self.accepted, events)
     }
 
+    /// Returns the error for the oldest retained events that are lost, unless an operator has accepted that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unaccepted_loss(&self) -> Option<ReadError> {
+        let lost = self.unknown(self.first..self.written_end).next()?;
+        Some(ReadError::Lost { from: lost.start, to: lost.end.previous() })
+    }
+
     /// Returns the retained events that a salvage has lost, as ascending and separate ranges.
     #[doc(hidden)]
     #[must_use]

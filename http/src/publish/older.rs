@@ -67,14 +67,14 @@ impl OlderIds {
     /// Returns the oldest retained event with each of these identities, for a node.
     ///
     /// # Errors
-    /// Returns [`ReadError::Corrupt`] if an unreadable event may have one of them. Other nodes can still read that event,
-    /// so they would have it twice. Returns another error if a shortage prevents a read.
+    /// Returns [`ReadError::Corrupt`] or [`ReadError::Lost`] if such an event may have one of them. Other nodes can still
+    /// read it, so they would have it twice. Returns another error if a shortage prevents a read.
     pub async fn find_all(&self, wanted: Vec<Identity>) -> Result<Vec<(Identity, Seq)>, ReadError> {
         let identities = self.current();
         let count = wanted.len();
         let found = self.find(Arc::clone(&identities), wanted).await?;
         if found.len() < count
-            && let Some(error) = identities.skipped(&*self.0.journal)
+            && let Some(error) = identities.unknown(&*self.0.journal)
         {
             return Err(error);
         }

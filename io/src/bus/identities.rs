@@ -136,13 +136,17 @@ impl Identities {
         complete
     }
 
-    /// Returns the error of a retained event whose identity the lookups so far could not read.
+    /// Returns the error of a retained event whose identity is unknown. Either a lookup could not read it, or it is lost
+    /// and no operator has accepted that.
     #[must_use]
-    pub fn skipped(&self, journal: &dyn RunningJournal) -> Option<ReadError> {
-        let newest = *self.segments.iter().rev().find_map(|segment| segment.skipped.get())?;
-        let first = ask(journal, |core| core.view().first());
-        let is_trimmed = matches!(newest, ReadError::Corrupt { expected, .. } if expected < first);
-        (!is_trimmed).then_some(newest)
+    pub fn unknown(&self, journal: &dyn RunningJournal) -> Option<ReadError> {
+        let skipped = self.segments.iter().rev().find_map(|segment| segment.skipped.get().copied());
+        ask(journal, |core| {
+            let first = core.view().first();
+            let is_retained =
+                matches!(skipped, Some(ReadError::Corrupt { expected, .. }) if expected >= first);
+            if is_retained { skipped } else { core.view().unaccepted_loss() }
+        })
     }
 
     /// Returns identities that also cover the segments that were sealed meanwhile, and not those that were

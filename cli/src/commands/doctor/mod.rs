@@ -14,7 +14,8 @@ use serde::Serialize;
 use strandline::StdDisk;
 use strandline::bus::EVENT_JOURNAL;
 use strandline::tools::{
-    Positions, WrongIndex, faults_of, kind_of, lost_events, manifest_of, read_positions, remove_wrong_indexes,
+    Positions, WrongIndex, faults_of, kind_of, lost_events, manifest_of, read_membership, read_positions,
+    remove_wrong_indexes,
 };
 use strandline::{
     Disk, Evidence, InspectError, JournalSalvage, ListingError, Problem, ScanOptions, Target, files_to_write,
@@ -133,8 +134,12 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     if !is_sound {
         session::correct_ways(&flags.directory, &disk, &faults, &mut document.journals);
     }
+    let has_cluster = matches!(read_membership(&*disk), Ok(Some(_)));
     for diagnosis in &mut document.journals {
         diagnosis.add_salvage_risk(&flags.directory);
+        if has_cluster && !diagnosis.problems.is_empty() {
+            diagnosis.ways_out.insert(0, ways_out::from_other_node());
+        }
         diagnosis.ways_out.sort_by_key(WayOut::rank);
     }
 

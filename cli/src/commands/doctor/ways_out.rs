@@ -71,6 +71,14 @@ impl WayOut {
     }
 }
 
+/// Returns the way out for the directory of a node.
+pub(super) fn from_other_node() -> WayOut {
+    WayOut {
+        action: "replace this directory with a copy of another node of its cluster".to_string(),
+        loses: "nothing that the cluster has".to_string(),
+    }
+}
+
 /// Returns the way out that copies segments from a backup. It exists only if all affected segments are
 /// sealed.
 fn from_backup(name: &JournalName, salvage: &JournalSalvage, problems: &[Problem]) -> Option<WayOut> {

@@ -422,6 +422,22 @@ async fn a_node_is_refused_with_a_placeholder_for_an_event_of_the_log() {
 }
 
 #[tokio::test]
+async fn a_node_with_a_placeholder_stores_no_new_cloud_event_until_the_loss_is_accepted() {
+    let nodes = Nodes::new(1);
+    nodes.alone(0).publish(EventDraft::lost()).unwrap();
+    let node = nodes.open(0);
+    assert_eq!(publish(&node, "lost").await, Err(strandline::AppendError::Closed));
+    assert!(node.stopped().unwrap().starts_with("event 1 is lost here"));
+    drop(node);
+
+    let directory = strandline::Directory::open(nodes.directories[0].path()).unwrap();
+    let name = strandline::JournalName::parse("event-journal").unwrap();
+    strandline::tools::accept_lost_events(directory.disk(), &name, &strandline::Config::default()).unwrap();
+    drop(directory);
+    assert_eq!(publish(&nodes.open(0), "lost").await, Ok(Seq::new(2)));
+}
+
+#[tokio::test]
 async fn a_node_that_is_too_small_for_an_event_names_its_limit() {
     use strandline::bus::{BusSettings, Retention};
 
