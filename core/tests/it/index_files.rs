@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use strandline_core::SelectionEnd::{Newest, Oldest};
 use strandline_core::feed::{FeedStep, Feeds, PartStep};
-use strandline_core::side::{IndexFile, IndexNeed, SideFile, StoredIndex};
+use strandline_core::side::{IndexFile, IndexHome, IndexNeed, SideFile, StoredIndex};
 use strandline_core::{
     Condition, Config, EventDraft, EventFraming, Filter, IndexBuilder, Position, ReadRequest, Scan,
     ScanOptions, ScanStep, SegmentId, SegmentView, SelectionCursor, SelectionStep, Seq, Unmet, Verify, View,
@@ -125,6 +125,7 @@ fn a_file_with_valid_checksums_is_rebuilt_if_its_offsets_are_outside_of_the_segm
     let place = crc32c::crc32c_append(stamp, &0_u64.to_le_bytes());
     *checksum = crc32c::crc32c_append(place, content).to_le_bytes();
     assert!(IndexFile::opening_len(&world.file).is_some(), "the only block is valid");
+    assert!(IndexFile::of_bytes(&world.file, IndexHome::TagsInFiles).is_none());
 
     assert_eq!(world.select("b"), [2]);
     assert_eq!(world.rebuilds, 1);
@@ -275,4 +276,76 @@ fn an_empty_last_segment_gets_no_file() {
     store.journal.close();
     store.run();
     assert!(store.journal.last_to_index(0).is_none());
+}
+
+/// Returns a file of version 2 for one event without texts, whose last section claims this length.
+fn version_2(magic: &[u8; 8], last_len: u64) -> Vec<u8> {
+    let encode = |numbers: &[u64]| Vec::from_iter(numbers.iter().flat_map(|number| number.to_le_bytes()));
+    let segment = encode(&[1, 100, 7]);
+    let digests_and_time = encode(&[0; 3]);
+    let offsets = [encode(&[1]), vec![0; 21], encode(&[0])].concat();
+    let ages_and_columns = encode(&[0; 24]);
+    let batches = encode(&[0, last_len]);
+    let mut file = [magic.to_vec(), segment, digests_and_time, offsets, ages_and_columns, batches].concat();
+    file.extend(crc32c::crc32c(&file).to_le_bytes());
+    file
+}
+
+#[test]
+fn a_file_of_version_2_needs_its_magic_its_checksum_and_all_its_bytes() {
+    let is_read = |file: Vec<u8>| StoredIndex::decode(&file.into()).is_some();
+    let mut file = version_2(b"SLIX\x02\0\0\0", 0);
+    assert!(is_read(file.clone()));
+    file[24] ^= 1;
+    assert!(!is_read(file));
+    assert!(!is_read(version_2(b"SLIX\x04\0\0\0", 0)));
+    assert!(!is_read(version_2(b"SLIX\x02\0\0\0", 1)));
+}
+
+#[test]
+fn a_file_opens_from_its_first_block_only_with_its_length_and_without_lost_events() {
+    let file = World::new(Verify::Quick).file;
+    assert_eq!(IndexFile::opening_len(&file), Some(file.len()));
+    assert!(IndexFile::open(&file, file.len() as u64 + 1).is_none());
+
+    let mut store = Store::with(uncached(), "");
+    store.journal.append(at(1), EventDraft::lost()).unwrap();
+    store.run();
+    let lossy = first_index(&store).encode();
+    assert!(IndexFile::open(&lossy, lossy.len() as u64).is_none());
+}
+
+#[test]
+fn a_file_of_other_events_or_after_two_bad_ones_does_not_replace_the_index_in_memory() {
+    let mut world = World::new(Verify::Quick);
+    let sound = world.file.clone();
+    let other = first_index(&sealed(uncached(), "b a b")).encode();
+    world.file.fill(0);
+    for (file, rebuilds) in [(&other, 1), (&sound, 2), (&sound, 2)] {
+        world.select("a");
+        world.store.journal.note_index_file(open_file(file));
+        assert_eq!(world.select("a"), [1, 3]);
+        assert_eq!(world.rebuilds, rebuilds);
+    }
+}
+
+#[test]
+fn copies_that_need_no_index_in_memory_do_not_keep_it_there() {
+    let mut store = sealed(Config { verify: Verify::Quick, ..uncached() }, "a b a");
+    let view = store.journal.view_to_search();
+    let _with_all_events = view.shared_sealed().unwrap().clone();
+    assert!(view.detached().shared_sealed().is_none());
+    store.journal.note_index_file(open_file(&first_index(&store).encode()));
+    assert!(first_segment(store.view()).index_file().is_some());
+}
+
+#[test]
+fn a_condition_needs_no_file_for_the_events_after_it() {
+    let mut store = Store::new("b a");
+    let earlier = open_file(&first_index(&store).encode());
+    store.write("c");
+    let view = scan_after(&store, earlier);
+    let check = |after| Condition::unmatched(source("a"), Seq::new(after)).check(&view);
+    assert_eq!(check(2), Ok(()));
+    assert_eq!(check(1), Err(Unmet::Unknown { through: Seq::new(3) }));
 }

@@ -230,3 +230,20 @@ fn the_cache_takes_the_offsets_before_the_filters_that_a_summary_replaces() {
         assert_eq!((large.summary_reads(), large.visited()), (0, visited));
     }
 }
+
+#[test]
+fn a_summary_whose_last_block_overflows_is_not_used() {
+    let key = u64::from_le_bytes(pairs(2).file(1, Summary(1))[24..32].try_into().unwrap());
+    let hasher = siphasher::sip::SipHasher13::new_with_keys(key, 0);
+    let names = (0..u64::MAX).map(|number| number.to_string());
+    let mut in_last_home = names.filter(|name| hasher.hash(name.as_bytes()) > u64::MAX / 4 * 3);
+    // Two blocks have room for 144 entries.
+    let tags = [(); 3].map(|()| Vec::from_iter(in_last_home.by_ref().take(75)));
+    let event = |seq: u64| OwnedDraft::new("t", "/", "").tagged(&tags[usize::try_from(seq).unwrap() - 1]);
+    let mut large = Large::with(Files, 2, 1, event);
+
+    let builder = large.store.journal.summary_builder(2).unwrap();
+    let builder = builder.with_indexes(|segment| large.index_of(segment.id())).unwrap();
+    let (_, blocks) = builder.encode(&|_| Bytes::new());
+    assert!(!large.offer(builder.id(), &Vec::from_iter(blocks).concat()));
+}

@@ -66,3 +66,12 @@ fn a_long_search_for_a_condition_asks_for_time_and_is_not_repeated() {
     let searched = searched.searched_in(&sealed, |_| None).unwrap().unwrap();
     assert_eq!(searched.check(longer.store.view()), Err(Unmet::Conflict { seq: Seq::new(1) }));
 }
+
+#[test]
+fn a_condition_reads_nothing_before_its_newest_conflict() {
+    let mut large = Large::new(Files, 3, 7);
+    let sealed = large.store.journal.view_to_search().shared_sealed().unwrap().clone();
+    let condition = Condition::unmatched(Query::tagged("account:1"), Seq::ZERO);
+    condition.searched_in(&sealed, |need| Some(large.serve(need))).unwrap();
+    assert_eq!(large.visited(), [15]);
+}
