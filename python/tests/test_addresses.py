@@ -235,7 +235,7 @@ def test_an_expired_certificate_gets_its_own_advice(alone, tmp_path, monkeypatch
 def test_the_page_of_a_proxy_does_not_deny_the_first_append(alone, status):
     with Proxy(alone.address) as proxy, strandline.open(proxy.address, timeout=600) as journal:
         proxy.change = lambda *_: response(status, b"<html>")
-        with pytest.raises(strandline.Unconfirmed, match="address"):
+        with pytest.raises(strandline.Unconfirmed, match="access rules" if status == 403 else "address"):
             journal.append(EVENT, strandline.Condition(strandline.Query()))
         assert len(proxy.requests) == 1
 
