@@ -220,7 +220,9 @@ mod tests {
         let (turns, free) = (&server.bodies.turns, || server.bodies.memory.free.load(Ordering::Relaxed));
         let (all, others) = (free(), turns.try_acquire_many(PARSED_BYTES_MAX - 1).unwrap());
         let kind = (CONTENT_TYPE, "application/cloudevents-batch+json".parse().unwrap());
-        let head = Box::new(RequestHead { headers: HeaderMap::from_iter([kind]), uri: Uri::default() });
+        let caller = server.gate.tokens.caller(None);
+        let head =
+            Box::new(RequestHead { headers: HeaderMap::from_iter([kind]), uri: Uri::default(), caller });
         let body =
             " ".repeat(SHORT_BYTES_MAX) + r#"[{"specversion":"1.0","id":"1","source":"s","type":"t"}]"#;
         let mut request = pin!(publish(&server, head, body.into()));

@@ -1,13 +1,14 @@
 //! Drops old events on request, and reports which subscriptions lose some: `POST /v1/compact`.
 
-use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
+use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
 use strandline::bus::{RetentionPlan, SubscriptionStatus, TrimLimits};
 use strandline_core::Seq;
 
+use crate::access::Caller;
 use crate::backend::Backend;
 use crate::problem::Problem;
 use crate::server::SharedState;
@@ -105,15 +106,18 @@ impl CompactDocument {
 
 pub(crate) async fn compact<S: Backend>(
     State(shared): SharedState<S>,
+    Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<CompactResponse>, Problem> {
     let body = shared.bodies.read(&headers, body).await?;
-    let CompactRequest { max_size, max_age_ms, dry_run } = CompactRequest::parse(&body.bytes)?;
+    let request = CompactRequest::parse(&body.bytes)?;
+    let CompactRequest { max_size, max_age_ms, dry_run } = request;
     let limits = TrimLimits { bytes_max: max_size, age_ms_max: max_age_ms };
     let subscriptions = shared.backend.subscriptions();
     let has_tags = shared.backend.store_reads().is_some_and(|store| store.has_tags());
-    let plan = shared.backend.trim(limits, dry_run).await?;
+    let action = format!("compact with {}", serde_json::to_string(&request).unwrap_or_default());
+    let plan = caller.administers(&action, || shared.backend.trim(limits, dry_run)).await??;
     let document = CompactDocument::new(dry_run, &plan, shared.backend.last(), &subscriptions);
     let warning = (has_tags && document.dropped > 0).then_some(CompactDocument::TAGS_WARNING);
     Ok(Json(CompactResponse { document, warning }))

@@ -6,12 +6,14 @@ use bytes::Bytes;
 use strandline::bus::{EventQuery, Found, SubscribeRequest};
 use strandline_core::{Condition, Event, OwnedDraft, Query, Seq, Tags, Timestamp};
 
+use crate::access::{Role, Tokens};
 use crate::client::{ClientError, Received, missed, refusal, sse};
 use crate::fetch::batch::Batch;
 use crate::fetch::request::PageRequest;
 use crate::follow::subscriptions::Acknowledgement;
+use crate::guard::Gate;
 use crate::publish::parse::parse;
-use crate::{CompactRequest, Guard, Origin, Problem, follow, origin, parameters};
+use crate::{Access, CompactRequest, Guard, Origin, Problem, follow, origin, parameters};
 
 /// The JSON of `POST /v1/store`.
 pub mod store {
@@ -95,7 +97,14 @@ pub fn compact(body: &[u8]) -> Result<CompactRequest, Problem> {
 
 /// Checks the `Host`, the origin, the directory and the token of a request.
 pub fn admit(guard: &Guard, allowed: &[Origin], headers: &HeaderMap) -> Result<(), Problem> {
-    guard.check_client(headers, origin::named(allowed, headers).is_some())
+    let is_origin_named = origin::named(allowed, headers).is_some();
+    Gate::new(guard).check_client(headers, is_origin_named, Role::Read).map(drop)
+}
+
+/// Returns the role that a server with this access gives to a token.
+pub fn role_of(access: &Access, token: &str) -> Option<&'static str> {
+    let caller = Tokens::new(Some(access.clone())).caller(Some(token));
+    caller.require(Role::Read).ok().map(|grant| grant.role.label())
 }
 
 /// Returns the path that a proxy has removed from a request.

@@ -10,12 +10,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, HOST, ORIGIN, WWW_AUTHENTICATE};
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use subtle::ConstantTimeEq;
 
+use crate::access::{Access, Caller, Role, Tokens, role_of_route};
 use crate::origin::NamedOrigin;
 use crate::parameters::header;
 use crate::problem::Problem;
@@ -23,8 +23,8 @@ use crate::problem::Problem;
 /// The rules that decide which requests the server accepts.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Guard {
-    /// The token that clients have to send as `Authorization: Bearer TOKEN`. `None` accepts only requests to
-    /// `localhost` or a loopback address.
+    /// The token that clients have to send as `Authorization: Bearer TOKEN`. It has all rights. `None` accepts only
+    /// requests to `localhost` or a loopback address. [`Server::set_access`](crate::Server::set_access) replaces it.
     pub token: Option<Box<str>>,
     /// Whether to accept any `Host` without a token. Use this for a Unix socket, where file permissions
     /// control the access.
@@ -50,44 +50,69 @@ impl fmt::Debug for Guard {
     }
 }
 
+/// Applies a [`Guard`] with the current tokens.
+#[derive(Debug)]
+pub(crate) struct Gate {
+    any_host: bool,
+    directory: Option<Box<str>>,
+    pub(crate) tokens: Arc<Tokens>,
+}
+
 /// Accepts a request if its `Host` is allowed. The files of the server's own web page need no other check,
 /// because they contain no data of the bus.
-pub(crate) async fn check_host(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
-    match guard.check_host(request.headers()) {
+pub(crate) async fn check_host(State(gate): State<Arc<Gate>>, request: Request, next: Next) -> Response {
+    match gate.check_host(request.headers()) {
         Ok(_) => next.run(request).await,
         Err(problem) => problem.into_response(),
     }
 }
 
-/// Accepts a request if its `Host`, its origin, its directory and its token are all valid.
-pub(crate) async fn check_client(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
-    match guard.refusal(&request) {
-        Some(refusal) => refusal,
-        None => next.run(request).await,
+/// Passes a request on with its [`Caller`], if the gate admits it.
+pub(crate) async fn check_client(
+    State(gate): State<Arc<Gate>>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    let caller = gate.admit(&request)?;
+    request.extensions_mut().insert(caller.clone());
+    if request.method() == Method::GET {
+        return caller.reads(next.run(request)).await;
     }
+    Ok(next.run(request).await)
 }
 
-impl Guard {
-    /// Returns the answer to a request that [`check_client`] does not accept.
-    pub(crate) fn refusal(&self, request: &Request) -> Option<Response> {
-        let is_origin_named = request.extensions().get::<NamedOrigin>().is_some();
-        let checked = self.check_client(request.headers(), is_origin_named);
-        let problem = checked.and_then(|()| check_intent(request)).err()?;
-        let is_unauthorized = problem.status == StatusCode::UNAUTHORIZED;
-        let mut response = problem.into_response();
-        if is_unauthorized {
-            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        }
-        Some(response)
+impl Gate {
+    pub(crate) fn new(guard: &Guard) -> Self {
+        let tokens = Tokens::new(guard.token.as_deref().map(Access::of_token));
+        Self { any_host: guard.any_host, directory: guard.directory.clone(), tokens }
     }
 
-    pub(crate) fn check_client(&self, headers: &HeaderMap, is_origin_named: bool) -> Result<(), Problem> {
+    /// Admits a request if its `Host`, its origin and its directory are valid, and its token has the role of its route.
+    pub(crate) fn admit(&self, request: &Request) -> Result<Caller, Problem> {
+        let is_origin_named = request.extensions().get::<NamedOrigin>().is_some();
+        let role = role_of_route(request.method(), request.uri().path());
+        let caller = self.check_client(request.headers(), is_origin_named, role)?;
+        check_intent(request)?;
+        Ok(caller)
+    }
+
+    pub(crate) fn check_client(
+        &self,
+        headers: &HeaderMap,
+        is_origin_named: bool,
+        role: Role,
+    ) -> Result<Caller, Problem> {
         let host = self.check_host(headers)?;
         if !is_origin_named {
             check_origin(headers, host)?;
         }
         self.check_directory(headers)?;
-        self.check_token(headers)
+
+        // A server without tokens ignores the header, which may be meant for a proxy.
+        let token = if self.tokens.are_needed() { token_in(headers)? } else { None };
+        let caller = self.tokens.caller(token);
+        caller.require(role)?;
+        Ok(caller)
     }
 
     fn check_host<'a>(&self, headers: &'a HeaderMap) -> Result<&'a str, Problem> {
@@ -96,10 +121,10 @@ impl Guard {
             return Err(Problem::bad("the request needs exactly one `Host` header"));
         };
         let host = host.to_str().unwrap_or_default();
-        if self.token.is_some() || self.any_host || is_this_machine(host) {
+        if self.any_host || self.tokens.are_needed() || is_this_machine(host) {
             return Ok(host);
         }
-        let detail = "without a token, the bus only answers requests to localhost or a loopback address; use one of these in the URL, or start the server with --token-file";
+        let detail = "without a token, the bus only answers requests to localhost or a loopback address; use one of these in the URL, or start the server with --access-file or --token-file";
         Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, detail))
     }
 
@@ -112,19 +137,12 @@ impl Guard {
             _ => Ok(()),
         }
     }
+}
 
-    fn check_token(&self, headers: &HeaderMap) -> Result<(), Problem> {
-        let Some(token) = &self.token else { return Ok(()) };
-        let shown = header(headers, AUTHORIZATION.as_str())?.unwrap_or_default();
-        let (scheme, shown) = shown.split_once(' ').unwrap_or_default();
-        if scheme.eq_ignore_ascii_case("Bearer") && bool::from(shown.as_bytes().ct_eq(token.as_bytes())) {
-            return Ok(());
-        }
-        Err(Problem::new(
-            StatusCode::UNAUTHORIZED,
-            "the token is missing or wrong; send `Authorization: Bearer TOKEN`, or use --token-file on the command line",
-        ))
-    }
+fn token_in(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
+    let credentials = header(headers, AUTHORIZATION.as_str())?.unwrap_or_default();
+    let (scheme, token) = credentials.split_once(' ').unwrap_or_default();
+    Ok(scheme.eq_ignore_ascii_case("Bearer").then_some(token))
 }
 
 /// Refuses requests from web pages of other origins. This includes pages from other ports of this machine,

@@ -48,6 +48,7 @@
 
 #![forbid(unsafe_code)]
 
+mod access;
 mod backend;
 mod body;
 pub mod client;
@@ -79,6 +80,7 @@ mod tags;
 pub mod time;
 mod transport;
 
+pub use access::{Access, AccessError};
 pub use backend::{Backend, JournalStatus, PublishTicket, SegmentStatus, Subscriber, ThreadedSubscriber};
 #[doc(hidden)]
 pub use client::store::store_of;

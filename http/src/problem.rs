@@ -1,13 +1,16 @@
 //! The answer to a refused request: a status, and a sentence that names a remedy (RFC 9457).
 
 use axum::body::Body;
-use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use strandline::AppendError;
 use strandline::bus::{AcknowledgeError, EventBusError, SubscribeError};
+use strandline_core::remote::Cause;
 use strandline_core::{DraftError, Seq, Unmet};
+
+use crate::store::wire::refusal::kind_of;
 
 /// The reason why a request was refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +30,7 @@ struct Document<'a> {
     /// The event that breaks the condition of a publish.
     #[serde(skip_serializing_if = "Option::is_none")]
     conflict: Option<u64>,
-    /// The cause of a refusal of the store.
+    /// The cause of a refusal of the store. It also tells a 403 of the server from one of a proxy.
     #[serde(skip_serializing_if = "Option::is_none")]
     kind: Option<&'a str>,
 }
@@ -84,7 +87,8 @@ impl Problem {
     fn document(&self) -> Document<'_> {
         let Self { status, detail } = self;
         let title = status.canonical_reason().unwrap_or("Error");
-        Document { title, status: status.as_u16(), detail, conflict: None, kind: None }
+        let kind = if *status == StatusCode::FORBIDDEN { kind_of(Cause::Refused) } else { None };
+        Document { title, status: status.as_u16(), detail, conflict: None, kind }
     }
 
     fn respond(&self, document: Vec<u8>) -> Response {
@@ -95,6 +99,13 @@ impl Problem {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         if status == StatusCode::TOO_MANY_REQUESTS || status == StatusCode::SERVICE_UNAVAILABLE {
             headers.insert(RETRY_AFTER, HeaderValue::from(RETRY_SECONDS));
+        }
+        if status == StatusCode::UNAUTHORIZED {
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        if status == StatusCode::INSUFFICIENT_STORAGE {
+            // The server logs this refusal, whichever route has made it.
+            response.extensions_mut().insert(self.clone());
         }
         response
     }

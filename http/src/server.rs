@@ -18,12 +18,13 @@ use hyper_util::service::TowerToHyperService;
 use strandline::bus::{BusReport, EventBus};
 use strandline_core::ReadError;
 
+use crate::access::{Access, Tokens};
 use crate::backend::Backend;
 use crate::body::Bodies;
 use crate::compact;
 use crate::connections::Shutdown;
 use crate::follow::{self, MessageCache, Pace, Streams, subscriptions};
-use crate::guard::{self, Guard};
+use crate::guard::{self, Gate, Guard};
 use crate::observe::{self, DiskMeasures, Metrics, RecentShortage};
 use crate::origin::{self, Origin};
 use crate::page;
@@ -77,6 +78,7 @@ pub struct Server {
     router: Router,
     origins: Vec<Origin>,
     direct: Direct,
+    tokens: Arc<Tokens>,
     pub(crate) streams: Streams,
     pub(crate) body_bytes_max: usize,
     /// Returns the failure of the bus, if it stopped.
@@ -127,7 +129,7 @@ pub(crate) struct ServerState<S> {
     pub(crate) backend: S,
     pub(crate) published: Arc<Published>,
     pub(crate) streams: Streams,
-    pub(crate) settings: ServerSettings,
+    pub(crate) gate: Arc<Gate>,
     pub(crate) bodies: Bodies,
     pub(crate) shortage: RecentShortage,
     pub(crate) store: StoreService<S>,
@@ -151,7 +153,8 @@ impl<S: Backend> ServerState<S> {
         let bodies = Bodies::new(&settings);
         let shortage = RecentShortage::default();
         let store = StoreService::new(backend.clone());
-        Ok(Arc::new(Self { backend, published, streams, settings, bodies, shortage, store }))
+        let gate = Arc::new(Gate::new(&settings.guard));
+        Ok(Arc::new(Self { backend, published, streams, gate, bodies, shortage, store }))
     }
 }
 
@@ -182,6 +185,7 @@ impl Server {
         let shared = ServerState::new(backend, settings).await?;
         let streams = shared.streams.clone();
         let stopped = Box::new(move || watched.stopped());
+        let tokens = Arc::clone(&shared.gate.tokens);
         let router = routes(Arc::clone(&shared));
         let direct = Arc::new(move |request: Request| {
             let state = State(Arc::clone(&shared));
@@ -191,7 +195,13 @@ impl Server {
                 guarded_publish(state, request)
             }
         });
-        Ok(Self { router, origins: Vec::new(), direct, streams, body_bytes_max, stopped })
+        Ok(Self { router, origins: Vec::new(), direct, tokens, streams, body_bytes_max, stopped })
+    }
+
+    /// Accepts only these tokens from now on, in the place of earlier ones and of [`Guard::token`]. You can call it
+    /// while the server runs. A token that loses a role also loses its streams and waits that need this role.
+    pub fn set_access(&self, access: Access) {
+        self.tokens.replace(access);
     }
 
     /// Lets the web pages of these origins use all routes (CORS). They still need the token, if the server has
@@ -223,10 +233,9 @@ impl Server {
 }
 
 fn routes<S: Backend>(shared: Arc<ServerState<S>>) -> Router {
-    let guard = Arc::new(shared.settings.guard.clone());
-    let client = middleware::from_fn_with_state(Arc::clone(&guard), guard::check_client);
-    let host = middleware::from_fn_with_state(guard, guard::check_host);
-    let count = middleware::from_fn_with_state(Arc::clone(&shared.streams.metrics), count_refusals);
+    let client = middleware::from_fn_with_state(Arc::clone(&shared.gate), guard::check_client);
+    let host = middleware::from_fn_with_state(Arc::clone(&shared.gate), guard::check_host);
+    let count = middleware::from_fn_with_state(Arc::clone(&shared), count_refusals::<S>);
     Router::new()
         .route(EVENTS, get(follow::subscribe::<S>).head(follow::check_subscription))
         .route("/v1/subscriptions", get(subscriptions::list::<S>))
@@ -263,17 +272,18 @@ fn guarded_publish<S: Backend>(
     State(shared): SharedState<S>,
     request: Request,
 ) -> BoxFuture<'static, Response> {
-    if let Some(refusal) = shared.settings.guard.refusal(&request) {
-        return Box::pin(std::future::ready(counted(&shared.streams.metrics, refusal)));
-    }
+    let caller = match shared.gate.admit(&request) {
+        Ok(caller) => caller,
+        Err(refusal) => return Box::pin(std::future::ready(shared.counted(refusal.into_response()))),
+    };
     let (head, body) = request.into_parts();
     // The allocator is much faster for a small future.
-    let head = Box::new(publish::RequestHead { headers: head.headers, uri: head.uri });
+    let head = Box::new(publish::RequestHead { headers: head.headers, uri: head.uri, caller });
     Box::pin(async move {
         // The identity tells a client behind a balancer that another node may do better.
         let refuse = |problem: Problem| store::with_identity(&shared.backend, problem.into_response());
         let response = publish::publish(&shared, head, body).await.unwrap_or_else(refuse);
-        counted(&shared.streams.metrics, response)
+        shared.counted(response)
     })
 }
 
@@ -282,30 +292,33 @@ fn guarded_store<S: Backend>(
     State(shared): SharedState<S>,
     request: Request,
 ) -> BoxFuture<'static, Response> {
-    if let Some(refusal) = shared.settings.guard.refusal(&request) {
-        return Box::pin(std::future::ready(counted(&shared.streams.metrics, refusal)));
-    }
+    let admitted = shared.gate.admit(&request);
     let (head, body) = request.into_parts();
     let headers = head.headers;
     Box::pin(async move {
-        let response = store::exchange(&shared, &headers, body).await;
-        counted(&shared.streams.metrics, response)
+        let response = store::exchange(&shared, admitted, &headers, body).await;
+        shared.counted(response)
     })
 }
 
-async fn count_refusals(
-    State(metrics): State<Arc<Metrics>>,
+async fn count_refusals<S: Backend>(
+    State(shared): SharedState<S>,
     request: Request,
     next: middleware::Next,
 ) -> Response {
-    counted(&metrics, next.run(request).await)
+    shared.counted(next.run(request).await)
 }
 
-/// Counts the response if it is a refusal.
-fn counted(metrics: &Metrics, response: Response) -> Response {
-    let status = response.status();
-    if status.is_client_error() || status.is_server_error() {
-        metrics.refused.get_or_create(&[("status", status.as_u16().to_string())]).inc();
+impl<S> ServerState<S> {
+    /// Counts the response if it is a refusal, and logs a lack of space.
+    fn counted(&self, response: Response) -> Response {
+        let status = response.status();
+        if status.is_client_error() || status.is_server_error() {
+            self.streams.metrics.refused.get_or_create(&[("status", status.as_u16().to_string())]).inc();
+            if let Some(problem) = response.extensions().get::<Problem>() {
+                self.shortage.log(problem);
+            }
+        }
+        response
     }
-    response
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_nats::jetstream::stream::{Config, Info};
 use strandline_core::Seq;
@@ -114,6 +114,7 @@ impl Guard {
         let mut state = LogState::new(Seq::new(info.state.last_sequence));
         state.refusal = known.refusal.as_deref().map(Into::into);
         state.warning = (!warnings.is_empty()).then(|| warnings.join(". ").into());
+        state.covered_ms = Some(covered_ms(&info));
         Ok(state)
     }
 
@@ -231,4 +232,13 @@ impl Guard {
     fn known(&self) -> MutexGuard<'_, Observations> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns the age of the oldest record. An empty stream reports no real time for it.
+fn covered_ms(info: &Info) -> u64 {
+    if info.state.messages == 0 {
+        return 0;
+    }
+    let age = SystemTime::from(info.state.first_timestamp).elapsed().unwrap_or_default();
+    u64::try_from(age.as_millis()).unwrap_or(u64::MAX)
 }

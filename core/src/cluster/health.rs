@@ -77,13 +77,23 @@ pub struct Health {
     pub behind: u64,
     /// The nodes that this process has heard, and that are silent now. A new node replaces one of them.
     pub missing: Vec<Box<str>>,
+    /// The last [`LogState::covered_ms`](super::LogState::covered_ms) that this node has got. Reports to other nodes
+    /// leave it out.
+    pub log_covered_ms: Option<u64>,
 }
 
 impl Health {
     /// Returns a health of which only the condition is known.
     #[must_use]
     pub fn new(condition: Condition, reason: &str) -> Self {
-        Self { condition, reason: reason.into(), warning: None, behind: 0, missing: Vec::new() }
+        Self {
+            condition,
+            reason: reason.into(),
+            warning: None,
+            behind: 0,
+            missing: Vec::new(),
+            log_covered_ms: None,
+        }
     }
 
     /// Returns the reason unless the node is ready.
@@ -151,6 +161,6 @@ impl Health {
         let reason = rest.text("reason")?.into();
         let warning = rest.text("warning")?;
         let warning = (!warning.is_empty()).then(|| warning.into());
-        Ok((Self { condition, reason, warning, behind, missing }, rest.rest))
+        Ok((Self { condition, reason, warning, behind, missing, log_covered_ms: None }, rest.rest))
     }
 }

@@ -54,13 +54,15 @@ pub struct LogState {
     pub refusal: Option<Box<str>>,
     /// A problem that does not stop the log, and its remedy.
     pub warning: Option<Box<str>>,
+    /// The age of the oldest record, if the log knows it. A node that is absent for longer cannot catch up from the log.
+    pub covered_ms: Option<u64>,
 }
 
 impl LogState {
     /// Returns the state of a log without trouble.
     #[must_use]
     pub const fn new(last: Seq) -> Self {
-        Self { last, refusal: None, warning: None }
+        Self { last, refusal: None, warning: None, covered_ms: None }
     }
 }
 

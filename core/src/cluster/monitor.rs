@@ -310,6 +310,7 @@ impl Monitor {
             warning,
             behind: own.journal_end.until(end),
             missing: self.silent(now).collect(),
+            log_covered_ms: self.state.as_ref().and_then(|state| state.covered_ms),
         }
     }
 

@@ -12,12 +12,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::stream::{self, StreamExt as _};
 use message::{BEFORE_FIRST, Dialect, Notice};
 use message_cache::{NoRoom, Queue};
 use strandline::bus::{AckMode, Filter, GapReason, Received, SubscribeRequest, SubscriptionGap};
@@ -25,12 +26,13 @@ use strandline_core::{HistoryId, ReadError, Seq};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use crate::access::{Caller, Role};
 use crate::backend::{Backend, Subscriber};
 use crate::connections::Shutdown;
 use crate::observe::Metrics;
 use crate::parameters::{Parameters, header, sequence};
 use crate::problem::Problem;
-use crate::server::SharedState;
+use crate::server::{ServerState, SharedState};
 use crate::{fetch, history};
 
 pub use message::Gap;
@@ -63,6 +65,7 @@ const STREAM_HEADERS: [(&str, &str); 3] = [
 
 pub(crate) async fn subscribe<S: Backend>(
     State(shared): SharedState<S>,
+    Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     uri: Uri,
 ) -> Result<Response, Problem> {
@@ -71,20 +74,31 @@ pub(crate) async fn subscribe<S: Backend>(
     }
     let prefix = crate::parameters::prefix(&headers)?;
     let (mut request, dialect) = parse_request(&headers, uri.query())?;
+    caller.require(role_of(&request))?;
     let followed = history::followed(&headers, uri.query(), PARAMETERS)?;
     if let Some(known) = request.last_sequence.max(request.received) {
         shared.backend.confirm(known).await?;
     }
     correct_position(&mut request, &shared.backend);
-    answer(&shared.backend, shared.streams.clone(), request, followed, dialect, prefix).await
+    answer(&shared, caller, request, followed, dialect, prefix).await
+}
+
+/// A durable stream creates or takes over its subscription, and can acknowledge.
+const fn role_of(request: &SubscribeRequest) -> Role {
+    if request.name.is_some() { Role::Write } else { Role::Read }
 }
 
 /// Answers `HEAD` like `GET`, but does not subscribe.
-pub(crate) async fn check_subscription(headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
+pub(crate) async fn check_subscription(
+    Extension(caller): Extension<Caller>,
+    headers: HeaderMap,
+    uri: Uri,
+) -> Result<Response, Problem> {
     if fetch::is_requested(&headers) {
         return fetch::check(&headers, uri.query());
     }
-    parse_request(&headers, uri.query())?;
+    let (request, _) = parse_request(&headers, uri.query())?;
+    caller.require(role_of(&request))?;
     history::followed(&headers, uri.query(), PARAMETERS)?;
     Ok((STREAM_HEADERS, Body::empty()).into_response())
 }
@@ -213,13 +227,15 @@ struct EventStream<S: Backend> {
 
 /// Subscribes a client, and returns the stream as the answer.
 async fn answer<S: Backend>(
-    backend: &S,
-    streams: Streams,
+    shared: &ServerState<S>,
+    caller: Caller,
     mut request: SubscribeRequest,
     mut followed: Option<HistoryId>,
     dialect: Dialect,
     prefix: &str,
 ) -> Result<Response, Problem> {
+    let ServerState { backend, streams, .. } = shared;
+    let role = role_of(&request);
     let name = request.name.clone();
     let filter = request.filter.clone();
     let mode = match (&name, request.ack_mode) {
@@ -255,7 +271,7 @@ async fn answer<S: Backend>(
         filter,
         subscriber,
         queue: streams.messages.queue(),
-        streams,
+        streams: streams.clone(),
         in_flight: Arc::default(),
         mode,
         dialect,
@@ -275,6 +291,8 @@ async fn answer<S: Backend>(
         let bytes = stream.in_flight.count(bytes);
         Some((Ok::<_, Infallible>(bytes), (None, stream)))
     });
+    // The client sees a broken connection, and gets the refusal when it reconnects.
+    let pieces = pieces.take_until(async move { caller.loses(role).await });
     let mut response = (STREAM_HEADERS, Body::from_stream(pieces)).into_response();
     history::write(response.headers_mut(), backend.history());
     Ok(response)

@@ -1,16 +1,17 @@
 //! Lists, acknowledges and deletes subscriptions: `/v1/subscriptions`.
 
-use axum::Json;
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
+use axum::{Extension, Json};
 use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize, Serializer};
 use strandline::bus::{AckRequest, AcknowledgeError, ConnectionId, EventBusError, SubscriptionStatus};
 use strandline_core::Seq;
 
 use super::message::Gap;
+use crate::access::{Caller, Role};
 use crate::backend::Backend;
 use crate::problem::Problem;
 use crate::server::SharedState;
@@ -158,6 +159,7 @@ impl Acknowledgement {
 
 pub(crate) async fn acknowledge<S: Backend>(
     State(shared): SharedState<S>,
+    Extension(caller): Extension<Caller>,
     name: Name,
     headers: HeaderMap,
     body: Body,
@@ -166,6 +168,7 @@ pub(crate) async fn acknowledge<S: Backend>(
     let body = shared.bodies.read(&headers, body).await?;
     let Acknowledgement { sequence, connection, force } = Acknowledgement::parse(&body.bytes)?;
     let sequence = Seq::new(sequence);
+    caller.require(if force { Role::Admin } else { Role::Write })?;
 
     if shared.backend.find(&name).is_none() && shared.backend.health().is_some() {
         // Another node may have created it just now.
@@ -187,7 +190,10 @@ pub(crate) async fn acknowledge<S: Backend>(
         None if !force => {
             shared.backend.acknowledge(AckRequest::without_connection(subscription, sequence)).await
         }
-        None => shared.backend.force_acknowledge(&name, sequence).await,
+        None => {
+            let action = format!("acknowledge event {sequence} for the subscription {name:?}");
+            caller.administers(&action, || shared.backend.force_acknowledge(&name, sequence)).await?
+        }
     };
     acknowledged.map_err(|error| {
         if matches!(error, EventBusError::Acknowledge(AcknowledgeError::GapAfterTakeover { .. })) {
@@ -206,8 +212,11 @@ pub(crate) async fn acknowledge<S: Backend>(
 
 pub(crate) async fn remove<S: Backend>(
     State(shared): SharedState<S>,
+    Extension(caller): Extension<Caller>,
     name: Name,
 ) -> Result<StatusCode, Problem> {
-    shared.backend.remove(&parse_name(name)?).await?;
+    let name = parse_name(name)?;
+    let action = format!("remove the subscription {name:?}");
+    caller.administers(&action, || shared.backend.remove(&name)).await??;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -20,6 +20,7 @@ use strandline_core::Verdict;
 use strandline_core::bus::lifecycle::SubscriptionState;
 
 use super::node_metrics::NodeMetrics;
+use super::store_metrics::StoreMetrics;
 use crate::backend::{Backend, JournalStatus};
 use crate::server::ServerSettings;
 
@@ -56,6 +57,7 @@ pub(crate) struct Metrics {
     pub(crate) streams: Gauge,
     pub(crate) streams_evicted: Counter,
     pub(crate) connections: Gauge,
+    pub(crate) store: StoreMetrics,
     commits: CommitMetrics,
     node: NodeMetrics,
     current: Mutex<CurrentValues>,
@@ -109,6 +111,7 @@ impl Metrics {
         registry.register("streams_evicted", help, streams_evicted.clone());
         registry.register("connections", "Open connections", connections.clone());
         current.register(&mut registry);
+        let store = StoreMetrics::register(&mut registry);
 
         let commits = CommitMetrics::default();
         let node = NodeMetrics::default();
@@ -132,6 +135,7 @@ impl Metrics {
             streams,
             streams_evicted,
             connections,
+            store,
             commits,
             node,
             current,

@@ -4,14 +4,17 @@ mod measured_disk;
 mod metrics;
 mod node_metrics;
 mod recent_shortage;
+mod store_metrics;
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
+use axum::{Extension, Json};
+use serde::Serialize;
 
-use crate::backend::Backend;
+use crate::access::{Caller, Role};
+use crate::backend::{Backend, JournalStatus};
 use crate::parameters::Parameters;
 use crate::problem::Problem;
 use crate::server::SharedState;
@@ -19,9 +22,23 @@ use crate::store::with_identity;
 pub use measured_disk::{DiskMeasures, MeasuredDisk};
 pub(crate) use metrics::Metrics;
 pub(crate) use recent_shortage::RecentShortage;
+pub(crate) use store_metrics::{MeasuredRequest, StoreOutcome};
 
-pub(crate) async fn journal<S: Backend>(State(shared): SharedState<S>) -> Response {
-    Json(shared.backend.journal()).into_response()
+/// The answer of `/v1/journal`.
+#[derive(Serialize)]
+struct JournalDocument {
+    #[serde(flatten)]
+    status: JournalStatus,
+    /// The role of the request's token, so that a page can hide what it cannot use.
+    role: &'static str,
+}
+
+pub(crate) async fn journal<S: Backend>(
+    State(shared): SharedState<S>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Response, Problem> {
+    let role = caller.require(Role::Read)?.role.label();
+    Ok(Json(JournalDocument { status: shared.backend.journal(), role }).into_response())
 }
 
 /// Returns whether events can be published.

@@ -28,11 +28,15 @@ impl Collector for NodeMetrics {
                 .encode_family(&[("condition", condition.label())])?
                 .encode_gauge(&i64::from(*condition == health.condition))?;
         }
-        for (name, help, value) in [
+        let gauges = [
             ("cluster_lag_events", "Known events that this node has not recorded", health.behind),
             ("cluster_nodes_missing", "Other nodes that have become silent", health.missing.len() as u64),
             ("cluster_log_warning", "1 if the log needs attention", health.warning.is_some().into()),
-        ] {
+        ];
+        let covered = health
+            .log_covered_ms
+            .map(|ms| ("cluster_log_covered_seconds", "The age of the oldest record in the log", ms / 1_000));
+        for (name, help, value) in gauges.into_iter().chain(covered) {
             encoder
                 .encode_descriptor(name, help, None, MetricType::Gauge)?
                 .encode_gauge(&i64::try_from(value).unwrap_or(i64::MAX))?;

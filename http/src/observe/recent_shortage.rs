@@ -1,5 +1,5 @@
 //! Remembers a recent shortage: the last publish failed because of a full disk or too many open files.
-//! `/readyz` reports the shortage.
+//! `/readyz` reports the shortage, and the log keeps it for longer.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -7,14 +7,22 @@ use std::time::Duration;
 use strandline::AppendError;
 use tokio::time::Instant;
 
+use crate::problem::Problem;
+
 /// The time for which `/readyz` reports a shortage. Afterwards, the server reports that it is ready, although
 /// no event was published since. Otherwise, a load balancer would send no events, and the server would never
 /// notice that the shortage has ended.
 const COUNTS_FOR: Duration = Duration::from_secs(10);
 
-/// The error of the last publish if it was a shortage, and the time until which `/readyz` reports it.
+/// The shortest time between two lines in the log. Clients can repeat their requests thousands of times.
+const LOG_EVERY: Duration = Duration::from_secs(60);
+
 #[derive(Debug, Default)]
-pub(crate) struct RecentShortage(Mutex<Option<(Instant, AppendError)>>);
+pub(crate) struct RecentShortage {
+    /// The error of the last publish if it was a shortage, and the time until which `/readyz` reports it.
+    current: Mutex<Option<(Instant, AppendError)>>,
+    logged_at: Mutex<Option<Instant>>,
+}
 
 impl RecentShortage {
     /// Records the result of a publish. A new event that is durable ends the shortage.
@@ -26,12 +34,21 @@ impl RecentShortage {
             _ if new_events > 0 => None,
             _ => return,
         };
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = shortage;
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = shortage;
+    }
+
+    /// Logs a refusal for lack of space, unless another one was logged recently.
+    pub(crate) fn log(&self, refusal: &Problem) {
+        let mut logged_at = self.logged_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged_at.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+            *logged_at = Some(Instant::now());
+            tracing::error!("requests are refused for lack of space: {}", refusal.detail);
+        }
     }
 
     /// Returns the current shortage.
     pub(crate) fn now(&self) -> Option<AppendError> {
-        let shortage = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let shortage = *self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let (until, error) = shortage?;
         if Instant::now() < until { Some(error) } else { None }
     }

@@ -182,7 +182,8 @@ async fn a_request_settles_its_events_while_it_waits_for_another() {
     let mut other = Progress::new(&bus.0);
     assert!(bus.publish(&events(&[2]), &mut other).is_none());
     let kind = (CONTENT_TYPE, HeaderValue::from_static("application/cloudevents-batch+json"));
-    let head = Box::new(RequestHead { headers: HeaderMap::from_iter([kind]), uri: Uri::default() });
+    let caller = server.gate.tokens.caller(None);
+    let head = Box::new(RequestHead { headers: HeaderMap::from_iter([kind]), uri: Uri::default(), caller });
     let body = ["1", "2"]
         .map(|id| serde_json::json!({ "specversion": "1.0", "id": id, "source": "/a", "type": "t" }));
     let body = serde_json::to_vec(&body).unwrap();

@@ -17,6 +17,7 @@ use axum::response::Response;
 use serde::Serialize;
 use strandline::{AppendError, DraftError, OwnedDraft, Seq};
 
+use crate::access::{Caller, Role};
 use crate::backend::{Backend, blocking};
 use crate::body::{CountedBody, Room, SHORT_BYTES_MAX};
 use crate::fetch::unreadable;
@@ -69,6 +70,7 @@ enum PublishedDocument<'a> {
 pub(crate) struct RequestHead {
     pub(crate) headers: HeaderMap,
     pub(crate) uri: Uri,
+    pub(crate) caller: Caller,
 }
 
 pub(crate) async fn publish<S: Backend>(
@@ -78,6 +80,8 @@ pub(crate) async fn publish<S: Backend>(
 ) -> Result<Response, Problem> {
     let request = {
         let body = server.bodies.read(&head.headers, body).await?;
+        // The body may have outlasted the token.
+        head.caller.require(Role::Write)?;
         let len = body.bytes.len();
         let owner = Arc::clone(server);
         let parse = move || Request::parse(owner, &head, body);
@@ -94,7 +98,7 @@ impl<S: Backend> Request<S> {
     /// Parses a body. From then on, its events count towards the memory of all requests in its place.
     fn parse(
         server: Arc<ServerState<S>>,
-        RequestHead { headers, uri }: &RequestHead,
+        RequestHead { headers, uri, .. }: &RequestHead,
         CountedBody { bytes, mut room }: CountedBody,
     ) -> Result<Box<Self>, Problem> {
         let Publication { events, is_batch, atomic } = parse::parse(headers, uri.query(), &bytes)?;

@@ -4,6 +4,7 @@ pub(crate) mod reads;
 pub(crate) mod service;
 pub(crate) mod wire;
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -12,8 +13,10 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use strandline_core::remote::{Answer, Cause, Expectation, Failure, Reply, Request, STORE_HEADER, Statement};
 
+use crate::access::{Caller, Role};
 use crate::backend::Backend;
 use crate::body::{CountedBody, Room, SHORT_BYTES_MAX, check_encoding, text};
+use crate::observe::{MeasuredRequest, StoreOutcome};
 use crate::parameters::header;
 use crate::problem::Problem;
 use crate::server::ServerState;
@@ -72,18 +75,33 @@ impl Refusal {
     }
 }
 
+/// Answers a request, or the refusal of the gate, and measures it.
 pub(crate) async fn exchange<S: Backend>(
     server: &ServerState<S>,
+    admitted: Result<Caller, Problem>,
     headers: &HeaderMap,
     body: Body,
 ) -> Response {
-    try_exchange(server, headers, body).await.unwrap_or_else(Refusal::into_response)
+    let mut measured = server.streams.metrics.store.begin();
+    let response = match admitted {
+        Ok(caller) => {
+            let exchanged = try_exchange(server, &caller, headers, body, &mut measured).await;
+            exchanged.unwrap_or_else(Refusal::into_response)
+        }
+        Err(refusal) => refusal.into_response(),
+    };
+    if !response.status().is_success() {
+        measured.outcome = StoreOutcome::of_refusal(response.status());
+    }
+    response
 }
 
 async fn try_exchange<S: Backend>(
     server: &ServerState<S>,
+    caller: &Caller,
     headers: &HeaderMap,
     body: Body,
+    measured: &mut MeasuredRequest<'_>,
 ) -> Result<Response, Refusal> {
     let body = server.bodies.read(headers, body).await.map_err(|problem| match problem.status {
         // The body has broken off, so another attempt can succeed.
@@ -97,24 +115,22 @@ async fn try_exchange<S: Backend>(
         len => Box::pin(server.bodies.parse_long(len, move || parse(body))).await?,
     };
 
-    let expectation = expectation_in(headers)?;
-    let Outcome { reply, appended } =
-        server.store.serve(&request, expectation.as_ref(), &server.streams.shutdown).await;
-    let Reply { answer, statement } = reply;
-    let count = request.append.as_ref().map_or(0, |append| append.events().len() as u64);
-    let metrics = &server.streams.metrics;
-    match appended {
-        Some(Ok(())) => {
-            metrics.published.inc_by(count);
-            server.shortage.note(None, count);
-        }
-        Some(Err(error)) => server.shortage.note(Some(error), 0),
-        None if answer.as_ref().is_ok_and(|answer| answer.stored.is_some()) => {
-            metrics.deduplicated.inc_by(count);
-        }
-        None => {}
+    // A turn delays the decisions of others, and so does a request that ends one.
+    let is_read = request.append.is_none() && request.turn.is_none();
+    caller.require(if is_read { Role::Read } else { Role::Write })?;
+    if request.wait_ms > 0 {
+        // Followers often leave a wait, which is no sign of a slow server.
+        measured.outcome = StoreOutcome::Followed;
     }
 
+    let expectation = expectation_in(headers)?;
+    let outcome = {
+        let served = pin!(server.store.serve(&request, expectation.as_ref(), &server.streams.shutdown));
+        if request.append.is_some() { served.await } else { caller.reads(served).await? }
+    };
+    measured.outcome = report(server, &request, &outcome);
+
+    let Reply { answer, statement } = outcome.reply;
     let compared = expectation.zip(statement.as_ref());
     let is_unexpected = compared.is_some_and(|(expected, stated)| !expected.is_met_by(&stated.identity));
     let response = match answer {
@@ -129,6 +145,36 @@ async fn try_exchange<S: Backend>(
         Err(failure) => Refusal::of(failure, &request).into_response(),
     };
     Ok(stating(statement, response))
+}
+
+/// Updates the metrics and the readiness. Returns the outcome of a request that gets its answer.
+fn report<S: Backend>(server: &ServerState<S>, request: &Request, outcome: &Outcome) -> StoreOutcome {
+    let Some(append) = &request.append else {
+        return if request.wait_ms > 0 { StoreOutcome::Followed } else { StoreOutcome::Read };
+    };
+    let count = append.events().len() as u64;
+    let metrics = &server.streams.metrics;
+    if let Some(wait) = outcome.turn_wait {
+        metrics.store.note_turn_wait(wait);
+    }
+
+    match (outcome.appended, &outcome.reply.answer) {
+        (Some(Ok(())), _) => {
+            metrics.published.inc_by(count);
+            server.shortage.note(None, count);
+            StoreOutcome::Stored
+        }
+        (Some(Err(error)), _) => {
+            server.shortage.note(Some(error), 0);
+            StoreOutcome::Failed
+        }
+        (None, Ok(Answer { stored: Some(_), .. })) => {
+            metrics.deduplicated.inc_by(count);
+            StoreOutcome::Repeated
+        }
+        (None, Ok(_)) => StoreOutcome::Conflict,
+        (None, Err(_)) => StoreOutcome::Failed,
+    }
 }
 
 /// Adds the identity of the store to the response of another route.

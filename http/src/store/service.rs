@@ -61,6 +61,14 @@ pub(crate) struct Outcome {
     pub(crate) reply: Reply,
     /// The result of its append, unless it has made none or has lost to another event.
     pub(crate) appended: Option<Result<(), AppendError>>,
+    /// How long its append has waited for its turn.
+    pub(crate) turn_wait: Option<Duration>,
+}
+
+impl From<Reply> for Outcome {
+    fn from(reply: Reply) -> Self {
+        Self { reply, appended: None, turn_wait: None }
+    }
 }
 
 /// A request in progress.
@@ -97,15 +105,17 @@ impl<S: Backend> StoreService<S> {
     ) -> Outcome {
         let Some(reads) = self.reads.as_deref() else {
             let message = "the backend of this server has no store; pass an `EventBus` or a `ReplicatedBus` itself to the server";
-            return Outcome { reply: Failure::new(Cause::Refused, message).into(), appended: None };
+            return Reply::from(Failure::new(Cause::Refused, message)).into();
         };
         let served = match self.admit(reads, request, expectation).await {
             Ok(served) => served,
-            Err(reply) => return Outcome { reply, appended: None },
+            Err(reply) => return reply.into(),
         };
 
         let arrived = self.stamp();
+        let queued = Instant::now();
         let turn = self.take_turn(request).await;
+        let turn_wait = turn.is_some().then(|| queued.elapsed());
         let serving = Serving::new(self.place, self.clock.now());
         let mut call = Call { service: self, reads, request, serving, arrived, turn, appended: None };
         let store = served.id(self.place);
@@ -119,7 +129,7 @@ impl<S: Backend> StoreService<S> {
             answer.has_turn = true;
         }
         let statement = served.identity.map(Statement::from);
-        Outcome { reply: Reply { answer, statement }, appended: call.appended }
+        Outcome { reply: Reply { answer, statement }, appended: call.appended, turn_wait }
     }
 
     /// Returns the reason why the server refuses every request, if its directory belongs to a cluster.

@@ -1,0 +1,161 @@
+//! Decides what a token may do. [`Caller::require`] makes this decision for all routes.
+//!
+//! A request does not keep the role that it had when it arrived. Each step looks its token up again, so a token that
+//! is removed or lowered also loses the requests that it has begun.
+
+mod file;
+mod routes;
+
+use std::sync::{Arc, PoisonError, RwLock};
+
+use axum::http::StatusCode;
+use sha2::{Digest as _, Sha256};
+use strandline::bus::EventBusError;
+use tokio::sync::Notify;
+
+use crate::problem::Problem;
+pub use file::{Access, AccessError};
+pub(crate) use routes::role_of_route;
+
+/// What a token may do. Each role includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Role {
+    /// Changes nothing, and delays no decision.
+    Read,
+    /// Also appends, decides, and uses durable subscriptions.
+    Write,
+    /// Also does what can make others miss events.
+    Admin,
+}
+
+impl Role {
+    const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Admin];
+
+    pub(crate) const fn label(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Admin => "admin",
+        }
+    }
+}
+
+/// The hash of a token. The time that it takes to compare two hashes says nothing about their tokens.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Digest([u8; 32]);
+
+impl Digest {
+    fn of(token: &str) -> Self {
+        Self(Sha256::digest(token).into())
+    }
+}
+
+/// The name and the role of a token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Grant {
+    name: Arc<str>,
+    pub(crate) role: Role,
+}
+
+/// The tokens that a server accepts now.
+#[derive(Debug)]
+pub(crate) struct Tokens {
+    /// `None` if the server needs no token.
+    access: RwLock<Option<Access>>,
+    changed: Notify,
+    /// The rights of each client while the server needs no token.
+    anonymous: Grant,
+}
+
+impl Tokens {
+    pub(crate) fn new(access: Option<Access>) -> Arc<Self> {
+        let anonymous = Grant { name: "(none)".into(), role: Role::Admin };
+        Arc::new(Self { access: RwLock::new(access), changed: Notify::new(), anonymous })
+    }
+
+    pub(crate) fn replace(&self, access: Access) {
+        *self.access.write().unwrap_or_else(PoisonError::into_inner) = Some(access);
+        self.changed.notify_waiters();
+    }
+
+    pub(crate) fn are_needed(&self) -> bool {
+        self.access.read().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    /// Returns the sender of a request that shows this token.
+    pub(crate) fn caller(self: &Arc<Self>, token: Option<&str>) -> Caller {
+        Caller { tokens: Arc::clone(self), digest: token.map(Digest::of) }
+    }
+
+    fn grant(&self, digest: Option<&Digest>) -> Option<Grant> {
+        match &*self.access.read().unwrap_or_else(PoisonError::into_inner) {
+            Some(access) => access.grant(digest?).cloned(),
+            None => Some(self.anonymous.clone()),
+        }
+    }
+}
+
+/// The sender of a request.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    tokens: Arc<Tokens>,
+    digest: Option<Digest>,
+}
+
+impl Caller {
+    /// Fails unless the token has this role now.
+    pub(crate) fn require(&self, needed: Role) -> Result<Grant, Problem> {
+        let Some(grant) = self.tokens.grant(self.digest.as_ref()) else {
+            let detail = "the token is missing or wrong; send `Authorization: Bearer TOKEN`, or use --token-file on the command line";
+            return Err(Problem::new(StatusCode::UNAUTHORIZED, detail));
+        };
+        if grant.role >= needed {
+            return Ok(grant);
+        }
+        let detail = format!(
+            "this request needs the role `{}`, but the token `{}` has the role `{}`; use another token",
+            needed.label(),
+            grant.name,
+            grant.role.label()
+        );
+        Err(Problem::new(StatusCode::FORBIDDEN, detail))
+    }
+
+    /// Waits until the token no longer has this role. Returns the refusal.
+    pub(crate) async fn loses(&self, role: Role) -> Problem {
+        loop {
+            // Register before the check, so that no change is lost in between.
+            let changed = self.tokens.changed.notified();
+            match self.require(role) {
+                Ok(_) => changed.await,
+                Err(refusal) => return refusal,
+            }
+        }
+    }
+
+    /// Runs a read until the token is removed. A change must not end in this way, because a refusal promises that the
+    /// request has had no effect.
+    pub(crate) async fn reads<T>(&self, read: impl Future<Output = T>) -> Result<T, Problem> {
+        tokio::select! {
+            biased; // the simulator needs a fixed order
+            done = read => Ok(done),
+            refusal = self.loses(Role::Read) => Err(refusal),
+        }
+    }
+
+    /// Performs an action that needs the role `admin`, and logs it. The line comes first, because the action can take
+    /// effect after its client has gone.
+    pub(crate) async fn administers<T, F: Future<Output = Result<T, EventBusError>>>(
+        &self,
+        action: &str,
+        perform: impl FnOnce() -> F,
+    ) -> Result<Result<T, EventBusError>, Problem> {
+        let Grant { name, .. } = self.require(Role::Admin)?;
+        tracing::info!(token = %name, "admin action: {action}");
+        let result = perform().await;
+        if let Err(error) = &result {
+            tracing::info!(token = %name, "admin action has failed: {action}: {error}");
+        }
+        Ok(result)
+    }
+}
