@@ -20,6 +20,8 @@ mod output;
 mod platform;
 pub mod replay_check;
 mod signals;
+#[cfg_attr(not(feature = "tls"), path = "tls/absent.rs")]
+mod tls;
 
 use std::process::ExitCode;
 

@@ -14,6 +14,7 @@ pub(crate) mod nats_server;
 pub(crate) mod offline_bus;
 pub(crate) mod own_lines;
 pub(crate) mod running_server;
+pub(crate) mod secret_file;
 pub(crate) mod server_flags;
 pub(crate) mod source;
 pub mod units;

@@ -16,9 +16,11 @@ use serde::{Deserialize, Serialize};
 use strandline::{Directory, DirectoryError, Disk, StdDisk};
 use strandline_http::client::{Client, ClientError};
 
-use crate::input::server_flags::{read_token, runtime};
+use crate::input::secret_file::TokenSource;
+use crate::input::server_flags::runtime;
 use crate::outcome::Failure;
 use crate::platform::{OwnerProof, identity, read_own};
+use crate::tls::client_of_own_server;
 
 /// The name of the file with the server's address. No file of a journal can have this name.
 const FILE: &str = strandline_core::names::SERVER;
@@ -34,6 +36,9 @@ struct Contents {
     /// The path of the file with the token. The token itself is not copied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     token_file: Option<PathBuf>,
+    /// The path of the file with the named tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    access_file: Option<PathBuf>,
 }
 
 /// The state of [`FILE`] when a command has read it.
@@ -56,10 +61,15 @@ impl ServerFile {
         disk: &Arc<dyn Disk>,
         directory: &Path,
         address: String,
-        token_file: Option<&Path>,
+        tokens: Option<TokenSource>,
     ) -> io::Result<Self> {
-        let token_file = token_file.map(std::path::absolute).transpose()?;
-        let text = serde_json::to_vec(&Contents { address, token_file })?;
+        let mut contents = Contents { address, token_file: None, access_file: None };
+        match tokens {
+            Some(TokenSource::TokenFile(path)) => contents.token_file = Some(std::path::absolute(path)?),
+            Some(TokenSource::AccessFile(path)) => contents.access_file = Some(std::path::absolute(path)?),
+            None => {}
+        }
+        let text = serde_json::to_vec(&contents)?;
         match disk.remove(FILE) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -89,13 +99,13 @@ impl Drop for ServerFile {
 }
 
 /// Returns the address at which programs on this machine reach a server.
-pub(crate) fn tcp_address(listening: SocketAddr) -> String {
+pub(crate) fn local_address(listening: SocketAddr) -> SocketAddr {
     let ip = match listening.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
         ip => ip,
     };
-    format!("http://{}", SocketAddr::new(ip, listening.port()))
+    SocketAddr::new(ip, listening.port())
 }
 
 /// Returns the address of a server that listens on a Unix socket. If the socket is in the directory of the
@@ -175,8 +185,9 @@ impl RunningServer {
     }
 
     fn new(directory: &Path, announcement: Announcement, locked: DirectoryError) -> Result<Self, Failure> {
-        let Contents { address, token_file } = announcement.contents;
-        if token_file.is_some() && !announcement.is_held {
+        let Contents { address, token_file, access_file } = announcement.contents;
+        let tokens = TokenSource::of(token_file, access_file);
+        if tokens.is_some() && !announcement.is_held {
             let reason =
                 format!("the server at {address} has ended, or is of an earlier release and needs a restart");
             return Err(Failure::from(locked).context(reason));
@@ -184,11 +195,11 @@ impl RunningServer {
 
         let client = match address.strip_prefix("unix:") {
             Some(socket) => Client::unix(directory.join(socket)),
-            None => Client::new(&address).map_err(Failure::cannot_run)?,
+            None => client_of_own_server(&address).map_err(Failure::cannot_run)?,
         };
         let client = client.with_directory(&identity(directory).map_err(Failure::cannot_run)?);
-        let client = match token_file {
-            Some(path) => client.with_token(&read_token(&path)?),
+        let client = match tokens {
+            Some(tokens) => client.with_token(&tokens.token().map_err(Failure::cannot_run)?),
             None => client,
         };
         Ok(Self { client, address, locked })

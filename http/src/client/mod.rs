@@ -117,7 +117,8 @@ impl Client {
     /// mounted under a path. `unix:PATH` names a socket.
     ///
     /// With the feature `tls`, an address can start with `https://`. The client trusts the authorities of the
-    /// system, or instead those in the variables `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+    /// system, or instead those in the variables `SSL_CERT_FILE` and `SSL_CERT_DIR`, or in
+    /// [a file of its own](Self::with_ca_file).
     ///
     /// The client repeats a request for a few seconds after a temporary answer of the server or a proxy, such
     /// as 429 or 502. If that answer has `Retry-After`, the client and its clones wait as asked, for up to a minute.
@@ -170,6 +171,17 @@ impl Client {
     #[must_use]
     pub fn with_token(self, token: &str) -> Self {
         Self { token: Some(Token(token.into())), ..self }
+    }
+
+    /// Trusts only the certificate authorities in this PEM file. The client reads the file for each new connection,
+    /// so a change needs no restart. Needs the feature `tls`.
+    ///
+    /// # Errors
+    /// Returns [`ClientError::Tls`] if an address does not begin with `https://`, or if no certificate can be read
+    /// from the file.
+    pub fn with_ca_file(self, path: impl AsRef<std::path::Path>) -> Result<Self, ClientError> {
+        let nodes = Arc::new(self.nodes.trusting(path.as_ref())?);
+        Ok(Self { nodes, ..self })
     }
 
     /// Sets the seed of the random pauses, for reproducible tests.

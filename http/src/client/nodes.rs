@@ -1,6 +1,7 @@
 //! The addresses of a client, and the knowledge about them that its clones share.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -39,6 +40,8 @@ pub(super) struct Node {
     pub(super) base: String,
     /// The address for messages, without credentials.
     pub(super) name: String,
+    /// `None` if the node has no address as text.
+    pub(super) address: Option<ServerAddress>,
 }
 
 /// The node that holds a connection of a durable subscription.
@@ -59,7 +62,22 @@ impl Nodes {
     pub(super) fn parse(addresses: &str) -> Result<Self, ClientError> {
         let list = ServerAddress::parse_list(addresses);
         let list = list.map_err(|invalid| ClientError::Address { address: invalid.name })?;
-        list.into_iter().map(Node::at).collect::<Result<_, _>>().map(Self::new)
+        list.into_iter().map(|address| Node::at(address, None)).collect::<Result<_, _>>().map(Self::new)
+    }
+
+    /// Returns the same addresses with other authorities, and without the connections that were verified by these.
+    pub(super) fn trusting(&self, ca_file: &Path) -> Result<Self, ClientError> {
+        let trusting = |node: &Node| match &node.address {
+            Some(address) if matches!(address.endpoint, Endpoint::Tcp { has_tls: true, .. }) => {
+                Node::at(address.clone(), Some(ca_file))
+            }
+            // The caller expects that its token travels encrypted.
+            _ => Err(ClientError::Tls(format!(
+                "`{}` does not begin with https://; correct it, or name no certificate authority",
+                node.name
+            ))),
+        };
+        self.list.iter().map(trusting).collect::<Result<_, _>>().map(Self::new)
     }
 
     pub(super) fn are_several(&self) -> bool {
@@ -119,21 +137,31 @@ impl Node {
             host: host.to_string(),
             base: String::new(),
             name,
+            address: None,
         }
     }
 
-    fn at(address: ServerAddress) -> Result<Self, ClientError> {
-        let ServerAddress { name, endpoint, authority, base, login } = address;
+    fn at(address: ServerAddress, ca_file: Option<&Path>) -> Result<Self, ClientError> {
+        let ServerAddress { name, endpoint, authority, base, login } = address.clone();
         let rotation = Arc::default();
         let connect: Box<dyn Connect> = match endpoint {
             Endpoint::Unix(path) => Box::new(Address::Unix(path.into())),
             Endpoint::Tcp { host, port, has_tls } => {
                 let host = Host { name: host, port, rotation: Arc::clone(&rotation) };
-                if has_tls { secured(host, &name)? } else { Box::new(host) }
+                if has_tls { secured(host, &name, ca_file)? } else { Box::new(host) }
             }
         };
         let login = login.map(|login| format!("Basic {}", BASE64_STANDARD.encode(login)));
-        Ok(Self { connect, pool: Pool::default(), rotation, login, host: authority, base, name })
+        Ok(Self {
+            connect,
+            pool: Pool::default(),
+            rotation,
+            login,
+            host: authority,
+            base,
+            name,
+            address: Some(address),
+        })
     }
 
     /// Does a [`Chore::Reconnect`](strandline_core::remote::Chore::Reconnect).
@@ -150,13 +178,12 @@ impl fmt::Debug for Node {
 }
 
 #[cfg(feature = "tls")]
-fn secured(host: Host, name: &str) -> Result<Box<dyn Connect>, ClientError> {
-    let tls = super::tls::Tls::new(host).ok_or_else(|| ClientError::Address { address: name.into() })?;
-    Ok(Box::new(tls))
+fn secured(host: Host, name: &str, ca_file: Option<&Path>) -> Result<Box<dyn Connect>, ClientError> {
+    Ok(Box::new(super::tls::Tls::new(host, name, ca_file)?))
 }
 
 #[cfg(not(feature = "tls"))]
-fn secured(_host: Host, name: &str) -> Result<Box<dyn Connect>, ClientError> {
+fn secured(_host: Host, name: &str, _: Option<&Path>) -> Result<Box<dyn Connect>, ClientError> {
     Err(ClientError::Tls(format!(
         "`{name}` needs the feature `tls`; build the command line with `--features tls`, or enable this feature of strandline-http"
     )))

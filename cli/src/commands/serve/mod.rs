@@ -1,7 +1,10 @@
 //! `serve`: serves an event bus over HTTP.
 
 mod joining;
+mod listening;
 mod nodes;
+mod reload;
+mod security;
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -17,11 +20,10 @@ use strandline::tools::{LimitsFrom, others_if_absent};
 use strandline::{Directory, Disk, StdDisk, io_failure, open_to_read};
 use strandline_core::directory::BusLimits;
 use strandline_core::{IoCause, IoOperation, JournalName};
-use strandline_http::{ConnectionLimits, DiskMeasures, Guard, Listener, Origin, OwnSocket, ServerSettings};
-use tokio::net::TcpListener;
+use strandline_http::{ConnectionLimits, DiskMeasures, Guard, Listener, Origin, ServerSettings};
 
-use crate::input::running_server::{ServerFile, tcp_address, unix_address};
-use crate::input::server_flags::{check_unix_sockets, read_token};
+use crate::input::running_server::ServerFile;
+use crate::input::server_flags::check_unix_sockets;
 use crate::input::units::{parse_duration, parse_size};
 use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
@@ -29,6 +31,8 @@ use crate::output::log::escaped_fields;
 use crate::output::log_queue;
 use crate::output::terminal::stdout;
 use crate::platform::{identity, open_files_max};
+use listening::Listening;
+use security::Security;
 
 /// Serve an event bus over HTTP: publish with POST, follow with server-sent events.
 ///
@@ -42,15 +46,12 @@ pub(crate) struct Flags {
     /// Directory of the bus; created if it is missing
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// Address to listen on; an address that other machines can reach needs --token-file
+    /// Address to listen on; an address that other machines can reach needs --access-file or --token-file
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7878")]
     listen: SocketAddr,
     /// Unix socket to listen on instead; only its owner can connect
     #[arg(long, value_name = "PATH", conflicts_with = "listen")]
     unix: Option<PathBuf>,
-    /// File whose first line is the token that every client must send; at least 16 visible ASCII characters
-    #[arg(long, value_name = "FILE")]
-    token_file: Option<PathBuf>,
     /// Origin whose web pages can use the bus, such as `https://app.example.com`; repeat the flag for several
     #[arg(long, value_name = "ORIGIN")]
     allow_origin: Vec<Origin>,
@@ -77,6 +78,8 @@ pub(crate) struct Flags {
     /// Memory for parts of the index files, and for loaded events if those files are smaller [default: 24MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     index_cache: Option<u64>,
+    #[command(flatten)]
+    security: security::SecurityFlags,
     #[command(flatten)]
     nodes: nodes::NodeFlags,
 }
@@ -117,15 +120,11 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
     if flags.unix.is_some() {
         check_unix_sockets("use --listen 127.0.0.1:7878 instead of --unix")?;
     }
-    let guard = Guard {
-        token: flags.token_file.as_deref().map(read_token).transpose()?,
-        any_host: flags.unix.is_some(),
-        directory: None,
-    };
+    let security = flags.security.load().map_err(Failure::cannot_run)?;
     let is_local = flags.unix.is_some() || is_loopback(flags.listen.ip());
-    if !is_local && guard.token.is_none() {
+    if !is_local && !security.has_tokens() {
         return Err(Failure::cannot_run(anyhow::anyhow!(
-            "{}: other machines can reach this address; require a token with --token-file, or listen on 127.0.0.1",
+            "{}: other machines can reach this address; require a token with --token-file or --access-file, or listen on 127.0.0.1",
             flags.listen
         )));
     }
@@ -136,7 +135,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
     // Listens before it creates the directory, so that a bad address leaves no directory behind. A socket
     // inside a missing directory is the exception: the directory must exist first.
     let listens_later = flags.unix.as_deref().and_then(Path::parent).is_some_and(|parent| !exists(parent));
-    let listening = if listens_later { None } else { Some(runtime.block_on(listen(flags))?) };
+    let listening = if listens_later { None } else { Some(runtime.block_on(listen(flags, &security))?) };
 
     let measures = DiskMeasures::default();
     let directory = Directory::open_through(&flags.directory, |disk| measures.of(layer(disk)))?;
@@ -153,15 +152,20 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
     }
     flags.nodes.check_directory(&directory, &flags.directory, &bus)?;
 
-    let guard = Guard { directory: identity(&flags.directory).ok().map(Into::into), ..guard };
+    let guard = Guard {
+        // The tokens follow before the server accepts a request.
+        token: None,
+        any_host: flags.unix.is_some(),
+        directory: identity(&flags.directory).ok().map(Into::into),
+    };
     let settings =
         ServerSettings { guard, disk: Some(measures), opened: Some(report), ..ServerSettings::default() };
     let served = runtime.block_on(async {
         let listening = match listening {
             Some(listening) => listening,
-            None => listen(flags).await?,
+            None => listen(flags, &security).await?,
         };
-        serve(&bus, settings, listening, directory.disk(), flags).await
+        serve(&bus, settings, &security, listening, directory.disk(), flags).await
     });
 
     // Commits the accepted events even if serving failed.
@@ -236,29 +240,10 @@ fn not_opened(error: BusOpenError) -> Failure {
     if is_about_size { failure.context("--max-size") } else { failure }
 }
 
-/// The socket that accepts connections.
-enum Listening {
-    Tcp(TcpListener),
-    Unix(OwnSocket),
-}
-
-async fn listen(flags: &Flags) -> Result<Listening, Failure> {
-    let cannot_listen = |place: String| {
-        move |error: io::Error| {
-            let or_unix = if crate::platform::HAS_UNIX_SOCKETS { " or --unix" } else { "" };
-            Failure::cannot_run(anyhow::anyhow!(
-                "cannot listen on {place}: {error}; choose another address with --listen{or_unix}"
-            ))
-        }
-    };
+async fn listen(flags: &Flags, security: &Security) -> Result<Listening, Failure> {
     match &flags.unix {
-        Some(path) => {
-            OwnSocket::bind(path).map(Listening::Unix).map_err(cannot_listen(path.display().to_string()))
-        }
-        None => {
-            let bound = TcpListener::bind(flags.listen).await;
-            bound.map(Listening::Tcp).map_err(cannot_listen(flags.listen.to_string()))
-        }
+        Some(path) => Listening::on_unix(path),
+        None => Listening::on_tcp(flags.listen, security.certificate()).await,
     }
 }
 
@@ -278,6 +263,7 @@ fn at_least_one(text: &str) -> Result<usize, String> {
 async fn serve(
     bus: &EventBus,
     settings: ServerSettings,
+    security: &Security,
     mut listening: Listening,
     disk: &Arc<dyn Disk>,
     flags: &Flags,
@@ -288,35 +274,22 @@ async fn serve(
         return Err(Failure::cannot_run(anyhow::anyhow!("cannot handle signals")));
     };
 
-    let waiting = async {
-        match &mut listening {
-            Listening::Tcp(listener) => joining::refuse_clients(listener).await,
-            Listening::Unix(listener) => joining::refuse_clients(listener).await,
-        }
-    };
+    security.reload_certificate();
     let server = tokio::select! {
-        never = waiting, if flags.nodes.servers.is_some() => match never {},
+        never = joining::refuse_clients(&mut listening), if flags.nodes.servers.is_some() => match never {},
         server = nodes::server(bus.clone(), settings, &flags.nodes) => server?.allow_origins(flags.allow_origin.clone()),
         () = &mut end => return Ok(Outcome::Sound),
     };
+    let reloads_tokens = security.protect(&server);
 
-    let served = match listening {
-        Listening::Unix(listener) => {
-            let path = flags.unix.as_deref().unwrap_or(Path::new(""));
-            let served = async |file| {
-                print_address(path.display());
-                server.serve(Announced { _file: file, listener }, limits, end).await
-            };
-            with_address(disk, unix_address(path, &flags.directory), flags, served).await
-        }
-        Listening::Tcp(listener) => {
-            let address = listener.local_addr().unwrap_or(flags.listen);
-            let served = async |file| {
-                print_address(format_args!("http://{address}"));
-                server.serve(Announced { _file: file, listener }, limits, end).await
-            };
-            with_address(disk, Ok(tcp_address(address)), flags, served).await
-        }
+    let address = listening.for_commands(&flags.directory);
+    let serves = with_address(disk, address, flags, async |file| {
+        print_address(listening.shown());
+        server.serve(Announced { _file: file, listener: listening }, limits, end).await
+    });
+    let served = tokio::select! {
+        never = reloads_tokens => match never {},
+        served = serves => served,
     };
     // The server has logged the failure. The exit code tells a supervisor to restart the server.
     Ok(if served.is_ok() { Outcome::Sound } else { Outcome::Problem })
@@ -324,15 +297,15 @@ async fn serve(
 
 /// A listener that removes the file with its address before it closes. Otherwise, the file could lead to
 /// another program, which takes the address while this server still waits for its last clients.
-struct Announced<L> {
+struct Announced {
     _file: Arc<OnceLock<ServerFile>>,
-    listener: L,
+    listener: Listening,
 }
 
-impl<L: Listener> Listener for Announced<L> {
-    type Connection = L::Connection;
+impl Listener for Announced {
+    type Connection = <Listening as Listener>::Connection;
 
-    fn accept(&mut self) -> impl Future<Output = io::Result<L::Connection>> + Send {
+    fn accept(&mut self) -> impl Future<Output = io::Result<Self::Connection>> + Send {
         self.listener.accept()
     }
 }
@@ -349,7 +322,7 @@ async fn with_address<T>(
     let while_listening = Arc::downgrade(&holder);
     let write = |address: &str| {
         let Some(holder) = while_listening.upgrade() else { return Ok(()) };
-        let file = ServerFile::write(disk, &flags.directory, address.into(), flags.token_file.as_deref())?;
+        let file = ServerFile::write(disk, &flags.directory, address.into(), flags.security.token_source())?;
         let _ = holder.set(file);
         Ok(())
     };

@@ -83,7 +83,7 @@ impl NodeFlags {
     fn check(&self) -> Result<(), Failure> {
         match self.nats.first_set() {
             Some(flag) if self.servers.is_none() => Err(Failure::cannot_run(anyhow::anyhow!(
-                "{flag}: it is only for the connection to NATS; add `--servers`, or remove it. For HTTPS, use a reverse proxy"
+                "{flag}: it is only for the connection to NATS; add `--servers`, or remove it. For HTTPS, use --https-cert and --https-key"
             ))),
             _ => Ok(()),
         }

@@ -1,0 +1,136 @@
+//! Reads the files with tokens and keys. No error quotes their contents.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, anyhow, bail};
+use strandline_http::Access;
+use strandline_http::encoding::utf8_text;
+
+use crate::outcome::warn;
+use crate::output::terminal::shell_word;
+use crate::platform::is_public;
+
+/// The maximum number of bytes to read from a file.
+const BYTES_MAX: usize = 1 << 20;
+
+/// The contents of a file at one moment.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct SecretFile {
+    pub(crate) path: PathBuf,
+    /// What the file contains, for messages, such as "the token".
+    pub(crate) what: &'static str,
+    /// Up to one byte more than [`BYTES_MAX`].
+    bytes: Vec<u8>,
+    is_public: bool,
+    /// False for a pipe.
+    pub(crate) is_regular: bool,
+}
+
+impl SecretFile {
+    pub(crate) fn read(path: &Path, what: &'static str) -> anyhow::Result<Self> {
+        let read = || -> io::Result<Self> {
+            let file = File::open(path)?;
+            let is_public = is_public(&file)?;
+            let is_regular = file.metadata().is_ok_and(|found| found.is_file());
+            let mut bytes = Vec::new();
+            file.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+            Ok(Self { path: path.into(), what, bytes, is_public, is_regular })
+        };
+        read().with_context(|| cannot_read(path, what))
+    }
+
+    /// Returns the whole text. A part of it could end with a shortened token.
+    pub(crate) fn text(&self) -> anyhow::Result<&str> {
+        if self.bytes.len() > BYTES_MAX {
+            bail!("{}: the file is longer than 1 MiB; check the path", cannot_read(&self.path, self.what));
+        }
+        self.first_text()
+    }
+
+    fn first_text(&self) -> anyhow::Result<&str> {
+        utf8_text(&self.bytes)
+            .map_err(|form| anyhow!("{}: the file is {form}", cannot_read(&self.path, self.what)))
+    }
+
+    /// Returns the token in the first line.
+    pub(crate) fn token(&self) -> anyhow::Result<&str> {
+        let text = self.first_text()?;
+        let token = text.lines().next().unwrap_or_default().trim();
+        if !Access::is_token(token) {
+            let remedy = match text.parse::<Access>() {
+                Ok(_) => "this is an access file, which only `serve --access-file` takes",
+                Err(_) => "use at least 16 visible ASCII characters",
+            };
+            bail!("{}: the first line is not a valid token; {remedy}", self.path.display());
+        }
+        Ok(token)
+    }
+
+    /// Whether the file begins like a certificate or a key in a binary format.
+    #[cfg(feature = "tls")]
+    pub(crate) fn is_der(&self) -> bool {
+        matches!(self.bytes[..], [0x30, 0x80..=0x84, ..])
+    }
+
+    pub(crate) fn warn_if_public(&self) {
+        if self.is_public {
+            let shown = self.path.display();
+            let word = shell_word(&self.path);
+            warn(format_args!(
+                "{shown}: every user of this machine can read {}; run `chmod o-r {word}`",
+                self.what
+            ));
+        }
+    }
+}
+
+fn cannot_read(path: &Path, what: &str) -> String {
+    format!("{}: cannot read {what}", path.display())
+}
+
+/// The file with the tokens of a server.
+#[derive(Clone, Debug)]
+pub(crate) enum TokenSource {
+    /// Its first line is one token with all rights.
+    TokenFile(PathBuf),
+    /// Each of its lines has a name, a role and a token.
+    AccessFile(PathBuf),
+}
+
+impl TokenSource {
+    pub(crate) fn of(token_file: Option<PathBuf>, access_file: Option<PathBuf>) -> Option<Self> {
+        access_file.map(Self::AccessFile).or(token_file.map(Self::TokenFile))
+    }
+
+    pub(crate) fn read(&self) -> anyhow::Result<SecretFile> {
+        match self {
+            Self::TokenFile(path) => SecretFile::read(path, "the token"),
+            Self::AccessFile(path) => SecretFile::read(path, "the tokens"),
+        }
+    }
+
+    /// Returns the tokens that a server accepts.
+    pub(crate) fn access(&self, file: &SecretFile) -> anyhow::Result<Access> {
+        let access = match self {
+            Self::TokenFile(_) => Access::of_token(file.token()?),
+            Self::AccessFile(path) => file.text()?.parse().with_context(|| path.display().to_string())?,
+        };
+        file.warn_if_public();
+        Ok(access)
+    }
+
+    /// Reads the token that a command sends.
+    pub(crate) fn token(&self) -> anyhow::Result<String> {
+        let file = self.read()?;
+        let token = match self {
+            Self::TokenFile(_) => file.token()?,
+            Self::AccessFile(path) => {
+                Access::strongest_token(file.text()?).with_context(|| path.display().to_string())?
+            }
+        };
+        file.warn_if_public();
+        Ok(token.into())
+    }
+}

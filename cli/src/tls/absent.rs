@@ -1,0 +1,30 @@
+//! Takes the place of HTTPS in a build without the feature `tls`.
+
+use anyhow::bail;
+use strandline_http::client::{Client, ClientError, Stream};
+use tokio::net::TcpStream;
+
+use crate::input::secret_file::SecretFile;
+
+/// A certificate that cannot be loaded.
+#[derive(Clone)]
+pub(crate) enum Certificate {}
+
+impl Certificate {
+    pub(crate) fn load(_chain: &SecretFile, _key: &SecretFile) -> anyhow::Result<Self> {
+        bail!("--https-cert: this program was built without TLS; build it with `--features tls`")
+    }
+
+    pub(crate) fn replace(&self, _chain: &SecretFile, _key: &SecretFile) -> anyhow::Result<()> {
+        match *self {}
+    }
+
+    pub(crate) fn secure(&self, _plain: TcpStream) -> Box<dyn Stream> {
+        match *self {}
+    }
+}
+
+/// Returns the error that names the feature.
+pub(crate) fn client_of_own_server(address: &str) -> Result<Client, ClientError> {
+    Client::new(address)
+}
