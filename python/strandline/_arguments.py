@@ -101,6 +101,12 @@ def directory(path: str, way_to_server: str) -> str:
     return path
 
 
+def file(name: str, value: object) -> str:
+    if not isinstance(value, (str, os.PathLike)):
+        raise wrong(name, "a Path or a str", value)
+    return os.fsdecode(value)
+
+
 def warn_if_meant_as_address(path: str) -> None:
     """For a path that comes with a token. A name such as `events` can be a host or a directory."""
     if os.path.isabs(path) or path.startswith(".") or os.path.lexists(path):

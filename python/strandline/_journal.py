@@ -22,6 +22,7 @@ from ._loading import Slot
 from ._native import check_store_id, lone_warning
 from ._places import load_fresh, turn_of
 from ._reading import Follower, Selection
+from ._server import addresses
 from ._server.store import ServerStore
 from ._states import State
 from ._store import Cursor, Scope, Store
@@ -50,6 +51,7 @@ def open(
     verify: Literal["all", "tail", "quick"] | None = None,
     index_cache_bytes: int | None = None,
     store_id: str | None = None,
+    ca_file: str | os.PathLike[str] | None = None,
 ) -> Journal:
     """Opens the journal in a directory, on a server, or on a cluster. Threads, tasks and forks can share the result.
 
@@ -59,7 +61,8 @@ def open(
 
     **A server** has an address such as `http://host:7878`, `https://host` or `unix:PATH`. For a cluster, separate the
     addresses of its nodes by commas. Opening sends nothing. Each call sends the `token`, and gives up if no server
-    answers for `timeout` seconds, which is 60 by default.
+    answers for `timeout` seconds, which is 60 by default. With `ca_file`, the handle trusts only the certificate
+    authorities in that PEM file.
 
     A handle keeps to the first store that answers. With `store_id`, which `strandline stat` prints, it accepts only
     that store. Any other raises `Refused`: a directory at once, and a server at each call.
@@ -79,6 +82,7 @@ def open(
     seconds = check.seconds("timeout", timeout)
     token = None if token is None else check.text("token", token)
     store_id = None if store_id is None else check.text("store_id", store_id)
+    ca_file = None if ca_file is None else check.file("ca_file", ca_file)
     read_only = check.instance("read_only", read_only, bool)
     if verify is None:
         verify = "quick" if read_only else "tail"
@@ -101,7 +105,8 @@ def open(
         raise ValueError("name needs a directory, because a server has only one journal; tell events apart by tags")
     if not shared:
         raise ValueError("shared=False needs a directory, because a server accepts every client; leave it out")
-    store = ServerStore(path, token, SERVER_TIMEOUT if timeout is TIMEOUT else seconds, store_id)
+    nodes = addresses.parse(path, token, ca_file)
+    store = ServerStore(nodes, SERVER_TIMEOUT if timeout is TIMEOUT else seconds, store_id)
     store.is_read_only = read_only
     return Journal(store)
 

@@ -8,6 +8,7 @@ import re
 import socket
 from typing import NamedTuple
 
+from .._errors import Broken
 from .._native import USER_AGENT, parse_addresses
 
 
@@ -35,15 +36,35 @@ class Address(NamedTuple):
     head: bytes
     # The whole request of a probe.
     probe: bytes
+    # The absolute path of the authorities to trust, or `None` for those of the system.
+    ca_file: str | None = None
 
     def __repr__(self) -> str:
         return self.name
 
 
-def parse(addresses: str, token: str | None) -> tuple[Address, ...]:
+def parse(addresses: str, token: str | None, ca_file: str | None = None) -> tuple[Address, ...]:
     if token is not None and re.search("[\0-\x1f\x7f]", token):
         raise ValueError("token has a control character, such as the line feed at the end of a file; strip it")
-    return tuple(_prepare(_Parsed(*fields), token) for fields in parse_addresses(addresses))
+    nodes = tuple(_prepare(_Parsed(*fields), token) for fields in parse_addresses(addresses))
+    return nodes if ca_file is None else _trusting(nodes, ca_file)
+
+
+def _trusting(nodes: tuple[Address, ...], ca_file: str) -> tuple[Address, ...]:
+    for node in nodes:
+        # The caller expects that its token travels encrypted.
+        if node.scheme != "https":
+            raise ValueError(f"ca_file needs https://, but path has the address {node.name!r}; correct one of them")
+
+    from . import tls
+
+    # The program may change its directory later.
+    ca_file = os.path.abspath(ca_file)
+    try:
+        tls.context_of(ca_file)
+    except Broken as broken:
+        raise ValueError(str(broken)) from None
+    return tuple(node._replace(ca_file=ca_file) for node in nodes)
 
 
 def _prepare(parsed: _Parsed, token: str | None) -> Address:

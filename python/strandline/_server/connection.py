@@ -123,7 +123,7 @@ class Connection(io.RawIOBase):
             if address.scheme == "https":
                 from . import tls
 
-                self._socket = tls.wrapped(self._socket, address.host)
+                self._socket = tls.wrapped(self._socket, address.host, address.ca_file)
                 self._patiently(tls.shake_hands, self._socket)
         except OSError as error:
             if is_from_handler(error):

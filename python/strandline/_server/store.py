@@ -18,7 +18,7 @@ from .._errors import Closed, Conflict, Error, MissingEvents, StalePosition
 from .._notices import SLICE, Notices
 from .._store import NOTHING, PAGE, SEQ, Draft, Page, Scope, Store, number_of
 from .._turns import Turn
-from . import addresses
+from .addresses import Address
 from .client import Answer, Client, Read, Request, new_id
 from .threads import Threads, step_began
 from .watch import Watch
@@ -35,9 +35,8 @@ end_own_turn: ContextVar[Callable[[], object] | None] = ContextVar("end_own_turn
 class ServerStore(Store):
     """A handle of the journal of a server, or of a cluster. Creating it sends nothing."""
 
-    def __init__(self, text: str, token: str | None, timeout: float, store_id: str | None) -> None:
+    def __init__(self, nodes: tuple[Address, ...], timeout: float, store_id: str | None) -> None:
         super().__init__(timeout)
-        nodes = addresses.parse(text, token)
         self.client = Client(nodes, self.timeout, store_id)
         # The addresses include the token, so no handle can use the permission of another.
         self.key = nodes, store_id

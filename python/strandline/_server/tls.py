@@ -2,26 +2,61 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import socket
 import ssl
+import stat
 
 from .._errors import Broken
+from .signals import is_from_handler
 
 # The remedies for the codes of OpenSSL, which `x509_vfy.h` lists.
 REMEDIES = {
-    (2, 18, 19, 20, 21): "to trust a private authority, name its certificate in SSL_CERT_FILE",
+    (2, 7, 18, 19, 20, 21): "to trust a private authority, name its certificate in SSL_CERT_FILE, or add it to ca_file=",
     (9, 10): "renew the certificate of the server or its authority, or correct the clock of this machine",
     (62, 64): "use a name of the certificate in the address",
 }
 OTHER_REMEDY = "issue the certificate of the server or its authority again, without this fault"
 
 
-def wrapped(plain: socket.socket, host: str) -> ssl.SSLSocket:
+def wrapped(plain: socket.socket, host: str, ca_file: str | None) -> ssl.SSLSocket:
     """Returns a socket that still needs `shake_hands`."""
-    context = _context(os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR"), ssl.SSLContext)
-    return context.wrap_socket(plain, server_hostname=host, do_handshake_on_connect=False)
+    return context_of(ca_file).wrap_socket(plain, server_hostname=host, do_handshake_on_connect=False)
+
+
+def context_of(ca_file: str | None) -> ssl.SSLContext:
+    """Reads the file each time, so that a change needs no restart."""
+    if ca_file is None:
+        return _context(os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR"), ssl.SSLContext)
+
+    try:
+        # A pipe could be read only once, and a device may never end.
+        if not stat.S_ISREG(os.stat(ca_file).st_mode):
+            raise _unusable(ca_file, "is not a regular file")
+        with open(ca_file, "rb") as file:
+            # The comments of a bundle can have other characters, which `ssl` would refuse.
+            pem = file.read().decode("ascii", errors="ignore")
+    except OSError as error:
+        if is_from_handler(error):
+            raise
+        raise _unusable(ca_file, f"cannot be read ({error.strerror})") from None
+
+    # Without any text, `ssl` would trust the authorities of the system.
+    if pem:
+        with contextlib.suppress(ssl.SSLError):
+            return _context_with(pem, ssl.SSLContext)
+    raise _unusable(ca_file, "has no complete certificates")
+
+
+def _unusable(ca_file: str, fault: str) -> Broken:
+    return Broken(f"ca_file names {ca_file!r}, which {fault}; name the PEM file of the authority", is_lasting=True)
+
+
+@functools.lru_cache(maxsize=8)
+def _context_with(pem: str, _kind: type) -> ssl.SSLContext:
+    return ssl.create_default_context(cadata=pem)
 
 
 def shake_hands(secure: ssl.SSLSocket) -> None:
