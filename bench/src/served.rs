@@ -9,6 +9,7 @@ mod postgres;
 mod servers;
 
 use std::cell::OnceCell;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -35,6 +36,8 @@ struct Load {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Setup {
     Server,
+    /// The server and its clients use TLS.
+    Encrypted,
     /// Each round trip takes a millisecond longer.
     Distant,
     /// Three nodes and three NATS servers, compared with a PostgreSQL that has two standbys.
@@ -51,6 +54,9 @@ pub fn rows() -> Vec<Row> {
             }
         }
     }
+    for is_busy in [false, true] {
+        rows.push(Load { clients: 16, is_busy, setup: Setup::Encrypted }.row());
+    }
     rows
 }
 
@@ -66,20 +72,30 @@ impl Load {
     fn row(self) -> Row {
         let place = match self.setup {
             Setup::Server => "served",
+            Setup::Encrypted => "served over TLS",
             Setup::Distant => "served with 1 ms",
             Setup::Cluster => "served by a cluster",
         };
         let accounts = if self.is_busy { "busy account" } else { "quiet accounts" };
-        let servers = OnceCell::new();
+        let row = Row::new(format!("{place}, {accounts}, clients: {}", self.clients), "decisions/s");
+        let row = row.with("Strandline", self.on(self.setup));
+        if self.setup == Setup::Encrypted {
+            return row.with("Strandline without TLS", self.on(Setup::Server));
+        }
+
         let database = Rc::new(OnceCell::new());
         let with_postgres = |way: Way| {
             let database = Rc::clone(&database);
             move |_: &_| started(&database, || Postgres::start(self.setup))?.measure(self, way)
         };
-        Row::new(format!("{place}, {accounts}, clients: {}", self.clients), "decisions/s")
-            .with("Strandline", move |_| self.decide(started(&servers, || Servers::start(self.setup))?))
-            .with("PostgreSQL, transaction", with_postgres(Way::Transaction))
+        row.with("PostgreSQL, transaction", with_postgres(Way::Transaction))
             .with("PostgreSQL, one statement", with_postgres(Way::Statement))
+    }
+
+    /// Returns the measurement of Strandline in a setup.
+    fn on(self, setup: Setup) -> impl Fn(&Path) -> Result<Sample> {
+        let servers = OnceCell::new();
+        move |_| self.decide(started(&servers, || Servers::start(setup))?)
     }
 
     /// Returns the accounts of a client in the round whose accounts begin with `first`.
@@ -95,7 +111,7 @@ impl Load {
     fn decide(self, servers: &Servers) -> Result<Sample> {
         let first = new_accounts();
         let calls = &AtomicI64::new(0);
-        let checker = strandline_http::connect(servers.addresses())?;
+        let checker = servers.connect()?;
         let last_seq = || {
             anyhow::Ok(
                 checker.select(strandline::Filter::all()).backwards().limit(0).load()?.position().seq(),
@@ -103,7 +119,7 @@ impl Load {
         };
         let before = last_seq()?;
         let sample = in_threads(self.clients, |client| {
-            let store = strandline_http::connect(servers.addresses())?;
+            let store = servers.connect()?;
             let balances = States::new(1_000, OPENING_BALANCE, |balance, _debit| {
                 *balance -= 1;
                 Ok(())

@@ -65,7 +65,7 @@ impl Postgres {
         server.listen()?;
         server.connect()?.batch_execute(SCHEMA)?;
         match setup {
-            Setup::Server => {}
+            Setup::Server | Setup::Encrypted => {}
             Setup::Distant => server.address = relay_to(server.address)?,
             Setup::Cluster => server.add_standbys()?,
         }

@@ -1,6 +1,7 @@
 //! The only way for a test to end without running: [`skip`]. In CI, that is a failure. Elsewhere, it prints
 //! a line that starts with `SKIPPED`. `skip.sh` does the same for scripts.
 
+mod authority;
 #[cfg(unix)]
 mod permissions;
 mod port;
@@ -13,6 +14,7 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs, thread};
 
+pub use authority::Authority;
 #[cfg(unix)]
 pub use permissions::with_file_permissions;
 pub use port::ReservedPort;

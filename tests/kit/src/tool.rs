@@ -21,6 +21,8 @@ pub enum Tool {
     Openssl,
     /// `prlimit` of util-linux.
     Prlimit,
+    /// `promtool` of Prometheus.
+    Promtool,
     /// Python 3.
     Python,
     /// `script` of util-linux, which gives a program a terminal.
@@ -45,6 +47,7 @@ impl Tool {
             Self::Script => (&["script"], "install util-linux"),
             Self::Node => (&["node"], "install Node.js"),
             Self::Prlimit => (&["prlimit"], "install util-linux"),
+            Self::Promtool => (&["promtool"], "install Prometheus"),
             Self::Python => (&["python3"], "install Python 3"),
             Self::Strace => (&["strace"], "install strace, and allow it to trace"),
         };
