@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
-use axum::http::{HeaderMap, Method, StatusCode};
+use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
@@ -74,10 +74,7 @@ pub(crate) async fn check_client(
     next: Next,
 ) -> Result<Response, Problem> {
     let caller = gate.admit(&request)?;
-    request.extensions_mut().insert(caller.clone());
-    if request.method() == Method::GET {
-        return caller.reads(next.run(request)).await;
-    }
+    request.extensions_mut().insert(caller);
     Ok(next.run(request).await)
 }
 

@@ -24,7 +24,7 @@ pub(crate) enum Role {
     Read,
     /// Also appends, decides, and uses durable subscriptions.
     Write,
-    /// Also does what can make others miss events.
+    /// Also drops events, and changes subscriptions without connecting to them.
     Admin,
 }
 
@@ -133,13 +133,25 @@ impl Caller {
         }
     }
 
-    /// Runs a read until the token is removed. A change must not end in this way, because a refusal promises that the
-    /// request has had no effect.
+    /// Runs a read until the token is removed.
     pub(crate) async fn reads<T>(&self, read: impl Future<Output = T>) -> Result<T, Problem> {
+        self.while_it_has(Role::Read, read).await
+    }
+
+    /// Waits for a change until the token loses this role. The error is then no 401 or 403, because those promise that
+    /// a request has had no effect.
+    pub(crate) async fn changes<T>(&self, role: Role, change: impl Future<Output = T>) -> Result<T, Problem> {
+        self.while_it_has(role, change).await.map_err(|_| {
+            let detail = "the token has lost its role during this request, which may still take effect; use another token";
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
+        })
+    }
+
+    async fn while_it_has<T>(&self, role: Role, work: impl Future<Output = T>) -> Result<T, Problem> {
         tokio::select! {
             biased; // the simulator needs a fixed order
-            done = read => Ok(done),
-            refusal = self.loses(Role::Read) => Err(refusal),
+            done = work => Ok(done),
+            refusal = self.loses(role) => Err(refusal),
         }
     }
 

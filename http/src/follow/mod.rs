@@ -70,14 +70,15 @@ pub(crate) async fn subscribe<S: Backend>(
     uri: Uri,
 ) -> Result<Response, Problem> {
     if fetch::is_requested(&headers) {
-        return fetch::answer(&shared.backend, &headers, uri.query()).await;
+        return caller.reads(fetch::answer(&shared.backend, &headers, uri.query())).await?;
     }
     let prefix = crate::parameters::prefix(&headers)?;
     let (mut request, dialect) = parse_request(&headers, uri.query())?;
     caller.require(role_of(&request))?;
     let followed = history::followed(&headers, uri.query(), PARAMETERS)?;
     if let Some(known) = request.last_sequence.max(request.received) {
-        shared.backend.confirm(known).await?;
+        caller.reads(shared.backend.confirm(known)).await??;
+        caller.require(role_of(&request))?;
     }
     correct_position(&mut request, &shared.backend);
     answer(&shared, caller, request, followed, dialect, prefix).await
@@ -254,10 +255,13 @@ async fn answer<S: Backend>(
         greeting.extend(Notice::Live(last).encode());
     }
 
-    let subscriber = match followed {
-        Some(followed) => backend.subscribe_in(followed, request).await?,
-        None => backend.subscribe(request).await?,
+    let subscribes = async {
+        match followed {
+            Some(followed) => backend.subscribe_in(followed, request).await,
+            None => backend.subscribe(request).await,
+        }
     };
+    let subscriber = caller.changes(role, subscribes).await??;
     let start = subscriber.status();
     if let Some(name) = name {
         let connection = subscriber.connection();

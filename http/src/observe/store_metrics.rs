@@ -85,6 +85,8 @@ pub(crate) struct MeasuredRequest<'a> {
     began: Instant,
     /// The outcome if the request ends now.
     pub(crate) outcome: StoreOutcome,
+    /// Whether it has asked to wait for events.
+    pub(crate) is_follower: bool,
 }
 
 impl StoreMetrics {
@@ -107,7 +109,8 @@ impl StoreMetrics {
     }
 
     pub(crate) fn begin(&self) -> MeasuredRequest<'_> {
-        MeasuredRequest { metrics: self, began: Instant::now(), outcome: StoreOutcome::Abandoned }
+        let outcome = StoreOutcome::Abandoned;
+        MeasuredRequest { metrics: self, began: Instant::now(), outcome, is_follower: false }
     }
 
     pub(crate) fn note_turn_wait(&self, wait: Duration) {
@@ -117,8 +120,15 @@ impl StoreMetrics {
 
 impl Drop for MeasuredRequest<'_> {
     fn drop(&mut self) {
-        let Requests { count, seconds } = &self.metrics.by_outcome[self.outcome as usize];
-        count.inc();
-        seconds.observe(self.began.elapsed().as_secs_f64());
+        use StoreOutcome::{Abandoned, Followed, Read};
+        // Followers often leave a wait. Even if one fails, its time is no sign of a slow server.
+        let (counted, timed) = match self.outcome {
+            outcome if !self.is_follower => (outcome, outcome),
+            Read | Abandoned => (Followed, Followed),
+            outcome => (outcome, Followed),
+        };
+        let by_outcome = &self.metrics.by_outcome;
+        by_outcome[counted as usize].count.inc();
+        by_outcome[timed as usize].seconds.observe(self.began.elapsed().as_secs_f64());
     }
 }

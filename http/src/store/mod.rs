@@ -118,10 +118,7 @@ async fn try_exchange<S: Backend>(
     // A turn delays the decisions of others, and so does a request that ends one.
     let is_read = request.append.is_none() && request.turn.is_none();
     caller.require(if is_read { Role::Read } else { Role::Write })?;
-    if request.wait_ms > 0 {
-        // Followers often leave a wait, which is no sign of a slow server.
-        measured.outcome = StoreOutcome::Followed;
-    }
+    measured.is_follower = request.wait_ms > 0;
 
     let expectation = expectation_in(headers)?;
     let outcome = {
@@ -149,9 +146,7 @@ async fn try_exchange<S: Backend>(
 
 /// Updates the metrics and the readiness. Returns the outcome of a request that gets its answer.
 fn report<S: Backend>(server: &ServerState<S>, request: &Request, outcome: &Outcome) -> StoreOutcome {
-    let Some(append) = &request.append else {
-        return if request.wait_ms > 0 { StoreOutcome::Followed } else { StoreOutcome::Read };
-    };
+    let Some(append) = &request.append else { return StoreOutcome::Read };
     let count = append.events().len() as u64;
     let metrics = &server.streams.metrics;
     if let Some(wait) = outcome.turn_wait {

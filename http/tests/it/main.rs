@@ -17,6 +17,7 @@ mod positions;
 mod publishing; // Publishing events.
 mod reconnecting;
 mod restoring; // Subscribers of a bus that was restored from a backup.
+mod revoking; // Tokens that change while the server runs.
 mod server; // Helpers: a server for each test, and a plain client.
 mod store; // The route of a store, and its client.
 mod tags; // Tags and queries.

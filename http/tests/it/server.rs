@@ -11,7 +11,7 @@ use serde_json::Value;
 use strandline::bus::{BusSettings, EventBus};
 use strandline::{Config, Directory, Disk, StdDisk};
 use strandline_http::client::{Client, ClientError};
-use strandline_http::{BusStopped, ConnectionLimits, Server, ServerSettings};
+use strandline_http::{Backend, BusStopped, ConnectionLimits, Server, ServerSettings};
 use strandline_testkit::{PATIENCE, ReservedPort};
 use tempfile::TempDir;
 use tokio::io::AsyncBufReadExt as _;
@@ -29,6 +29,7 @@ pub(crate) const STREAM_HEADERS: [&str; 2] =
 pub(crate) struct Running {
     pub(crate) root: Arc<TempDir>,
     pub(crate) bus: EventBus,
+    pub(crate) server: Arc<Server>,
     pub(crate) address: SocketAddr,
     /// No other test gets the address after this server has ended.
     _port: ReservedPort,
@@ -169,13 +170,27 @@ impl Running {
         limits: ConnectionLimits,
     ) -> Self {
         let server = Server::new(bus.clone(), settings).await.unwrap();
+        Self::run(root, bus, server, limits).await
+    }
+
+    /// Starts a server on a backend of another program.
+    pub(crate) async fn on<B: Backend>(wrap: impl FnOnce(EventBus) -> B) -> Self {
+        let root = new_root();
+        let bus = EventBus::open(root.path()).unwrap();
+        let server = Server::on(wrap(bus.clone()), ServerSettings::default()).await.unwrap();
+        Self::run(root, bus, server, ConnectionLimits::default()).await
+    }
+
+    async fn run(root: Arc<TempDir>, bus: EventBus, server: Server, limits: ConnectionLimits) -> Self {
+        let server = Arc::new(server);
         let port = ReservedPort::take();
         let address = port.address();
         let listener = TcpListener::bind(address).await.unwrap();
         let (end, ended) = oneshot::channel::<()>();
+        let serving = Arc::clone(&server);
         let served =
-            tokio::spawn(async move { server.serve(listener, limits, async { _ = ended.await }).await });
-        Self { root, bus, address, _port: port, end: Some(end), served }
+            tokio::spawn(async move { serving.serve(listener, limits, async { _ = ended.await }).await });
+        Self { root, bus, server, address, _port: port, end: Some(end), served }
     }
 
     /// Ends the server, then its bus.

@@ -13,8 +13,9 @@ use tokio::net::TcpListener;
 
 use crate::server::with_stopped_clock;
 
+/// Like a node that is cut off, it waits forever for event 999, and for the subscription `stalled`.
 #[derive(Clone)]
-struct Wrapper(EventBus);
+pub(crate) struct Wrapper(pub(crate) EventBus);
 
 macro_rules! forward {
     ($(fn $name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
@@ -28,7 +29,6 @@ impl Backend for Wrapper {
 
     forward! {
         fn publish(event: EventDraft<'_>, previous: Option<&Self::Accepted>) -> Result<Self::Accepted, AppendError>;
-        fn subscribe(request: SubscribeRequest) -> impl Future<Output = Result<Self::Subscriber, EventBusError>>;
         fn acknowledge(ack: AckRequest) -> impl Future<Output = Result<(), EventBusError>>;
         fn force_acknowledge(name: &str, sequence: Seq) -> impl Future<Output = Result<(), EventBusError>>;
         fn trim(limits: TrimLimits, is_dry_run: bool) -> impl Future<Output = Result<RetentionPlan, EventBusError>>;
@@ -38,6 +38,19 @@ impl Backend for Wrapper {
         fn first() -> Seq;
         fn last() -> Seq;
         fn journal() -> JournalStatus;
+    }
+
+    async fn catch_up(&self, sequence: Seq) {
+        if sequence == Seq::new(999) {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    async fn subscribe(&self, request: SubscribeRequest) -> Result<Self::Subscriber, EventBusError> {
+        if request.name.as_deref() == Some("stalled") {
+            std::future::pending::<()>().await;
+        }
+        Backend::subscribe(&self.0, request).await
     }
 
     async fn read_back<R: Send + 'static>(
