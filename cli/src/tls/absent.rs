@@ -1,5 +1,7 @@
 //! Takes the place of HTTPS in a build without the feature `tls`.
 
+use std::convert::Infallible;
+
 use anyhow::bail;
 use strandline_http::client::{Client, ClientError, Stream};
 use tokio::net::TcpStream;
@@ -8,7 +10,7 @@ use crate::input::secret_file::SecretFile;
 
 /// A certificate that cannot be loaded.
 #[derive(Clone)]
-pub(crate) enum Certificate {}
+pub(crate) struct Certificate(Infallible);
 
 impl Certificate {
     pub(crate) fn load(_chain: &SecretFile, _key: &SecretFile) -> anyhow::Result<Self> {
@@ -16,11 +18,11 @@ impl Certificate {
     }
 
     pub(crate) fn replace(&self, _chain: &SecretFile, _key: &SecretFile) -> anyhow::Result<()> {
-        match *self {}
+        match self.0 {}
     }
 
     pub(crate) fn secure(&self, _plain: TcpStream) -> Box<dyn Stream> {
-        match *self {}
+        match self.0 {}
     }
 }
 

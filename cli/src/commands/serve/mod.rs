@@ -120,7 +120,8 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
     if flags.unix.is_some() {
         check_unix_sockets("use --listen 127.0.0.1:7878 instead of --unix")?;
     }
-    let security = flags.security.load().map_err(Failure::cannot_run)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(no_thread)?;
+    let security = flags.security.load(&runtime).map_err(Failure::cannot_run)?;
     let is_local = flags.unix.is_some() || is_loopback(flags.listen.ip());
     if !is_local && !security.has_tokens() {
         return Err(Failure::cannot_run(anyhow::anyhow!(
@@ -129,7 +130,6 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
         )));
     }
 
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(no_thread)?;
     let limits = LimitsFrom::Given(limits(flags)?);
     refuse_other_journals(&flags.directory)?;
     // Listens before it creates the directory, so that a bad address leaves no directory behind. A socket
@@ -243,7 +243,7 @@ fn not_opened(error: BusOpenError) -> Failure {
 async fn listen(flags: &Flags, security: &Security) -> Result<Listening, Failure> {
     match &flags.unix {
         Some(path) => Listening::on_unix(path),
-        None => Listening::on_tcp(flags.listen, security.certificate()).await,
+        None => Listening::on_tcp(flags.listen, security.certificate.clone()).await,
     }
 }
 
@@ -274,13 +274,12 @@ async fn serve(
         return Err(Failure::cannot_run(anyhow::anyhow!("cannot handle signals")));
     };
 
-    security.reload_certificate();
     let server = tokio::select! {
         never = joining::refuse_clients(&mut listening), if flags.nodes.servers.is_some() => match never {},
         server = nodes::server(bus.clone(), settings, &flags.nodes) => server?.allow_origins(flags.allow_origin.clone()),
         () = &mut end => return Ok(Outcome::Sound),
     };
-    let reloads_tokens = security.protect(&server);
+    let passes_tokens_on = security.protect(&server);
 
     let address = listening.for_commands(&flags.directory);
     let serves = with_address(disk, address, flags, async |file| {
@@ -288,7 +287,7 @@ async fn serve(
         server.serve(Announced { _file: file, listener: listening }, limits, end).await
     });
     let served = tokio::select! {
-        never = reloads_tokens => match never {},
+        never = passes_tokens_on => match never {},
         served = serves => served,
     };
     // The server has logged the failure. The exit code tells a supervisor to restart the server.

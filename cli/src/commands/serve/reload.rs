@@ -3,61 +3,70 @@
 //! It compares their contents. Neither the time of a file nor a notification shows every change, for example that of a
 //! symbolic link to a parent directory.
 
-use std::convert::Infallible;
-use std::future::pending;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::input::secret_file::SecretFile;
 
 /// The time between two reads. A change counts after two equal reads, so that a half-written file does not.
 const READ_EVERY: Duration = Duration::from_millis(500);
-
-/// The contents of the files, or the reason why one cannot be read.
-type Reading = Result<Vec<SecretFile>, String>;
+/// The time after which an error is logged again. Meanwhile, a token may work that the operator has meant to remove.
+const REMIND_AFTER: Duration = Duration::from_secs(60);
 
 /// Passes each new state of some files to `apply`, which has to change nothing if it fails.
-pub(super) async fn reload(
-    files: Vec<SecretFile>,
-    apply: impl Fn(&[SecretFile]) -> anyhow::Result<()>,
-) -> Infallible {
-    // A pipe can be read only once.
-    if files.iter().any(|file| !file.is_regular) {
-        return pending().await;
+pub(super) async fn reload<const N: usize>(
+    files: [SecretFile; N],
+    apply: impl Fn(&[SecretFile; N]) -> anyhow::Result<()>,
+) {
+    let SecretFile { path, what, .. } = &files[0];
+    if let Some(pipe) = files.iter().find(|file| !file.is_regular) {
+        tracing::info!(
+            "{}: it can be read only once, so a change of {what} needs a restart",
+            pipe.path.display()
+        );
+        return;
     }
 
     let mut changes = Changes::after(Ok(files.clone()));
+    let mut failure = None;
+    let mut log_at = Instant::now();
     loop {
         sleep(READ_EVERY).await;
-        let paths = files.clone();
-        let Ok(reading) = spawn_blocking(move || read_again(&paths)).await else { continue };
-        let applied = match changes.settled(reading) {
-            None => continue,
-            Some(Ok(files)) => apply(files),
-            Some(Err(why)) => Err(anyhow!("{why}")),
-        };
-        match applied {
-            Ok(()) => {
-                tracing::info!("{}: the server has reloaded {}", files[0].path.display(), files[0].what);
+        let earlier = files.clone();
+        let Ok(reading) = spawn_blocking(move || read_again(earlier)).await else { continue };
+        if let Some(reading) = changes.settled(reading) {
+            failure = match reading {
+                Ok(files) => apply(files).err().map(|error| format!("{error:#}")),
+                Err(unreadable) => Some(unreadable.clone()),
+            };
+            log_at = Instant::now();
+            if failure.is_none() {
+                tracing::info!("{}: the server has reloaded {what}", path.display());
             }
-            Err(error) => tracing::error!("{error:#}; until then, the server keeps its previous settings"),
+        }
+        if let Some(why) = failure.as_ref().filter(|_| Instant::now() >= log_at) {
+            tracing::error!("{why}; until then, the server keeps its previous settings");
+            log_at = Instant::now() + REMIND_AFTER;
         }
     }
 }
 
-fn read_again(files: &[SecretFile]) -> Reading {
-    let read = |file: &SecretFile| {
-        // Opening a FIFO would block.
-        if file.path.metadata().is_ok_and(|found| !found.is_file()) {
-            bail!("{}: it is no longer a regular file", file.path.display());
-        }
-        SecretFile::read(&file.path, file.what)
-    };
-    let files: anyhow::Result<_> = files.iter().map(read).collect();
-    files.map_err(|error| format!("{error:#}; restore the file"))
+fn read_again<const N: usize>(mut files: [SecretFile; N]) -> Result<[SecretFile; N], String> {
+    for file in &mut files {
+        *file = read_regular(file).map_err(|error| format!("{error:#}; restore the file"))?;
+    }
+    Ok(files)
+}
+
+fn read_regular(SecretFile { path, what, .. }: &SecretFile) -> anyhow::Result<SecretFile> {
+    // Opening a FIFO would block.
+    if path.metadata().is_ok_and(|found| !found.is_file()) {
+        bail!("{}: it is no longer a regular file", path.display());
+    }
+    SecretFile::read(path, what)
 }
 
 /// Reports each state once, when it has been read twice in a row.

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use strandline_http::{Access, Server};
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
 
 use super::reload::reload;
 use crate::input::secret_file::{SecretFile, TokenSource};
@@ -33,22 +35,10 @@ pub(super) struct SecurityFlags {
     https_key: Option<PathBuf>,
 }
 
-/// The tokens and the certificate at the start, and the files that they came from.
+/// The current tokens and the current certificate.
 pub(super) struct Security {
-    tokens: Option<Tokens>,
-    https: Option<Https>,
-}
-
-struct Tokens {
-    source: TokenSource,
-    file: SecretFile,
-    access: Access,
-}
-
-struct Https {
-    /// The chain and the key.
-    files: Vec<SecretFile>,
-    certificate: Certificate,
+    access: Option<watch::Receiver<Access>>,
+    pub(super) certificate: Option<Certificate>,
 }
 
 impl SecurityFlags {
@@ -56,52 +46,52 @@ impl SecurityFlags {
         TokenSource::of(self.token_file.clone(), self.access_file.clone())
     }
 
-    pub(super) fn load(&self) -> anyhow::Result<Security> {
-        Ok(Security { tokens: self.load_tokens()?, https: self.load_https()? })
+    /// Reads the files, and lets the runtime reload them from now on. Verifying a journal or joining a cluster can take
+    /// so long that they change before the first request.
+    pub(super) fn load(&self, runtime: &Runtime) -> anyhow::Result<Security> {
+        Ok(Security { access: self.load_access(runtime)?, certificate: self.load_certificate(runtime)? })
     }
 
-    fn load_tokens(&self) -> anyhow::Result<Option<Tokens>> {
+    fn load_access(&self, runtime: &Runtime) -> anyhow::Result<Option<watch::Receiver<Access>>> {
         let Some(source) = self.token_source() else { return Ok(None) };
         let file = source.read()?;
-        let access = source.access(&file)?;
-        Ok(Some(Tokens { source, file, access }))
+        let (sender, receiver) = watch::channel(source.access(&file)?);
+        runtime.spawn(reload([file], move |[file]| {
+            sender.send_replace(source.access(file)?);
+            Ok(())
+        }));
+        Ok(Some(receiver))
     }
 
-    fn load_https(&self) -> anyhow::Result<Option<Https>> {
+    fn load_certificate(&self, runtime: &Runtime) -> anyhow::Result<Option<Certificate>> {
         let (Some(chain), Some(key)) = (&self.https_cert, &self.https_key) else { return Ok(None) };
         let chain = SecretFile::read(chain, "the certificate")?;
         let key = SecretFile::read(key, "the key")?;
         let certificate = Certificate::load(&chain, &key)?;
-        Ok(Some(Https { files: vec![chain, key], certificate }))
+        let reloaded = certificate.clone();
+        runtime.spawn(reload([chain, key], move |[chain, key]| reloaded.replace(chain, key)));
+        Ok(Some(certificate))
     }
 }
 
 impl Security {
     pub(super) const fn has_tokens(&self) -> bool {
-        self.tokens.is_some()
+        self.access.is_some()
     }
 
-    pub(super) fn certificate(&self) -> Option<Certificate> {
-        self.https.as_ref().map(|https| https.certificate.clone())
-    }
-
-    /// Keeps the certificate current, while the runtime runs.
-    pub(super) fn reload_certificate(&self) {
-        let Some(Https { files, certificate }) = &self.https else { return };
-        let certificate = certificate.clone();
-        tokio::spawn(reload(files.clone(), move |files| certificate.replace(&files[0], &files[1])));
-    }
-
-    /// Gives a server its tokens at once. The result keeps them current.
-    pub(super) fn protect<'a>(&'a self, server: &'a Server) -> impl Future<Output = Infallible> + 'a {
-        if let Some(tokens) = &self.tokens {
-            server.set_access(tokens.access.clone());
+    /// Gives a server its tokens at once. The result passes each change on.
+    pub(super) fn protect<'a>(&self, server: &'a Server) -> impl Future<Output = Infallible> + use<'a> {
+        let mut access = self.access.clone();
+        if let Some(access) = &mut access {
+            server.set_access(access.borrow_and_update().clone());
         }
         async move {
-            let Some(Tokens { source, file, .. }) = &self.tokens else { return pending().await };
-            let apply =
-                |files: &[SecretFile]| source.access(&files[0]).map(|access| server.set_access(access));
-            reload(vec![file.clone()], apply).await
+            while let Some(access) = &mut access
+                && access.changed().await.is_ok()
+            {
+                server.set_access(access.borrow_and_update().clone());
+            }
+            pending().await
         }
     }
 }
