@@ -45,6 +45,7 @@ fn main() -> Outcome {
     pieces(&root.join("journal_pieces"))?;
     lines(&root.join("lines"))?;
     operations(&root.join("operations"))?;
+    parsers::access(&root.join("access"))?;
     parsers::forms(&root.join("forms"))?;
     parsers::http(&root.join("http"))?;
     parsers::import(&root.join("import"))?;

@@ -1,4 +1,4 @@
-//! The first inputs of the targets `content`, `forms`, `http`, `import`, `records` and `salvage`.
+//! The first inputs of the targets `access`, `content`, `forms`, `http`, `import`, `records` and `salvage`.
 
 use std::path::Path;
 
@@ -7,6 +7,15 @@ use strandline_tests::fuzzing::SEPARATOR;
 use super::{Outcome, write};
 
 const EVENT: &str = r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","time":"2026-01-02T03:04:05.6+01:00","n":1,"data":[1]}"#;
+
+pub(super) fn access(folder: &Path) -> Outcome {
+    let inputs = [
+        ("roles", "a read 0123456789abcdef\nb write 0123456789abcdeg\nc admin 0123456789abcdeh\n"),
+        ("decorated", "\u{feff}# a admin 0123456789abcdeg\r\n\r\n\tjosé\tread  0123456789#abcdef # old\r\n"),
+        ("repeated", "a read 0123456789abcdef\nb admin 0123456789abcdef"),
+    ];
+    inputs.iter().try_for_each(|(name, input)| write(folder, name, &[input.as_bytes()]))
+}
 
 pub(super) fn content(folder: &Path) -> Outcome {
     let inputs = [

@@ -3,6 +3,7 @@
 //! The bodies are ordinary functions, so that a test on stable Rust can run them on the saved inputs in
 //! `fuzz/corpus`. `fuzz/README.md` explains how to run them with a fuzzer.
 
+mod access;
 mod agreement;
 mod content;
 mod exchange_messages;
@@ -45,7 +46,8 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 15] = [
+pub const TARGETS: [Target; 16] = [
+    Target { name: "access", run: access::run },
     Target { name: "content", run: content::run },
     Target { name: "exchange_messages", run: exchange_messages::run },
     Target { name: "forms", run: forms::run },
