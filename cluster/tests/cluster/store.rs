@@ -4,6 +4,7 @@ mod deciding;
 mod moving;
 mod places;
 mod reading;
+mod roles;
 
 use strandline::{OwnedDraft, OwnedEvent, Query, State, States, StoreError};
 

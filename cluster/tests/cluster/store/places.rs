@@ -1,6 +1,7 @@
 //! The places in which a store can be.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
@@ -32,6 +33,7 @@ pub(super) struct Place {
     pub(super) kind: Kind,
     /// Declared first, so that the servers end before their buses.
     runtime: Runtime,
+    servers: Vec<Arc<Server>>,
     local: Option<EventStore>,
     buses: Vec<EventBus>,
     nodes: Vec<ReplicatedBus>,
@@ -63,6 +65,7 @@ impl Place {
         Self {
             kind,
             runtime: Runtime::new().unwrap(),
+            servers: Vec::new(),
             local: None,
             buses: Vec::new(),
             nodes: Vec::new(),
@@ -100,6 +103,8 @@ impl Place {
 
     fn serve(&mut self, backend: impl Backend) {
         let server = self.runtime.block_on(Server::on(backend, ServerSettings::default())).unwrap();
+        let server = Arc::new(server);
+        self.servers.push(Arc::clone(&server));
         let listener = self.runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         self.addresses.push(format!("http://{}", listener.local_addr().unwrap()));
         let never = std::future::pending();
@@ -138,6 +143,10 @@ impl Place {
 
     pub(super) fn address(&self, index: usize) -> &str {
         &self.addresses[index]
+    }
+
+    pub(super) fn server(&self, index: usize) -> &Server {
+        &self.servers[index]
     }
 
     pub(super) fn bus(&self, index: usize) -> &EventBus {
