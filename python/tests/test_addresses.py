@@ -190,6 +190,62 @@ def test_tls_needs_a_trusted_certificate_with_the_name_of_the_server(alone, tmp_
         subprocess.run([sys.executable, "-c", program], check=True)
 
 
+def self_signed(folder, name):
+    request = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={name} -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run(f"{request} -keyout {name}.key -out {name}".split(), cwd=folder, check=True, capture_output=True)
+    return folder / name
+
+
+def test_a_handle_trusts_only_the_current_contents_of_its_own_file(alone, tmp_path, monkeypatch):
+    right = self_signed(tmp_path, "right")
+    wrong = self_signed(tmp_path, "wrong")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(right, tmp_path / "right.key")
+    monkeypatch.setenv("SSL_CERT_FILE", str(right))
+    monkeypatch.chdir(tmp_path)
+    with Proxy(alone.address, tls) as proxy, strandline.open(proxy.address, timeout=600, ca_file="wrong") as journal:
+        monkeypatch.chdir("/")
+        with pytest.raises(strandline.Refused, match="add it to ca_file="):
+            journal.append(EVENT)
+        assert not proxy.requests
+        wrong.write_text("\ufeff# Zürich\n" + wrong.read_text() + right.read_text(), encoding="utf-8")
+        assert journal.append(EVENT) == range(1, 2)
+
+
+def test_an_unusable_ca_file_is_refused_at_once(tmp_path):
+    authority = self_signed(tmp_path, "authority")
+    (tmp_path / "empty").touch()
+    for address, ca_file, words in [
+        ("https://localhost,http://localhost", authority, "ca_file needs https://"),
+        ("https://localhost", tmp_path / "missing", "cannot be read"),
+        ("https://localhost", tmp_path, "not a regular file"),
+        ("https://localhost", tmp_path / "empty", "no complete certificates"),
+        ("https://localhost", tmp_path / "authority.key", "no complete certificates"),
+    ]:
+        with pytest.raises(ValueError, match=words):
+            strandline.open(address, ca_file=ca_file)
+    with pytest.raises(TypeError, match="ca_file"):
+        strandline.open("https://localhost", ca_file=True)
+
+
+def test_a_read_token_selects_and_follows_but_shares_no_right_with_another_handle(tmp_path):
+    access = tmp_path / "access"
+    access.write_text(f"support read {TOKEN}r\nbilling write {TOKEN}w\n")
+    sales = strandline.States(0, lambda count, _: count + 1).of(strandline.Query(types="sold"))
+    with (
+        Served(tmp_path, flags=("--max-size", "none", "--access-file", access)) as served,
+        strandline.open(served.address, timeout=600, token=f"{TOKEN}r") as support,
+        strandline.open(served.address, timeout=600, token=f"{TOKEN}w") as billing,
+    ):
+        billing.decide_on(sales, lambda _: EVENT)
+        assert len(support.select()) == len(list(support.follow(timeout=0))) == support.read_state(sales) == 1
+        assert not support.decide_on(sales, lambda _: [])
+        for change in (lambda: support.append(EVENT), lambda: support.decide_on(sales, lambda _: EVENT)):
+            with pytest.raises(strandline.Refused, match="needs the role `write`, but the token `support`"):
+                change()
+        assert billing.read_state(sales) == 1
+
+
 @pytest.mark.parametrize("shared", [True, False])
 @pytest.mark.parametrize("flags", [["--listen", "127.0.0.1:0"], ["--unix", "bank/socket"]])
 def test_a_served_directory_names_the_address_to_open(path, shared, flags):

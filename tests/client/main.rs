@@ -1,11 +1,11 @@
 //! A client of a server that takes its calls from standard input. `python/tests/network/clients.py` runs it, and
-//! describes the lines.
+//! describes the lines. The variables `TEST_TOKEN` and `TEST_CA_FILE` are optional.
 
 use std::error::Error;
 use std::time::Duration;
 use std::{env, io, thread};
 
-use strandline::{EventStore, Filter, Loaded, OwnedDraft, StoreError};
+use strandline::{EventStore, Filter, Loaded, OwnedDraft, Query, States, StoreError};
 use strandline_http::client::Client;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -14,13 +14,18 @@ fn main() -> Result<(), Box<dyn Error>> {
         return Err("pass `threads` or `tasks`, the addresses, and the timeout in seconds".into());
     };
     let timeout = Duration::from_secs(seconds.parse()?);
-    let store = strandline_http::connect_with(Client::new(addresses)?, timeout)?;
+    let store = strandline_http::connect_with(client_of(addresses)?, timeout)?;
+    let counts = States::new(1, 0_u64, |count, _| {
+        *count += 1;
+        Ok(())
+    });
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build()?;
 
     for line in io::stdin().lines() {
         let line = line?;
         let (name, length) = line.split_once(' ').ok_or("a line needs a name and a length")?;
-        let call = Call { store: store.clone(), name: name.into(), length: length.parse()? };
+        let call =
+            Call { store: store.clone(), counts: counts.clone(), name: name.into(), length: length.parse()? };
         if form == "tasks" {
             runtime.spawn(async move { call.report(call.run_async().await) });
         } else {
@@ -30,14 +35,29 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
+fn client_of(addresses: &str) -> Result<Client, Box<dyn Error>> {
+    let mut client = Client::new(addresses)?;
+    if let Ok(token) = env::var("TEST_TOKEN") {
+        client = client.with_token(&token);
+    }
+    if let Some(ca_file) = env::var_os("TEST_CA_FILE") {
+        client = client.with_ca_file(ca_file)?;
+    }
+    Ok(client)
+}
+
 struct Call {
     store: EventStore,
+    counts: States<u64>,
     name: String,
     length: usize,
 }
 
 impl Call {
     fn run(&self) -> Result<(), StoreError> {
+        if self.name == "decide" {
+            return self.count();
+        }
         if self.name != "follow" {
             return self.store.append(&[self.event()]).map(drop);
         }
@@ -57,6 +77,13 @@ impl Call {
             print_events(&batch);
         }
         Ok(())
+    }
+
+    /// Appends an event with the number of earlier ones.
+    fn count(&self) -> Result<(), StoreError> {
+        let rule =
+            |count: &u64| Ok(vec![OwnedDraft::new("counted", "/rust", count.to_string()).tag("counter")]);
+        self.store.decide_on(self.counts.of(Query::tagged("counter")), rule).map(drop)
     }
 
     fn event(&self) -> OwnedDraft {

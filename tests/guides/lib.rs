@@ -27,6 +27,9 @@ struct EventBus;
 #[doc = include_str!("../../docs/event-bus-reference.md")]
 struct EventBusReference;
 
+#[doc = include_str!("../../docs/http-server.md")]
+struct HttpServer;
+
 #[doc = include_str!("../../docs/sessions.md")]
 struct Sessions;
 

@@ -1,6 +1,7 @@
 //! Tests that run the built binary. Each test has its own directory.
 #![allow(clippy::unwrap_used, reason = "a failed `unwrap` fails the test")]
 
+mod access; // The files with the tokens of `serve`, their rotation, and the log.
 mod acknowledging; // The position that `sub --durable` leaves at each kind of end.
 mod addresses; // The address of a server in the place of a directory.
 mod application; // Several plain journals: backups, restores and moves.

@@ -133,6 +133,14 @@ pub(crate) fn set_mode(path: &Path, mode: u32) {
     let _ = (path, mode);
 }
 
+/// Replaces a file in one step by one that only its owner can read.
+pub(crate) fn write_private(path: &Path, contents: impl AsRef<[u8]>) {
+    let new = path.with_extension("new");
+    fs::write(&new, contents).unwrap();
+    set_mode(&new, 0o600);
+    fs::rename(new, path).unwrap();
+}
+
 fn name(name: &OsStr) -> String {
     name.to_string_lossy().into_owned()
 }
@@ -174,6 +182,12 @@ impl Ran {
         for word in words {
             assert!(self.err.contains(word), "{word:?} is not in {self:?}");
         }
+    }
+
+    /// Asserts that `pub` has stored nothing, for a reason with these words.
+    pub(crate) fn publishes_nothing(&self, words: &str) {
+        assert_eq!(self.code, 2, "{self:?}");
+        assert!(self.err.contains("0 events were published") && self.err.contains(words), "{self:?}");
     }
 
     /// Asserts that the run succeeded and printed nothing on standard error.
