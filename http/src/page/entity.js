@@ -157,8 +157,11 @@ async function lastTrimmed(signal) {
 
 const sequenceOf = (cursor) => Number.parseInt(cursor, 10);
 const toPage = (newestFirst, hasOlder) => ({ messages: newestFirst.toReversed(), hasOlder });
-const toMessage = (event) => ({ id: String(event.sequence), type: 'message', data: toCloudEvent(event) });
 const incomplete = (text) => ({ id: null, type: 'strandline.incomplete', data: text });
+
+function toMessage(event) {
+  return { id: String(event.sequence), type: 'message', data: toCloudEvent(event), storedMs: event.time };
+}
 
 function expired(from, to) {
   return { id: null, type: 'strandline.missing', data: JSON.stringify({ from, to, reason: 'expired' }) };

@@ -125,7 +125,7 @@ function eventRow(message, at) {
   const summary = element('summary');
   summary.append(
     element('span', 'seq', message.id),
-    time(string(event.get('time')), at),
+    eventTime(string(event.get('time')), message.storedMs, at),
     element('span', 'type', string(event.get('type')) ?? message.type),
     element('span', 'source', string(event.get('source')) ?? ''),
     element('span', 'preview', preview(event)),
@@ -181,26 +181,27 @@ function content(text, event) {
   return parts;
 }
 
-/** Shows the time of the event, or the time when it arrived. */
-function time(own, at) {
-  const parsed = own === null ? at : new Date(own);
-  const isTime = !Number.isNaN(parsed.getTime());
-  const made = element('time', own === null ? 'time arrived' : 'time', isTime ? clock(parsed) : '?');
-  if (isTime) made.dateTime = parsed.toISOString();
-  made.title = own ?? `arrived at ${at.toISOString()}; the event has no time`;
-  return made;
+/** Shows the event's own time, or else the time when it was stored, which a stream does not report. */
+function eventTime(own, storedMs, at) {
+  if (own !== null) return time(new Date(own), '', own);
+  if (storedMs !== undefined) return time(new Date(storedMs), 'stored', 'The event has no time of its own.');
+  return time(at, 'arrived', 'The event has no time of its own. Click one of its tags to see when it was stored.');
 }
 
-function clock(date) {
-  const two = (number) => String(number).padStart(2, '0');
-  const millis = String(date.getMilliseconds()).padStart(3, '0');
-  return `${two(date.getHours())}:${two(date.getMinutes())}:${two(date.getSeconds())}.${millis}`;
+/** Shows a time in UTC, so that everyone who opens a link sees the same day. */
+function time(date, kind, title) {
+  const made = element('time', `time ${kind}`, '?');
+  made.title = title;
+  if (Number.isNaN(date.getTime())) return made;
+  made.dateTime = date.toISOString();
+  made.textContent = made.dateTime.replace('T', ' ').replace('Z', '');
+  return made;
 }
 
 function noticeRow(message, at) {
   const made = element('li', 'notice');
   const [title, text] = notice(message);
-  made.append(element('strong', '', title), time(null, at), element('span', '', text));
+  made.append(element('strong', '', title), time(at, 'arrived', ''), element('span', '', text));
   return made;
 }
 

@@ -95,7 +95,8 @@ impl Page {
         self.from.recv_timeout(PATIENCE).expect("the browser did not answer in time")
     }
 
-    fn call(&mut self, method: &str, params: &Value) -> Value {
+    /// Calls a method of the DevTools protocol, and returns its result.
+    pub(crate) fn call(&mut self, method: &str, params: &Value) -> Value {
         self.asked += 1;
         let mut message = json!({"id": self.asked, "method": method, "params": params});
         if !self.session.is_empty() {
@@ -138,6 +139,14 @@ impl Page {
     pub(crate) fn texts(&mut self, selector: &str) -> Vec<String> {
         let found =
             self.evaluate(&format!("[...document.querySelectorAll({selector:?})].map((e) => e.textContent)"));
+        serde_json::from_value(found).unwrap()
+    }
+
+    /// Returns the texts of the elements that match a selector and are not hidden.
+    pub(crate) fn visible(&mut self, selector: &str) -> Vec<String> {
+        let found = self.evaluate(&format!(
+            "[...document.querySelectorAll({selector:?})].filter((e) => e.checkVisibility()).map((e) => e.innerText)"
+        ));
         serde_json::from_value(found).unwrap()
     }
 

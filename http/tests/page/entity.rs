@@ -9,20 +9,20 @@ use crate::live::with_page;
 use crate::server::Running;
 
 /// Appends events. Those with an odd number get the tag `odd`.
-fn append(running: &Running, count: u64) {
+pub(crate) fn append(running: &Running, count: u64) {
     let next = running.bus.events().durable_end().get();
     let draft = |number| OwnedDraft::new("t", "/test", "1").tag(if number % 2 == 1 { "odd" } else { "even" });
     let events: Vec<_> = (next..next + count).map(draft).collect();
     running.bus.events().append_tagged(None, &events).unwrap();
 }
 
-fn select(page: &mut Page, tags: &str) {
+pub(crate) fn select(page: &mut Page, tags: &str) {
     page.fill("[name=tag]", tags);
     page.submit("#wanted");
 }
 
 /// Waits until the list has exactly these rows: the numbers of events, and the titles of notices.
-fn shows(page: &mut Page, rows: &str) {
+pub(crate) fn shows(page: &mut Page, rows: &str) {
     let found = "[...document.querySelectorAll('#events .seq, #events strong')].map((e) => e.textContent)";
     page.wait_for(&format!("{found}.join(' ') === '{rows}'"));
 }
@@ -37,7 +37,7 @@ fn has_older(page: &mut Page) -> bool {
     page.evaluate("document.getElementById('older').hidden") == false
 }
 
-fn wait_for_state(page: &mut Page, state: &str) {
+pub(crate) fn wait_for_state(page: &mut Page, state: &str) {
     page.wait_for(&format!("document.getElementById('status').dataset.state === '{state}'"));
 }
 
@@ -161,8 +161,8 @@ fn events_look_the_same_with_and_without_a_tag() {
             "document.querySelectorAll('#events details').forEach((details) => details.open = true)",
         );
         page.wait_for("document.querySelectorAll('#events .attributes').length === 10");
-        // An event without a time shows when it has arrived.
-        page.texts("#events :is(.time:not(.arrived), .type, .source, .preview, .tag, .data, dt, dd)")
+        // An event without a time shows when it has arrived, or when it was stored.
+        page.texts("#events :is(.time:not(.arrived, .stored), .type, .source, .preview, .tag, .data, dt, dd)")
     };
     with_page(running, |running, page| {
         let streamed = open_rows(page);

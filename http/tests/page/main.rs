@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails at the first error")]
 
 mod browser; // Helpers: controls Chromium over a pipe.
+mod dates; // The times in the rows.
 mod elsewhere;
 mod entity; // The events with a tag.
 mod files; // The served files and their security policy.
