@@ -21,7 +21,7 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the media type and the text of each file.
-const FILES: [(&str, &str, &str); 20] = [
+const FILES: [(&str, &str, &str); 21] = [
     // A program that merges these routes may have its own `/index.html`.
     ("/strandline.html", HTML, INDEX),
     ("/page/icon.svg", "image/svg+xml", include_str!("icon.svg")),
@@ -36,6 +36,7 @@ const FILES: [(&str, &str, &str); 20] = [
     ("/page/history.js", SCRIPT, include_str!("history.js")),
     ("/page/journal.js", SCRIPT, include_str!("journal.js")),
     ("/page/json.js", SCRIPT, include_str!("json.js")),
+    ("/page/link.js", SCRIPT, include_str!("link.js")),
     ("/page/metrics.js", SCRIPT, include_str!("metrics.js")),
     ("/page/page.js", SCRIPT, include_str!("page.js")),
     ("/page/publish.js", SCRIPT, include_str!("publish.js")),

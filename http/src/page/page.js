@@ -6,6 +6,7 @@ import { EntitySource } from './entity.js';
 import { EventList } from './events.js';
 import { FilteredSource } from './filtered.js';
 import { JournalStrip } from './journal.js';
+import { fromFragment, toFragment } from './link.js';
 import * as publish from './publish.js';
 import { Rates } from './rates.js';
 import { EventStream } from './stream.js';
@@ -38,35 +39,77 @@ function showState(state, detail) {
 const form = byId('wanted');
 const lines = (text) => text.split('\n').map((line) => line.trim()).filter((line) => line !== '');
 
-let clickedTag = null; // it can begin or end with a space, which a typed tag loses
+let exactTags = []; // from a click or a link; they can begin or end with a space, which a typed tag loses
 
-function tags() {
-  const text = form.elements.tag.value;
-  return text === clickedTag ? [text] : lines(text);
+function setTags(tags) {
+  exactTags = tags;
+  form.elements.tag.value = tags.join('\n');
 }
 
-/** Returns the source of the events that the form selects. Only the store can follow tags. */
-function source() {
-  const filter = {
-    tags: tags(),
-    types: lines(form.elements.type.value),
-    sources: lines(form.elements.source.value),
-    domains: form.elements.domain.value.split(/[\s,]+/).filter((domain) => domain !== ''),
+/** Returns a list of values for each field of the form. The list is empty for the default. */
+function readForm() {
+  const { tag, type, source, domain, begin, sequence } = form.elements;
+  return {
+    tag: tag.value === exactTags.join('\n') ? exactTags : lines(tag.value),
+    type: lines(type.value),
+    source: lines(source.value),
+    domain: domain.value.split(/[\s,]+/).filter((one) => one !== ''),
+    begin: begin.value === 'last' ? [] : [begin.value],
+    sequence: begin.value === 'sequence' ? lines(sequence.value) : [],
   };
-  const mode = form.elements.begin.value;
-  const sequence = mode === 'sequence' ? BigInt(form.elements.sequence.value || 1) : 0n;
-  const start = { mode, after: sequence > 0n ? sequence - 1n : 0n };
+}
+
+function fillForm(fields) {
+  const { type, source, domain, begin, sequence } = form.elements;
+  setTags(fields.tag);
+  type.value = fields.type.join('\n');
+  source.value = fields.source.join('\n');
+  domain.value = fields.domain.join(', ');
+  begin.value = fields.begin[0] ?? 'last';
+  sequence.value = fields.sequence[0] ?? '';
+  showBegin();
+}
+
+/** Returns the source of the events that the fields select. Only the store can follow tags. */
+function source(fields) {
+  const filter = { tags: fields.tag, types: fields.type, sources: fields.source, domains: fields.domain };
+  const sequence = BigInt(fields.sequence[0] ?? 0);
+  const start = { mode: fields.begin[0] ?? 'last', after: sequence > 0n ? sequence - 1n : 0n };
   return filter.tags.length > 0 ? new EntitySource(filter, start, events) : new FilteredSource(filter, start, events);
 }
 
 let shown = null; // the source of the list, and the controller that aborts its requests
 
 function begin() {
+  const fields = readForm();
   shown?.requests.abort();
-  shown = { source: source(), requests: new AbortController() };
+  shown = { source: source(fields), requests: new AbortController() };
   events.clear();
   setText(byId('older-problem'), '');
+  setText(byId('link-problem'), '');
+  document.title = [...fields.tag, 'Strandline'].join(' – ');
   stream.start(shown.source);
+}
+
+/** Shows what the form selects, and puts that into the address. */
+function applyForm() {
+  const address = new URL(location.href);
+  address.hash = toFragment(readForm());
+  if (address.href !== location.href) history.pushState(null, '', address);
+  begin();
+}
+
+/** Shows what the address selects. */
+function applyAddress() {
+  let problem = '';
+  try {
+    fillForm(fromFragment(location.hash.slice(1)));
+  } catch (error) {
+    fillForm(fromFragment(''));
+    problem = `The link is ignored, because ${error.message}. The list shows all events.`;
+  }
+  begin();
+  setText(byId('link-problem'), problem);
 }
 
 async function loadOlder() {
@@ -83,11 +126,10 @@ async function loadOlder() {
 
 /** Shows the newest events with a tag. */
 function selectTag(tag) {
-  clickedTag = tag;
-  form.elements.tag.value = tag;
+  setTags([tag]);
   form.elements.begin.value = 'last';
   showBegin();
-  begin();
+  applyForm();
   // The button that had the focus is gone.
   form.elements.tag.focus();
 }
@@ -101,7 +143,13 @@ function showBegin() {
 form.addEventListener('change', showBegin);
 form.addEventListener('submit', (event) => {
   event.preventDefault();
-  begin();
+  applyForm();
+});
+window.addEventListener('hashchange', applyAddress);
+byId('skip').addEventListener('click', (event) => {
+  // The browser would replace the selection in the address.
+  event.preventDefault();
+  byId('rates-title').focus();
 });
 byId('events').addEventListener('click', ({ target }) => {
   if (target.matches('.tag')) selectTag(target.textContent);
@@ -142,6 +190,5 @@ async function keepRefreshing() {
 
 publish.listen();
 subscriptions.listen(refresh);
-showBegin();
-begin();
+applyAddress();
 keepRefreshing();

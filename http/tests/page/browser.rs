@@ -18,6 +18,7 @@ pub(crate) struct Page {
     browser: Child,
     to: ChildStdin,
     from: Receiver<Value>,
+    tab: Value,
     session: String,
     asked: u64,
     /// Messages from the browser that do not answer a call.
@@ -64,21 +65,36 @@ impl Page {
             }
         });
         let to = browser.stdin.take().unwrap();
-        let mut page =
-            Self { browser, to, from, session: String::new(), asked: 0, events: Vec::new(), _home: home };
-        page.show(running);
+        let mut page = Self {
+            browser,
+            to,
+            from,
+            tab: Value::Null,
+            session: String::new(),
+            asked: 0,
+            events: Vec::new(),
+            _home: home,
+        };
+        page.open_tab(&format!("http://{}/", running.address));
         page
     }
 
-    fn show(&mut self, running: &Running) {
+    /// Continues in a new tab, which does not have the token of the previous one.
+    pub(crate) fn open_tab(&mut self, url: &str) {
+        self.session.clear();
+        // A browser opens only six connections to a server, and each tab keeps one busy.
+        if !self.tab.is_null() {
+            self.call("Target.closeTarget", &json!({"targetId": self.tab}));
+        }
         let target = self.call("Target.createTarget", &json!({"url": "about:blank"}));
-        let attach = json!({"targetId": target["targetId"], "flatten": true});
+        self.tab = target["targetId"].clone();
+        let attach = json!({"targetId": self.tab, "flatten": true});
         let session = self.call("Target.attachToTarget", &attach);
         self.session = session["sessionId"].as_str().unwrap().to_string();
         for domain in ["Page.enable", "Runtime.enable", "Log.enable"] {
             self.call(domain, &json!({}));
         }
-        self.go_to(&format!("http://{}/", running.address));
+        self.go_to(url);
     }
 
     /// Loads another document, and forgets the messages about the previous one.
@@ -164,6 +180,13 @@ impl Page {
 
     pub(crate) fn submit(&mut self, selector: &str) {
         self.evaluate(&format!("document.querySelector({selector:?}).requestSubmit()"));
+    }
+
+    /// Waits until the page asks for a token, and enters it.
+    pub(crate) fn enter_token(&mut self, token: &str) {
+        self.wait_for("!document.getElementById('token').hidden");
+        self.fill("#token-value", token);
+        self.submit("#token");
     }
 
     /// Shows all events from the oldest one.

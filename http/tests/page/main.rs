@@ -6,6 +6,7 @@ mod dates; // The times in the rows.
 mod elsewhere;
 mod entity; // The events with a tag.
 mod files; // The served files and their security policy.
+mod links; // The selection in the address.
 mod live; // The page of a running bus.
 mod pure; // The scripts that need no document.
 mod server; // Helpers: a server for each test.
