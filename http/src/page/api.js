@@ -7,6 +7,7 @@ const problem = document.getElementById('token-problem');
 
 let token = storedToken();
 let asking = null; // resolves when the user enters a token; all requests share it
+let roleResets = 0;
 
 function storedToken() {
   try {
@@ -66,6 +67,30 @@ export async function json(path) {
   return response.json();
 }
 
+/** Returns the state of the journal, and shows the controls for the role that it names. */
+export async function journalWithRole() {
+  for (;;) {
+    const resets = roleResets;
+    const journal = await json('v1/journal');
+    // The answer may be about a token that was refused or replaced in the meantime.
+    if (resets !== roleResets) continue;
+    showRole(journal.role);
+    return journal;
+  }
+}
+
+/** The style sheet hides the controls that the role cannot use. */
+function showRole(role) {
+  document.body.dataset.role = role;
+  // An open dialog blocks the rest of the page, even if it is hidden.
+  if (role !== 'admin') document.querySelector('dialog.needs-admin').close();
+}
+
+function resetRole() {
+  roleResets += 1;
+  showRole('unknown');
+}
+
 async function explanation(response) {
   const text = await response.text();
   try {
@@ -81,6 +106,7 @@ async function explanation(response) {
 function askForToken(wasRefused, signal) {
   if (asking === null) {
     asking = Promise.withResolvers();
+    resetRole();
     form.hidden = false;
     problem.textContent = wasRefused ? 'The server refused this token.' : '';
     // Keep the focus if the user is typing in another field.
@@ -100,6 +126,7 @@ form.addEventListener('submit', (event) => {
     return;
   }
   store(given);
+  resetRole();
   field.value = '';
   form.hidden = true;
   asking.resolve();

@@ -1,6 +1,6 @@
 // Connects the parts of the page: the stream of events, the data that is refreshed regularly, and the controls.
 
-import { json, request } from './api.js';
+import { journalWithRole, json, request } from './api.js';
 import { byId, setText } from './dom.js';
 import { EntitySource } from './entity.js';
 import { EventList } from './events.js';
@@ -170,7 +170,7 @@ async function metrics() {
 
 async function refresh() {
   try {
-    const requests = [json('v1/journal'), json('v1/subscriptions'), metrics()];
+    const requests = [journalWithRole(), json('v1/subscriptions'), metrics()];
     const [journal, { subscriptions: all }, text] = await Promise.all(requests);
     strip.show(journal, all);
     subscriptions.show(all);

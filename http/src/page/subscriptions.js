@@ -16,7 +16,8 @@ function make({ name }) {
   const row = element('tr');
   const head = element('th');
   head.scope = 'row';
-  row.append(head, ...['state', 'number', 'number', 'number', ''].map((classes) => element('td', classes)));
+  const cells = ['state', 'number', 'number', 'number', 'needs-admin'].map((classes) => element('td', classes));
+  row.append(head, ...cells);
   if (name === null) return row;
   const button = element('button', 'quiet', '×');
   button.type = 'button';

@@ -9,4 +9,5 @@ mod files; // The served files and their security policy.
 mod links; // The selection in the address.
 mod live; // The page of a running bus.
 mod pure; // The scripts that need no document.
+mod roles; // The controls for each role of a token.
 mod server; // Helpers: a server for each test.

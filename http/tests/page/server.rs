@@ -18,6 +18,7 @@ pub(crate) struct Running {
     /// Kept open, so that the restarted server gets the same address.
     listener: TcpListener,
     runtime: Runtime,
+    server: Arc<Server>,
     pub(crate) bus: EventBus,
     pub(crate) address: SocketAddr,
     end: oneshot::Sender<()>,
@@ -59,23 +60,31 @@ impl Running {
         let address = listener.local_addr().unwrap();
         let accepts = listener.try_clone().unwrap();
         let (end, ended) = oneshot::channel::<()>();
+        let server = Arc::new(server);
+        let serving = Arc::clone(&server);
         let served = runtime.spawn(async move {
             let accepts = tokio::net::TcpListener::from_std(accepts).unwrap();
-            server
+            serving
                 .serve_router(router, accepts, ConnectionLimits::default(), async { _ = ended.await })
                 .await
                 .unwrap();
         });
-        Self { root, listener, runtime, bus, address, end, served }
+        Self { root, listener, runtime, server, bus, address, end, served }
     }
 
     /// Ends the server, then its bus.
     pub(crate) fn end(self) -> Ended {
-        let Self { root, listener, runtime, bus, end, served, .. } = self;
+        let Self { root, listener, runtime, server, bus, end, served, .. } = self;
         _ = end.send(());
         runtime.block_on(served).unwrap();
+        drop(server);
         bus.close().unwrap();
         Ended { root, listener }
+    }
+
+    /// Replaces the tokens. Each line has a name, a role and a token.
+    pub(crate) fn set_access(&self, lines: &str) {
+        self.server.set_access(lines.parse().unwrap());
     }
 
     /// Publishes plain JSON, waits until it is durable and returns its number.
