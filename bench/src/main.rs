@@ -2,7 +2,7 @@
 //!
 //! Run it in `bench/` with `cargo run --release -- [--chart FILE] [WORD]`. It runs the rows
 //! whose names contain the word, or one of several with `|` between them, in the current directory.
-//! It needs a C compiler, `redis-server`,
+//! It needs a C compiler, `openssl`, `redis-server`,
 //! Debian's `postgresql` and `nats-server`.
 //! `--growth`, `--starts MILLIONS`, `--sharing`, `--small-tasks` and `--index-memory` measure instead how costs grow with use.
 

@@ -179,7 +179,10 @@ def test_no_decision_fails_while_a_cluster_rotates_its_tokens_and_certificates(c
         cluster.rotate("tokens")
         old.progress()
 
-    with Deciders(lists, "billing-2") as new, strandline.open(lists[0], token=token("billing"), ca_file="ca.pem") as late:
+    with (
+        Deciders(lists, "billing-2") as new,
+        strandline.open(lists[0], token=token("billing"), ca_file="ca.pem") as late,
+    ):
         assert late.select(limit=1)
         shell(REMOVE_TOKEN)
         cluster.rotate("tokens")

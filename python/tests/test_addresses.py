@@ -231,19 +231,19 @@ def test_an_unusable_ca_file_is_refused_at_once(tmp_path):
 def test_a_read_token_selects_and_follows_but_shares_no_right_with_another_handle(tmp_path):
     access = tmp_path / "access"
     access.write_text(f"support read {TOKEN}r\nbilling write {TOKEN}w\n")
-    sales = strandline.States(0, lambda count, _: count + 1).of(strandline.Query(types="sold"))
+    sales = strandline.States(0, lambda count, _: count + 1).of(strandline.Query(type="sold"))
     with (
         Served(tmp_path, flags=("--max-size", "none", "--access-file", access)) as served,
         strandline.open(served.address, timeout=600, token=f"{TOKEN}r") as support,
         strandline.open(served.address, timeout=600, token=f"{TOKEN}w") as billing,
     ):
         billing.decide_on(sales, lambda _: EVENT)
-        assert len(support.select()) == len(list(support.follow(timeout=0))) == support.read_state(sales) == 1
+        assert len(support.select()) == len(list(support.follow(timeout=0))) == support.read_state(sales)[0] == 1
         assert not support.decide_on(sales, lambda _: [])
         for change in (lambda: support.append(EVENT), lambda: support.decide_on(sales, lambda _: EVENT)):
             with pytest.raises(strandline.Refused, match="needs the role `write`, but the token `support`"):
                 change()
-        assert billing.read_state(sales) == 1
+        assert billing.read_state(sales)[0] == 1
 
 
 @pytest.mark.parametrize("shared", [True, False])
