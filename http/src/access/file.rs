@@ -44,6 +44,8 @@ enum Fault {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 enum LineFault {
+    #[error("it has a carriage return inside; end each line with LF or CRLF")]
+    CarriageReturn,
     #[error("it needs three words, but has {0}; write NAME ROLE TOKEN, and begin a comment with #")]
     Words(usize),
     #[error("the second word is not `read`, `write` or `admin`; write NAME ROLE TOKEN")]
@@ -131,6 +133,10 @@ fn entries(text: &str) -> Result<Vec<Entry<'_>>, AccessError> {
 
 /// Returns `None` for an empty line or a comment.
 fn parse_line(number: usize, line: &str) -> Result<Option<Entry<'_>>, LineFault> {
+    // An editor can show two lines here, and a comment would then hide a token.
+    if line.trim_end().contains('\r') {
+        return Err(LineFault::CarriageReturn);
+    }
     // Each of several joined files can begin with a byte order mark.
     let line = line.trim_start_matches('\u{feff}');
     let words: Vec<_> = line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
@@ -176,7 +182,7 @@ mod tests {
             (TOKEN.to_string(), "needs three words, but has 1"),
             (format!("a read #{TOKEN}"), "needs three words, but has 2"),
             (format!("a read {TOKEN} expires"), "needs three words, but has 4"),
-            (format!("a read {TOKEN}\rb read {TOKEN}0"), "needs three words, but has 6"),
+            (format!("# old\rb read {TOKEN}"), "carriage return"),
             (format!("a {TOKEN} read"), "second word"),
             (format!("a Admin {TOKEN}"), "second word"),
             (format!("{TOKEN} admin billing-in-production"), "first word"),
