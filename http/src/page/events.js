@@ -4,6 +4,7 @@ import { byId, count, element, plural, setText } from './dom.js';
 import { decodeTag } from './envelope.js';
 import { indented, members, string } from './json.js';
 import { isNotice } from './sse.js';
+import { eventTime, time } from './times.js';
 
 const ROWS_MAX = 200;
 const CHARACTERS_MAX = 16 << 20; // in all rows, because one event can have 16 MiB
@@ -125,7 +126,7 @@ function eventRow(message, at) {
   const summary = element('summary');
   summary.append(
     element('span', 'seq', message.id),
-    eventTime(string(event.get('time')), message.storedMs, at),
+    eventTime(string(event.get('time')), message, at),
     element('span', 'type', string(event.get('type')) ?? message.type),
     element('span', 'source', string(event.get('source')) ?? ''),
     element('span', 'preview', preview(event)),
@@ -179,23 +180,6 @@ function content(text, event) {
   const left = (data ?? text).length - SHOWN_MAX;
   if (left > 0) parts.push(element('p', 'hint', `${plural(left, 'more character')} not shown`));
   return parts;
-}
-
-/** Shows the event's own time, or else the time when it was stored, which a stream does not report. */
-function eventTime(own, storedMs, at) {
-  if (own !== null) return time(new Date(own), '', own);
-  if (storedMs !== undefined) return time(new Date(storedMs), 'stored', 'The event has no time of its own.');
-  return time(at, 'arrived', 'The event has no time of its own. Click one of its tags to see when it was stored.');
-}
-
-/** Shows a time in UTC, so that everyone who opens a link sees the same day. */
-function time(date, kind, title) {
-  const made = element('time', `time ${kind}`, '?');
-  made.title = title;
-  if (Number.isNaN(date.getTime())) return made;
-  made.dateTime = date.toISOString();
-  made.textContent = made.dateTime.replace('T', ' ').replace('Z', '');
-  return made;
 }
 
 function noticeRow(message, at) {

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use strandline::{OwnedDraft, Timestamp};
+use strandline_testkit::wait_until;
 
 use crate::browser::Page;
 use crate::entity::{select, shows};
@@ -46,20 +47,26 @@ fn rows_show_the_date_in_utc_in_every_time_zone() {
 }
 
 #[test]
-fn a_time_that_is_not_from_the_event_has_a_label() {
+fn an_event_without_a_time_shows_when_it_was_stored() {
     let running = Running::new();
-    append_at(&running, MARCH_3, r#"{"specversion":"1.0","id":"a","source":"/s","type":"t"}"#);
+    // Together, these events exceed one answer of the store.
+    let data = "x".repeat(600 << 10);
+    for id in 0..3 {
+        let event =
+            json!({"specversion": "1.0", "id": id.to_string(), "source": "/s", "type": "t", "data": data});
+        append_at(&running, MARCH_3 + id * DAY, &event.to_string());
+    }
     let label = |page: &mut Page| {
         page.evaluate("getComputedStyle(document.querySelector('#events .time'), '::after').content")
     };
     with_page(running, |running, page| {
-        shows(page, "1");
-        let form = page.visible("#events .time")[0].replace(|c: char| c.is_ascii_digit(), "0");
-        assert_eq!(form, "0000-00-00 00:00:00.000");
-        assert_eq!(label(page), "\"when this page got it\"");
+        let times = ["2024-03-05 09:00:00.000", "2024-03-04 09:00:00.000", "2024-03-03 09:00:00.000"];
+        wait_until("the rows show the stored times", || page.visible("#events .time") == times);
+        assert_eq!(label(page), "\"when stored\"");
+        // The list of an entity ends after 1 MiB.
         select(page, "c1");
-        shows(page, "1");
-        assert_eq!(page.visible("#events .time"), ["2024-03-03 09:00:00.000"]);
+        shows(page, "3 2");
+        assert_eq!(page.visible("#events .time"), times[..2]);
         assert_eq!(label(page), "\"when stored\"");
         running
     });
