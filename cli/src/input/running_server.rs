@@ -164,6 +164,16 @@ fn is_elsewhere(error: &ClientError) -> Option<&'static str> {
     }
 }
 
+/// A command has no flag for its token, so the server's advice to use another one needs a place.
+fn refused(error: ClientError) -> Failure {
+    match error {
+        ClientError::Refused { status, .. } if status.as_u16() == 403 => Failure::cannot_run(
+            anyhow::anyhow!("{error}, by adding one with the role `admin` to the access file of the server"),
+        ),
+        _ => Failure::cannot_run(error),
+    }
+}
+
 impl RunningServer {
     /// Sends a request to the server that has the bus open, and returns its answer. Returns `None` if there
     /// is no server. Unlike [`BusAccess::open`], this function does not lock the directory.
@@ -180,7 +190,7 @@ impl RunningServer {
         match runtime()?.block_on(request(client)) {
             Ok(answer) => Ok(Some(answer)),
             Err(error) if is_elsewhere(&error).is_some() => Ok(None),
-            Err(error) => Err(Failure::cannot_run(error).context(address)),
+            Err(error) => Err(refused(error).context(address)),
         }
     }
 
@@ -219,7 +229,7 @@ impl RunningServer {
                 Some(reason) => {
                     Failure::from(self.locked).context(format!("the server at {address} {reason}"))
                 }
-                None => Failure::cannot_run(error).context(address),
+                None => refused(error).context(address),
             }),
         }
     }

@@ -10,7 +10,7 @@ use strandline_http::encoding::utf8_text;
 
 use crate::outcome::warn;
 use crate::output::terminal::shell_word;
-use crate::platform::is_public;
+use crate::platform::public_rights;
 
 /// The maximum number of bytes to read from a file.
 const BYTES_MAX: usize = 1 << 20;
@@ -23,7 +23,7 @@ pub(crate) struct SecretFile {
     pub(crate) what: &'static str,
     /// Up to one byte more than [`BYTES_MAX`].
     bytes: Vec<u8>,
-    is_public: bool,
+    public_rights: Option<&'static str>,
     /// False for a pipe.
     pub(crate) is_regular: bool,
 }
@@ -32,11 +32,11 @@ impl SecretFile {
     pub(crate) fn read(path: &Path, what: &'static str) -> anyhow::Result<Self> {
         let read = || -> io::Result<Self> {
             let file = File::open(path)?;
-            let is_public = is_public(&file)?;
+            let public_rights = public_rights(&file)?;
             let is_regular = file.metadata().is_ok_and(|found| found.is_file());
             let mut bytes = Vec::new();
             file.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-            Ok(Self { path: path.into(), what, bytes, is_public, is_regular })
+            Ok(Self { path: path.into(), what, bytes, public_rights, is_regular })
         };
         read().with_context(|| cannot_read(path, what))
     }
@@ -75,14 +75,11 @@ impl SecretFile {
     }
 
     pub(crate) fn warn_if_public(&self) {
-        if self.is_public {
-            let shown = self.path.display();
-            let word = shell_word(&self.path);
-            warn(format_args!(
-                "{shown}: every user of this machine can read {}; run `chmod o-r {word}`",
-                self.what
-            ));
-        }
+        let Some(rights) = self.public_rights else { return };
+        let Self { path, what, .. } = self;
+        let verb = if rights == "r" { "read" } else { "change" };
+        let remedy = format!("run `chmod o-{rights} {}`", shell_word(path));
+        warn(format_args!("{}: every user of this machine can {verb} {what}; {remedy}", path.display()));
     }
 }
 

@@ -14,5 +14,6 @@ use windows as system;
 
 pub(crate) use system::{
     HAS_UNIX_SOCKETS, KILL, OwnerProof, Pipe, ReaderWatch, create_private, identity, is_closed_pipe,
-    is_device, is_executable, is_public, is_stream, open_files_max, read_own, run_instead, signals, stdin,
+    is_device, is_executable, is_stream, open_files_max, public_rights, read_own, run_instead, signals,
+    stdin,
 };

@@ -6,9 +6,11 @@ use anyhow::{anyhow, bail};
 use strandline_http::client::Stream;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{Error, ServerConfig};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::{CertificateError, Error, RootCertStore, ServerConfig};
 
 use super::connection::Connection;
 use crate::input::secret_file::SecretFile;
@@ -46,6 +48,8 @@ fn acceptor(chain_file: &SecretFile, key_file: &SecretFile) -> anyhow::Result<Tl
         bail!("{key_path}: it has no complete private key; use a PEM file without a passphrase");
     };
 
+    check_usable(&chain[0], chain_file)?;
+
     let builder =
         ServerConfig::builder_with_provider(super::provider()).with_safe_default_protocol_versions()?;
     let mut config = builder.with_no_client_auth().with_single_cert(chain, key).map_err(|error| match error {
@@ -60,6 +64,21 @@ fn acceptor(chain_file: &SecretFile, key_file: &SecretFile) -> anyhow::Result<Tl
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     key_file.warn_if_public();
     Ok(Arc::new(config).into())
+}
+
+/// Refuses an expired certificate, which must not replace one that works.
+fn check_usable(certificate: &CertificateDer<'_>, file: &SecretFile) -> anyhow::Result<()> {
+    let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return Ok(()) };
+    // The verifier checks the certificate itself before it looks for an issuer, so it needs no authorities.
+    let roots = RootCertStore::empty();
+    match verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], UnixTime::now(), &[]) {
+        Err(Error::InvalidCertificate(
+            CertificateError::Expired | CertificateError::ExpiredContext { .. },
+        )) => {
+            bail!("{}: the certificate has expired; renew it, or correct the clock", file.path.display())
+        }
+        _ => Ok(()),
+    }
 }
 
 fn pem_in(file: &SecretFile) -> anyhow::Result<&[u8]> {

@@ -84,6 +84,17 @@ fn a_bad_access_file_is_refused_before_the_directory_is_created() {
 }
 
 #[test]
+#[cfg(unix)]
+fn a_file_that_everybody_can_change_gets_a_warning() {
+    let place = Place::new();
+    let path = place.sibling("access");
+    write_private(&path, format!("a read {OLD}\n"));
+    crate::program::set_mode(&path, 0o666);
+    let server = Logged::start(&place, "--access-file", &path);
+    wait_until("the server warns", || server.log().contains("can change the tokens; run `chmod o-rw "));
+}
+
+#[test]
 fn a_bad_change_keeps_the_tokens_and_a_good_one_ends_the_streams_of_a_removed_token() {
     let place = Place::new();
     let path = place.sibling("access");
@@ -141,7 +152,9 @@ fn commands_use_the_first_admin_token_and_the_log_names_it() {
     server.publish(OLD).succeeds();
     feed(server.client("sub", OLD).args(["--durable", "late", "--after", "0", "--limit", "1"]), b"")
         .succeeds();
-    place.run("ack", &["late", "2", "--force"]).fails(2, &["403", "needs the role `admin`"]);
+    place
+        .run("ack", &["late", "2", "--force"])
+        .fails(2, &["403", "needs the role `admin`", "to the access file"]);
 
     let tokens = format!("billing write {OLD}\noperator admin {NEW}\nother admin {NEW}0\n");
     server.logs("reloaded", || write_private(&path, tokens));

@@ -71,7 +71,13 @@ fn bad_files_are_refused_at_the_start_and_never_quoted() {
         write_private(&site.place.sibling("half.pem"), format!("{chain}{}", &chain[..200]));
         write_private(&site.place.sibling("one-line.key"), key.replace('\n', " "));
         write_private(&site.place.sibling("binary"), [0x30, 0x82, 1, 0xff]);
+        let mut expire = Command::new(need!(Openssl));
+        expire.args("x509 -in server.pem -key server.key -days 0 -out expired.pem".split(' '));
+        assert_eq!(feed(expire.current_dir(site.place.sibling("")), b"").code, 0);
+        let issued = strandline::timestamp().as_millis();
+        wait_until("the certificate has expired", || strandline::timestamp().as_millis() > issued + 1_000);
         for (chain, key_file, words) in [
+            ("expired.pem", "server.key", "expired.pem: the certificate has expired"),
             ("missing", "server.key", "missing: cannot read the certificate"),
             ("server.pem", "missing", "missing: cannot read the key"),
             ("empty", "server.key", "empty: it has no complete certificates"),

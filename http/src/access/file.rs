@@ -54,6 +54,10 @@ enum LineFault {
     Name,
     #[error("the third word is not a valid token; use at least {TOKEN_BYTES_MIN} visible ASCII characters")]
     Token,
+    #[error(
+        "the third word begins like a quotation or a variable; write the token itself, or generate another one"
+    )]
+    Placeholder,
     #[error("line {0} has the same token; give each line its own")]
     Repeated(usize),
 }
@@ -154,6 +158,10 @@ fn parse_line(number: usize, line: &str) -> Result<Option<Entry<'_>>, LineFault>
     if !Access::is_token(token) {
         return Err(LineFault::Token);
     }
+    // Anybody could guess the name of a variable that a template has not replaced.
+    if ["\"", "'", "$", "{{", "<"].iter().any(|start| token.starts_with(start)) {
+        return Err(LineFault::Placeholder);
+    }
     Ok(Some(Entry { number, grant: Grant { name: name.into(), role }, token }))
 }
 
@@ -189,6 +197,8 @@ mod tests {
             (format!("a\u{1b}[2J read {TOKEN}"), "first word"),
             ("a read 0123456789abcde".into(), "third word"),
             (format!("a read {TOKEN}ä"), "third word"),
+            (format!("a read \"{TOKEN}\""), "like a quotation"),
+            ("a read ${BILLING_TOKEN_VALUE}".into(), "or a variable"),
             ("b admin 0123456789-first".into(), "line 2 has the same token"),
         ] {
             let text = format!("# first\nfirst read 0123456789-first\n{line}\n");

@@ -141,7 +141,9 @@ fn explain(error: io::Error, ca_file: Option<&Path>) -> io::Error {
         Error::AlertReceived(AlertDescription::InternalError) => return error,
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             match ca_file {
-                Some(path) => &format!("add the authority of the server to {path:?}"),
+                Some(path) => &format!(
+                    "add the authority of the server to {path:?}, or let the server send its intermediate certificates"
+                ),
                 None => {
                     "to trust a private authority, name its certificate in SSL_CERT_FILE, or with --ca-file or `with_ca_file`"
                 }
@@ -150,6 +152,9 @@ fn explain(error: io::Error, ca_file: Option<&Path>) -> io::Error {
         Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }) => {
             "use a name of the certificate in the address"
         }
+        Error::InvalidCertificate(
+            CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. },
+        ) => "renew the certificate of the server, or correct the clock of this machine",
         Error::InvalidCertificate(_) => {
             "give the server a current certificate that is not that of an authority (CA:FALSE)"
         }

@@ -66,9 +66,13 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
     File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Returns whether every user can read a file.
-pub(crate) fn is_public(file: &File) -> io::Result<bool> {
-    Ok(file.metadata()?.mode() & 0o004 != 0)
+/// Returns the rights that every user has for a file, as `chmod` spells them. Writing counts as both.
+pub(crate) fn public_rights(file: &File) -> io::Result<Option<&'static str>> {
+    Ok(match file.metadata()?.mode() & 0o006 {
+        0 => None,
+        0o004 => Some("r"),
+        _ => Some("rw"),
+    })
 }
 
 /// Returns how many files and connections this process can have open.

@@ -32,8 +32,8 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
 }
 
 /// Returns whether every user is known to be able to read a file. Only unsafe code could read its access list.
-pub(crate) const fn is_public(_: &File) -> io::Result<bool> {
-    Ok(false)
+pub(crate) const fn public_rights(_: &File) -> io::Result<Option<&'static str>> {
+    Ok(None)
 }
 
 /// Returns how many files and connections this process can have open. Only the memory limits them.
