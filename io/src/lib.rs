@@ -50,6 +50,7 @@
 pub mod bus;
 mod clock;
 mod deprecated;
+mod directory;
 pub mod disk;
 mod event_store;
 mod journal;
@@ -59,7 +60,6 @@ mod poisoned;
 pub mod raw;
 pub mod session;
 mod shell;
-mod store;
 #[cfg(feature = "stream")]
 mod stream;
 mod sync;
@@ -70,6 +70,7 @@ mod threads;
 pub mod tools;
 
 pub use clock::{random_seed, timestamp};
+pub use directory::files::directory::Directory;
 pub use disk::*;
 pub use event_store::EventStore;
 pub use event_store::error::StoreError;
@@ -83,7 +84,6 @@ pub use journal::read::record_iter::OwnedEvent;
 pub use journal::replicate::NodeGuard;
 pub use maintenance::*;
 pub use raw::*;
-pub use store::files::directory::Directory;
 // Types of the core, so that a program needs only this crate.
 pub use strandline_core::{
     Config, Engine, Events, Filter, InvalidPosition, OwnedDraft, Part, Position, Query, Scope, Seq,

@@ -11,14 +11,14 @@ pub use strandline_core::{
     Verdict, View,
 };
 
-pub use crate::store::copy::backup::{BackupReport, JournalBackup, backup_directory, restore_directory};
-pub use crate::store::copy::error::BackupError;
-pub use crate::store::inspect::as_opened::open_to_read;
-pub use crate::store::inspect::examine::{Evidence, Problem};
-pub use crate::store::inspect::offline::OfflineReader;
-pub use crate::store::inspect::salvage::{JournalSalvage, SalvageFile, Salvaged};
-pub use crate::store::inspect::segment_reader::Target;
-pub use crate::store::inspect::verifying_reader::VerifyingReader;
-pub use crate::store::inspect::{
+pub use crate::directory::copy::backup::{BackupReport, JournalBackup, backup_directory, restore_directory};
+pub use crate::directory::copy::error::BackupError;
+pub use crate::directory::inspect::as_opened::open_to_read;
+pub use crate::directory::inspect::examine::{Evidence, Problem};
+pub use crate::directory::inspect::offline::OfflineReader;
+pub use crate::directory::inspect::salvage::{JournalSalvage, SalvageFile, Salvaged};
+pub use crate::directory::inspect::segment_reader::Target;
+pub use crate::directory::inspect::verifying_reader::VerifyingReader;
+pub use crate::directory::inspect::{
     InspectError, Inspection, detect, detect_file, inspect, inspect_at_rest, inspect_file, inspect_on,
 };

@@ -35,6 +35,9 @@ pub use strandline_core::{
     ReadError, ReadUpTo, RecordFraming, RecoveryPolicy, Report, SyncPolicy, Unmet,
 };
 
+pub use crate::directory::inspect::follower::{FollowError, Follower};
+pub use crate::directory::inspect::step::ReadStep;
+pub use crate::directory::open::error::OpenError;
 pub use crate::journal::append::all::AppendAllError;
 pub use crate::journal::commit::CommitCounts;
 pub use crate::journal::error::{AppendError, DecideError, FlushError};
@@ -45,6 +48,3 @@ pub use crate::journal::read::selection::Selection;
 pub use crate::journal::ticket::Ticket;
 pub use crate::journal::{EventJournal, Journal, RecordJournal};
 pub use crate::poisoned::Poisoned;
-pub use crate::store::inspect::follower::{FollowError, Follower};
-pub use crate::store::inspect::step::ReadStep;
-pub use crate::store::open::error::OpenError;

@@ -7,8 +7,8 @@ use futures_core::Stream;
 use strandline_core::{Framing, ReadError};
 
 use crate::bus::{Received, Subscriber};
+use crate::directory::inspect::step::ReadStep;
 use crate::journal::read::reader::Reader;
-use crate::store::inspect::step::ReadStep;
 
 /// The results of [`recv_async`](Subscriber::recv_async). The stream ends instead of returning
 /// [`Received::Ended`] or [`Received::Closed`]. It does not end after an error.

@@ -3,9 +3,9 @@
 use strandline_core::bus::{AcknowledgeError, RestoreError, SubscribeError};
 use strandline_core::{ReadError, RecoveryError, Refusal, Seq};
 
+use crate::directory::open::error::OpenError;
 use crate::journal::error::{AppendError, FlushError};
 use crate::poisoned::Poisoned;
-use crate::store::open::error::OpenError;
 
 /// The error of an operation on an open bus.
 #[derive(Clone, Debug, thiserror::Error)]

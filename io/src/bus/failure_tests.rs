@@ -9,8 +9,8 @@ use strandline_testkit::{PATIENCE, wait_until};
 use super::tests::{draft, open, open_with, receive};
 use super::*;
 use crate::AppendError;
+use crate::directory::files::directory::Directory;
 use crate::disk::test_disk::{EIO, ENOSPC, Fault, TestDisk};
-use crate::store::files::directory::Directory;
 
 #[test]
 fn a_bus_stops_if_its_subscriptions_cannot_be_recorded() {

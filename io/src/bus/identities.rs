@@ -12,11 +12,11 @@ use strandline_core::side::{
 use strandline_core::{Cursor, CursorStep, ReadError, ReadUpTo, SegmentView, Seq};
 
 use super::EventBus;
+use crate::directory::inspect::segment_reader::SegmentReader;
+use crate::directory::open::parallel::for_each_segment;
 use crate::disk::transfer::read_full;
 use crate::disk::{Access, Disk, DiskFile};
 use crate::journal::side_files::{RunningJournal, ask, store};
-use crate::store::inspect::segment_reader::SegmentReader;
-use crate::store::open::parallel::for_each_segment;
 use crate::sync::{Locked, Mutex};
 
 /// Events that could not be read are tried again after this many renewals.

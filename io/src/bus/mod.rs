@@ -76,12 +76,12 @@ use strandline_core::remote::ServedStore;
 pub use strandline_core::{Filter, HistoryId, InvalidHistory, Retention, TrimReason};
 
 use crate::clock::timestamp;
+use crate::directory::copy::backup::BackupReport;
+use crate::directory::copy::error::BackupError;
 pub use crate::journal::EVENT_JOURNAL;
 use crate::journal::RecordJournal;
 use crate::journal::backup::backup_open;
 use crate::poisoned::Poisoned;
-use crate::store::copy::backup::BackupReport;
-use crate::store::copy::error::BackupError;
 use crate::sync::thread::{JoinHandle, ThreadId};
 use crate::sync::{Mutex, MutexGuard};
 pub use error::{BusOpenError, EventBusError};

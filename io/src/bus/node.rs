@@ -7,9 +7,9 @@ use strandline_core::{EventFraming, History, View};
 
 use super::{Core, EventBus, EventBusError};
 use crate::clock::random_seed;
+use crate::directory::files::membership::read_membership;
 use crate::disk::Disk;
 use crate::journal::EventJournal;
-use crate::store::files::membership::read_membership;
 use crate::sync::Locked as _;
 
 impl EventBus {

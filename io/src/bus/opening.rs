@@ -12,17 +12,17 @@ use strandline_core::{Config, EventFraming, JournalName, RecordFraming, SegmentI
 
 use super::settings::budget;
 use super::{BusOpenError, BusSettings};
+use crate::directory::copy::split::split_segments;
+use crate::directory::files::listing::ListingError;
+use crate::directory::files::manifest::{read_manifest, unless_short};
+use crate::directory::files::switch::finish_switch;
+use crate::directory::inspect::offline::OfflineReader;
+use crate::directory::inspect::positions::read_subscriptions;
+use crate::directory::open::error::OpenError;
+use crate::directory::open::scan_files::IndexPolicy;
+use crate::directory::open::{Examined, Opened, step_failed};
 use crate::disk::Disk;
 use crate::journal::side_files::adopt_side_files;
-use crate::store::copy::split::split_segments;
-use crate::store::files::listing::ListingError;
-use crate::store::files::manifest::{read_manifest, unless_short};
-use crate::store::files::switch::finish_switch;
-use crate::store::inspect::offline::OfflineReader;
-use crate::store::inspect::positions::read_subscriptions;
-use crate::store::open::error::OpenError;
-use crate::store::open::scan_files::IndexPolicy;
-use crate::store::open::{Examined, Opened, step_failed};
 
 /// The open journals of a bus. The caller starts the bus, records its gaps, and then calls
 /// [`note_gaps_recorded`](crate::Performer::note_gaps_recorded).

@@ -11,10 +11,10 @@ use strandline_core::{DiskUsage, JournalName, Seq};
 use super::open::SUBSCRIPTIONS;
 use super::{EventBusError, SharedBus};
 use crate::clock::timestamp;
+use crate::directory::files::listing::{entries, files_in};
 use crate::disk::Disk;
 use crate::journal::EVENT_JOURNAL;
 use crate::journal::changes::{RetentionAlarm, RetentionThread};
-use crate::store::files::listing::{entries, files_in};
 #[cfg(test)]
 use crate::sync::THREADLESS;
 use crate::sync::{Locked, thread};

@@ -14,10 +14,10 @@ use super::{
     SubscriptionGap, SubscriptionId, Urgency,
 };
 use crate::clock::timestamp;
+use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::journal::changes::Observed;
 use crate::journal::read::background_read::{Answer, BackgroundRead};
 use crate::journal::read::reader::forked;
-use crate::store::inspect::segment_reader::SegmentReader;
 use crate::sync::Instant;
 
 /// The result of [`Subscriber::recv`].

@@ -10,8 +10,8 @@ use strandline_testkit::{directory_bytes, wait_until};
 
 use super::lifecycle::SubscriptionState;
 use super::*;
+use crate::directory::files::directory::Directory;
 use crate::disk::test_disk::TestDisk;
-use crate::store::files::directory::Directory;
 use crate::{AppendError, EventDraft};
 
 pub(super) fn open(disk: &TestDisk) -> EventBus {

@@ -35,12 +35,12 @@ pub use strandline_core::{
 pub use self::failure::io_failure;
 pub use self::layer::DiskLayer;
 pub use self::std_disk::{DirectoryLock, StdDisk};
-pub use crate::store::files::directory::{AlreadyOpen, DirectoryError};
-pub use crate::store::files::listing::{
+pub use crate::directory::files::directory::{AlreadyOpen, DirectoryError};
+pub use crate::directory::files::listing::{
     JournalFiles, ListingError, ListingWarning, files_of, files_to_write, journals,
 };
-pub use crate::store::files::perform::Performer;
-pub use crate::store::open::recovery::recover;
+pub use crate::directory::files::perform::Performer;
+pub use crate::directory::open::recovery::recover;
 
 /// One directory of files. Several threads may call the operations at the same time.
 ///

@@ -6,11 +6,11 @@ use strandline_core::directory::{Fault, FaultKind, ManifestError};
 use strandline_core::remote::{Cause, Failure, InvalidRequest};
 use strandline_core::{DraftError, ReadError, RecoveryError, Refusal, Seq, Unmet};
 
+use crate::directory::files::directory::DirectoryError;
+use crate::directory::open::error::OpenError;
 use crate::disk::served::served_at;
 use crate::journal::error::{AppendError, DecideError};
 use crate::poisoned::Poisoned;
-use crate::store::files::directory::DirectoryError;
-use crate::store::open::error::OpenError;
 
 /// The error of an [`EventStore`](crate::EventStore), wherever its events are. A call that fails has stored nothing,
 /// except perhaps after [`Unconfirmed`](Self::Unconfirmed). Each `message` has the cause and the next step.

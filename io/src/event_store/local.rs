@@ -10,11 +10,11 @@ use strandline_core::{Condition, HistoryId, OwnedDraft, Scope, Seq};
 
 use super::error::StoreError;
 use crate::bus::EventBus;
+use crate::directory::files::membership::{read_membership, store_id_of};
 use crate::journal::EventJournal;
 use crate::journal::decide::running::Waits;
 use crate::journal::decide::sets::StateSet;
 use crate::journal::error::DecideError;
-use crate::store::files::membership::{read_membership, store_id_of};
 
 pub(super) struct Local {
     pub(super) journal: EventJournal,

@@ -15,11 +15,11 @@ use strandline_core::remote::{After, Answer, Cause, Failure, Read, Request, pars
 use strandline_core::{Config, Filter, OwnedDraft, Position, Scope, Seq};
 
 use crate::bus::EventBus;
+use crate::directory::files::directory::Directory;
 use crate::journal::decide::running::{Waits, as_rule};
 use crate::journal::decide::sets::StateSet;
 use crate::journal::decide::states::State;
 use crate::journal::{EVENT_JOURNAL, EventJournal};
-use crate::store::files::directory::Directory;
 use error::StoreError;
 use feed::StoreFeed;
 use local::Local;

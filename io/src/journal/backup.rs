@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use strandline_core::{FileKind, Framing, JournalName};
 
+use crate::directory::copy::backup::{BackupReport, CopyKind, CopyRequest};
+use crate::directory::copy::destination::Destination;
+use crate::directory::copy::error::BackupError;
 use crate::disk::layer::DiskLayer;
 use crate::disk::{Disk, Entry};
 use crate::journal::Journal;
 use crate::journal::shared::Shared;
-use crate::store::copy::backup::{BackupReport, CopyKind, CopyRequest};
-use crate::store::copy::destination::Destination;
-use crate::store::copy::error::BackupError;
 
 /// A directory in which the segments of an open journal end with their durable bytes.
 struct Durable<F: Framing> {

@@ -69,7 +69,7 @@ fn closing_a_retired_journal_writes_the_manifest_and_releases_everything() {
         wait_until("the thread retires", || journal.is_retired());
         journal.close().unwrap();
         assert_eq!(Arc::strong_count(journal.shared()), 1);
-        let manifest = crate::store::files::manifest::manifest_of(&disk, journal.name()).unwrap();
+        let manifest = crate::directory::files::manifest::manifest_of(&disk, journal.name()).unwrap();
         assert_eq!(manifest.end, Seq::new(1));
     }
 }

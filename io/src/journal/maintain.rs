@@ -4,13 +4,13 @@ use std::path::Path;
 
 use strandline_core::{Framing, Poison, SegmentId, Seq, Shortage};
 
+use crate::directory::copy::backup::BackupReport;
+use crate::directory::copy::error::BackupError;
 use crate::journal::commit::Outcome;
 use crate::journal::error::FlushError;
 use crate::journal::shared::Watch;
 use crate::journal::{Journal, backup};
 use crate::poisoned::Poisoned;
-use crate::store::copy::backup::BackupReport;
-use crate::store::copy::error::BackupError;
 
 impl<F: Framing> Journal<F> {
     /// Blocks until all appends and trims so far are durable, whatever the sync policy. This includes the

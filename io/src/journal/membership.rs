@@ -6,10 +6,10 @@ use std::time::Duration;
 use strandline_core::cluster::Membership;
 use strandline_core::{Framing, Seq};
 
+use crate::directory::files::membership::{check_no_node, read_membership};
+use crate::directory::files::monitors::{check_not_renamed, connected_nodes};
 use crate::journal::Journal;
 use crate::journal::shared::Shared;
-use crate::store::files::membership::{check_no_node, read_membership};
-use crate::store::files::monitors::{check_not_renamed, connected_nodes};
 use crate::sync::{Locked as _, thread};
 
 /// The time between two questions whether the cluster has returned.

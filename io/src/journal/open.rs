@@ -7,16 +7,16 @@ use strandline_core::directory::{Accepts, Intent};
 use strandline_core::{Config, Framing, JournalName, Layout, Report, Verify};
 
 use crate::clock::seeded;
+use crate::directory::files::directory::{Directory, Lease};
+use crate::directory::files::listing::files_of;
+use crate::directory::open::error::OpenError;
+use crate::directory::open::scan_files::IndexPolicy;
+use crate::directory::open::{Examined, Opened};
 use crate::disk::whole_file::read_whole;
 use crate::journal::housekeeping::Housekeeping;
 use crate::journal::shared::Shared;
 use crate::journal::side_files::{STORED_ABOVE, adopt_side_files};
 use crate::journal::{EVENT_JOURNAL, EventJournal, Handle, Journal, RecordJournal};
-use crate::store::files::directory::{Directory, Lease};
-use crate::store::files::listing::files_of;
-use crate::store::open::error::OpenError;
-use crate::store::open::scan_files::IndexPolicy;
-use crate::store::open::{Examined, Opened};
 use crate::threads::standby::{FOR_JOURNALS, Standby};
 
 /// When a journal indexes its events while it opens.

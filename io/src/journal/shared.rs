@@ -15,15 +15,15 @@ use strandline_core::{
 };
 
 use crate::clock::Clock;
+use crate::directory::files::directory::Lease;
+use crate::directory::files::perform::Performer;
+use crate::directory::open::scan_files::IndexPolicy;
 use crate::journal::cache::IndexMemory;
 use crate::journal::commit::{CommitCounter, Commits, Outcome, SharedOutcome};
 use crate::journal::decide::running::Deciders;
 use crate::journal::error::AppendError;
 use crate::journal::housekeeping::{Housekeeping, SparePlan};
 use crate::poisoned::Poisoned;
-use crate::store::files::directory::Lease;
-use crate::store::files::perform::Performer;
-use crate::store::open::scan_files::IndexPolicy;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{Condvar, Locked, Mutex, MutexGuard};

@@ -10,12 +10,12 @@ use strandline_core::{
     EventFraming, Framing, Journal as Core, ReadError, SegmentFile, SegmentId, SegmentView,
 };
 
+use crate::directory::files::perform::Performer;
+use crate::directory::files::side_files::side_files;
+use crate::directory::open::Opened;
 use crate::disk::whole_file::read_whole;
 use crate::journal::shared::Shared;
 use crate::journal::summaries::{discard_summary, store_summaries};
-use crate::store::files::perform::Performer;
-use crate::store::files::side_files::side_files;
-use crate::store::open::Opened;
 
 /// A plain journal stores the index of a segment with more bytes. A shorter segment is read as quickly.
 pub(crate) const STORED_ABOVE: u64 = 64 * 1024;

@@ -25,14 +25,14 @@ pub use apply::{Applied, apply_commands, check_snapshot};
 
 use super::files::{SessionFiles, target};
 use super::{EVENTS, ExecutionError, INPUT, with_archive};
-use crate::disk::Disk;
-use crate::disk::std_disk::StdDisk;
-use crate::store::files::manifest::manifest_of;
-use crate::store::inspect::as_opened::{as_opened, open_to_read};
-use crate::store::inspect::survey::faults_of;
-use crate::store::inspect::{
+use crate::directory::files::manifest::manifest_of;
+use crate::directory::inspect::as_opened::{as_opened, open_to_read};
+use crate::directory::inspect::survey::faults_of;
+use crate::directory::inspect::{
     InspectError, Inspection, TRIES, inspect_after, inspect_within, list, open_directory,
 };
+use crate::disk::Disk;
+use crate::disk::std_disk::StdDisk;
 use digest::DigestThread;
 use start::find_start;
 

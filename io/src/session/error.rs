@@ -6,10 +6,10 @@ use std::sync::Arc;
 use strandline_core::session::{ExecutionError, OpenRefusal};
 use strandline_core::{ReadError, Seq};
 
+use crate::directory::files::listing::ListingError;
+use crate::directory::open::error::OpenError;
 use crate::journal::error::AppendError;
 use crate::poisoned::Poisoned;
-use crate::store::files::listing::ListingError;
-use crate::store::open::error::OpenError;
 
 /// The error of opening or creating a session. The recorded session is unchanged, except that torn writes
 /// were truncated, and missing events, a requested skip or the withdrawal of a snapshot may have been

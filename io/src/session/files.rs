@@ -7,8 +7,8 @@ use strandline_core::session::SessionJournal;
 use strandline_core::{IoFailure, JournalName, ReadRequest};
 
 use super::{EVENTS, INPUT};
+use crate::directory::inspect::segment_reader::{SegmentReader, Target};
 use crate::disk::Disk;
-use crate::store::inspect::segment_reader::{SegmentReader, Target};
 
 /// The files of both journals.
 pub(super) struct SessionFiles {

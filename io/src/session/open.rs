@@ -22,13 +22,13 @@ use super::state::StateJournal;
 use super::{
     CommandQueue, EVENTS, INPUT, Session, SessionCloser, SessionOpenError, SessionStopped, SharedSession,
 };
+use crate::directory::files::directory::Directory;
+use crate::directory::files::manifest::manifest_of;
+use crate::directory::inspect::inspect_within;
+use crate::directory::open::error::OpenError;
 use crate::disk::Disk;
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
-use crate::store::files::directory::Directory;
-use crate::store::files::manifest::manifest_of;
-use crate::store::inspect::inspect_within;
-use crate::store::open::error::OpenError;
 use crate::sync::{Condvar, Mutex, thread};
 
 /// The result of opening a session.

@@ -13,9 +13,9 @@ use super::error::guard;
 use super::provenance::open_request;
 use super::settings::{ENGINE_ID_BYTES_MAX, SessionSettings, session_config};
 use super::{EVENTS, INPUT, STATE, SessionOpenError, SessionStopped};
+use crate::directory::open::error::OpenError;
 use crate::disk::Disk;
 use crate::journal::error::AppendError;
-use crate::store::open::error::OpenError;
 
 /// A journal of a session, as opening uses it.
 pub trait BlockingJournal: Sized {

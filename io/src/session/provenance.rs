@@ -4,9 +4,9 @@ use strandline_core::directory::{EVENTS, INPUT, STATE};
 use strandline_core::session::{OpenRequest, Provenance};
 use strandline_core::{JournalName, Seq};
 
+use crate::directory::files::listing::{ListingError, files_of};
+use crate::directory::files::manifest::read_manifest;
 use crate::disk::Disk;
-use crate::store::files::listing::{ListingError, files_of};
-use crate::store::files::manifest::read_manifest;
 
 /// Returns the request to open the session.
 ///

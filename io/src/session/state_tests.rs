@@ -6,9 +6,9 @@
 use strandline_testkit::wait_until;
 
 use super::*;
+use crate::directory::files::directory::Directory;
 use crate::disk::test_disk::TestDisk;
 use crate::session::SessionOpenError;
-use crate::store::files::directory::Directory;
 use crate::{Config, Events};
 
 /// Version 1 of the program panics at the command `rare`. Version 2 does not.

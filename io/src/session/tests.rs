@@ -10,9 +10,9 @@ use std::thread;
 use strandline_testkit::wait_until;
 
 use super::*;
+use crate::directory::files::directory::Directory;
 use crate::disk::test_disk::{EIO, ENOSPC, Fault, TestDisk};
 use crate::session::{ExecutionError, ReplayCheckError, SessionOpenError};
-use crate::store::files::directory::Directory;
 use crate::{Config, Events, RecordJournal};
 
 /// An engine with a sum that starts at the number in its setup. Each command adds its own length to the sum.

@@ -9,8 +9,8 @@ use strandline_testkit::wait_until;
 
 use super::*;
 use crate::Config;
+use crate::directory::files::directory::Directory;
 use crate::disk::test_disk::{EMFILE, ENOSPC, Fault, TestDisk};
-use crate::store::files::directory::Directory;
 
 const CORRECT: u8 = 0;
 const SAVES_NO_FEE: u8 = 1;

@@ -8,7 +8,7 @@ use strandline_core::{Config, ReadUpTo, Seq};
 
 use super::memory_disk::MemoryDisk;
 use super::{Ledger, TestJournal, explore, payload, small, spawn};
-use crate::store::files::manifest::manifest_of;
+use crate::directory::files::manifest::manifest_of;
 use crate::sync::THREADLESS;
 use crate::{Directory, Journal, Poisoned, ReadStep};
 

@@ -6,7 +6,7 @@
 //! | `bus` | retention, and recording subscriptions | while it has work | [`shifts`], `bus/open.rs` |
 //! | `standby` | starts those two, or does their work | one for all journals, one for all buses | [`standby`] |
 //! | `worker` | waits for the disk on behalf of async tasks, and writes side files | while it has work | [`workers`] |
-//! | `verify` | verifies segments, or reads their ids | while a large journal or its server starts | `store/open/parallel.rs` |
+//! | `verify` | verifies segments, or reads their ids | while a large journal or its server starts | `directory/open/parallel.rs` |
 //! | `engine` | executes commands | while a session is open | `session/open.rs` |
 //! | `snapshots` | makes snapshots | while a session is open | `session/open.rs` |
 //! | `digest` | hashes events | during a check of a session | `session/check/digest.rs` |

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The modules of `io/src` that `store/` may use. The names at the crate's root are not among them, because they
+/// The modules of `io/src` that `directory/` may use. The names at the crate's root are not among them, because they
 /// include those of `journal`.
-const BELOW_STORE: [&str; 7] = ["clock", "disk", "platform", "poisoned", "shell", "store", "sync"];
+const BELOW_DIRECTORY: [&str; 7] = ["clock", "directory", "disk", "platform", "poisoned", "shell", "sync"];
 
 /// The parts of file names that only the core may spell.
 const SUFFIXES: [&str; 13] = [
@@ -44,19 +44,19 @@ fn product_code(folder: &str) -> Vec<(PathBuf, String)> {
     files
 }
 
-/// Returns the paths that lead out of `store/` and not to a module below it. The file is `depth` modules inside
-/// `store`.
+/// Returns the paths that lead out of `directory/` and not to a module below it. The file is `depth` modules inside
+/// `directory`.
 fn forbidden_paths(code: &str, depth: usize) -> Vec<&str> {
-    let leaves_store = "super::".repeat(depth + 1);
+    let leaves_directory = "super::".repeat(depth + 1);
     let is_below =
-        |path: &&str| BELOW_STORE.iter().any(|module| path.starts_with(&format!("crate::{module}::")));
-    let starts = code.match_indices("crate::").chain(code.match_indices(&leaves_store));
+        |path: &&str| BELOW_DIRECTORY.iter().any(|module| path.starts_with(&format!("crate::{module}::")));
+    let starts = code.match_indices("crate::").chain(code.match_indices(&leaves_directory));
     starts.map(|(at, _)| code[at..].lines().next().unwrap()).filter(|path| !is_below(path)).collect()
 }
 
 #[test]
-fn the_store_imports_neither_journal_nor_bus_nor_session() {
-    for (path, code) in product_code("io/src/store") {
+fn the_directory_imports_neither_journal_nor_bus_nor_session() {
+    for (path, code) in product_code("io/src/directory") {
         let depth = path.components().count() - 3 - usize::from(path.ends_with("mod.rs"));
         assert_eq!(forbidden_paths(&code, depth), [""; 0], "{}", path.display());
     }

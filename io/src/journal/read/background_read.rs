@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use strandline_core::{IoFailure, ReadRequest};
 
-use crate::store::inspect::segment_reader::SegmentReader;
+use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::threads::workers::{Job, Workers};
 
 /// The result of a read.

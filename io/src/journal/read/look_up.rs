@@ -9,9 +9,9 @@ use strandline_core::{
     EventFraming, History, IoFailure, ReadError, ReadRequest, SelectionCursor, SelectionEnd, Seq, View,
 };
 
+use crate::directory::files::read_files::LastFile;
 use crate::journal::EventJournal;
 use crate::journal::shared::Shared;
-use crate::store::files::read_files::LastFile;
 use crate::sync::Locked as _;
 use crate::threads::effort::Effort;
 

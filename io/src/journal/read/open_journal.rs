@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use strandline_core::{Framing, IoFailure, ReadError, ReadRequest, Seq, View};
 
+use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::journal::read::reader::forked;
 use crate::journal::shared::Shared;
-use crate::store::inspect::segment_reader::SegmentReader;
 
 /// The view and the files of a journal. This does not keep the journal open for writing.
 pub(crate) struct OpenJournalFiles<F: Framing> {

@@ -12,11 +12,11 @@ use strandline_core::{
     Seq, Trims, View,
 };
 
+use crate::directory::inspect::segment_reader::SegmentReader;
+use crate::directory::inspect::step::ReadStep;
 use crate::journal::Journal;
 use crate::journal::read::background_read::BackgroundRead;
 use crate::journal::shared::{JournalState, Shared};
-use crate::store::inspect::segment_reader::SegmentReader;
-use crate::store::inspect::step::ReadStep;
 use crate::sync::{Instant, MutexGuard};
 
 /// Reads the records of an open journal, and can wait for new ones.

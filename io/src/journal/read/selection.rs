@@ -9,11 +9,11 @@ use strandline_core::{
     EventFraming, Filter, Position, ReadError, Scope, SelectionCursor, SelectionEnd, SelectionStep, Seq, View,
 };
 
+use crate::directory::files::read_files::LastFile;
 use crate::journal::Journal;
 use crate::journal::read::reader::forked;
 use crate::journal::read::record_iter::OwnedEvent;
 use crate::journal::shared::Shared;
-use crate::store::files::read_files::LastFile;
 use crate::threads::fork::empty_view;
 
 /// Folds and feeds get their events in parts of about this size.

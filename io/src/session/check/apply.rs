@@ -9,11 +9,11 @@ use strandline_core::{Engine, Events, RecordFraming, ScanOptions, Seq, Verdict};
 
 use super::start::{CheckStart, PieceCheck};
 use super::{ExecutionError, ReplayCheckError, SessionJournal, target};
+use crate::directory::inspect::InspectError;
+use crate::directory::inspect::step::ReadStep;
+use crate::directory::inspect::verifying_reader::VerifyingReader;
 use crate::disk::Disk;
 use crate::session::{EVENTS, INPUT};
-use crate::store::inspect::InspectError;
-use crate::store::inspect::step::ReadStep;
-use crate::store::inspect::verifying_reader::VerifyingReader;
 
 /// An engine that has just applied a command.
 #[derive(Debug)]

@@ -10,12 +10,12 @@ use strandline_core::session::{
 use strandline_core::{Batch, Engine, JournalName, RecordFraming, ScanOptions, SegmentId, Seq, Verdict};
 
 use super::{CheckOptions, ReplayCheckError, scan_journal, target};
+use crate::directory::inspect::step::ReadStep;
+use crate::directory::inspect::verifying_reader::VerifyingReader;
+use crate::directory::inspect::{InspectError, TRIES, list};
 use crate::disk::Disk;
 use crate::session::provenance::provenance;
 use crate::session::{EVENTS, ExecutionError, INPUT, STATE};
-use crate::store::inspect::step::ReadStep;
-use crate::store::inspect::verifying_reader::VerifyingReader;
-use crate::store::inspect::{InspectError, TRIES, list};
 
 /// The start of a check.
 pub(super) struct CheckStart {

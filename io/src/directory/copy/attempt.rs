@@ -1,0 +1,199 @@
+//! One attempt of a [backup or restore](super::backup). It writes the new files under temporary names, so it
+//! can fail or be repeated without harm to an earlier backup.
+
+use std::sync::Arc;
+
+use strandline_core::copy::{CopyPlan, Switch, blocking_fault, source_faults};
+use strandline_core::directory::{EVENT_JOURNAL, Survey, judge_parts, tie};
+use strandline_core::{JournalName, names};
+
+use crate::directory::copy::alongside::Alongside;
+use crate::directory::copy::backup::{CopyKind, CopyOutcome, CopyRequest, JournalBackup};
+use crate::directory::copy::destination::Destination;
+use crate::directory::copy::early_end;
+use crate::directory::copy::error::BackupError;
+use crate::directory::copy::membership::{Wanted, stage_membership};
+use crate::directory::copy::opaque::OpaqueEnds;
+use crate::directory::copy::plan::plan_journals;
+use crate::directory::copy::quick::already_copied;
+use crate::directory::copy::read_back::{self, Written};
+use crate::directory::copy::scan::{Original, OriginalScanner};
+use crate::directory::copy::stage::Stage;
+use crate::directory::files::listing::listed_once;
+use crate::directory::inspect::Skipped;
+use crate::directory::inspect::as_opened::as_opened;
+use crate::directory::inspect::survey::{Scanned, is_backup, known_journals};
+use crate::disk::Disk;
+
+/// The inputs that all attempts of one copy share.
+pub(super) struct CopyAttempt<'a> {
+    pub(super) request: &'a CopyRequest,
+    pub(super) to: &'a Destination,
+    /// The journals that the destination already has.
+    pub(super) earlier: &'a [JournalName],
+}
+
+/// A written and verified copy whose new files still have their temporary names.
+pub(super) struct StagedCopy {
+    /// The renames and removals that put the copy in place.
+    pub(super) switch: Switch,
+    pub(super) outcome: CopyOutcome,
+}
+
+impl CopyAttempt<'_> {
+    /// Scans, plans, writes and verifies a copy of `from`.
+    pub(super) fn run(&self, from: &Arc<dyn Disk>) -> Result<StagedCopy, BackupError> {
+        let Self { request, to, .. } = *self;
+        to.staging().clear().map_err(to.failed())?;
+        // See the original as a writer would after opening it, for example with an interrupted switch finished.
+        let from = as_opened(Arc::clone(from))?;
+        let names = self.journals_to_copy(&*from)?;
+
+        // Scan the original, and compare it with the earlier backup in the same pass.
+        let alongside = Arc::new(Alongside::new(Arc::clone(&from), Arc::clone(&to.disk)));
+        let opaque_before = request.may_have_other_writer().then(|| OpaqueEnds::read(&from, &names, request));
+        let skipped =
+            if request.is_quick() { already_copied(&from, &to.disk, &names) } else { Skipped::new() };
+        let scanner =
+            OriginalScanner { request, from: &from, alongside: alongside.clone(), skipped: &skipped };
+        let original = scanner.scan(names)?;
+        let mut notes = match opaque_before {
+            Some(before) => before.notes_on_changes(&from, &original.names, request),
+            None => Vec::new(),
+        };
+
+        // Plan the copy. Corruption and lost files are reported before a missing moment, which they can cause.
+        let surveys = Vec::from_iter(&original.surveys);
+        let mut plans = plan_journals(request, &original, &mut notes)?;
+        let mut faults = source_faults(&surveys, request.until());
+        faults.extend(judge_parts(&surveys, is_backup(&*from)));
+        if let Some(fault) = blocking_fault(&faults, &surveys) {
+            return Err(fault.clone().into());
+        }
+        let Some(ends) = &original.ends else { return Err(BackupError::no_moment(&to.path)) };
+        notes.extend(early_end::notes(request, &surveys, &original.scans, ends));
+
+        // Write the new files, and read them back.
+        let mut stage = Stage {
+            to,
+            earlier: listed_once(&to.disk),
+            from: listed_once(&from),
+            scanned: &alongside,
+            is_quick: request.is_quick(),
+            skipped,
+            switch: Switch::default(),
+            notes,
+        };
+        self.tie_or_untie(&original.surveys, &mut plans, &stage)?;
+        let journals = self.write_and_verify(original, plans, &mut stage)?;
+
+        let outcome = CopyOutcome { journals, faults, notes: stage.notes };
+        Ok(StagedCopy { switch: stage.switch, outcome })
+    }
+
+    /// Returns the requested journals. A copy of a whole directory fails if the destination has any other.
+    fn journals_to_copy(&self, from: &dyn Disk) -> Result<Vec<JournalName>, BackupError> {
+        let names = match &self.request.open_journals {
+            Some(names) => names.clone(),
+            None => known_journals(from)?,
+        };
+        if names.is_empty() {
+            return Err(BackupError::NoJournal { path: from.location().unwrap_or_default() });
+        }
+
+        let is_whole_directory = self.request.open_journals.is_none();
+        if is_whole_directory && let Some(journal) = self.earlier.iter().find(|name| !names.contains(name)) {
+            return Err(BackupError::OtherJournal { path: self.to.path.clone(), journal: journal.clone() });
+        }
+        Ok(names)
+    }
+
+    /// Ties the journals of a backup together: their manifests state that they come from the same update, so
+    /// that a mix of two backups is noticed. If this copy leaves out journals of the destination, that would
+    /// not be true. It then removes the statement from those journals instead.
+    fn tie_or_untie(
+        &self,
+        surveys: &[Survey],
+        plans: &mut [Option<CopyPlan>],
+        stage: &Stage<'_>,
+    ) -> Result<(), BackupError> {
+        let is_updated = |name: &JournalName| surveys.iter().any(|survey| survey.name == *name);
+        if self.request.is_backup() && self.earlier.iter().all(is_updated) {
+            let mut manifests = Vec::new();
+            for (survey, plan) in surveys.iter().zip(plans) {
+                if let Some(plan) = plan {
+                    manifests.push((&survey.name, &mut plan.manifest));
+                }
+            }
+            tie(&mut manifests);
+        }
+
+        let left_out = self.earlier.iter().filter(|name| !is_updated(name));
+        stage.untie(left_out)
+    }
+
+    /// Writes the planned files, completes the switch of `stage`, and checks that the result would open.
+    fn write_and_verify(
+        &self,
+        original: Original,
+        plans: Vec<Option<CopyPlan>>,
+        stage: &mut Stage<'_>,
+    ) -> Result<Vec<JournalBackup>, BackupError> {
+        let Original { names, surveys, mut scans, ends } = original;
+        let may_end_early = self.request.until().is_some() || ends.is_some_and(|ends| !ends.is_empty());
+
+        let mut written = Vec::new();
+        let mut journals = Vec::new();
+        for ((source, scan), plan) in surveys.into_iter().zip(&mut scans).zip(plans) {
+            let Some(mut plan) = plan else { continue };
+            if let Some(id) = self.request.separate_as {
+                plan.manifest.history.separate(id.wrapping_add(written.len() as u64));
+            }
+            let added = match scan {
+                Some(Scanned::Records(scan)) => stage.add(&source, scan, &mut plan)?,
+                Some(Scanned::Events(scan)) => stage.add(&source, scan, &mut plan)?,
+                None => continue,
+            };
+            journals.insert(0, JournalBackup { journal: source.name.clone(), report: added.report });
+
+            // For unchanged segments, the verification relies on the survey of the original. That survey does
+            // not describe a copy that ends early, so none of that copy's segments counts as unchanged.
+            let is_whole = !may_end_early || plan.is_fulfilled_by(&source);
+            let unchanged_segments = if is_whole { added.unchanged_segments } else { 0 };
+            written.push(Written { source, plan, unchanged_segments });
+        }
+
+        if let Some(source_path) = &self.to.source
+            && self.request.is_backup()
+            && !stage.has_same_path()
+        {
+            stage.write(names::SOURCE, source_path)?;
+        }
+        if self.request.separate_as.is_none() {
+            self.add_membership(&names, stage)?;
+        }
+        self.to.complete(&mut stage.switch, &names)?;
+
+        read_back::verify(self.to, &stage.switch, written, &stage.skipped)?;
+        Ok(journals)
+    }
+
+    fn add_membership(&self, names: &[JournalName], stage: &mut Stage<'_>) -> Result<(), BackupError> {
+        let wanted = match self.request.kind {
+            CopyKind::Backup | CopyKind::Restore(None) => Wanted::All,
+            // A session is always restored whole.
+            _ if names.iter().all(|name| name.as_str() != EVENT_JOURNAL) => Wanted::All,
+            CopyKind::Restore(Some(_)) | CopyKind::RestoreBefore(_) => Wanted::Earlier,
+        };
+        let staged = stage_membership(&*stage.from, self.to, names, wanted, &mut stage.switch);
+        if let Some(membership) = staged.map_err(self.to.failed())?
+            && wanted == Wanted::Earlier
+        {
+            stage.notes.push(format!(
+                "the stream of the cluster `{}` may still have later events, so this copy cannot join it; stop all nodes, and start this one first, with a new name (`--cluster`)",
+                membership.address.name.escape_debug()
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,253 @@
+//! Follows a journal that another process writes. The core decides, and this file lists, reads and waits.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use strandline_core::directory::Manifest;
+use strandline_core::follow::{Files, Follow, FollowStep, Obstacle};
+use strandline_core::{
+    Framing, InvalidName, IoFailure, JournalName, Listing, Position, ReadRequest, ReadUpTo, Refusal, Seq,
+    TornTail,
+};
+
+use crate::directory::files::listing::ListingError;
+use crate::directory::files::manifest::manifest_of;
+use crate::directory::inspect::as_opened::as_opened;
+use crate::directory::inspect::segment_reader::{SegmentReader, Target};
+use crate::directory::inspect::step::ReadStep;
+use crate::directory::inspect::{InspectError, list, open_directory};
+use crate::disk::Disk;
+
+/// The first pause between two checks of the files. Each one without news doubles it.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The longest pause while the tail is torn. Each check reads the torn frame, and only a writer can repair it.
+const PAUSE_TORN: Duration = Duration::from_secs(1);
+
+/// Reads a journal that another process writes, and waits for new records. It takes no lock, writes nothing,
+/// and continues across restarts of the writer.
+///
+/// ```
+/// use std::time::Duration;
+/// use strandline::{EventDraft, EventFraming, EventJournal, Follower, ReadStep, ReadUpTo, Seq};
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let root = tempfile::tempdir()?;
+/// # let path = root.path();
+/// let journal = EventJournal::open(path)?;
+/// let mut follower = Follower::<EventFraming>::open(path, "event-journal", Seq::new(1), ReadUpTo::Durable)?;
+/// assert!(matches!(follower.next_batch(Some(Duration::ZERO))?, ReadStep::TimedOut));
+///
+/// journal.append(EventDraft::new("order.placed", "/shop", b"7"))?;
+/// let ReadStep::Records(batch) = follower.next_batch(None)? else { panic!("nothing was trimmed") };
+/// assert_eq!(batch.records().next().map(|event| event.payload), Some(&b"7"[..]));
+/// # Ok(())
+/// # }
+/// ```
+///
+/// With [`ReadUpTo::Durable`], a record is returned once the files prove that it is durable. The writer adds
+/// the proof with its next commit, or after [`idle_mark_ms`](crate::Config::idle_mark_ms). If it is killed
+/// before that, the next writer does. Format version 1 has a proof only when a segment is full or closed.
+///
+/// With [`ReadUpTo::Written`], a full disk or a power loss can remove a returned record. The follower then
+/// reports [`FollowError::Replaced`], at the latest when another record with that number is proven durable.
+/// It cannot check a record whose segment was removed meanwhile.
+pub struct Follower<F: Framing> {
+    core: Follow<F>,
+    files: FollowedFiles,
+    pause: Duration,
+}
+
+/// The error of a [`Follower`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum FollowError {
+    /// The name is not valid for a journal.
+    #[error(transparent)]
+    Name(#[from] InvalidName),
+    /// The journal does not exist, or cannot be listed.
+    #[error(transparent)]
+    Inspect(#[from] InspectError),
+    /// The next record is corrupt, missing or unreadable.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// Records before the follower's position were rolled back, truncated or replaced, as by a restore.
+    #[error(
+        "the records before {next} are no longer those that were read, because the journal was rolled back, \
+         truncated or replaced; follow it again from an earlier record, and replace what was derived from them"
+    )]
+    #[non_exhaustive]
+    Replaced {
+        /// The follower's position.
+        next: Seq,
+        /// The end of the journal (exclusive), if it is known to be before the position.
+        end: Option<Seq>,
+    },
+    /// A bus has lost its newest files after the follower's position, and no operator has accepted that.
+    #[error(transparent)]
+    Lost(strandline_core::ReadError),
+}
+
+impl<F: Framing> Follower<F> {
+    /// Follows the journal `name` in the directory `path`, from the record `from` on. The follower stays with
+    /// this directory if it is moved, as a writer does.
+    ///
+    /// # Errors
+    /// Returns a [`FollowError`] if the name is invalid, or the journal does not exist or cannot be listed.
+    pub fn open(path: impl AsRef<Path>, name: &str, from: Seq, until: ReadUpTo) -> Result<Self, FollowError> {
+        let target = Target::Journal(JournalName::parse(name)?);
+        Self::on(Arc::new(open_directory(path.as_ref())?), target, from, until)
+    }
+
+    /// Works like [`open`](Self::open) on any disk, such as that of a [directory in
+    /// memory](crate::Directory::in_memory).
+    ///
+    /// # Errors
+    /// Returns a [`FollowError`] if the target does not exist or cannot be listed.
+    pub fn on(disk: Arc<dyn Disk>, target: Target, from: Seq, until: ReadUpTo) -> Result<Self, FollowError> {
+        let reader = SegmentReader::new(Arc::clone(&disk), target.clone());
+        let mut files = FollowedFiles { disk, target, reader, unlisted: None };
+        files.try_list()?;
+        Ok(Self { core: Follow::new(from, until, files.manifest().as_ref()), files, pause: PAUSE_MIN })
+    }
+
+    /// Continues after a saved position, in place of the record `from`. If the records up to the position are not
+    /// those that were read, [`next_batch`](Self::next_batch) returns no later one. It reports
+    /// [`FollowError::Replaced`], or [`ReadStep::PastEnd`] until a writer opens the restored journal.
+    #[must_use]
+    pub fn resume(mut self, position: Position) -> Self {
+        self.core.resume(position);
+        self
+    }
+
+    /// Returns the position of a record that this follower has returned. Save it instead of the number, because a
+    /// restore reuses numbers. If the record is not proven durable, [`resume`](Self::resume) will refuse the position.
+    #[must_use]
+    pub fn position(&self, seq: Seq) -> Position {
+        self.core.position(seq)
+    }
+
+    /// Returns the next records. If there are none, checks the files until there are new ones or `timeout` has
+    /// passed. The checks are at most 100 ms apart, unless the journal ends with a torn write.
+    ///
+    /// The result contains an atomic batch whole, apart from the records before `from`. It is
+    /// [`ReadStep::PastEnd`] while the journal ends before `from`, and never [`ReadStep::Closed`], because
+    /// another writer can open the journal.
+    ///
+    /// # Errors
+    /// Returns a [`FollowError`] if the follower cannot continue without skipping or repeating a record. It
+    /// keeps its position.
+    pub fn next_batch(&mut self, timeout: Option<Duration>) -> Result<ReadStep<F>, FollowError> {
+        let started = Instant::now();
+        loop {
+            let polled = self.core.poll(&mut self.files);
+            // An open file would keep a removed segment on disk.
+            self.files.reader.release();
+            match polled.map_err(|obstacle| self.explain(obstacle))? {
+                FollowStep::Records(batch) => {
+                    self.pause = PAUSE_MIN;
+                    return Ok(ReadStep::Records(batch));
+                }
+                FollowStep::Trimmed(first) => return Ok(ReadStep::Trimmed { first }),
+                FollowStep::PastEnd(end) => return Ok(ReadStep::PastEnd { end }),
+                FollowStep::CaughtUp => {}
+            }
+
+            let left = timeout.map_or(Duration::MAX, |timeout| timeout.saturating_sub(started.elapsed()));
+            if left.is_zero() {
+                return Ok(ReadStep::TimedOut);
+            }
+            std::thread::sleep(self.pause.min(left));
+            let pause_max = if self.torn_tail().is_some() { PAUSE_TORN } else { PAUSE_MAX };
+            self.pause = (2 * self.pause).min(pause_max);
+        }
+    }
+
+    /// The next record that the follower will return, if it is retained.
+    #[must_use]
+    pub const fn next_seq(&self) -> Seq {
+        self.core.next_seq()
+    }
+
+    /// Continues over lost files, because the caller reports them itself.
+    #[doc(hidden)]
+    pub const fn pass_losses(&mut self) {
+        self.core.pass_losses();
+    }
+
+    /// Also returns the written records of format version 1, which has no marks.
+    #[doc(hidden)]
+    pub const fn trust_unmarked(&mut self) {
+        self.core.trust_unmarked();
+    }
+
+    /// The torn tail at which the follower waits for a writer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn torn_tail(&self) -> Option<TornTail> {
+        self.core.torn_tail()
+    }
+
+    fn explain(&mut self, obstacle: Obstacle) -> FollowError {
+        match obstacle {
+            Obstacle::Unlisted => self.files.unlisted.take().expect("a failed listing has an error").into(),
+            Obstacle::Refused(refusal) => refusal.into(),
+            Obstacle::Lost(error) => FollowError::Lost(error),
+            Obstacle::Replaced(end) => FollowError::Replaced { next: self.next_seq(), end },
+        }
+    }
+}
+
+impl<F: Framing> fmt::Debug for Follower<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut out = f.debug_struct("Follower");
+        out.field("target", &self.files.target).field("next", &self.next_seq()).finish_non_exhaustive()
+    }
+}
+
+struct FollowedFiles {
+    disk: Arc<dyn Disk>,
+    target: Target,
+    reader: SegmentReader,
+    /// The error of the last listing that failed.
+    unlisted: Option<InspectError>,
+}
+
+impl FollowedFiles {
+    fn try_list(&mut self) -> Result<Listing, InspectError> {
+        let mut disk = Arc::clone(&self.disk);
+        let (listing, _) = match list(&*disk, &self.target) {
+            // A writer is renaming the files, or has not yet given the only file a number.
+            Err(InspectError::NoJournal(_) | InspectError::Listing(ListingError::Unfinished)) => {
+                disk = as_opened(disk)?;
+                list(&*disk, &self.target)?
+            }
+            listed => listed?,
+        };
+        self.reader = SegmentReader::new(disk, self.target.clone());
+        Ok(listing)
+    }
+}
+
+impl Files for FollowedFiles {
+    fn list(&mut self) -> Option<Listing> {
+        match self.try_list() {
+            Ok(listing) => Some(listing),
+            Err(error) => {
+                self.unlisted = Some(error);
+                None
+            }
+        }
+    }
+
+    fn manifest(&mut self) -> Option<Manifest> {
+        let Target::Journal(name) = &self.target else { return None };
+        manifest_of(&*self.disk, name)
+    }
+
+    fn read(&mut self, request: ReadRequest) -> Result<Bytes, IoFailure> {
+        self.reader.read(request)
+    }
+}

@@ -1,0 +1,120 @@
+//! Lets a directory continue after a loss, because an operator has accepted it.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use strandline_core::directory::{Accepts, Fault, Intent};
+use strandline_core::{
+    Config, EventFraming, Framing, FramingKind, JournalName, Poison, RecordFraming, RecoveryError,
+    ScanOptions, Seq, Verdict,
+};
+
+use crate::directory::files::manifest::manifest_of;
+use crate::directory::files::switch::finish_switch;
+use crate::directory::inspect::segment_reader::Target;
+use crate::directory::inspect::survey::{Scanned, faults_of, kind_of, known_journals, survey};
+use crate::directory::inspect::{InspectError, inspect_on};
+use crate::directory::open::error::OpenError;
+use crate::directory::open::{Examined, Opened, open_journal, step_failed};
+use crate::disk::Disk;
+
+/// Lets a directory continue without the records that are missing. Returns the faults that it had.
+///
+/// # Errors
+/// Returns an [`OpenError`] if a journal is corrupt, or a fault cannot be accepted.
+pub fn accept_faults(disk: &Arc<dyn Disk>, config: &Config) -> Result<Vec<Fault>, OpenError> {
+    fn accept<F: Framing>(
+        disk: &Arc<dyn Disk>,
+        name: &JournalName,
+        config: &Config,
+    ) -> Result<(), OpenError> {
+        let first_seq =
+            (name.as_str() == strandline_core::directory::EVENTS).then_some(EventFraming::FIRST_SEQ);
+        let config = Config { preallocate_bytes: 0, first_seq, ..config.clone() };
+        let opened = open_journal::<F>(disk, name, config, Intent::new(Accepts::Everything, true))?;
+        close(name, opened)
+    }
+
+    // The faults of a journal are unknown while its files are refused.
+    for journal in known_journals(&**disk)? {
+        let (_, scan) = survey(disk, &journal, ScanOptions::default(), 1)?;
+        let report = match scan {
+            Some(Scanned::Records(found)) => found.report,
+            Some(Scanned::Events(found)) => found.report,
+            None => continue,
+        };
+        if let Verdict::Refused(refusal) = report.verdict {
+            let source = RecoveryError::Refused { refusal, report: Box::new(report) };
+            return Err(OpenError::Recovery { journal, source });
+        }
+    }
+
+    let mut faults = faults_of(disk)?;
+    if let Some(fault) = faults.iter().find(|fault| !fault.kind.can_be_accepted()) {
+        return Err(fault.clone().into());
+    }
+
+    // The events come before the subscriptions, so that they note which positions are no longer valid.
+    faults.sort_by(|one, other| one.journal.cmp(&other.journal));
+    for Fault { journal, .. } in &faults {
+        match kind_of(disk, journal)? {
+            FramingKind::Event => accept::<EventFraming>(disk, journal, config)?,
+            FramingKind::Record => accept::<RecordFraming>(disk, journal, config)?,
+        }
+    }
+
+    if let Some(remaining) = faults_of(disk)?.into_iter().next() {
+        return Err(remaining.into());
+    }
+    Ok(faults)
+}
+
+/// Lets the queries of a journal without faults ignore the events that a salvage has lost. Returns those that were
+/// not accepted before.
+///
+/// # Errors
+/// Returns an [`OpenError`] if the journal is refused or the disk fails.
+pub fn accept_lost_events(
+    disk: &Arc<dyn Disk>,
+    name: &JournalName,
+    config: &Config,
+) -> Result<Vec<Range<Seq>>, OpenError> {
+    finish_switch(&**disk)?;
+    let mut lost = lost_events(disk, name, config.salt_seed)?;
+    if !lost.is_empty() {
+        let config = Config { preallocate_bytes: 0, index_events: true, ..config.clone() };
+        let examined = Examined::<EventFraming>::new(disk, name, config)?;
+        let mut opening = examined.plan(Intent::new(Accepts::Everything, true))?;
+        opening.accept_lost(&examined.view);
+        // The manifest has room for a limited number of ranges.
+        lost.retain(|lost| opening.manifest.is_accepted(lost));
+        let opening = examined.store(opening)?;
+        close(name, examined.recover(opening)?)?;
+    }
+    Ok(lost)
+}
+
+/// Returns the events that a salvage has lost, and that no operator has accepted yet. `seed` is that of the index.
+///
+/// # Errors
+/// Returns an [`InspectError`] if the journal cannot be read.
+pub fn lost_events(
+    disk: &Arc<dyn Disk>,
+    name: &JournalName,
+    seed: u64,
+) -> Result<Vec<Range<Seq>>, InspectError> {
+    if kind_of(disk, name)? != FramingKind::Event {
+        return Ok(Vec::new());
+    }
+    let options = ScanOptions { index_events: Some(seed), ..ScanOptions::default() };
+    let found = match inspect_on::<EventFraming>(Arc::clone(disk), Target::Journal(name.clone()), options) {
+        Err(InspectError::NoJournal(_)) => return Ok(Vec::new()),
+        found => found?,
+    };
+    let manifest = manifest_of(&**disk, name).unwrap_or_default();
+    Ok(found.view.all_lost().into_iter().filter(|lost| !manifest.is_accepted(lost)).collect())
+}
+
+fn close<F: Framing>(name: &JournalName, mut opened: Opened<F>) -> Result<(), OpenError> {
+    opened.close().map_err(|Poison { segment, failure }| step_failed(name, "close", segment)(failure))
+}

@@ -1,0 +1,49 @@
+//! Performs the effects of a recovery.
+
+use strandline_core::{
+    Answer, Config, Effect, Framing, Journal as Core, Listing, Recovery, RecoveryError, RecoveryStep, Report,
+};
+
+use crate::directory::files::perform::Performer;
+use crate::directory::open::read;
+
+/// Recovers a journal from its files, or creates it if there are none. Use the same performer for the effects
+/// of the returned journal, because it remembers the files that recovery has opened. Unlike
+/// [`Journal::open_with`](crate::Journal::open_with), this uses the seed and the time in `config` unchanged, even a seed of 0. It
+/// neither reads nor writes the manifest, so it does not notice missing files.
+///
+/// # Errors
+/// Returns a [`RecoveryError`] if the journal is corrupt or the disk failed. A corrupt journal is not
+/// changed.
+pub fn recover<F: Framing>(
+    performer: &Performer,
+    config: Config,
+    listing: Listing,
+) -> Result<(Core<F>, Report), RecoveryError> {
+    run_recovery(performer, Recovery::start(config, listing))
+}
+
+pub(super) fn run_recovery<F: Framing>(
+    performer: &Performer,
+    mut step: RecoveryStep<F>,
+) -> Result<(Core<F>, Report), RecoveryError> {
+    let mut buffer = Vec::new();
+    loop {
+        step = match step {
+            RecoveryStep::Perform(Effect::Read(request), recovery) => {
+                match read(performer, request, &mut buffer) {
+                    Ok(bytes) => recovery.resume(Answer::Bytes(bytes))?,
+                    Err(failure) => recovery.resume(Answer::Failed(failure))?,
+                }
+            }
+            RecoveryStep::Perform(effect, recovery) => match performer.perform(&effect) {
+                Ok(()) => recovery.resume(Answer::Done)?,
+                Err(failure) => recovery.resume(Answer::Failed(failure))?,
+            },
+            RecoveryStep::Done(journal, mut report) => {
+                report.repair.copies_removed = performer.copies_removed();
+                return Ok((*journal, *report));
+            }
+        };
+    }
+}
