@@ -10,7 +10,7 @@ use strandline::{Config, Directory, OpenError, random_seed, timestamp};
 use strandline_core::RecoveryError;
 use strandline_core::directory::{Fault, describe_records};
 
-use super::salvage::{journals_of, open_disk};
+use crate::input::directory::{journals_of, open_disk};
 use crate::outcome::{Failure, Outcome, is_denied};
 use crate::output::terminal::stdout;
 

@@ -11,12 +11,11 @@ use strandline_core::{
     EventFraming, Framing, FramingKind, OPEN_END, Query, RecordFraming, SelectionCursor, SelectionEnd, Seq,
 };
 
-use crate::input::filter_flags::{RangeFlags, Selection, SelectionFlags, Times, selects_all};
+use crate::input::filter_flags::{RangeFlags, Selection, SelectionFlags, selects_all};
 use crate::input::source::Source;
 use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::records::{Format, Printable, Selector, Tagged, is_match, print};
-use crate::output::terminal::Output;
+use crate::output::records::{Format, Printable, Selector, Tagged, Times, is_match, print};
 use crate::output::trimmed::report_trimmed;
 use crate::output::verdict::report_verdict;
 
@@ -51,7 +50,7 @@ pub(crate) struct Flags {
 /// Prints the selected records.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let Selection { source, query, format } = Selection::check(&flags.selection)?;
-    let mut out = Output::new(format);
+    let mut out = format.output();
     let range = &flags.range;
     match source.kind() {
         FramingKind::Record if range.time.is_any() => Err(Failure::cannot_run(anyhow::anyhow!(

@@ -10,7 +10,6 @@ use crate::input::exported::ExportedEvent;
 use crate::input::filter_flags::{JournalFlags, RangeFlags};
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::records::Format;
-use crate::output::terminal::Output;
 
 /// Write events as JSON Lines, so that `import` restores them exactly.
 ///
@@ -47,7 +46,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         ));
     }
 
-    let mut out = Output::new(Format::Jsonl);
+    let mut out = Format::Jsonl.output();
     let mut divided = 0_u64;
     let outcome = print_range::<EventFraming, _>(&source, &query, &flags.range, &mut out, |selected, out| {
         let len = selected.records.len();

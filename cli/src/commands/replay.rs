@@ -11,11 +11,11 @@ use strandline_core::bus::{BusConfig, GapReason, SubscriptionGap};
 use strandline_core::directory::Missing;
 use strandline_core::{Event, EventFraming, Framing as _, Query, ReadUpTo, Seq, Tags, Verdict, View};
 
-use crate::input::filter_flags::{QueryFlags, TimeFlags, Times};
+use crate::input::filter_flags::{QueryFlags, TimeFlags};
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
-use crate::output::records::{Format, print};
-use crate::output::terminal::{Output, print_json};
+use crate::output::records::{Format, Times, print};
+use crate::output::terminal::print_json;
 use crate::output::trimmed::report_trimmed;
 use crate::output::verdict::report_verdict;
 use strandline_http::Gap;
@@ -93,7 +93,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     };
 
     let trimmed = if from.is_none() { report_trimmed(source, query, time)? } else { Outcome::Sound };
-    let mut out = Output::new(flags.output);
+    let mut out = flags.output.output();
     let printed = print_missed(source, &inspection, missed, query, &times, flags.output, &mut out);
     out.flush()?;
     let printed = printed?;

@@ -1,18 +1,18 @@
 //! `salvage`: copies every valid record of a corrupt directory into a new one.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use clap::Args;
 use serde::Serialize;
 use strandline::bus::SUBSCRIPTIONS;
-use strandline::tools::{Destination, SalvageNote, SalvageSource, known_journals};
-use strandline::{BackupError, Config, Disk, open_to_read, random_seed, timestamp};
+use strandline::tools::{Destination, SalvageNote, SalvageSource};
+use strandline::{BackupError, Config, random_seed, timestamp};
 use strandline_core::copy::SalvageSummary;
 use strandline_core::directory::{Missing, describe_records};
 use strandline_core::{CorrectedBit, JournalName};
 
 use super::accept_loss::RESUBSCRIBE;
+use crate::input::directory::{journals_of, open_disk};
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::progress::CopyProgress;
 use crate::output::terminal::print_json;
@@ -176,21 +176,6 @@ fn describe(note: &SalvageNote<'_>) -> Option<String> {
         ),
         _ => return None,
     })
-}
-
-/// Returns the journals of a directory, including those that have lost all segments.
-pub(super) fn journals_of(disk: &dyn Disk, path: &Path) -> Result<Vec<JournalName>, Failure> {
-    let names = known_journals(disk)
-        .map_err(|error| Failure::cannot_run(error).context(path.display().to_string()))?;
-    if names.is_empty() {
-        return Err(Failure::cannot_run(anyhow::anyhow!("there is no journal in {}", path.display())));
-    }
-    Ok(names)
-}
-
-/// Opens a directory for reading.
-pub(super) fn open_disk(path: &Path) -> Result<Arc<dyn Disk>, Failure> {
-    open_to_read(path).map_err(|error| Failure::from(error).context(path.display().to_string()))
 }
 
 /// Describes the position of a flipped bit, and the record or mark that contains it.

@@ -8,10 +8,10 @@ use strandline::tools::faults_after;
 use strandline::{FollowError, InspectError, Inspection, ReadStep, VerifyingReader};
 use strandline_core::{EventFraming, FramingKind, ReadUpTo, RecordFraming, Report, Seq, Verdict};
 
-use crate::input::filter_flags::{Selection, SelectionFlags, Times, selects_all};
+use crate::input::filter_flags::{Selection, SelectionFlags, selects_all};
 use crate::input::following::Following;
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::records::{Printable, Selector, is_lost, is_match, print};
+use crate::output::records::{Printable, Selector, Times, is_lost, is_match, print};
 use crate::output::terminal::Output;
 use crate::output::trimmed::report_trimmed;
 use crate::output::verdict::report_verdict;
@@ -65,7 +65,7 @@ fn tail<F: Printable>(flags: &Flags, selection: &Selection) -> Result<Outcome, F
     let trimmed =
         if lacks_matches { report_trimmed(source, &selection.query, None)? } else { Outcome::Sound };
 
-    let mut out = Output::new(selection.format);
+    let mut out = selection.format.output();
     let mut reader = source.read::<F>(Some(from), None)?;
     let printed = print_last(selection, &mut reader, end, &mut out)?;
     let stop = if reader.next_seq() < end { Some(source.finish(reader)?) } else { stop };

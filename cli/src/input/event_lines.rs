@@ -9,6 +9,7 @@ use strandline_http::cloud_event::{CloudEvent, Members};
 
 #[allow(deprecated)]
 pub use crate::deprecated::event_reader::{BadLine, Content, EventLines};
+pub use crate::input::values::explain::Reason;
 pub use strandline_http::cloud_event::Incomplete;
 
 /// The fields of an event that its line does not set.
@@ -39,32 +40,6 @@ pub struct EventLine<'a> {
     payload: &'a [u8],
     cloud_event: Option<CloudEvent<'a>>,
     defaults: &'a Defaults,
-}
-
-/// The reason why a line is invalid.
-#[derive(Debug, thiserror::Error)]
-pub enum Reason {
-    /// The line is longer than the limit for payloads.
-    #[error("longer than {PAYLOAD_BYTES_MAX} bytes (16 MiB)")]
-    TooLong,
-    /// The line has a NUL byte at this column, starting with 1.
-    #[error("a NUL byte at column {0}")]
-    Nul(usize),
-    /// The line has invalid UTF-8 at this column, starting with 1.
-    #[error("not UTF-8 at column {0}")]
-    Encoding(usize),
-    /// The line begins with a byte order mark.
-    #[error("the line begins with a byte order mark; remove the mark")]
-    ByteOrderMark,
-    /// The line is not one JSON value. Contains the error and its column.
-    #[error("not one JSON value: {0}")]
-    Json(String),
-    /// The line is a CloudEvents 1.0 object without a required attribute.
-    #[error(transparent)]
-    CloudEvent(#[from] Incomplete),
-    /// The journal cannot store the event.
-    #[error(transparent)]
-    Draft(#[from] DraftError),
 }
 
 impl<'a> EventLine<'a> {

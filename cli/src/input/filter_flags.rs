@@ -12,7 +12,7 @@ use strandline_http::time::{Doubt, Reading, TimeParser, parse_zone};
 use crate::input::source::Source;
 use crate::input::units::read_time;
 use crate::outcome::{Failure, warn};
-use crate::output::records::Format;
+use crate::output::records::{Format, Times};
 
 /// The flags `--source`, `--type` and `--domain`. They choose events as the filter of a subscription does.
 #[derive(Args)]
@@ -147,23 +147,6 @@ impl ZoneFlag {
         };
         REPORTED.call_once(|| warn(format_args!("{flag} {text} {note}")));
         Ok(reading.timestamp())
-    }
-}
-
-/// The checked [`TimeFlags`].
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Times {
-    pub(crate) since: Option<Timestamp>,
-    pub(crate) until: Option<Timestamp>,
-}
-
-impl Times {
-    /// Returns whether the flags select a record of this time. They select every opaque record, because it
-    /// has no time.
-    pub(crate) fn select(&self, time: Option<Timestamp>) -> bool {
-        time.is_none_or(|time| {
-            self.since.is_none_or(|since| time >= since) && self.until.is_none_or(|until| time < until)
-        })
     }
 }
 

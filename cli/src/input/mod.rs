@@ -2,6 +2,7 @@
 
 pub(crate) mod addresses;
 pub mod damaged_lines;
+pub(crate) mod directory;
 pub mod event_lines;
 pub(crate) mod exported;
 pub(crate) mod filter_flags;

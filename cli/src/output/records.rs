@@ -14,12 +14,9 @@ use strandline_core::{
 };
 use strandline_http::cloud_event::{Attributes, CloudEvent};
 
-use crate::input::filter_flags::Times;
 use crate::outcome::Outcome;
+use crate::output::terminal::Output;
 use strandline_http::time::EPOCH;
-
-/// The size of the buffer for standard output.
-pub(crate) const OUTPUT_BUFFER_BYTES: usize = 64 * 1024;
 
 /// The output format of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -30,6 +27,30 @@ pub(crate) enum Format {
     Payload,
     /// The sequence number, and the payload in hexadecimal
     Hex,
+}
+
+impl Format {
+    /// Returns standard output for records in this format.
+    pub(crate) fn output(self) -> Output {
+        Output::buffered(self == Self::Jsonl)
+    }
+}
+
+/// The range of `--since` and `--until`.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Times {
+    pub(crate) since: Option<Timestamp>,
+    pub(crate) until: Option<Timestamp>,
+}
+
+impl Times {
+    /// Returns whether the flags select a record of this time. They select every opaque record, because it
+    /// has no time.
+    pub(crate) fn select(&self, time: Option<Timestamp>) -> bool {
+        time.is_none_or(|time| {
+            self.since.is_none_or(|since| time >= since) && self.until.is_none_or(|until| time < until)
+        })
+    }
 }
 
 /// A framing whose records can be printed.

@@ -7,8 +7,8 @@ use std::io::{self, BufWriter, IsTerminal as _, StdoutLock, Write};
 use serde::Serialize;
 use strandline::tools::{controls_terminal, shell_quoted};
 
-use crate::output::records::{Format, OUTPUT_BUFFER_BYTES};
-
+/// The size of the buffer for standard output.
+const OUTPUT_BUFFER_BYTES: usize = 64 * 1024;
 /// The number of spaces between two columns.
 const GAP: usize = 2;
 
@@ -84,9 +84,9 @@ pub(crate) struct Output<W = BufWriter<StdoutLock<'static>>> {
 }
 
 impl Output {
-    pub(crate) fn new(format: Format) -> Self {
+    pub(super) fn buffered(is_json: bool) -> Self {
         let out = io::stdout().lock();
-        let is_escaped = format == Format::Jsonl && out.is_terminal();
+        let is_escaped = is_json && out.is_terminal();
         Self { out: BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, out), is_escaped }
     }
 }

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 /// The size of one read: as much as a usual pipe holds.
 const CHUNK_BYTES: usize = 64 << 10;
+/// The pause after a read that would block.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// A pipe or a terminal. Its thread is at most one read ahead.
 pub(crate) struct ThreadedPipe {
@@ -60,7 +62,7 @@ fn forward(mut input: impl Read, chunks: &SyncSender<io::Result<Vec<u8>>>) {
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             // Another process can have made a shared pipe non-blocking.
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                thread::sleep(crate::signals::CHECK_INTERVAL);
+                thread::sleep(RETRY_AFTER);
                 continue;
             }
             Err(error) => {

@@ -26,7 +26,7 @@ use strandline_core::{Cause, EventFraming, Framing, FramingKind, JournalName, Re
 
 use ways_out::{WayOut, ways_out};
 
-use crate::commands::salvage::{journals_of, open_disk};
+use crate::input::directory::{journals_of, open_disk};
 use crate::outcome::{Failure, Outcome, is_denied, warn};
 use crate::output::terminal::{print_report, print_table};
 use crate::output::verdict::AFTER_WRONG_INDEX;

@@ -2,7 +2,7 @@
 
 use strandline_core::PAYLOAD_BYTES_MAX;
 
-use super::line::Imported;
+use super::imported::Imported;
 use crate::input::values::place::Place;
 
 /// The lines of the current batch.

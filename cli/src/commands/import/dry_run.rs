@@ -6,7 +6,7 @@ use super::line::Fields;
 use super::order::Order;
 use super::tags::TagForms;
 use super::times::ImportedTimes;
-use crate::input::values::explain::excerpt;
+use crate::input::values::excerpt::excerpt;
 use crate::input::values::{Input, Step};
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::records::rfc3339;

@@ -6,29 +6,14 @@ use strandline_core::OwnedDraft;
 use strandline_http::cloud_event::Members;
 use strandline_http::time::{Doubt, TimeParser};
 
-use super::tags::{LineTags, TagForm};
+use super::imported::{Imported, TagForm};
+use super::tags::LineTags;
 use super::times;
 use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::exported::ExportedEvent;
 use crate::input::own_lines::OwnLine;
 use crate::input::values::explain::Bad;
 use crate::input::values::place::Place;
-
-/// An event that waits to be appended.
-#[derive(Debug)]
-pub(crate) struct Imported {
-    pub(crate) place: Place,
-    /// The sequence number of an exported event. `None` if the line is not from `export`.
-    pub(crate) sequence: Option<u64>,
-    /// The place of the event in its atomic batch, starting with 1, and the length of the batch.
-    pub(crate) batch: (usize, usize),
-    /// The number of the first event of the batch, which tells it from other batches.
-    pub(crate) batch_start: u64,
-    pub(crate) event: OwnedDraft,
-    /// The assumption about its time.
-    pub(crate) doubt: Option<Doubt>,
-    pub(crate) tag_form: TagForm,
-}
 
 /// The default fields of events, and the names of the JSON members that contain other ones.
 pub(crate) struct Fields {

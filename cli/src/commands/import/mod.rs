@@ -2,6 +2,7 @@
 
 mod batches;
 mod dry_run;
+mod imported;
 pub(crate) mod line;
 mod list_text;
 mod order;
@@ -20,14 +21,15 @@ use strandline_core::{JournalName, PAYLOAD_BYTES_MAX};
 use crate::input::event_lines::Defaults;
 use crate::input::lock_flags::LockFlags;
 use crate::input::values::explain::Bad;
+use crate::input::values::options::Options;
 use crate::input::values::place::Place;
-use crate::input::values::reader::Options;
 use crate::input::values::{Input, InputFlags, Step};
 use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::signals;
 use batches::{OpenBatch, Refused};
-use line::{Fields, Imported};
+use imported::Imported;
+use line::Fields;
 use order::Order;
 use rejected::Rejected;
 use tags::TagForms;

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
-use super::line::Imported;
+use super::imported::Imported;
 use crate::input::values::place::Place;
 use crate::outcome::warn;
 

@@ -2,22 +2,11 @@
 
 use serde_json::value::RawValue;
 
-use super::line::Imported;
+use super::imported::{Imported, TagForm};
 use super::list_text::{self, is_integer};
-use crate::input::values::explain::{Bad, excerpt};
+use crate::input::values::excerpt::excerpt;
+use crate::input::values::explain::Bad;
 use crate::outcome::warn;
-
-/// The way in which a line states its tags.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TagForm {
-    /// The line does not have the member.
-    Absent,
-    Certain,
-    /// A string such as `{a}` was read as a list, but it could be a name with brackets.
-    AssumedList,
-    /// A string such as `a,b` or `NULL` became one tag, but it could mean several or none.
-    AssumedTag,
-}
 
 pub(super) struct LineTags {
     pub(super) tags: Vec<String>,

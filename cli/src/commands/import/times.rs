@@ -7,8 +7,9 @@ use strandline_core::{OwnedDraft, Timestamp};
 use strandline_http::cloud_event::Members;
 use strandline_http::time::{Doubt, Format, Reading, TimeError, TimeParser, parse_zone};
 
-use super::line::Imported;
-use crate::input::values::explain::{Bad, excerpt};
+use super::imported::Imported;
+use crate::input::values::excerpt::excerpt;
+use crate::input::values::explain::Bad;
 use crate::outcome::warn;
 use crate::output::records::rfc3339;
 

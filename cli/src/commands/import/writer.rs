@@ -10,7 +10,7 @@ use strandline::{EventJournal, RecordIter};
 use strandline_core::directory::Accepts;
 use strandline_core::{Config, EventDraft, EventFraming, JournalName, OwnedDraft, Seq, Verify};
 
-use super::line::Imported;
+use super::imported::Imported;
 use crate::input::lock_flags::LockFlags;
 use crate::input::membership::{Departure, leave_cluster};
 use crate::input::values::place::Place;

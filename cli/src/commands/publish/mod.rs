@@ -18,8 +18,8 @@ use tokio::runtime::Runtime;
 
 use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::server_flags::{ServerFlags, log_connection_failures, runtime};
+use crate::input::values::options::Options;
 use crate::input::values::place::Place;
-use crate::input::values::reader::Options;
 use crate::input::values::{Halt, Input, InputFlags, Step};
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::terminal::print_json;

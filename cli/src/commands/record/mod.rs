@@ -24,7 +24,7 @@ use crate::input::event_lines::Defaults;
 use crate::input::lock_flags::LockFlags;
 use crate::input::membership::{Departure, leave_cluster};
 use crate::input::units::{parse_duration, parse_size};
-use crate::input::values::reader::Options;
+use crate::input::values::options::Options;
 use crate::input::values::{Input, InputFlags};
 use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};

@@ -7,6 +7,11 @@ use flate2::bufread::GzDecoder;
 
 pub(super) type Bytes = Box<dyn Read + Send>;
 
+/// Whether a read has failed only because the input has no bytes at the moment.
+pub(super) fn is_pause(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
+}
+
 const BUFFER_BYTES: usize = 64 << 10;
 /// The number of bytes that can be needed to recognise a form.
 const HEAD_BYTES: usize = 512;
@@ -49,7 +54,7 @@ pub(super) fn decode(input: Bytes) -> io::Result<(Bytes, Vec<&'static str>)> {
         (head, input) = peek(Box::new(Gzip { member: GzDecoder::new(compressed), is_padded: false }));
     }
     if let Some((name, remedy)) = other_form(&head) {
-        let shown = super::explain::excerpt(head.get(..16).unwrap_or(&head), 0);
+        let shown = super::excerpt::excerpt(head.get(..16).unwrap_or(&head), 0);
         let twice = if head.starts_with(GZIP) { " twice" } else { "" };
         let message = format!("the input is {name}{twice}, and begins with {shown}; {remedy}");
         return Err(io::Error::new(ErrorKind::InvalidData, message));
@@ -72,7 +77,7 @@ fn peek(mut input: Bytes) -> (Vec<u8>, Bytes) {
         match input.read(&mut buffer) {
             Ok(0) => break,
             Ok(read) => head.extend(buffer.iter().take(read)),
-            Err(error) if !super::window::is_pause(&error) => failure = Some(error),
+            Err(error) if !is_pause(&error) => failure = Some(error),
             Err(_) if head.len() >= 8 || head.contains(&b'\n') => break,
             Err(_) => {}
         }

@@ -1,13 +1,37 @@
 //! Explains invalid input: shows the text, and names its form.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 
-use strandline_core::PAYLOAD_BYTES_MAX;
+use strandline_core::{DraftError, PAYLOAD_BYTES_MAX};
+use strandline_http::cloud_event::Incomplete;
 
-use crate::input::event_lines::Reason;
+use super::excerpt::{SHOWN_BYTES, excerpt};
 
-/// The maximum number of bytes to show on each side of a fault.
-const SHOWN_BYTES: usize = 32;
+/// The reason why a line is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum Reason {
+    /// The line is longer than the limit for payloads.
+    #[error("longer than {PAYLOAD_BYTES_MAX} bytes (16 MiB)")]
+    TooLong,
+    /// The line has a NUL byte at this column, starting with 1.
+    #[error("a NUL byte at column {0}")]
+    Nul(usize),
+    /// The line has invalid UTF-8 at this column, starting with 1.
+    #[error("not UTF-8 at column {0}")]
+    Encoding(usize),
+    /// The line begins with a byte order mark.
+    #[error("the line begins with a byte order mark; remove the mark")]
+    ByteOrderMark,
+    /// The line is not one JSON value. Contains the error and its column.
+    #[error("not one JSON value: {0}")]
+    Json(String),
+    /// The line is a CloudEvents 1.0 object without a required attribute.
+    #[error(transparent)]
+    CloudEvent(#[from] Incomplete),
+    /// The journal cannot store the event.
+    #[error(transparent)]
+    Draft(#[from] DraftError),
+}
 
 /// The reason why a part of the input is not an event.
 #[derive(Debug)]
@@ -152,24 +176,4 @@ fn other_form(line: &[u8], is_first: bool) -> Option<(&'static str, &'static str
         _ if line.get(word.len()) == Some(&b'\t') => ("TSV", "convert it with `mlr --itsv --ojsonl cat`"),
         _ => return None,
     })
-}
-
-/// Returns the text around an offset, in quotes and with escapes for everything that is not printable.
-pub(crate) fn excerpt(text: &[u8], at: usize) -> String {
-    let is_inside_character = |at: &usize| text.get(*at).is_some_and(|byte| byte & 0xc0 == 0x80);
-    let boundary =
-        |at: usize| (at..at + 3).find(|at| !is_inside_character(at)).unwrap_or(at + 3).min(text.len());
-    let start = if at > SHOWN_BYTES { boundary(at - SHOWN_BYTES) } else { 0 };
-    let end = boundary(start + 2 * SHOWN_BYTES);
-
-    let mut shown = String::from(if start > 0 { "`…" } else { "`" });
-    for chunk in text[start..end].trim_ascii().utf8_chunks() {
-        for c in chunk.valid().chars() {
-            if matches!(c, '"' | '\'' | '\\') { shown.push(c) } else { shown.extend(c.escape_debug()) }
-        }
-        for byte in chunk.invalid() {
-            let _ = write!(shown, "\\x{byte:02x}");
-        }
-    }
-    shown + if end < text.len() { "…`" } else { "`" }
 }

@@ -2,8 +2,9 @@
 
 use std::io::{self, Cursor, ErrorKind, Read};
 
-use super::reader::{Item, Options, Reader};
-use super::window::is_pause;
+use super::decode::is_pause;
+use super::options::Options;
+use super::reader::{Item, Reader};
 
 /// A part of an input.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,11 +3,13 @@
 //! The bytes pass through `raw`, `decode`, `splitter` and `reader`. This module joins several inputs.
 
 mod decode;
+pub(crate) mod excerpt;
 pub(crate) mod explain;
 mod form;
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(unreachable_pub, reason = "only the feature `fuzzing` exports it")]
 pub(crate) mod in_memory;
+pub(crate) mod options;
 pub(crate) mod place;
 mod raw;
 pub(crate) mod reader;
@@ -29,9 +31,10 @@ use crate::outcome::{Failure, warn};
 use crate::output::progress::Progress;
 use crate::platform::{is_device, is_stream, stdin};
 use explain::Bad;
+use options::Options;
 use place::{Place, Position};
 use raw::{Raw, Signalled};
-use reader::{Item, Options, Reader};
+use reader::{Item, Reader};
 
 /// The name of standard input among files.
 const STDIN: &str = "-";
@@ -230,8 +233,8 @@ impl Input {
                 }
                 Ok(None) => self.close(),
                 // The first pause after a value is too short to count.
-                Err(error) if window::is_pause(&error) && !self.has_paused => self.has_paused = true,
-                Err(error) if window::is_pause(&error) => return Ok(Step::Pause),
+                Err(error) if decode::is_pause(&error) && !self.has_paused => self.has_paused = true,
+                Err(error) if decode::is_pause(&error) => return Ok(Step::Pause),
                 Err(error) => return Err(Halt { place: self.place(), error }),
             }
         };

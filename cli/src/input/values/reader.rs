@@ -4,32 +4,14 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 
-use strandline_core::PAYLOAD_BYTES_MAX;
-
 use super::decode::{Bytes, decode};
-use super::explain::{Bad, excerpt};
+use super::excerpt::excerpt;
+use super::explain::Bad;
 use super::form::Form;
+use super::options::Options;
 use super::place::Position;
 use super::splitter::{Splitter, TextPart};
 use crate::input::damaged_lines::{After, Salvager, Span, Surroundings};
-
-/// The settings of a reader.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Options {
-    /// The maximum length of the decoded text of a value.
-    pub(crate) bytes_max: usize,
-    pub(crate) splits_arrays: bool,
-    /// Whether to search damaged text for records, and to return the rest.
-    pub(crate) salvages: bool,
-    /// Whether to search damaged indented JSON for records, and to report the rest as invalid.
-    pub(crate) skips: bool,
-}
-
-impl Options {
-    /// The settings for values that are payloads themselves.
-    pub(crate) const OF_PAYLOADS: Self =
-        Self { bytes_max: PAYLOAD_BYTES_MAX, splits_arrays: false, salvages: false, skips: false };
-}
 
 /// A part of an input. [`Reader::text`] returns the text of a range.
 #[derive(Debug)]

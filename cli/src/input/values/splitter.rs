@@ -4,9 +4,10 @@ use std::io;
 use std::ops::Range;
 
 use super::decode::Bytes;
-use super::explain::{Bad, excerpt};
+use super::excerpt::excerpt;
+use super::explain::Bad;
 use super::form::{Form, first_token, outermost_indent, precedes_record, recognise};
-use super::reader::Options;
+use super::options::Options;
 use super::window::Window;
 use crate::input::json_text::{MARK, Scan, after_container, is_one_value, outline, scan};
 

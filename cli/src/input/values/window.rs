@@ -1,17 +1,12 @@
 //! Holds the text of an input from the beginning of the current value on.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::ops::Range;
 
-use super::decode::Bytes;
+use super::decode::{Bytes, is_pause};
 use crate::input::json_text::compact;
 
 const READ_BYTES: usize = 64 << 10;
-
-/// Whether a read has failed only because the input has no bytes at the moment.
-pub(super) fn is_pause(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
-}
 
 /// The text that was read and not yet taken. After a pause, the caller repeats its step from the same text.
 pub(super) struct Window {

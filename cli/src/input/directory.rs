@@ -1,0 +1,25 @@
+//! Reads a directory without opening its journals.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use strandline::tools::known_journals;
+use strandline::{Disk, open_to_read};
+use strandline_core::JournalName;
+
+use crate::outcome::Failure;
+
+/// Returns the journals of a directory, including those that have lost all segments.
+pub(crate) fn journals_of(disk: &dyn Disk, path: &Path) -> Result<Vec<JournalName>, Failure> {
+    let names = known_journals(disk)
+        .map_err(|error| Failure::cannot_run(error).context(path.display().to_string()))?;
+    if names.is_empty() {
+        return Err(Failure::cannot_run(anyhow::anyhow!("there is no journal in {}", path.display())));
+    }
+    Ok(names)
+}
+
+/// Opens a directory for reading.
+pub(crate) fn open_disk(path: &Path) -> Result<Arc<dyn Disk>, Failure> {
+    open_to_read(path).map_err(|error| Failure::from(error).context(path.display().to_string()))
+}
