@@ -2,7 +2,7 @@
 # The parts of .ci/release that install Strandline outside the checkout, in each way that a user can.
 # They use the variables of lib.sh.
 
-published=(strandline{-core,,-http,-cluster,-cli,-sim})
+published=(strandline{-core,,-wire,-http,-cluster,-cli,-sim})
 
 need_webhooks() {
   [ -z "${STRANDLINE_WEBHOOKS:-}" ] || return 0

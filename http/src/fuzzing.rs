@@ -15,38 +15,6 @@ use crate::guard::Gate;
 use crate::publish::parse::parse;
 use crate::{Access, CompactRequest, Guard, Origin, Problem, follow, origin, parameters};
 
-/// The JSON of `POST /v1/store`.
-pub mod store {
-    use strandline_core::remote::{Answer, Failure, Request};
-
-    use crate::store::wire::{answer, refusal, request};
-
-    /// Parses a request as the server does.
-    pub fn parse_request(json: &str) -> Result<Request, String> {
-        request::parse(json)
-    }
-
-    /// Writes a request as the client does.
-    pub fn encode_request(sent: &Request) -> Vec<u8> {
-        request::encode(sent)
-    }
-
-    /// Parses an answer as the client does.
-    pub fn parse_answer(json: &[u8]) -> Result<Answer, String> {
-        answer::parse(json)
-    }
-
-    /// Parses a refusal as the client does.
-    pub fn parse_refusal(json: &[u8]) -> Failure {
-        refusal::parse(500, json, |detail| detail.unwrap_or_default().into())
-    }
-
-    /// Writes an answer as the server does.
-    pub fn encode_answer(sent: &Answer) -> Vec<u8> {
-        answer::encode(sent)
-    }
-}
-
 /// The fields `id`, `event` and `data` of an SSE message.
 pub type SseMessage = (Option<String>, String, String);
 

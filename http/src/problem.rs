@@ -9,8 +9,7 @@ use strandline::AppendError;
 use strandline::bus::{AcknowledgeError, EventBusError, SubscribeError};
 use strandline_core::remote::Cause;
 use strandline_core::{DraftError, Seq, Unmet};
-
-use crate::store::wire::refusal::kind_of;
+use strandline_wire::refusal::kind_of;
 
 /// The reason why a request was refused.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,11 +10,11 @@ use strandline::core::remote::{
     Page, Read, Reply, Request, STORE_HEADER, Traffic, Unanswered,
 };
 use strandline::{EventFraming, Framing as _, Seq};
+use strandline_wire as wire;
 
 use crate::contact::{Contact, patience_of};
 use crate::failure::{Failure, Kind};
 use crate::request::{Draft, Item, Row, checked, query_of};
-use crate::wire;
 
 /// A position, or a number.
 #[derive(FromPyObject)]

@@ -17,10 +17,6 @@ mod request;
 mod response;
 #[cfg(unix)]
 mod server;
-// A dependency on that crate would compile its server and its runtime.
-#[path = "../../http/src/store/wire/mod.rs"]
-#[allow(dead_code, reason = "a client needs only one direction of each message")]
-mod wire;
 
 #[pyo3::pymodule]
 mod _native {

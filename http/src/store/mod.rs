@@ -2,7 +2,6 @@
 
 pub(crate) mod reads;
 pub(crate) mod service;
-pub(crate) mod wire;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use strandline_core::remote::{Answer, Cause, Expectation, Failure, Reply, Request, STORE_HEADER, Statement};
+use strandline_wire as wire;
 
 use crate::access::{Caller, Role};
 use crate::backend::Backend;

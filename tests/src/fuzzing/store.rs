@@ -6,9 +6,7 @@ use strandline::core::remote::{Answer, Expectation, Found, Page, Place, Read, Re
 use strandline::{
     Config, Directory, EventFraming, EventStore, Filter, Framing as _, OwnedDraft, OwnedEvent, Seq, Timestamp,
 };
-use strandline_http::fuzzing::store::{
-    encode_answer, encode_request, parse_answer, parse_refusal, parse_request,
-};
+use strandline_wire as wire;
 
 /// A store with batches of two events, of which the first batch is trimmed, and its retained events.
 static STORE: LazyLock<(EventStore, Vec<OwnedEvent>)> = LazyLock::new(|| {
@@ -24,14 +22,14 @@ static STORE: LazyLock<(EventStore, Vec<OwnedEvent>)> = LazyLock::new(|| {
 });
 
 pub(super) fn run(bytes: &[u8]) {
-    parse_refusal(bytes);
+    wire::refusal::parse(500, bytes, |detail| detail.unwrap_or_default().into());
     check_header(&String::from_utf8_lossy(bytes));
-    if let Ok(answer) = parse_answer(bytes) {
+    if let Ok(answer) = wire::answer::parse(bytes) {
         check_round_trip(&answer);
     }
-    let Ok(Ok(request)) = str::from_utf8(bytes).map(parse_request) else { return };
-    let encoded = String::from_utf8(encode_request(&request)).expect("JSON is UTF-8");
-    assert_eq!(parse_request(&encoded).as_ref(), Ok(&request));
+    let Ok(Ok(request)) = str::from_utf8(bytes).map(wire::request::parse) else { return };
+    let encoded = String::from_utf8(wire::request::encode(&request)).expect("JSON is UTF-8");
+    assert_eq!(wire::request::parse(&encoded).as_ref(), Ok(&request));
     check_lookup(&request);
 }
 
@@ -50,10 +48,10 @@ fn check_header(text: &str) {
 
 /// An answer loses only the tags of requests when it is sent again.
 fn check_round_trip(answer: &Answer) {
-    let json = encode_answer(answer);
-    let again = parse_answer(&json).expect("the client parses each answer of a server");
+    let json = wire::answer::encode(answer);
+    let again = wire::answer::parse(&json).expect("the client parses each answer of a server");
     let has_call_tag = json.windows(16).any(|part| part == b"strandline.call:");
-    assert!(has_call_tag || encode_answer(&again) == json);
+    assert!(has_call_tag || wire::answer::encode(&again) == json);
 }
 
 /// Compares the result of a request with a scan of all events.

@@ -9,12 +9,13 @@ use bytes::Bytes;
 use strandline::tools::{Attempt, Attempted, Boxed, Link, ProbeReport, Timer};
 use strandline_core::Monotonic;
 use strandline_core::remote::{Answer, Cause, Expectation, Failure, Reply, Request};
+use strandline_wire as wire;
 
 use crate::client::refusal::{check_head, refused};
 use crate::client::watched::{after, watched};
 use crate::client::{Client, ClientError, Reuse, no_answer, retry_after, send_now, statement_in};
+use crate::store::IDENTITY;
 use crate::store::service::RuntimeClock;
-use crate::store::{IDENTITY, wire};
 
 /// The longest answer. It has about 1 MiB of events, and the rest of an atomic batch.
 const ANSWER_BYTES_MAX: usize = 128 << 20;

@@ -61,7 +61,7 @@ fn sent_event<'a>(frame: &'a [u8], positions: Option<&EventPositions>) -> SentEv
 }
 
 /// Returns the most memory that an answer and its JSON need together, in bytes.
-pub(crate) fn memory_of(answer: &Answer) -> usize {
+pub fn memory_of(answer: &Answer) -> usize {
     let frames = answer.pages.iter().flat_map(|page| &page.frames);
     let events: usize = frames.map(|frame| 3 * frame.len() + MEMBERS_BYTES).sum();
     let positions: usize = answer.pages.iter().map(|page| page.positions.len()).sum();
@@ -69,7 +69,7 @@ pub(crate) fn memory_of(answer: &Answer) -> usize {
 }
 
 /// Returns the body of an answer.
-pub(crate) fn encode(answer: &Answer) -> Vec<u8> {
+pub fn encode(answer: &Answer) -> Vec<u8> {
     let pages = answer.pages.iter().map(|page| SentPage {
         events: page,
         position: page.position.to_string(),
@@ -135,7 +135,7 @@ struct StoredEvent<'a> {
 }
 
 /// Parses the body of an answer.
-pub(crate) fn parse(json: &[u8]) -> Result<Answer, String> {
+pub fn parse(json: &[u8]) -> Result<Answer, String> {
     let received: ReceivedAnswer<'_> = serde_json::from_slice(json).map_err(|error| error.to_string())?;
     Ok(Answer {
         pages: received.reads.into_iter().map(parse_page).collect::<Result<_, _>>()?,

@@ -19,7 +19,7 @@ const NO_ROUTE: &str = "there is nothing at /v1/store; see /v1/events";
 const WRONG_PATH: &str = "there is nothing at ";
 
 /// Returns the member `kind` for a cause.
-pub(crate) fn kind_of(cause: Cause) -> Option<&'static str> {
+pub fn kind_of(cause: Cause) -> Option<&'static str> {
     KINDS.iter().find(|(known, _)| *known == cause).map(|(_, kind)| *kind)
 }
 
@@ -35,7 +35,7 @@ struct Problem {
 
 /// Sorts an answer that is no success. If the route has not sent it, `describe` words the message. It gets the
 /// explanation of the server, or `None` if the answer is from a proxy.
-pub(crate) fn parse(status: u16, body: &[u8], describe: impl FnOnce(Option<&str>) -> String) -> Failure {
+pub fn parse(status: u16, body: &[u8], describe: impl FnOnce(Option<&str>) -> String) -> Failure {
     let problem = serde_json::from_slice::<Problem>(body).ok();
     let detail = problem.as_ref().map(|problem| problem.detail.as_str());
     let cause = problem.as_ref().and_then(|problem| cause_of(problem.kind.as_deref()?));

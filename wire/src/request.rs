@@ -101,7 +101,7 @@ fn sent_read(read: &Read) -> SentRead<'_> {
 }
 
 /// Returns the body of a request. It leaves out most members that have their default.
-pub(crate) fn encode(request: &Request) -> Vec<u8> {
+pub fn encode(request: &Request) -> Vec<u8> {
     let append = request.append.as_ref().map(|append| SentAppend {
         id: append.id().to_string(),
         after: append.after().map(SentAfter::from),
@@ -227,7 +227,7 @@ struct QueryBudget {
 }
 
 /// Parses and checks a request.
-pub(crate) fn parse(json: &str) -> Result<Request, String> {
+pub fn parse(json: &str) -> Result<Request, String> {
     let received: ReceivedRequest<'_> = object(json).map_err(within("the body"))?;
     let mut budget = QueryBudget { items: Request::ITEMS_MAX, values: Request::VALUES_MAX };
     let mut reads = Vec::new();

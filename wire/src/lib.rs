@@ -1,10 +1,13 @@
 //! The JSON of `POST /v1/store`, for the server and its clients in Rust and Python. `docs/store-protocol.md` describes it.
 //!
-//! The Python module compiles this folder too, so it must use nothing else of this crate.
+//! This crate is not a part of the stable API. It is separate, because the Python module must not compile a server, and
+//! `serde_json` in the core would break the type inference of programs that compare numbers.
 
-pub(crate) mod answer;
-pub(crate) mod refusal;
-pub(crate) mod request;
+#![forbid(unsafe_code)]
+
+pub mod answer;
+pub mod refusal;
+pub mod request;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
