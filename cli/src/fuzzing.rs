@@ -7,7 +7,7 @@ use crate::commands::import::line::Fields;
 use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::exported::ExportedEvent;
 pub use crate::input::values::in_memory::{Found, read};
-use crate::input::values::place::Place;
+use crate::input::values::place::InputPlace;
 use crate::output::records::Printable as _;
 
 /// Parses a value that [`read`] has found as `record` and `pub` do.
@@ -23,14 +23,15 @@ pub fn import<T>(
     time_member: Option<&str>,
     visit: impl FnOnce(Option<u64>, &OwnedDraft) -> T,
 ) -> Result<Option<T>, String> {
-    let imported =
-        fields(type_member, time_member).parse(Place::FIRST, line, true).map_err(|bad| bad.to_string())?;
+    let imported = fields(type_member, time_member)
+        .parse(InputPlace::FIRST, line, true)
+        .map_err(|bad| bad.to_string())?;
     Ok(imported.map(|imported| visit(imported.sequence, &imported.event)))
 }
 
 /// Returns the place that `import` gives a line in its atomic batch, and the length of the batch.
 pub fn place_in_batch(line: &[u8]) -> Option<(usize, usize)> {
-    Some(fields(None, None).parse(Place::FIRST, line, true).ok()??.batch)
+    Some(fields(None, None).parse(InputPlace::FIRST, line, true).ok()??.batch)
 }
 
 fn fields(type_member: Option<&str>, time_member: Option<&str>) -> Fields {

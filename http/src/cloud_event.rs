@@ -196,12 +196,12 @@ pub(crate) fn with_member(json: &str, name: &str, value: &str) -> String {
 }
 
 /// The source and the id of an event. Together they identify it.
-pub(crate) struct Identity<'a> {
+pub(crate) struct SourceAndId<'a> {
     pub(crate) source: Cow<'a, str>,
     pub(crate) id: Cow<'a, str>,
 }
 
-impl<'a> Identity<'a> {
+impl<'a> SourceAndId<'a> {
     /// Reads the identity of a stored event. Returns `None` if the payload is not a CloudEvent. To save time,
     /// stops after the required attributes. The data usually follows them, and is then not parsed.
     pub(crate) fn read(payload: &'a [u8]) -> Option<Self> {
@@ -391,7 +391,7 @@ mod tests {
     #[test]
     fn the_identity_of_a_stored_event_is_read_without_its_data() {
         fn identity(text: &str) -> Option<(String, String)> {
-            Identity::read(text.as_bytes()).map(|event| (event.source.to_string(), event.id.to_string()))
+            SourceAndId::read(text.as_bytes()).map(|event| (event.source.to_string(), event.id.to_string()))
         }
         let expected = Some(("/ä".to_string(), "7".to_string()));
         let text =
@@ -411,17 +411,17 @@ mod tests {
             r#"{"id": "6", "time": "", "id": "7", "source": "s", "specversion": "1.0", "type": "t"}"#;
         let escaped = r#" {"data":[1],"\u0073pecversion":"1.0","id":"\"","source":"s","type":"t"}"#;
         assert!(plain_required(usual).is_some() && plain_required(spaced).is_some());
-        let parts = |event: Identity<'_>| [event.source.to_string(), event.id.to_string()];
+        let parts = |event: SourceAndId<'_>| [event.source.to_string(), event.id.to_string()];
         for event in [usual, spaced, escaped] {
-            assert!(Identity::read(event.as_bytes()).is_some(), "{event}");
+            assert!(SourceAndId::read(event.as_bytes()).is_some(), "{event}");
             for (at, old) in event.char_indices() {
                 let (before, after) = event.split_at(at);
                 let later = after.strip_prefix(old).unwrap();
                 let replaced = ('\0'..='\u{80}').map(|new| format!("{before}{new}{later}"));
                 let inserted = ('\0'..='\u{80}').map(|new| format!("{before}{new}{after}"));
                 for text in replaced.chain(inserted).chain([before.to_string(), format!("{before}{later}")]) {
-                    let parsed = Identity::from_required(parse_required(&text));
-                    assert_eq!(Identity::read(text.as_bytes()).map(parts), parsed.map(parts), "{text}");
+                    let parsed = SourceAndId::from_required(parse_required(&text));
+                    assert_eq!(SourceAndId::read(text.as_bytes()).map(parts), parsed.map(parts), "{text}");
                 }
             }
         }

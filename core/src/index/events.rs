@@ -26,7 +26,7 @@ const UNREADABLE: u64 = 1 << 63;
 
 /// The position of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Location {
     pub(crate) seq: Seq,
     pub(crate) offset: u64,
 }
@@ -99,7 +99,7 @@ impl EventIndex {
                 self.tags.push(tag.as_bytes(), self.offsets.len());
             }
         }
-        self.push(Place { seq: event.seq, offset }, event.source, event.event_type, event.domain);
+        self.push(Location { seq: event.seq, offset }, event.source, event.event_type, event.domain);
         self.note_age(event.timestamp, event.seq);
         self.earliest = Some(self.earliest.map_or(event.timestamp, |earliest| earliest.min(event.timestamp)));
     }
@@ -107,10 +107,10 @@ impl EventIndex {
     /// Adds the next event, which cannot be read. It counts as lost, because any filter may match it. The valid
     /// frames before it end at `offset`.
     pub(super) fn note_unreadable(&mut self, seq: Seq, offset: u64) {
-        self.push(Place { seq, offset: offset | UNREADABLE }, "", LOST_TYPE, 0);
+        self.push(Location { seq, offset: offset | UNREADABLE }, "", LOST_TYPE, 0);
     }
 
-    fn push(&mut self, place: Place, source: &str, event_type: &str, domain: u8) {
+    fn push(&mut self, place: Location, source: &str, event_type: &str, domain: u8) {
         self.assert_continues_with(place.seq);
         let at = self.offsets.len();
         if at == 0 {
@@ -196,7 +196,7 @@ impl EventIndex {
         wanted: Wanted<'_>,
         from: Seq,
         to: Seq,
-    ) -> impl DoubleEndedIterator<Item = Place> + use<'a> {
+    ) -> impl DoubleEndedIterator<Item = Location> + use<'a> {
         self.search(wanted, from, to, None).filter_map(|at| self.place(at))
     }
 
@@ -206,7 +206,7 @@ impl EventIndex {
         wanted: Wanted<'_>,
         from: Seq,
         to: Seq,
-    ) -> impl DoubleEndedIterator<Item = Place> + use<'a> {
+    ) -> impl DoubleEndedIterator<Item = Location> + use<'a> {
         let mut matches = self.search(wanted, from, to, None);
         if self.has_lost
             && let Some(lost) = self.event_types.find(LOST_TYPE.as_bytes(), None)
@@ -330,8 +330,8 @@ impl EventIndex {
         Seq::new(self.first.get().saturating_add(at as u64))
     }
 
-    fn place(&self, at: usize) -> Option<Place> {
-        self.offsets.get(at).map(|offset| Place { seq: self.seq(at), offset: offset & !UNREADABLE })
+    fn place(&self, at: usize) -> Option<Location> {
+        self.offsets.get(at).map(|offset| Location { seq: self.seq(at), offset: offset & !UNREADABLE })
     }
 
     /// The positions of the events in `from..to`.
@@ -559,9 +559,9 @@ mod tests {
         let c = Filter::all().source("c");
         assert_eq!(index.count(&c, seq(0), seq(99)), 3, "events 12, 15 and 18");
         assert_eq!(index.count(&c, seq(12), seq(18)), 2, "only the end is exclusive");
-        assert_eq!(first(&c, 13), Some(Place { seq: seq(15), offset: 1_500 }));
+        assert_eq!(first(&c, 13), Some(Location { seq: seq(15), offset: 1_500 }));
         assert_eq!(first(&c, 19), None);
-        assert_eq!(last(&c, 15), Some(Place { seq: seq(12), offset: 1_200 }));
+        assert_eq!(last(&c, 15), Some(Location { seq: seq(12), offset: 1_200 }));
         assert_eq!(last(&c, 12), None);
         assert_eq!(index.count(&Filter::all().domain(2), seq(0), seq(99)), 1, "event 17");
         let narrow = Filter::all().source("a").source("x").event_type("u").domain(1);

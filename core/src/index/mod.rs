@@ -37,7 +37,7 @@ pub use build::IndexBuilder;
 pub use compare::{IndexComparison, ScannedSegment};
 pub use event_cache::EventCache;
 pub use events::EventPlace;
-pub(crate) use events::{EventIndex, Place, digest_of};
+pub(crate) use events::{EventIndex, Location, digest_of};
 pub use file::{IndexFile, IndexFileId};
 pub use memory::{IndexHome, TierLoad};
 pub(crate) use places::ReadSpan;

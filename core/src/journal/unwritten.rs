@@ -9,7 +9,7 @@ use core::ops::{ControlFlow, Range};
 use super::Journal;
 use super::commit::Phase;
 use crate::framing::{RawLabels, frames_in};
-use crate::index::{EventIndex, Place};
+use crate::index::{EventIndex, Location};
 use crate::query::Wanted;
 use crate::{CommitId, EventFraming, Framing as _, LOST_TYPE, Seq};
 
@@ -42,15 +42,15 @@ struct UnwrittenCommit<'a> {
     /// The frames, beginning with the first event.
     frames: &'a [u8],
     /// The newest event, if its offset is known. A decision on a busy entity usually lacks only that one.
-    newest: Option<Place>,
+    newest: Option<Location>,
 }
 
 impl<'a> UnwrittenCommit<'a> {
     /// Iterates over the events from `from` on. The walk to that event begins at `known`, if that is on the way.
-    fn events_from(&self, from: Seq, known: Option<Place>) -> impl Iterator<Item = Encoded<'a>> + use<'a> {
-        let is_on_the_way = |place: &Place| (self.events.start..=from).contains(&place.seq);
+    fn events_from(&self, from: Seq, known: Option<Location>) -> impl Iterator<Item = Encoded<'a>> + use<'a> {
+        let is_on_the_way = |place: &Location| (self.events.start..=from).contains(&place.seq);
         let nearest = self.newest.filter(is_on_the_way).or(known.filter(is_on_the_way));
-        let start = nearest.unwrap_or(Place { seq: self.events.start, offset: 0 });
+        let start = nearest.unwrap_or(Location { seq: self.events.start, offset: 0 });
 
         let offset = usize::try_from(start.offset).unwrap_or(usize::MAX);
         let skipped = usize::try_from(start.seq.until(from)).unwrap_or(usize::MAX);
@@ -148,7 +148,7 @@ impl Journal<EventFraming> {
     }
 
     /// Works like [`judge`] for an event that the index has found.
-    fn judge_at(&self, wanted: Wanted<'_>, place: Place) -> Option<Match<'_>> {
+    fn judge_at(&self, wanted: Wanted<'_>, place: Location) -> Option<Match<'_>> {
         let commit = self.unwritten_commits(place.seq).next()?;
         let event = commit.events_from(place.seq, Some(place)).next()?;
         judge(wanted, event.frame)
@@ -159,11 +159,11 @@ impl Journal<EventFraming> {
         self.queue.index.as_ref().map_or(self.view.written_end(), |unwritten| unwritten.events.end)
     }
 
-    fn last_indexed(&self) -> Option<Place> {
+    fn last_indexed(&self) -> Option<Location> {
         let seq = self.indexed_end().previous();
         let unwritten = self.queue.index.as_ref()?;
         let offset = unwritten.index.offset(seq)?;
-        Some(Place { seq, offset })
+        Some(Location { seq, offset })
     }
 
     /// Returns the commit of an unwritten event, or else the newest written commit.
@@ -195,7 +195,7 @@ impl Journal<EventFraming> {
             id: commit.id,
             events: commit.first..commit.end,
             frames: commit.records::<EventFraming>(),
-            newest: Some(Place { seq: commit.end.previous(), offset: commit.newest_at as u64 }),
+            newest: Some(Location { seq: commit.end.previous(), offset: commit.newest_at as u64 }),
         });
         in_flight.into_iter().chain(queued)
     }

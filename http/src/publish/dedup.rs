@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::atomic::{self, BatchError, StoredBatch};
 use super::older::{OlderIds, RENEWAL, Sought};
 use super::parse::Incoming;
-use super::progress::{Progress, Receipt, Stored};
+use super::progress::{EventState, Progress, Stored};
 use crate::backend::Backend;
 use crate::cloud_event;
 use crate::transport::BoxFuture;
@@ -106,7 +106,7 @@ fn add_event(recent: &mut RecentIds, event: &Event<'_>) {
 /// same digest are the same event. Returns `None` if the payload is not a CloudEvent.
 #[must_use]
 pub fn event_identity(payload: &[u8]) -> Option<[u8; 16]> {
-    let stored = cloud_event::Identity::read(payload)?;
+    let stored = cloud_event::SourceAndId::read(payload)?;
     Some(identity(&stored.source, &stored.id))
 }
 
@@ -232,7 +232,7 @@ impl Published {
             let receipt = if let Some(identity) = &identity
                 && let Some(seq) = known.number(identity, sought, first)
             {
-                Receipt::Done { stored: Ok(seq), is_new: false }
+                EventState::Done { stored: Ok(seq), is_new: false }
             } else if let Some(pending) = identity.and_then(|identity| known.pending.get_mut(&identity)) {
                 // If another request loses the event, later ones must not be stored without it.
                 let can_continue =
@@ -240,7 +240,7 @@ impl Published {
                 if !can_continue {
                     return Some(pending.settled());
                 }
-                Receipt::Repeated(pending.outcome())
+                EventState::Repeated(pending.outcome())
             } else {
                 let ticket = match backend.publish_tagged(event, progress.previous.as_ref()) {
                     Ok(ticket) => ticket,
@@ -254,7 +254,7 @@ impl Published {
                     let pending = PendingEvent { index: Some(progress.receipts.len()), waiters: Vec::new() };
                     known.pending.insert(identity, pending);
                 }
-                Receipt::Published(ticket, identity)
+                EventState::Published(ticket, identity)
             };
             progress.receipts.push(receipt);
         }

@@ -16,7 +16,7 @@ use crate::transport::BoxFuture;
 pub(super) type Stored = Result<Seq, AppendError>;
 
 /// The state of an event in a request.
-pub(super) enum Receipt<T> {
+pub(super) enum EventState<T> {
     /// The outcome, and whether this request has published the event.
     Done {
         stored: Stored,
@@ -27,7 +27,7 @@ pub(super) enum Receipt<T> {
     Repeated(oneshot::Receiver<Stored>),
 }
 
-impl<T: PublishTicket> Receipt<T> {
+impl<T: PublishTicket> EventState<T> {
     async fn settle(&mut self, published: &Published) {
         *self = match self {
             Self::Done { .. } => return,
@@ -49,7 +49,7 @@ impl<T: PublishTicket> Receipt<T> {
 /// The events of a request that were passed to the bus so far.
 pub(super) struct Progress<S: Backend> {
     published: Arc<Published>,
-    pub(super) receipts: Vec<Receipt<S::Accepted>>,
+    pub(super) receipts: Vec<EventState<S::Accepted>>,
     /// The number of receipts at the start of the list that are done.
     settled: usize,
     /// The error of the first event that was not accepted.
@@ -71,7 +71,7 @@ impl<S: Backend> Progress<S> {
 
     /// Whether the event at `index` has this identity, and is pending because of this request.
     pub(super) fn has_published(&self, index: usize, identity: Option<Identity>) -> bool {
-        matches!(self.receipts.get(index), Some(Receipt::Published(_, own)) if *own == identity)
+        matches!(self.receipts.get(index), Some(EventState::Published(_, own)) if *own == identity)
     }
 
     async fn settle(&mut self) {
@@ -91,7 +91,7 @@ impl<S: Backend> Progress<S> {
     pub(super) async fn outcomes(&mut self) -> impl Iterator<Item = Result<(Seq, bool), AppendError>> {
         self.settle().await;
         self.receipts.iter().map(|receipt| match receipt {
-            Receipt::Done { stored, is_new } => stored.map(|seq| (seq, *is_new)),
+            EventState::Done { stored, is_new } => stored.map(|seq| (seq, *is_new)),
             _ => unreachable!("all receipts are settled"),
         })
     }
@@ -99,7 +99,7 @@ impl<S: Backend> Progress<S> {
 
 impl<S: Backend> Drop for Progress<S> {
     fn drop(&mut self) {
-        self.receipts.retain(|receipt| matches!(receipt, Receipt::Published(..)));
+        self.receipts.retain(|receipt| matches!(receipt, EventState::Published(..)));
         if !self.receipts.is_empty()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {

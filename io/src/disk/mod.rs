@@ -150,7 +150,7 @@ impl fmt::Debug for dyn Disk {
 pub struct DiskFile {
     file: Box<dyn Any + Send + Sync>,
     /// The identity of a real file when it was first looked up. Only its device and inode cannot change.
-    identity: std::sync::OnceLock<std_disk::Identity>,
+    identity: std::sync::OnceLock<std_disk::FileStatus>,
     backlog: backlog::Backlog,
 }
 

@@ -210,7 +210,7 @@ fn create_missing(path: &Path) -> io::Result<usize> {
 /// Since Linux 6.13, reading a file's timestamps makes the next write update them. Reading them before each
 /// write made synced appends a third slower.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Identity {
+pub(crate) struct FileStatus {
     /// `None` if the system does not tell.
     pub(crate) device: Option<u64>,
     pub(crate) inode: u64,
@@ -219,7 +219,7 @@ pub(crate) struct Identity {
     pub(crate) is_symbolic_link: bool,
 }
 
-impl Identity {
+impl FileStatus {
     fn is_same_file(&self, other: &Self) -> bool {
         self.inode == other.inode && self.device.zip(other.device).is_none_or(|(own, other)| own == other)
     }

@@ -3,7 +3,7 @@
 use strandline_core::PAYLOAD_BYTES_MAX;
 
 use super::imported::Imported;
-use crate::input::values::place::Place;
+use crate::input::values::place::InputPlace;
 
 /// The lines of the current batch.
 #[derive(Default)]
@@ -17,14 +17,14 @@ pub(super) struct OpenBatch {
 
 /// Lines that cannot be imported, because their batch is incomplete or too long.
 pub(super) struct Refused {
-    pub(super) place: Place,
+    pub(super) place: InputPlace,
     pub(super) reason: String,
     pub(super) text: Vec<Vec<u8>>,
 }
 
 impl OpenBatch {
     /// The first line of the current batch.
-    pub(super) fn first_place(&self) -> Option<Place> {
+    pub(super) fn first_place(&self) -> Option<InputPlace> {
         self.events.first().map(|first| first.place)
     }
 
@@ -67,7 +67,7 @@ impl OpenBatch {
     }
 
     fn refuse(&mut self, reason: String) -> Refused {
-        let place = self.first_place().unwrap_or(Place::FIRST);
+        let place = self.first_place().unwrap_or(InputPlace::FIRST);
         let batch = std::mem::take(self);
         Refused { place, reason, text: batch.text }
     }

@@ -3,12 +3,12 @@
 use strandline_core::OwnedDraft;
 use strandline_http::time::Doubt;
 
-use crate::input::values::place::Place;
+use crate::input::values::place::InputPlace;
 
 /// An event that waits to be appended.
 #[derive(Debug)]
 pub(crate) struct Imported {
-    pub(crate) place: Place,
+    pub(crate) place: InputPlace,
     /// The sequence number of an exported event. `None` if the line is not from `export`.
     pub(crate) sequence: Option<u64>,
     /// The place of the event in its atomic batch, starting with 1, and the length of the batch.

@@ -13,7 +13,7 @@ use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::exported::ExportedEvent;
 use crate::input::own_lines::OwnLine;
 use crate::input::values::explain::Bad;
-use crate::input::values::place::Place;
+use crate::input::values::place::InputPlace;
 
 /// The default fields of events, and the names of the JSON members that contain other ones.
 pub(crate) struct Fields {
@@ -33,7 +33,12 @@ pub(crate) struct Fields {
 
 impl Fields {
     /// Returns the event of a line, or `None` for a blank line.
-    pub(crate) fn parse(&self, place: Place, line: &[u8], is_first: bool) -> Result<Option<Imported>, Bad> {
+    pub(crate) fn parse(
+        &self,
+        place: InputPlace,
+        line: &[u8],
+        is_first: bool,
+    ) -> Result<Option<Imported>, Bad> {
         let may_be_exported = !self.names_members() && OwnLine::is_possible(line);
         let exported = if may_be_exported { serde_json::from_slice(line).ok() } else { None };
         let imported = match exported {
@@ -129,7 +134,7 @@ impl Fields {
 
 const NOT_EXPORTED: &str = "it looks like a line of `export`, but its payload or another member is not valid";
 
-fn of_export(place: Place, exported: &ExportedEvent<'_>) -> Option<Imported> {
+fn of_export(place: InputPlace, exported: &ExportedEvent<'_>) -> Option<Imported> {
     let event = exported.draft()?;
     let (part, len) = exported.batch.unwrap_or((1, 1));
     if !(1..=len).contains(&part) {
@@ -206,7 +211,7 @@ mod tests {
             fills_times: false,
             times,
         };
-        fields.parse(Place::FIRST, line.as_bytes(), true).map(Option::unwrap)
+        fields.parse(InputPlace::FIRST, line.as_bytes(), true).map(Option::unwrap)
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::input::event_lines::Defaults;
 use crate::input::lock_flags::LockFlags;
 use crate::input::values::explain::Bad;
 use crate::input::values::options::Options;
-use crate::input::values::place::Place;
+use crate::input::values::place::InputPlace;
 use crate::input::values::{Input, InputFlags, Step};
 use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
@@ -241,7 +241,7 @@ impl Import {
     }
 
     /// Reports invalid input. Fails without `--salvage`.
-    fn skip(&mut self, place: Place, bad: &Bad) -> Result<(), Failure> {
+    fn skip(&mut self, place: InputPlace, bad: &Bad) -> Result<(), Failure> {
         if self.rejected.is_none() {
             let reason = bad.or_advice("correct it, or continue past it with --salvage FILE");
             return Err(Failure::problem(anyhow!(self.stopped(place, &reason))));
@@ -255,12 +255,12 @@ impl Import {
         Ok(())
     }
 
-    fn set_aside(&mut self, place: Place, line: &[u8]) -> Result<(), Failure> {
+    fn set_aside(&mut self, place: InputPlace, line: &[u8]) -> Result<(), Failure> {
         let is_cut = false;
         self.set_aside_piece(place, line, is_cut)
     }
 
-    fn set_aside_piece(&mut self, place: Place, text: &[u8], is_cut: bool) -> Result<(), Failure> {
+    fn set_aside_piece(&mut self, place: InputPlace, text: &[u8], is_cut: bool) -> Result<(), Failure> {
         self.has_skipped = true;
         let Some(rejected) = &mut self.rejected else { return Ok(()) };
         let Err(error) = rejected.write(text, is_cut) else { return Ok(()) };
@@ -296,7 +296,7 @@ impl Import {
     }
 
     /// Describes a stop at `place`, or at the beginning of its atomic batch.
-    fn stopped(&self, place: Place, reason: &dyn std::fmt::Display) -> String {
+    fn stopped(&self, place: InputPlace, reason: &dyn std::fmt::Display) -> String {
         match self.batch.first_place() {
             Some(first) => first.first_missing(
                 "imported",

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use super::imported::Imported;
-use crate::input::values::place::Place;
+use crate::input::values::place::InputPlace;
 use crate::outcome::warn;
 
 /// Only this many entities are watched, to limit the memory.
@@ -76,11 +76,11 @@ impl Order {
 struct Steps {
     forward: u64,
     backward: u64,
-    first_backward: Option<Place>,
+    first_backward: Option<InputPlace>,
 }
 
 impl Steps {
-    fn note(&mut self, from: Moment, to: Moment, place: Place) {
+    fn note(&mut self, from: Moment, to: Moment, place: InputPlace) {
         match to.cmp(&from) {
             Ordering::Greater => self.forward += 1,
             Ordering::Equal => {}
@@ -105,7 +105,7 @@ struct Entities {
 }
 
 impl Entities {
-    fn note(&mut self, entity: u64, moment: Moment, place: Place) {
+    fn note(&mut self, entity: u64, moment: Moment, place: InputPlace) {
         if let Some(previous) = self.previous.get_mut(&entity) {
             self.steps.note(*previous, moment, place);
             *previous = moment;

@@ -13,7 +13,7 @@ use strandline_core::{Config, EventDraft, EventFraming, JournalName, OwnedDraft,
 use super::imported::Imported;
 use crate::input::lock_flags::LockFlags;
 use crate::input::membership::{Departure, leave_cluster};
-use crate::input::values::place::Place;
+use crate::input::values::place::InputPlace;
 use crate::outcome::Failure;
 use crate::output::terminal::print_json;
 use crate::signals;
@@ -116,7 +116,7 @@ impl Writer {
 
     /// Checks the number of an event that follows `earlier` new events of its batch, which begins at
     /// `first`. Returns false if the journal already has the event.
-    fn is_new(&mut self, event: &Imported, earlier: usize, first: Place) -> Result<bool, Failure> {
+    fn is_new(&mut self, event: &Imported, earlier: usize, first: InputPlace) -> Result<bool, Failure> {
         let refused =
             |reason: String| Failure::problem(anyhow::anyhow!(first.first_missing("imported", &reason)));
         let number = if self.renumber { None } else { event.sequence.map(Seq::new) };
@@ -207,7 +207,7 @@ impl Writer {
         }
         appended.map(drop).map_err(|error| {
             let event = usize::try_from(count).ok().and_then(|count| waiting.get(count));
-            let place = event.map_or(Place::FIRST, |event| event.place);
+            let place = event.map_or(InputPlace::FIRST, |event| event.place);
             Failure::problem(anyhow::anyhow!(place.not_appended("imported", &error.source, &self.directory)))
         })
     }

@@ -19,7 +19,7 @@ use tokio::runtime::Runtime;
 use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::server_flags::{ServerFlags, log_connection_failures, runtime};
 use crate::input::values::options::Options;
-use crate::input::values::place::Place;
+use crate::input::values::place::InputPlace;
 use crate::input::values::{Halt, Input, InputFlags, Step};
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::terminal::print_json;
@@ -75,7 +75,7 @@ struct PublishSummary {
 
 /// The line at which publishing stopped, and the reason.
 struct Stopped {
-    place: Place,
+    place: InputPlace,
     failure: Failure,
     /// `None` if no event from `place` on was published.
     unconfirmed: Option<Unconfirmed>,
@@ -85,7 +85,7 @@ struct Stopped {
 #[derive(Clone, Copy)]
 struct Unconfirmed {
     count: usize,
-    last: Place,
+    last: InputPlace,
 }
 
 /// The state of the thread that sends events.
@@ -186,7 +186,7 @@ fn halted(halt: &Halt) -> Failure {
 }
 
 impl Stopped {
-    fn at(place: Place, failure: Failure) -> Box<Self> {
+    fn at(place: InputPlace, failure: Failure) -> Box<Self> {
         Box::new(Self { place, failure, unconfirmed: None })
     }
 }

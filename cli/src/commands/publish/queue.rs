@@ -4,14 +4,14 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 use strandline_http::client::Batcher;
 
-use crate::input::values::place::Place;
+use crate::input::values::place::InputPlace;
 
 /// A CloudEvent in JSON, and where it was read.
 pub(super) struct Event {
     pub(super) json: String,
-    pub(super) place: Place,
+    pub(super) place: InputPlace,
     /// The place at which the input continues.
-    pub(super) next: Place,
+    pub(super) next: InputPlace,
 }
 
 impl AsRef<str> for Event {
@@ -105,7 +105,8 @@ mod tests {
             scope.spawn(|| {
                 let _closer = Closer(&queue);
                 let lengths = [Batcher::BYTES_MAX / 3, Batcher::BYTES_MAX * 2, Batcher::BYTES_MAX / 2];
-                let event = |len| Event { json: "1".repeat(len), place: Place::FIRST, next: Place::FIRST };
+                let event =
+                    |len| Event { json: "1".repeat(len), place: InputPlace::FIRST, next: InputPlace::FIRST };
                 let events: Vec<_> = lengths.repeat(50).into_iter().map(event).collect();
                 events.into_iter().all(|event| queue.push(event))
             });

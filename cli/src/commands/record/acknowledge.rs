@@ -9,7 +9,7 @@ use serde::Serialize;
 use strandline::Journal;
 use strandline_core::{EventFraming, Seq};
 
-use super::ingest::{Receipt, Stop};
+use super::ingest::{AppendedLine, Stop};
 use crate::output::terminal::print_json;
 use crate::platform::is_closed_pipe;
 
@@ -25,7 +25,7 @@ struct RecordSummary {
     count: u64,
 }
 
-/// Takes a [`Receipt`] for each appended line, waits for its commit, and prints the numbers of durable
+/// Takes each [`AppendedLine`], waits for its commit, and prints the numbers of durable
 /// events.
 ///
 /// Sequence numbers have no gaps, so three numbers describe the progress. The events `first..printed_end` are
@@ -60,8 +60,8 @@ impl Acknowledger {
 
     /// Waits for the commits of all receipts. Returns the first line whose commit failed. The journal then
     /// refuses all later lines, because each one must directly follow the line before it.
-    pub(super) fn run(&mut self, receipts: Receiver<Receipt>) -> Option<Stop> {
-        while let Some(Receipt { place, ticket }) = self.next(&receipts) {
+    pub(super) fn run(&mut self, receipts: Receiver<AppendedLine>) -> Option<Stop> {
+        while let Some(AppendedLine { place, ticket }) = self.next(&receipts) {
             match ticket.wait() {
                 Ok(seq) => self.take(seq),
                 Err(error) => return Some(Stop::Append(place, error)),
@@ -114,7 +114,7 @@ impl Acknowledger {
     }
 
     /// Returns the next receipt. Prints all durable events before it waits.
-    fn next(&mut self, receipts: &Receiver<Receipt>) -> Option<Receipt> {
+    fn next(&mut self, receipts: &Receiver<AppendedLine>) -> Option<AppendedLine> {
         loop {
             match receipts.try_recv() {
                 Ok(receipt) => return Some(receipt),

@@ -9,13 +9,13 @@ use strandline_core::{EventDraft, EventFraming, Seq, Tags};
 
 use crate::input::event_lines::{Defaults, parse_value};
 use crate::input::values::explain::Bad;
-use crate::input::values::place::Place;
+use crate::input::values::place::InputPlace;
 use crate::input::values::{Halt, Input, Step};
 use crate::outcome::{Failure, warn};
 
 /// A line that was appended to the journal and is not committed yet.
-pub(super) struct Receipt {
-    pub(super) place: Place,
+pub(super) struct AppendedLine {
+    pub(super) place: InputPlace,
     /// Waits for the commit of the event.
     pub(super) ticket: Ticket<EventFraming>,
 }
@@ -36,10 +36,10 @@ pub(super) struct Ingested {
 #[derive(Debug)]
 pub(super) enum Stop {
     /// The line is not an event.
-    Bad(Place, Bad),
+    Bad(InputPlace, Bad),
     Input(Halt),
     /// The journal did not accept the line, or its commit failed.
-    Append(Place, AppendError),
+    Append(InputPlace, AppendError),
 }
 
 impl Stop {
@@ -61,7 +61,7 @@ pub(super) struct Ingest {
     journal: Journal<EventFraming>,
     /// Whether to continue after a bad line.
     skip_bad: bool,
-    receipts: SyncSender<Receipt>,
+    receipts: SyncSender<AppendedLine>,
     /// The sequence number that the next event must get. `None` before the first event. If a commit fails,
     /// its lines are lost, and the journal reuses their numbers. Because of this field, the journal then
     /// refuses the next event. Otherwise, that event would take the place of a lost line.
@@ -71,7 +71,11 @@ pub(super) struct Ingest {
 }
 
 impl Ingest {
-    pub(super) fn new(journal: Journal<EventFraming>, skip_bad: bool, receipts: SyncSender<Receipt>) -> Self {
+    pub(super) fn new(
+        journal: Journal<EventFraming>,
+        skip_bad: bool,
+        receipts: SyncSender<AppendedLine>,
+    ) -> Self {
         Self { journal, skip_bad, receipts, next: None, skipped: 0, has_faults: false }
     }
 
@@ -120,7 +124,7 @@ impl Ingest {
                 Ok(ticket) => {
                     self.next = Some(ticket.seq().next());
                     // Sending fails only if the main thread has stopped, because an earlier line was lost.
-                    self.receipts.send(Receipt { place, ticket }).ok()?;
+                    self.receipts.send(AppendedLine { place, ticket }).ok()?;
                 }
                 // Earlier lines were lost. The main thread waits for these lines and reports their loss.
                 Err(AppendError::NotNext { .. }) => return None,

@@ -32,7 +32,7 @@ use crate::output::progress::Progress;
 use crate::platform::{is_device, is_stream, stdin};
 use explain::Bad;
 use options::Options;
-use place::{Place, Position};
+use place::{InputPlace, Position};
 use raw::{Raw, Signalled};
 use reader::{Item, Reader};
 
@@ -64,14 +64,14 @@ pub(crate) struct InputFlags {
 pub(crate) enum Step<'a> {
     /// A line or a value that should be an event. Only the first one shows the form of an input.
     Value {
-        place: Place,
+        place: InputPlace,
         text: &'a [u8],
         is_first: bool,
     },
-    Bad(Place, Bad),
+    Bad(InputPlace, Bad),
     /// Text without a record, from a salvage. If it is cut, the next such step continues it.
     Unreadable {
-        place: Place,
+        place: InputPlace,
         text: &'a [u8],
         is_cut: bool,
     },
@@ -83,12 +83,12 @@ pub(crate) enum Step<'a> {
 /// The place at which the input cannot be read further, and the reason.
 #[derive(Debug)]
 pub(crate) struct Halt {
-    pub(crate) place: Place,
+    pub(crate) place: InputPlace,
     error: io::Error,
 }
 
 impl Halt {
-    pub(crate) fn by_signal(place: Place) -> Self {
+    pub(crate) fn by_signal(place: InputPlace) -> Self {
         Self { place, error: io::Error::other(Signalled) }
     }
 
@@ -105,9 +105,9 @@ impl Halt {
 /// The values of all inputs.
 pub(crate) struct Input {
     /// The inputs that are not open yet.
-    waiting: VecDeque<Place>,
+    waiting: VecDeque<InputPlace>,
     /// The open input, and the position at which it is used.
-    place: Place,
+    place: InputPlace,
     reader: Option<Reader>,
     options: Options,
     progress: Arc<Progress>,
@@ -139,7 +139,11 @@ impl Input {
             total = total.zip(len).map(|(total, len)| total + len);
             // The path is leaked, because the places of events refer to it until the command ends.
             let file = Some(&*Box::leak(path.clone().into_boxed_path()));
-            waiting.push_back(Place { file, has_other_files: flags.files.len() > 1, ..Place::FIRST });
+            waiting.push_back(InputPlace {
+                file,
+                has_other_files: flags.files.len() > 1,
+                ..InputPlace::FIRST
+            });
         }
 
         match &flags.from_file {
@@ -151,7 +155,7 @@ impl Input {
             }
             None if waiting.is_empty() => {
                 total = length(Path::new(STDIN)).unwrap_or_default();
-                waiting.push_back(Place::FIRST);
+                waiting.push_back(InputPlace::FIRST);
             }
             _ => {}
         }
@@ -180,9 +184,9 @@ impl Input {
     }
 
     /// Returns a place after all returned values, and not after any other.
-    pub(crate) fn place(&self) -> Place {
+    pub(crate) fn place(&self) -> InputPlace {
         let position = self.reader.as_ref().map_or(Position::FIRST, Reader::position);
-        Place { position: position.max(self.place.position), ..self.place }
+        InputPlace { position: position.max(self.place.position), ..self.place }
     }
 
     pub(crate) fn next(&mut self) -> Result<Step<'_>, Halt> {
@@ -239,7 +243,7 @@ impl Input {
             }
         };
 
-        let place = Place { position, ..self.place };
+        let place = InputPlace { position, ..self.place };
         let is_first = self.count == 1;
         self.has_started = true;
         if is_first && let Item::Value(text) = &item {
@@ -304,7 +308,7 @@ impl Drop for Input {
 }
 
 /// Returns the path of an input, or `None` for standard input.
-fn path_of(place: &Place) -> Option<&'static Path> {
+fn path_of(place: &InputPlace) -> Option<&'static Path> {
     place.file.filter(|file| file.as_os_str() != STDIN)
 }
 

@@ -31,14 +31,14 @@ impl Position {
 
 /// A position in one of the inputs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct InputPlace {
     /// The file as the user has named it. `None` for standard input alone.
     pub(crate) file: Option<&'static Path>,
     pub(super) has_other_files: bool,
     pub(crate) position: Position,
 }
 
-impl Place {
+impl InputPlace {
     /// The place of the first value on standard input.
     pub(crate) const FIRST: Self = Self { file: None, has_other_files: false, position: Position::FIRST };
 
@@ -74,7 +74,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for InputPlace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.position.value > 1 {
             write!(f, "value {} in ", self.position.value)?;

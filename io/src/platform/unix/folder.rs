@@ -15,7 +15,7 @@ use rustix::io::{Errno, retry_on_intr};
 
 use crate::disk::failure::DirectoryRemoved;
 use crate::disk::sharing::SharedNames;
-use crate::disk::std_disk::{Identity, Links};
+use crate::disk::std_disk::{FileStatus, Links};
 use crate::disk::{Access, Entry};
 
 /// Records can be private, so only the owner can read the files, whatever the umask is.
@@ -94,7 +94,7 @@ impl Folder {
     }
 
     /// Returns the file that a name leads to, or `None` if there is none.
-    pub(crate) fn identity(&self, name: &str, links: Links) -> io::Result<Option<Identity>> {
+    pub(crate) fn identity(&self, name: &str, links: Links) -> io::Result<Option<FileStatus>> {
         let flags = if links == Links::Keep { AtFlags::SYMLINK_NOFOLLOW } else { AtFlags::empty() };
         match identity_at(&self.directory, name, flags) {
             Ok(found) => Ok(Some(found)),
@@ -197,13 +197,13 @@ fn skip_access_times(_: &File) {}
 
 /// Looks up the file that a name refers to, without its timestamps.
 #[cfg(target_os = "linux")]
-fn identity_at(directory: impl AsFd, name: &str, flags: AtFlags) -> Result<Identity, Errno> {
+fn identity_at(directory: impl AsFd, name: &str, flags: AtFlags) -> Result<FileStatus, Errno> {
     use rustix::fs::{StatxFlags, makedev, statx};
     let fields = StatxFlags::TYPE | StatxFlags::INO | StatxFlags::SIZE | StatxFlags::NLINK;
     match statx(&directory, name, flags, fields) {
         // The kernel does not have `statx` yet, or a container forbids it.
-        Err(Errno::NOSYS) => statat(directory, name, flags).map(Identity::from),
-        result => result.map(|stat| Identity {
+        Err(Errno::NOSYS) => statat(directory, name, flags).map(FileStatus::from),
+        result => result.map(|stat| FileStatus {
             device: Some(makedev(stat.stx_dev_major, stat.stx_dev_minor)),
             inode: stat.stx_ino,
             len: stat.stx_size,
@@ -214,21 +214,21 @@ fn identity_at(directory: impl AsFd, name: &str, flags: AtFlags) -> Result<Ident
 }
 
 #[cfg(not(target_os = "linux"))]
-fn identity_at(directory: impl AsFd, name: &str, flags: AtFlags) -> Result<Identity, Errno> {
-    statat(directory, name, flags).map(Identity::from)
+fn identity_at(directory: impl AsFd, name: &str, flags: AtFlags) -> Result<FileStatus, Errno> {
+    statat(directory, name, flags).map(FileStatus::from)
 }
 
 #[cfg(target_os = "linux")]
-pub(crate) fn identity_of(file: &File) -> io::Result<Identity> {
+pub(crate) fn identity_of(file: &File) -> io::Result<FileStatus> {
     Ok(identity_at(file, "", AtFlags::EMPTY_PATH)?)
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn identity_of(file: &File) -> io::Result<Identity> {
+pub(crate) fn identity_of(file: &File) -> io::Result<FileStatus> {
     Ok(rustix::fs::fstat(file)?.into())
 }
 
-impl From<Stat> for Identity {
+impl From<Stat> for FileStatus {
     #[allow(
         clippy::useless_conversion,
         clippy::unnecessary_cast,

@@ -14,7 +14,7 @@ use windows_sys::Win32::Storage::FileSystem::{
 };
 
 use crate::disk::sharing::{SharedNames, patiently, remove_aside};
-use crate::disk::std_disk::{Identity, Links};
+use crate::disk::std_disk::{FileStatus, Links};
 use crate::disk::whole_file::if_found;
 use crate::disk::{Access, Entry};
 use crate::sync::Locked;
@@ -100,7 +100,7 @@ impl Folder {
     }
 
     /// Returns the file that a name leads to, or `None` if there is none.
-    pub(crate) fn identity(&self, name: &str, links: Links) -> io::Result<Option<Identity>> {
+    pub(crate) fn identity(&self, name: &str, links: Links) -> io::Result<Option<FileStatus>> {
         let path = self.path_of(name);
         let flags = if links == Links::Keep { FILE_FLAG_OPEN_REPARSE_POINT } else { 0 };
         // A handle without any access blocks no other call.
@@ -116,7 +116,7 @@ impl Folder {
         };
         let found = identity_of(&file)?;
         // Deduplication and cloud folders use reparse points too.
-        Ok(Some(Identity { is_symbolic_link: found.is_symbolic_link && path.is_symlink(), ..found }))
+        Ok(Some(FileStatus { is_symbolic_link: found.is_symbolic_link && path.is_symlink(), ..found }))
     }
 
     pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -194,9 +194,9 @@ fn open_directory(path: &Path, access: Access) -> io::Result<File> {
     options.custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path)
 }
 
-pub(crate) fn identity_of(file: &File) -> io::Result<Identity> {
+pub(crate) fn identity_of(file: &File) -> io::Result<FileStatus> {
     let found = information(file)?;
-    Ok(Identity {
+    Ok(FileStatus {
         // Wine reports 0 for a file that was renamed while it was open.
         device: Some(found.volume_serial_number()).filter(|volume| *volume != 0),
         inode: found.file_index(),
