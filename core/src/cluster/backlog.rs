@@ -2,6 +2,9 @@
 //!
 //! A node records one *group* at a time. The records that arrive meanwhile form the next group, so a slower disk gets
 //! larger groups instead of falling behind.
+//!
+//! A record with a change other than an acknowledgement begins a new group, because that change cannot be applied after
+//! later events. A node answers only after its own sync, so that no new event is acknowledged while only the log has it.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};

@@ -2,6 +2,9 @@
 //!
 //! The first record of a log states the identity of its store, so all nodes agree on it. Each node stores it in its
 //! membership, from which it reaches backups and the next log.
+//!
+//! Only one node can append that record. The metadata of the stream survives trims, but nodes could overwrite each other
+//! there, so it is only a copy.
 
 use alloc::boxed::Box;
 use alloc::format;

@@ -1,4 +1,9 @@
 //! The end of the log as one node knows it, and the records that the node appends there.
+//!
+//! Only a prompt confirmation of an append replaces a read of its records. After a failure of the log, the nodes wait
+//! briefly for reports of lost records, and then reuse their numbers. A node that acted on a later confirmation would
+//! acknowledge the same numbers. This repair is a best effort, because the log must not lose records at all. If a node
+//! receives or writes a lost record only after that wait, it is refused like a node that was down.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -1,5 +1,8 @@
 //! Decides which files a quick update of a backup leaves unread. A sealed segment never changes, and an earlier
 //! update has verified its copy. So the two count as equal if their lengths and both their ends are.
+//!
+//! The choice precedes the scan. So the update verifies and copies all other segments exactly as a full backup does, and
+//! needs no side files.
 
 use alloc::vec::Vec;
 

@@ -2,6 +2,8 @@
 //!
 //! Each manifest names the next journal, and the last one names the first. So any journal that has arrived leads to
 //! one that has not. A list in each manifest would grow with the square of the number of journals.
+//!
+//! A separate list would not do either, because that file can be the one that a transfer leaves out.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

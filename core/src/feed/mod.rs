@@ -3,6 +3,8 @@
 //! A feed is *behind* if it may have a match to read, and otherwise *idle*. All idle feeds share one position, which
 //! moves after each commit. Only the feeds that the commit may match stay back. So events that an idle feed
 //! does not match neither wake it nor cause work for it, and trimming them does not make it fail.
+//!
+//! Every feed searches the index instead if that is cheaper, or if the new events are lost or no longer in memory.
 
 mod interests;
 mod part;

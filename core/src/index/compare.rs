@@ -1,5 +1,8 @@
 //! Finds a *wrong* index file: it is valid and has the right last event, but was made from other events. It remains
 //! when another copy of a segment replaces the indexed one. A scan that skips the indexed events would trust it.
+//!
+//! Every scan sums the digest that an index stores. Even a check removes a wrong file, because the next quick opening
+//! would trust it.
 
 use super::{Fingerprint, IndexBuilder, IndexedPrefix, SegmentView};
 use crate::EventFraming;

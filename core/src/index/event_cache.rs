@@ -2,6 +2,8 @@
 //!
 //! The index still decides which events a selection returns, and whether some are missing. The cache only supplies
 //! their bytes. A written event never changes while its journal is open, so no entry can become outdated.
+//!
+//! Those system calls are more than half of a load. Mapping the files into memory would need unsafe code.
 
 use alloc::vec::Vec;
 use core::ops::Range;

@@ -1,4 +1,7 @@
 //! Decides which parts of the index files are in memory. No result depends on it.
+//!
+//! The cache holds whole *tiers*, which are the four sections of such a file. Those that save the most reads come first.
+//! Unlike a cache of blocks, it needs no lock and no bookkeeping during a search.
 
 use alloc::sync::{Arc, Weak};
 use core::ops::Range;

@@ -3,6 +3,8 @@
 //! Durable events never change, so such an index stays right while the segment grows. It is stale if the file was
 //! replaced, or truncated and written again. [`IndexedPrefix::check`] detects that, unless the last event is the same.
 //! Only [a comparison with all events](super::compare) finds such an index.
+//!
+//! One rule thus covers a sealed segment, the newest segment, and an index file that a crash has left outdated.
 
 use alloc::sync::Arc;
 

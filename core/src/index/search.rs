@@ -2,6 +2,8 @@
 //!
 //! A block that is missing or invalid never counts as "no match". The search stops before the first result that
 //! could depend on it, and continues there when the block is read or the index is rebuilt.
+//!
+//! Batch boundaries and lost events always stay in memory, because trims and readers need them under the lock.
 
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, Range};

@@ -1,4 +1,7 @@
 //! Connections from a client to its server.
+//!
+//! Like Python's client, this races the IP addresses of a name itself. The usual connectors wait for a timeout at a silent
+//! address, and cannot pass over a frozen server that still accepts connections.
 
 use std::fmt::Debug;
 use std::io;

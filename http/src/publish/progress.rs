@@ -1,5 +1,8 @@
 //! The events that a request has passed to the bus. The request records their outcomes. If it is cancelled,
 //! a task does that.
+//!
+//! A request with a duplicate of such an event waits for that outcome. Each request records its own outcomes before it
+//! waits for another one, so two requests cannot deadlock.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Keeps every writer but a node out of a journal whose cluster may give its numbers to other records.
+//!
+//! For a copy, it asks the monitoring ports of NATS itself, so that programs without a NATS client are protected too. If
+//! they do not answer, the copy opens, because it may be all that is left of its cluster.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Runs searches whose cost is not known in advance, so that a long one delays no short one.
+//!
+//! A search counts its steps. It begins on its task, moves to a worker if it needs the disk, and needs one of two turns
+//! once it is long.
 
 use std::sync::{Arc, Weak};
 

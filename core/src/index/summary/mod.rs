@@ -6,6 +6,9 @@
 //!
 //! A summary only rules parts out, and their indexes decide the rest. A search treats a missing or invalid summary like
 //! one that rules out nothing. A stale one is never in a [`View`], because it names the digest of its events.
+//!
+//! A frequent tag has one entry like a rare one, and a trim only removes files. One index for all segments would need
+//! fewer reads, but it would have to be compacted. Larger segments would make recovery and quick backups slower.
 
 mod build;
 mod format;

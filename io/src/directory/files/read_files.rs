@@ -1,5 +1,8 @@
 //! The segments and side files that the selections of a journal share. The events of one entity are spread over many
 //! segments, and opening a file costs more than reading an event.
+//!
+//! All journals together keep at most an eighth of the process's file descriptors here. A writer that runs out of them
+//! closes those of its journal.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
