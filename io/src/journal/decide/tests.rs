@@ -1,5 +1,6 @@
 //! Tests of decisions on folded states, on real files.
 
+mod both_calls;
 mod full_disk;
 mod loads;
 mod starts;
