@@ -2,9 +2,16 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 
+use bytes::Bytes;
+use strandline_core::remote::{After, Cause, Failure, Found, Place, Read, Request};
+use strandline_core::{JournalName, SelectionCursor, SelectionEnd};
+
+use crate::directory::inspect::indexed::IndexedInspection;
 use crate::disk::test_disk::{EIO, EMFILE, Fault, TestDisk};
-use crate::{Config, Directory, EventJournal, OwnedDraft, Query, Seq, Verify};
+use crate::event_store::remote::link::block_on;
+use crate::{Config, Directory, EventJournal, Loaded, OwnedDraft, OwnedEvent, Query, ReadError, Seq, Verify};
 
 const EVENTS: u64 = 2_000;
 
@@ -119,4 +126,79 @@ fn a_selection_reads_a_file_that_has_replaced_a_corrupt_one() {
     fs::remove_file(disk.path().join(name)).unwrap();
     disk.put(name, sound);
     check(&journal);
+}
+
+/// Returns the numbers of some frames, or the cause of the first error.
+fn outcome<E: Into<Failure>>(frames: impl IntoIterator<Item = Result<Bytes, E>>) -> Result<Vec<Seq>, Cause> {
+    let number = |frame| OwnedEvent { frame }.seq();
+    frames.into_iter().map(|frame| frame.map(number).map_err(|error| error.into().cause)).collect()
+}
+
+/// Returns the matches of a feed up to the last event.
+fn followed(mut next_batch: impl FnMut() -> Result<Option<Loaded>, ReadError>) -> Result<Vec<Seq>, Cause> {
+    let mut numbers = Vec::new();
+    loop {
+        let batch = next_batch().map_err(|error| Failure::from(error).cause)?.unwrap();
+        numbers.extend(batch.iter().map(OwnedEvent::seq));
+        if batch.position().seq() == Seq::new(EVENTS) {
+            return Ok(numbers);
+        }
+    }
+}
+
+/// Checks that each way to read the matches of a query has the same outcome, and returns their number.
+fn read_in_every_way(journal: &EventJournal, inspection: &mut IndexedInspection) -> Result<usize, Cause> {
+    let query = || Query::tagged("a:1");
+    let selected = outcome(journal.matching(query()).map(|event| event.map(|event| event.frame)));
+
+    let mut feeds = [(); 2].map(|()| journal.follow(query()));
+    assert_eq!(followed(|| feeds[0].next_batch(None)), selected);
+    assert_eq!(followed(|| block_on(feeds[1].next_batch_async())), selected);
+
+    for limit in [None, Some(usize::MAX)] {
+        let request = Request::reading(vec![Read { limit, ..Read::new(query(), After::START) }]);
+        let found = match journal.look_up(Place::Directory, &request, None) {
+            Ok(Found::Answer(mut answer)) => {
+                outcome(answer.pages.remove(0).frames.into_iter().map(Ok::<_, Failure>))
+            }
+            other => Err(other.unwrap_err().cause),
+        };
+        assert_eq!(found, selected);
+    }
+
+    let cursor = SelectionCursor::new(query(), &inspection.inspection.view);
+    assert_eq!(outcome(inspection.select(cursor, SelectionEnd::Oldest)), selected);
+    selected.map(|numbers| numbers.len())
+}
+
+#[test]
+fn selections_feeds_lookups_and_inspections_agree() {
+    for verify in [Verify::Tail, Verify::Quick] {
+        let disk = filled(true);
+        let journal = open(&disk, Config { verify, ..config(true) });
+        let name = JournalName::parse("a").unwrap();
+        let mut inspection = IndexedInspection::new(Arc::new(disk.clone()), name, verify, 1).unwrap();
+        assert_eq!(read_in_every_way(&journal, &mut inspection), Ok(286));
+
+        for file in side_files(&disk) {
+            fs::write(file, b"").unwrap();
+        }
+        assert_eq!(read_in_every_way(&journal, &mut inspection), Ok(286));
+    }
+}
+
+#[test]
+fn every_reader_reports_a_truncated_segment_and_then_finds_its_replacement() {
+    let disk = filled(true);
+    let journal = open(&disk, config(true));
+    let name = JournalName::parse("a").unwrap();
+    let mut inspection = IndexedInspection::new(Arc::new(disk.clone()), name, Verify::Tail, 1).unwrap();
+
+    let segment = "a-00000000000000000001.seg";
+    let sound = disk.read(segment);
+    disk.put(segment, b"");
+    assert_eq!(read_in_every_way(&journal, &mut inspection), Err(Cause::Corrupt));
+    fs::remove_file(disk.path().join(segment)).unwrap();
+    disk.put(segment, sound);
+    assert_eq!(read_in_every_way(&journal, &mut inspection), Ok(286));
 }
