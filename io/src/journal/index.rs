@@ -53,7 +53,7 @@ impl EventJournal {
     }
 
     /// Waits until the events are indexed. However many tasks wait, they keep only one worker.
-    pub(super) async fn ensure_index_async(&self) -> Result<(), AppendError> {
+    async fn ensure_index_async(&self) -> Result<(), AppendError> {
         if self.needs_index()? {
             self.shared().ensure_index_on_worker().await?;
         }

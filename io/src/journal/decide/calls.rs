@@ -128,9 +128,10 @@ impl EventJournal {
     pub fn decide<E: From<AppendError>>(
         &self,
         query: impl Into<Scope>,
-        rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
+        mut rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
-        run_blocking(decide(self, Waits::AsThread, query.into(), rule))
+        let host = Running::new(self, Waits::AsThread)?;
+        run_blocking(decide(&host, query.into(), |events| as_rule(|| rule(events))))
     }
 
     /// Works like [`decide`](Self::decide) without blocking the thread. The rule runs in the task. If the future is
@@ -141,8 +142,9 @@ impl EventJournal {
     pub async fn decide_async<E: From<AppendError>>(
         &self,
         query: impl Into<Scope>,
-        rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
+        mut rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
-        decide(self, Waits::AsTask, query.into(), rule).await
+        let host = Running::new(self, Waits::AsTask)?;
+        decide(&host, query.into(), |events| as_rule(|| rule(events))).await
     }
 }

@@ -223,47 +223,30 @@ impl<'a, H: Host> FoldedDecision<'a, H> {
         }
     }
 
-    /// Offers the events, ends the turn, and waits for their acknowledgement. If another caller is deciding on an
-    /// entity that these events change, this first waits for the turn of that entity too.
+    /// Offers the events, ends the turn, and waits for their acknowledgement.
     async fn append(&mut self, drafts: &[OwnedDraft]) -> Result<Offer<DecideError>, DecideError> {
         let host = self.turn.host;
-        self.turn.caller.will_append(drafts);
-        loop {
-            let offer = self.turn.perform(|journal, caller| {
-                let states = self.members.iter().map(|member| (member.state.query(), member.seen));
-                let parts = drafts.iter().map(OwnedDraft::parts);
-                let result =
-                    journal.core.append_decided(host.timestamp(), states, parts).map_err(AppendError::from);
+        let offer = self.turn.offer(drafts, |journal, _| {
+            let states = self.members.iter().map(|member| (member.state.query(), member.seen));
+            let parts = drafts.iter().map(OwnedDraft::parts);
+            let accepted = journal.core.append_decided(host.timestamp(), states, parts)?;
+            match accepted {
+                Some(accepted) => journal.wait = Some(Wait::Acknowledged(accepted.commit)),
+                // After a rollback, states leave out unwritten events, so another attempt would be outdated too.
+                // Wait for the commit of those events. If it is rolled back, this decision gets its error.
+                None if journal.core.expects_rollback() => journal.wait_for_next_commit(),
+                None => {}
+            }
+            Ok(accepted)
+        });
 
-                if let Ok(Some(accepted)) = result {
-                    journal.wait = Some(Wait::Acknowledged(accepted.commit));
-                }
-                match result {
-                    // Too many bytes are pending. Keep the turn, and offer the events again when there is room.
-                    Err(AppendError::Full { .. }) => journal.wait_for_next_commit(),
-                    // After a rollback, states leave out unwritten events, so another attempt would be outdated too.
-                    // Wait for the commit of those events. If it is rolled back, this decision gets its error.
-                    Ok(None) if journal.core.expects_rollback() => {
-                        journal.turns.leave(caller, journal.now);
-                        journal.wait_for_next_commit();
-                    }
-                    _ => journal.turns.leave(caller, journal.now),
-                }
-                result
-            });
-
-            let Performed { result, waited } = offer.await?;
-            let accepted = match result {
-                Err(AppendError::Full { .. }) => continue,
-                Err(error) => return Ok(Offer::Refused(error.into())),
-                Ok(accepted) => accepted,
-            };
-            waited?;
-            return Ok(match accepted {
-                Some(accepted) => Offer::Stored(batch_range(accepted.seq, drafts.len())),
-                None => Offer::Outdated,
-            });
-        }
+        let Performed { result, waited } = offer.await?;
+        waited?;
+        Ok(match result {
+            Ok(Some(accepted)) => Offer::Stored(batch_range(accepted.seq, drafts.len())),
+            Ok(None) => Offer::Outdated,
+            Err(error) => Offer::Refused(error.into()),
+        })
     }
 
     /// Ends the turn, and waits until an answer without new events may be given. Returns `None` after a rollback.

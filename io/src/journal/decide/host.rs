@@ -6,10 +6,13 @@
 use bytes::Bytes;
 use strandline_core::decide::{Caller, CallerId, Turns};
 use strandline_core::{
-    CommitId, EventFraming, History, Journal as Core, Monotonic, ReadError, SelectionCursor, Timestamp,
+    CommitId, Condition, EventFraming, History, Journal as Core, Monotonic, OwnedDraft, ReadError,
+    SelectionCursor, Timestamp,
 };
 
 use crate::journal::error::AppendError;
+use crate::journal::index::Searched;
+use crate::journal::read::record_iter::OwnedEvent;
 
 /// A journal on which decisions run.
 pub trait Host {
@@ -41,6 +44,22 @@ pub trait Host {
     fn read(&self, cursor: SelectionCursor) -> impl Future<Output = Result<(Vec<Bytes>, bool), ReadError>>;
 }
 
+/// The further work that `decide` needs from a host. None of it holds the journal's lock for long.
+pub trait LoadingHost: Host {
+    /// Builds a missing index.
+    fn ensure_index(&self) -> impl Future<Output = Result<(), ReadError>>;
+
+    /// Adds all events of a selection to `events`. The journal has an index.
+    fn read_all(
+        &self,
+        cursor: SelectionCursor,
+        events: &mut Vec<OwnedEvent>,
+    ) -> impl Future<Output = Result<(), ReadError>>;
+
+    /// Searches the index files for a condition, if the journal has any.
+    fn search_files(&self, condition: &Condition) -> impl Future<Output = Result<Searched, AppendError>>;
+}
+
 /// A locked journal.
 pub struct Locked<'a> {
     /// The state machine of the journal.
@@ -60,6 +79,21 @@ impl Locked<'_> {
     pub(super) fn wait_for_next_commit(&mut self) {
         let next = self.core.view().written_end();
         self.wait = (next < self.core.next_seq()).then(|| Wait::Acknowledged(self.core.commit_of(next)));
+    }
+
+    /// Runs a step that appends, and ends the turn. If too many bytes are pending, the caller keeps its turn instead,
+    /// and waits for room.
+    pub(super) fn offer<R>(
+        &mut self,
+        caller: &mut Caller,
+        step: impl FnOnce(&mut Self, &mut Caller) -> Result<R, AppendError>,
+    ) -> Result<R, AppendError> {
+        let result = step(self, caller);
+        match result {
+            Err(AppendError::Full { .. }) => self.wait_for_next_commit(),
+            _ => self.turns.leave(caller, self.now),
+        }
+        result
     }
 }
 
@@ -132,6 +166,22 @@ impl<'a, H: Host> CallerTurn<'a, H> {
             let Performed { result, waited } = attempt.await?;
             if let Some(result) = result {
                 return Ok(Performed { result, waited });
+            }
+        }
+    }
+
+    /// Repeats the [offer](Locked::offer) of some events until the journal has room. If another caller is deciding on
+    /// an entity that they change, this first waits for the turn of that entity too.
+    pub(super) async fn offer<R>(
+        &mut self,
+        drafts: &[OwnedDraft],
+        step: impl Fn(&mut Locked<'_>, &mut Caller) -> Result<R, AppendError>,
+    ) -> Result<Performed<Result<R, AppendError>>, AppendError> {
+        self.caller.will_append(drafts);
+        loop {
+            let offered = self.perform(|journal, caller| journal.offer(caller, &step)).await?;
+            if !matches!(offered.result, Err(AppendError::Full { .. })) {
+                return Ok(offered);
             }
         }
     }

@@ -41,7 +41,7 @@
 //! only written events, but the cached value can contain unwritten ones. It returns when all of them are durable.
 //!
 //! `decide` has no states and no cache. It passes the durable events themselves to its rule, and appends with a
-//! condition.
+//! condition. It has its own loop, because it confirms no answer and counts no defeats.
 //!
 //! # Files, in reading order
 //!
@@ -52,7 +52,7 @@
 //! | [`folded`] | the steps of that loop on a journal, and `read_state` |
 //! | [`member`], [`sets`] | one state during a decision, and the list of all its states |
 //! | [`cache`] | the states between decisions |
-//! | [`host`], [`running`] | how a step locks the journal, and how it waits |
+//! | [`host`], [`running`] | how a step locks the journal, waits, and offers events |
 //! | [`loaded`] | `decide` |
 //!
 //! The steps are async functions over a [`Host`](host::Host). A thread, a task and the simulator run the same

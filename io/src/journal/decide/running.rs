@@ -8,12 +8,14 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use strandline_core::decide::{CallerId, Turns};
-use strandline_core::{EventFraming, Monotonic, ReadError, SelectionCursor, Seq, Timestamp};
+use strandline_core::{Condition, EventFraming, Monotonic, ReadError, SelectionCursor, Seq, Timestamp};
 
-use super::host::{Host, Locked, Wait};
+use super::host::{Host, LoadingHost, Locked, Wait};
 use crate::journal::EventJournal;
 use crate::journal::commit::{Outcome, SharedOutcome};
 use crate::journal::error::AppendError;
+use crate::journal::index::Searched;
+use crate::journal::read::record_iter::OwnedEvent;
 use crate::journal::read::selection::Selection;
 use crate::journal::shared::{JournalState, Wakes, Watch};
 use crate::journal::ticket::{Pending, Ticket};
@@ -83,28 +85,15 @@ pub(crate) enum Waits {
 
 /// The host of one call on an open journal.
 pub(super) struct Running<'a> {
-    pub(super) journal: &'a EventJournal,
-    pub(super) waits: Waits,
+    journal: &'a EventJournal,
+    waits: Waits,
 }
 
 impl<'a> Running<'a> {
     pub(super) fn new(journal: &'a EventJournal, waits: Waits) -> Result<Self, AppendError> {
         journal.shared().process.check()?;
-        Ok(Self::unchecked(journal, waits))
-    }
-
-    /// Saves the system call that detects a fork. The caller must make a selection, which detects it too, before it
-    /// runs a rule or takes any other lock than the journal's.
-    pub(super) fn unchecked(journal: &'a EventJournal, waits: Waits) -> Self {
         journal.warn_of_size_limit();
-        Self { journal, waits }
-    }
-
-    pub(super) async fn ensure_index(&self) -> Result<(), ReadError> {
-        match self.waits {
-            Waits::AsThread => self.journal.shared().ensure_index(),
-            Waits::AsTask => self.journal.shared().ensure_index_on_worker().await,
-        }
+        Ok(Self { journal, waits })
     }
 
     /// Registers a wait under the lock of its step, so that no wake-up can be missed.
@@ -197,5 +186,36 @@ impl Host for Running<'_> {
             return shared.workers.run(move || selection.first_frames()).await;
         }
         selection.first_frames()
+    }
+}
+
+impl LoadingHost for Running<'_> {
+    async fn ensure_index(&self) -> Result<(), ReadError> {
+        match self.waits {
+            Waits::AsThread => self.journal.shared().ensure_index(),
+            Waits::AsTask => self.journal.shared().ensure_index_on_worker().await,
+        }
+    }
+
+    async fn read_all(&self, cursor: SelectionCursor, events: &mut Vec<OwnedEvent>) -> Result<(), ReadError> {
+        let selection = Selection::indexed(Arc::clone(self.journal.shared()), cursor);
+        match self.waits {
+            Waits::AsThread => {
+                for event in selection {
+                    events.push(event?);
+                }
+            }
+            Waits::AsTask => events.extend(self.journal.collect_async(selection).await?),
+        }
+        Ok(())
+    }
+
+    async fn search_files(&self, condition: &Condition) -> Result<Searched, AppendError> {
+        let has_index_in_files = self.journal.shared().index_memory.is_some();
+        let to_search = has_index_in_files.then_some(condition);
+        match self.waits {
+            Waits::AsThread => self.journal.search_sealed(to_search),
+            Waits::AsTask => self.journal.search_sealed_async(to_search).await,
+        }
     }
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::{
-    EventFraming, Filter, Position, ReadError, Scope, SelectionCursor, SelectionEnd, SelectionStep, Seq, View,
+    EventFraming, Filter, History, Position, ReadError, Scope, SelectionCursor, SelectionEnd, SelectionStep,
+    Seq, View,
 };
 
 use crate::directory::files::read_files::LastFile;
@@ -87,15 +88,7 @@ impl Journal<EventFraming> {
         let is_indexed = state.view().is_indexed();
         drop(state);
 
-        let mut failed = None;
-        if let Some(position) = after {
-            match shared.history.resume(position, cursor.last_seen()) {
-                // The number 0 means the start. It must not leave out a first event with that number.
-                Ok(Seq::ZERO) => {}
-                Ok(seq) => cursor.after(seq),
-                Err(error) => failed = Some(error),
-            }
-        }
+        let failed = after.and_then(|position| start_after(&mut cursor, position, &shared.history).err());
         Selection { shared, cursor, file: None, is_indexed, failed }
     }
 
@@ -115,6 +108,20 @@ impl Journal<EventFraming> {
     pub fn resume(&self, position: Position) -> Result<Seq, ReadError> {
         self.shared().history.resume(position, self.durable_end().previous())
     }
+}
+
+/// Checks a saved position, and lets a new selection leave out the events that it covers.
+pub(crate) fn start_after(
+    cursor: &mut SelectionCursor,
+    position: Position,
+    history: &History,
+) -> Result<(), ReadError> {
+    match history.resume(position, cursor.last_seen())? {
+        // The number 0 means the start. It must not leave out a first event with that number.
+        Seq::ZERO => {}
+        seq => cursor.after(seq),
+    }
+    Ok(())
 }
 
 impl Selection {
