@@ -6,67 +6,16 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::cursor::{KnownCursors, blank_cursor, cursor_of, is_cursor, toggle_losses};
-use super::{After, Answer, Append, EventPositions, Page, Read, Request, StoreId};
-use crate::feed::{Part, PartStep};
-use crate::index::IndexNeed;
+use super::cursor::{blank_cursor, cursor_of, is_cursor, toggle_losses};
+use super::{After, Answer, Append, EventPositions, Page, Read, Request, Source, Stop, StoreId};
+use crate::feed::Part;
 use crate::{
-    EventFraming, Filter, Framing as _, History, IoFailure, OPEN_END, Position, Query, ReadError,
-    ReadRequest, SelectionCursor, SelectionEnd, SelectionStep, Seq, Trims, View,
+    EventFraming, Filter, Framing as _, OPEN_END, Position, Query, ReadError, SelectionCursor, SelectionEnd,
+    Seq, Trims, View,
 };
 
 /// The pages of one request have about this many bytes of events.
 const PAGES_BYTES: usize = 1 << 20;
-/// Any step of a selection, such as a read, takes about as long as this many steps of a search.
-const STEPS_OF_A_POLL: usize = 16;
-
-/// An indexed journal.
-pub trait Source {
-    /// Returns the history of the journal.
-    fn history(&self) -> &History;
-
-    /// Runs a short step under the journal's lock.
-    fn with_view<R>(&mut self, step: impl FnOnce(&View<EventFraming>) -> R) -> R;
-
-    /// Reads bytes of a segment. `None` if this thread must not wait for the disk.
-    fn read(&mut self, request: ReadRequest) -> Option<Result<Bytes, IoFailure>>;
-
-    /// Serves a [`SelectionStep::Read`]. The default is for a journal without a cache.
-    ///
-    /// # Errors
-    /// Fails if this thread must not wait for the disk.
-    fn read_for(
-        &mut self,
-        selection: &mut SelectionCursor,
-        end: SelectionEnd,
-        request: ReadRequest,
-    ) -> Result<(), Stop> {
-        let bytes = self.read(request).ok_or(Stop::NeedsDisk)?;
-        selection.handle_read(end, bytes);
-        Ok(())
-    }
-
-    /// Does what the search of an index file needs. The default is for a journal whose index is in memory.
-    ///
-    /// # Errors
-    /// Fails if this thread must not wait for the disk, or if a bad index cannot be rebuilt.
-    fn serve_index(&mut self, _need: IndexNeed) -> Result<Bytes, Stop> {
-        Err(ReadError::NotIndexed.into())
-    }
-
-    /// Counts work that the lookup has done. A step takes some tens of nanoseconds.
-    ///
-    /// # Errors
-    /// Fails if the lookup must not continue on this thread, or if nobody waits for it any longer.
-    fn count_steps(&mut self, _steps: usize) -> Result<(), Stop> {
-        Ok(())
-    }
-
-    /// Runs a short step with the cursors that the lookups of this open journal share. The default shares none.
-    fn with_cursors<R>(&mut self, step: impl FnOnce(&mut KnownCursors) -> R) -> R {
-        step(&mut KnownCursors::default())
-    }
-}
 
 /// The kind of place that has the journal. It determines the positions and cursors of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,21 +35,6 @@ pub enum Found {
     Answer(Answer),
     /// Neither a read nor an earlier attempt has a match up to this event.
     Unmatched(Seq),
-}
-
-/// The reason why [`look_up`] has no result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stop {
-    /// A position does not fit, or events are missing or unreadable.
-    Refused(ReadError),
-    /// The source has declined a read, or further work. Start again on a thread that may wait.
-    NeedsDisk,
-}
-
-impl From<ReadError> for Stop {
-    fn from(error: ReadError) -> Self {
-        Self::Refused(error)
-    }
 }
 
 /// Performs the reads of a request, all up to the same event. `stored` is the number of the first event of its append,
@@ -357,7 +291,9 @@ impl<S: Source> Lookup<'_, S> {
         }
 
         let mut selection = self.select(Filter::all().into(), seq.max(self.origin)..seq.next());
-        let Some(frame) = self.next_frame(&mut selection, SelectionEnd::Oldest)? else { return Ok(None) };
+        let Some(frame) = self.source.next_frame(&mut selection, SelectionEnd::Oldest)? else {
+            return Ok(None);
+        };
         let cursor = cursor_of(&frame);
         if let Some(cursor) = cursor {
             self.source.with_cursors(|cursors| cursors.offer(cursor, frame.len()));
@@ -371,7 +307,7 @@ impl<S: Source> Lookup<'_, S> {
             return Ok(None);
         }
         let mut selection = self.select(query, range);
-        let frame = self.next_frame(&mut selection, SelectionEnd::Oldest)?;
+        let frame = self.source.next_frame(&mut selection, SelectionEnd::Oldest)?;
         Ok(frame.and_then(|frame| EventFraming::stated_seq(&frame)))
     }
 
@@ -381,18 +317,7 @@ impl<S: Source> Lookup<'_, S> {
             return Ok(PageMatches { frames: Vec::new(), end: range.start, has_more: true });
         }
         let mut part = self.source.with_view(|view| Part::new(read.query.clone(), range.clone(), view));
-        loop {
-            let step = part.poll(self.bytes_left);
-            self.count_poll(part.selection())?;
-            match step {
-                PartStep::Plan => self.source.with_view(|view| part.plan(view))?,
-                PartStep::Read(request) => {
-                    self.source.read_for(part.selection(), SelectionEnd::Oldest, request)?;
-                }
-                PartStep::Index(need) => part.handle_index(&self.source.serve_index(need)?),
-                PartStep::Done => break,
-            }
-        }
+        self.source.fill(&mut part, self.bytes_left)?;
 
         let (covered, frames) = part.into_frames();
         let bytes = frames.iter().map(Bytes::len).sum();
@@ -412,7 +337,7 @@ impl<S: Source> Lookup<'_, S> {
             if self.bytes_left == 0 {
                 break true;
             }
-            match self.next_frame(&mut selection, side) {
+            match self.source.next_frame(&mut selection, side) {
                 Ok(Some(frame)) => {
                     self.bytes_left = self.bytes_left.saturating_sub(frame.len());
                     frames.push(frame);
@@ -431,28 +356,6 @@ impl<S: Source> Lookup<'_, S> {
 
     fn select(&mut self, query: Query, range: Range<Seq>) -> SelectionCursor {
         self.source.with_view(|view| SelectionCursor::written(query, range, view))
-    }
-
-    fn next_frame(
-        &mut self,
-        selection: &mut SelectionCursor,
-        side: SelectionEnd,
-    ) -> Result<Option<Bytes>, Stop> {
-        loop {
-            let step = selection.poll(side);
-            self.count_poll(selection)?;
-            match step {
-                SelectionStep::Event(frame) => return Ok(Some(frame)),
-                SelectionStep::Plan => self.source.with_view(|view| selection.plan(side, view))?,
-                SelectionStep::Read(request) => self.source.read_for(selection, side, request)?,
-                SelectionStep::Index(need) => selection.handle_index(&self.source.serve_index(need)?),
-                SelectionStep::End => return Ok(None),
-            }
-        }
-    }
-
-    fn count_poll(&mut self, selection: &mut SelectionCursor) -> Result<(), Stop> {
-        self.source.count_steps(selection.take_steps().saturating_add(STEPS_OF_A_POLL))
     }
 
     fn assert_page(&self, read: &Read, page: &Page) {

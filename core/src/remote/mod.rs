@@ -30,6 +30,7 @@ mod proofs;
 mod routing;
 mod serving;
 mod silence;
+mod source;
 mod standing;
 
 pub use address::{Endpoint, InvalidAddress, ServerAddress, USER_AGENT, hide_secrets, percent_decode};
@@ -45,7 +46,7 @@ pub use identity::{
 };
 pub use kept_turns::KeptTurns;
 pub use limits::{FOLLOW_WAIT_MS, IDLE_MS, Limits, PROBE_MS, Pauses, RACE_MS, TIMEOUT_MS};
-pub use look_up::{Found, Place, Source, Stop, look_up};
+pub use look_up::{Found, Place, look_up};
 pub use message::{
     After, Answer, Append, EventPositions, InvalidRequest, Page, Read, Request, check_own_tags,
 };
@@ -54,4 +55,5 @@ pub use proofs::{Proofs, Stamp};
 pub use routing::{AskedPause, Chore, Probed, Routing};
 pub use serving::{Serving, Step, Wake};
 pub use silence::{Check, Ending, Traffic};
+pub use source::{Source, Stop};
 pub use standing::{Served, Standing};

@@ -13,9 +13,10 @@ use strandline::tools::{
 };
 use strandline::{AppendError, Disk as _};
 use strandline_core::decide::Turns;
+use strandline_core::remote::{Source as _, Stop};
 use strandline_core::{
     Completion, Config, Effect, EffectId, EventFraming, History, Monotonic, Output, ReadError,
-    SelectionCursor, SelectionEnd, SelectionStep, Seq, Timestamp, Verify,
+    SelectionCursor, SelectionEnd, Seq, Timestamp, Verify,
 };
 
 use super::answers::draft;
@@ -234,20 +235,14 @@ impl Host for Machine {
 
     async fn read(&self, mut cursor: SelectionCursor) -> Result<(Vec<Bytes>, bool), ReadError> {
         poll_fn(|_| if self.below(3) == 0 { Poll::Pending } else { Poll::Ready(()) }).await;
-        let (driven, end) = (&mut self.state.borrow_mut().driven, SelectionEnd::Oldest);
+        let driven = &mut self.state.borrow_mut().driven;
         let (mut frames, len) = (Vec::new(), 1 + self.below(12));
         while frames.len() < len {
-            match cursor.poll(end) {
-                SelectionStep::Event(frame) => frames.push(frame),
-                SelectionStep::Plan => cursor.plan(end, driven.journal.view_to_search())?,
-                SelectionStep::Read(request) => {
-                    cursor.handle_read(end, Ok(driven.read(request).expect("reads work")));
-                }
-                SelectionStep::Index(need) => {
-                    let journal = Unshared::new(&driven.performer, &mut driven.journal);
-                    cursor.handle_index(&serve_index(&journal, need)?);
-                }
-                SelectionStep::End => return Ok((frames, true)),
+            match driven.next_frame(&mut cursor, SelectionEnd::Oldest) {
+                Ok(Some(frame)) => frames.push(frame),
+                Ok(None) => return Ok((frames, true)),
+                Err(Stop::Refused(error)) => return Err(error),
+                Err(Stop::NeedsDisk) => unreachable!("the source performs every read"),
             }
         }
         Ok((frames, false))

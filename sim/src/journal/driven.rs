@@ -5,14 +5,16 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline::tools::{Opened, open_journal};
+use strandline::tools::{Opened, Unshared, open_journal, serve_index};
 use strandline::{OpenError, Performer};
 #[cfg(any(test, feature = "network"))]
 use strandline_core::bus::{EventQuery, Found, QueryCursor, QueryStep};
 use strandline_core::directory::Intent;
+use strandline_core::remote::{Source, Stop};
+use strandline_core::side::IndexNeed;
 use strandline_core::{
-    Completion, Config, Cursor, CursorStep, Framing, Journal, JournalName, Output, ReadUpTo, Report, Seq,
-    Tags,
+    Completion, Config, Cursor, CursorStep, EventFraming, Framing, History, IoFailure, Journal, JournalName,
+    Output, ReadRequest, ReadUpTo, Report, Seq, Tags, View,
 };
 
 use crate::disk::SimDisk;
@@ -22,8 +24,7 @@ pub(crate) struct Driven<F: Framing> {
     pub(crate) journal: Journal<F>,
     pub(crate) performer: Performer,
     pub(crate) report: Report,
-    #[cfg(feature = "network")]
-    pub(crate) history: strandline_core::History,
+    pub(crate) history: History,
 }
 
 /// The error of a journal that cannot continue, because the disk failed or recovery refused its files.
@@ -45,7 +46,6 @@ impl<F: Framing> Driven<F> {
             journal: opened.core,
             performer: opened.performer,
             report: opened.report,
-            #[cfg(feature = "network")]
             history: opened.history,
         }
     }
@@ -74,7 +74,7 @@ impl<F: Framing> Driven<F> {
         self.performer.note_closed(self.journal.view()).map_err(stopped)
     }
 
-    pub(crate) fn read(&self, request: strandline_core::ReadRequest) -> Result<Bytes, Stopped> {
+    pub(crate) fn read(&self, request: ReadRequest) -> Result<Bytes, Stopped> {
         let mut buffer = vec![0; request.len];
         let n = self.performer.read(request, &mut buffer).map_err(stopped)?;
         buffer.truncate(n);
@@ -113,8 +113,28 @@ impl<F: Framing> Driven<F> {
     }
 }
 
+impl Source for Driven<EventFraming> {
+    fn history(&self) -> &History {
+        &self.history
+    }
+
+    fn with_view<R>(&mut self, step: impl FnOnce(&View<EventFraming>) -> R) -> R {
+        step(self.journal.view_to_search())
+    }
+
+    fn read(&mut self, request: ReadRequest) -> Option<Result<Bytes, IoFailure>> {
+        let mut buffer = vec![0; request.len];
+        let len = self.performer.read(request, &mut buffer);
+        Some(len.map(|len| Bytes::from(buffer).slice(..len)))
+    }
+
+    fn serve_index(&mut self, need: IndexNeed) -> Result<Bytes, Stop> {
+        Ok(serve_index(&Unshared::new(&self.performer, &mut self.journal), need)?)
+    }
+}
+
 #[cfg(any(test, feature = "network"))]
-impl Driven<strandline_core::EventFraming> {
+impl Driven<EventFraming> {
     /// Calls `take` for every event that `query` selects, and for every range of events that are missing.
     /// Stops when `take` returns [`ControlFlow::Break`].
     pub(crate) fn query(

@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use strandline_core::remote::Stop;
 use strandline_core::side::{SideFile, SummaryRead, large};
-use strandline_core::{IoFailure, IoOperation, ReadRequest, SegmentId};
+use strandline_core::{IoFailure, IoOperation, ReadError, ReadRequest, SegmentId};
 
 use crate::directory::files::perform::Performer;
 use crate::disk::failure::failed;
@@ -21,6 +22,14 @@ use crate::sync::{Locked, MutexGuard};
 
 /// The number of such files in all journals of the process.
 static KEPT: AtomicUsize = AtomicUsize::new(0);
+
+/// Returns the error of a source that may wait for the disk, and so declines no work.
+pub(crate) fn refusal(stop: Stop) -> ReadError {
+    match stop {
+        Stop::Refused(error) => error,
+        Stop::NeedsDisk => unreachable!("this thread declines no work"),
+    }
+}
 
 /// A file's share of the limit: an eighth of the files that the process may open.
 struct Share;

@@ -1,13 +1,14 @@
 //! Selects events through the index, without a lock and without a write.
 
+mod look_up;
+
 use std::sync::Arc;
 
-use bytes::Bytes;
 use strandline_core::directory::{EarlierScan, Manifest, Survey};
-use strandline_core::side::{IndexHome, IndexNeed, SideFile, SummaryId};
+use strandline_core::side::{IndexHome, SideFile, SummaryId};
 use strandline_core::{
-    EventFraming, JournalName, Listing, ReadError, ReadRequest, Report, Scan, ScanOptions, ScanStep,
-    SegmentFile, SelectionCursor, SelectionEnd, SelectionStep, Verdict, Verify, View,
+    EventFraming, JournalName, Listing, ReadRequest, Report, Scan, ScanOptions, ScanStep, SegmentFile,
+    Verdict, Verify, View,
 };
 
 use super::reread::ATTEMPTS_MAX;
@@ -68,61 +69,6 @@ impl IndexedInspection {
     #[must_use]
     pub fn manifest(&self) -> Option<&Manifest> {
         self.inspection.survey.as_ref()?.manifest()
-    }
-
-    /// Iterates over the verified frames of a selection in this view. A bad index is rebuilt in memory.
-    pub fn select(
-        &mut self,
-        mut cursor: SelectionCursor,
-        end: SelectionEnd,
-    ) -> impl Iterator<Item = Result<Bytes, ReadError>> {
-        // Its files close with the selection, because an open file would keep a trimmed segment on disk.
-        let performer = Performer::new(Arc::clone(&self.inspection.disk), self.name.clone());
-        std::iter::from_fn(move || {
-            let frame = self.next_frame(&mut cursor, end, &performer);
-            if frame.is_err() {
-                cursor.abandon();
-            }
-            frame.transpose()
-        })
-    }
-
-    fn next_frame(
-        &mut self,
-        cursor: &mut SelectionCursor,
-        end: SelectionEnd,
-        performer: &Performer,
-    ) -> Result<Option<Bytes>, ReadError> {
-        let view = &mut self.inspection.view;
-        loop {
-            match cursor.poll(end) {
-                SelectionStep::Event(frame) => return Ok(Some(frame)),
-                SelectionStep::Plan => cursor.plan(end, view.for_search())?,
-                SelectionStep::Read(request) => {
-                    cursor.handle_read(end, performer.read_shared(request, &mut None));
-                }
-                SelectionStep::Index(IndexNeed::Read(request)) => {
-                    cursor.handle_index(&performer.read_index_blocks(request));
-                }
-                SelectionStep::Index(IndexNeed::Rebuild(bad)) => {
-                    let seed = self.options.index_events.unwrap_or_default();
-                    if let Some(mut builder) = view.rebuilder(bad, seed) {
-                        performer.run_builder(&mut builder)?;
-                        view.add_index(builder);
-                    }
-                    cursor.handle_index(&[]);
-                }
-                SelectionStep::Index(IndexNeed::ReadSummary(read)) => {
-                    cursor.handle_index(&performer.read_summary(read));
-                }
-                SelectionStep::Index(IndexNeed::DiscardSummary(bad)) => {
-                    view.discard_summary(bad);
-                    cursor.handle_index(&[]);
-                }
-                SelectionStep::Index(IndexNeed::Time(_)) => cursor.handle_index(&[]),
-                SelectionStep::End => return Ok(None),
-            }
-        }
     }
 
     /// Continues until the journal is sound, or stays invalid at the same event. The commit of an active writer can

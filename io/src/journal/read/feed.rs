@@ -8,17 +8,21 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use strandline_core::feed::{FeedId, FeedStep, Part, PartStep};
+use strandline_core::feed::{FeedId, FeedStep, Part};
+use strandline_core::remote::{Source as _, Stop};
 use strandline_core::{EventFraming, Position, ReadError, Scope, Seq};
 
+use crate::directory::files::read_files::refusal;
 use crate::journal::EventJournal;
 use crate::journal::decide::loaded::Loaded;
 use crate::journal::read::reader::forked;
 use crate::journal::read::record_iter::OwnedEvent;
 use crate::journal::read::selection::PART_BYTES;
+use crate::journal::read::source::OpenJournal;
 use crate::journal::shared::{JournalState, Shared};
 use crate::poisoned::Poisoned;
 use crate::sync::{Condvar, Instant, Locked as _, Mutex};
+use crate::threads::effort::Effort;
 use crate::threads::workers::Job;
 
 /// Returns the durable events that match a query, in order, and then waits for new ones.
@@ -128,8 +132,12 @@ impl Feed {
                 BatchStep::Wait => return Poll::Pending,
                 BatchStep::Read(mut part) => {
                     let is_indexed = self.shared.lock().view().is_indexed();
-                    if is_indexed && matches!(search(&self.shared, &mut part)?, PartStep::Done) {
-                        return Poll::Ready(Ok(Some(self.finish(id, part))));
+                    if is_indexed {
+                        match fill(&self.shared, Effort::OF_TASK, &mut part) {
+                            Ok(()) => return Poll::Ready(Ok(Some(self.finish(id, part)))),
+                            Err(Stop::Refused(error)) => return Poll::Ready(Err(error)),
+                            Err(Stop::NeedsDisk) => {}
+                        }
                     }
                     let shared = Arc::clone(&self.shared);
                     let work = move || read(&shared, part);
@@ -201,26 +209,14 @@ fn check_closed(state: &JournalState<EventFraming>) -> Result<(), ReadError> {
     }
 }
 
-/// Collects events until the part is complete, or needs a file.
-fn search(shared: &Shared<EventFraming>, part: &mut Part) -> Result<PartStep, ReadError> {
-    loop {
-        match part.poll(PART_BYTES) {
-            PartStep::Plan => shared.plan(|view| part.plan(view))?,
-            step => return Ok(step),
-        }
-    }
+fn fill(shared: &Shared<EventFraming>, effort: Effort, part: &mut Part) -> Result<(), Stop> {
+    OpenJournal::new(shared, effort, &mut None).fill(part, PART_BYTES)
 }
 
 fn read(shared: &Arc<Shared<EventFraming>>, mut part: Part) -> Result<Part, ReadError> {
     shared.ensure_index()?;
-    let mut file = None;
-    loop {
-        match search(shared, &mut part)? {
-            PartStep::Read(request) => part.handle_read(shared.performer.read_shared(request, &mut file)),
-            PartStep::Index(need) => part.handle_index(&shared.serve_index(need)?),
-            PartStep::Plan | PartStep::Done => return Ok(part),
-        }
-    }
+    fill(shared, Effort::OF_CALLER, &mut part).map_err(refusal)?;
+    Ok(part)
 }
 
 impl Drop for Feed {

@@ -11,6 +11,7 @@ pub(crate) mod reader;
 pub(crate) mod background_read;
 mod look_up;
 pub(crate) mod open_journal;
+mod source;
 
 #[cfg(test)]
 mod feed_tests;

@@ -5,16 +5,18 @@ use std::iter::FusedIterator;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use strandline_core::remote::Source as _;
 use strandline_core::{
-    EventFraming, Filter, History, Position, ReadError, Scope, SelectionCursor, SelectionEnd, SelectionStep,
-    Seq, View,
+    EventFraming, Filter, History, Position, ReadError, Scope, SelectionCursor, SelectionEnd, Seq,
 };
 
-use crate::directory::files::read_files::LastFile;
+use crate::directory::files::read_files::{LastFile, refusal};
 use crate::journal::Journal;
 use crate::journal::read::reader::forked;
 use crate::journal::read::record_iter::OwnedEvent;
+use crate::journal::read::source::OpenJournal;
 use crate::journal::shared::Shared;
+use crate::threads::effort::Effort;
 use crate::threads::fork::empty_view;
 
 /// Folds and feeds get their events in parts of about this size.
@@ -172,8 +174,9 @@ impl Selection {
 
     /// Returns whether any event may be left. This reads no file.
     pub(crate) fn has_events(&mut self) -> Result<bool, ReadError> {
+        let mut journal = OpenJournal::new(&self.shared, Effort::OF_CALLER, &mut self.file);
         while self.cursor.needs_plan(SelectionEnd::Oldest) {
-            self.plan(SelectionEnd::Oldest)?;
+            journal.plan(|view| self.cursor.plan(SelectionEnd::Oldest, view))?;
         }
         Ok(self.cursor.has_planned())
     }
@@ -193,10 +196,6 @@ impl Selection {
         Ok((frames, true))
     }
 
-    fn plan(&mut self, end: SelectionEnd) -> Result<(), ReadError> {
-        self.shared.plan(|view| self.cursor.plan(end, view))
-    }
-
     fn next_at(&mut self, end: SelectionEnd) -> Option<Result<OwnedEvent, ReadError>> {
         let event = self.read_at(end);
         if event.is_err() {
@@ -210,48 +209,14 @@ impl Selection {
             return Err(error);
         }
 
-        loop {
-            match self.cursor.poll(end) {
-                SelectionStep::Event(frame) => return Ok(Some(OwnedEvent { frame })),
-                SelectionStep::Plan if !self.is_indexed => {
-                    self.shared.ensure_index()?;
-                    self.is_indexed = true;
-                }
-                SelectionStep::Plan => self.plan(end)?,
-                SelectionStep::Read(request) => {
-                    if !self.shared.take_cached(&mut self.cursor, end) {
-                        let bytes = self.shared.performer.read_shared(request, &mut self.file);
-                        self.cursor.handle_read(end, bytes);
-                        self.shared.offer_read(&mut self.cursor, end);
-                    }
-                }
-                SelectionStep::Index(need) => self.cursor.handle_index(&self.shared.serve_index(need)?),
-                SelectionStep::End => return Ok(None),
-            }
+        if !self.is_indexed && self.cursor.needs_plan(end) {
+            self.shared.ensure_index()?;
+            self.is_indexed = true;
         }
-    }
-}
 
-impl Shared<EventFraming> {
-    /// Lets a selection plan its next events under the lock. A plan also returns the error of the last read.
-    pub(super) fn plan(
-        &self,
-        plan: impl FnOnce(&View<EventFraming>) -> Result<(), ReadError>,
-    ) -> Result<(), ReadError> {
-        self.process.check().map_err(|_| forked(Seq::ZERO))?;
-        let mut state = self.lock();
-        let planned = match state.core() {
-            Ok(core) => plan(core.view_to_search()),
-            Err(_) => plan(state.view()),
-        };
-        // A long search takes the lock again and again.
-        self.let_leader_pass(state);
-        // The next selection must find a file that an operator has replaced meanwhile.
-        if let Err(ReadError::Failed { .. } | ReadError::Shrank { .. } | ReadError::Corrupt { .. }) = planned
-        {
-            self.performer.close_read_files();
-        }
-        planned
+        let mut journal = OpenJournal::new(&self.shared, Effort::OF_CALLER, &mut self.file);
+        let frame = journal.next_frame(&mut self.cursor, end).map_err(refusal)?;
+        Ok(frame.map(|frame| OwnedEvent { frame }))
     }
 }
 

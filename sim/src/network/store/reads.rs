@@ -3,32 +3,14 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use strandline::tools::Boxed;
+use strandline_core::Seq;
 use strandline_core::remote::{
-    After, Cause, Failure, Found, Place, Read, Request, ServedStore, Source, Stop, Wake, look_up,
+    After, Cause, Failure, Found, Place, Read, Request, ServedStore, Stop, Wake, look_up,
 };
-use strandline_core::{EventFraming, History, IoFailure, ReadRequest, Seq, View};
 use strandline_http::StoreReads;
 
-use crate::journal::driven::Driven;
 use crate::network::backend::{Inner, State};
-
-impl Source for Driven<EventFraming> {
-    fn history(&self) -> &History {
-        &self.history
-    }
-
-    fn with_view<R>(&mut self, step: impl FnOnce(&View<EventFraming>) -> R) -> R {
-        step(self.journal.view_to_search())
-    }
-
-    fn read(&mut self, request: ReadRequest) -> Option<Result<Bytes, IoFailure>> {
-        let mut buffer = vec![0; request.len];
-        let len = self.performer.read(request, &mut buffer);
-        Some(len.map(|len| Bytes::from(buffer).slice(..len)))
-    }
-}
 
 fn look_up_now(
     state: &mut State,
