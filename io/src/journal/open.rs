@@ -19,13 +19,46 @@ use crate::journal::side_files::{STORED_ABOVE, adopt_side_files};
 use crate::journal::{EVENT_JOURNAL, EventJournal, Handle, Journal, RecordJournal};
 use crate::threads::standby::{FOR_JOURNALS, Standby};
 
-/// When a journal indexes its events while it opens.
-#[derive(PartialEq, Eq)]
-enum Indexes {
-    /// With [`Config::index_events`]. This is for tools that only append or trim.
-    IfConfigured,
-    /// Also if it has tags. The program will query them, and building the index then would read all events again.
-    IfTagged,
+/// Whether the opener is likely to query a journal that has tags.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TagQueries {
+    Expected,
+    /// The opener is a session, or a tool that only appends or trims.
+    Unlikely,
+}
+
+/// When a journal gets its index of events, and whether it stores that.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Indexing {
+    /// The first query builds the index, in memory.
+    OnFirstUse,
+    /// The opening builds the index in memory, because the first query would have to read all events again.
+    WhileOpening,
+    /// The opening builds the index or finds it in side files, and the journal writes such files. With
+    /// [`Verify::Quick`], it searches them without loading them.
+    Stored,
+}
+
+impl Indexing {
+    fn of<F: Framing>(
+        directory: &Directory,
+        name: &JournalName,
+        config: &Config,
+        queries: TagQueries,
+    ) -> Self {
+        let has_events = F::layout(F::VERSION_MAX).has_tags();
+        match config.verify {
+            _ if config.index_events => Self::Stored,
+            Verify::Quick if has_events => Self::Stored,
+            // With `Verify::Tail`, the index would make the opening read segments that it otherwise skips.
+            Verify::All
+                if has_events && queries == TagQueries::Expected && has_tags::<F>(directory, name) =>
+            {
+                Self::WhileOpening
+            }
+            _ => Self::OnFirstUse,
+        }
+    }
 }
 
 /// Whether the newest segment has the format for tags. Errors are left to the opening.
@@ -37,7 +70,7 @@ fn has_tags<F: Framing>(directory: &Directory, name: &JournalName) -> bool {
         let version = u8::try_from(F::stated_version(&head)?).ok()?;
         Some(F::layout(version))
     };
-    F::layout(F::VERSION_MAX).has_tags() && newest_layout().is_some_and(Layout::has_tags)
+    newest_layout().is_some_and(Layout::has_tags)
 }
 
 impl EventJournal {
@@ -55,7 +88,8 @@ impl EventJournal {
     pub(crate) fn open_in(directory: &Directory, verify: Verify) -> Result<Self, OpenError> {
         let config = Config { verify, ..Config::default() };
         let intent = Intent::new(Accepts::Nothing, true);
-        let (journal, _report) = Self::open_for(directory, EVENT_JOURNAL, config, intent, Indexes::IfTagged)?;
+        let (journal, _report) =
+            Self::open_for(directory, EVENT_JOURNAL, config, intent, TagQueries::Expected)?;
         Ok(journal)
     }
 }
@@ -91,7 +125,7 @@ impl<F: Framing> Journal<F> {
     /// Panics if `config` asks for a format version other than 1 to 3, or for a first sequence number that no
     /// record can have.
     pub fn open_with(directory: &Directory, name: &str, config: Config) -> Result<(Self, Report), OpenError> {
-        Self::open_for(directory, name, config, Intent::default(), Indexes::IfTagged)
+        Self::open_for(directory, name, config, Intent::default(), TagQueries::Expected)
     }
 
     /// Works like [`open_with`](Self::open_with), but keeps trimmed segments if the journal did so before.
@@ -102,7 +136,7 @@ impl<F: Framing> Journal<F> {
         config: Config,
         accepts: Accepts,
     ) -> Result<(Self, Report), OpenError> {
-        Self::open_for(directory, name, config, Intent::new(accepts, true), Indexes::IfConfigured)
+        Self::open_for(directory, name, config, Intent::new(accepts, true), TagQueries::Unlikely)
     }
 
     /// Opens a journal of a session.
@@ -112,7 +146,7 @@ impl<F: Framing> Journal<F> {
         config: Config,
     ) -> Result<(Self, Report), OpenError> {
         let config = Config { verify: config.verify.at_least_tail(), ..config };
-        Self::open_for(directory, name, config, Intent::of_session(), Indexes::IfConfigured)
+        Self::open_for(directory, name, config, Intent::of_session(), TagQueries::Unlikely)
     }
 
     fn open_for(
@@ -120,7 +154,7 @@ impl<F: Framing> Journal<F> {
         name: &str,
         config: Config,
         intent: Intent,
-        indexes: Indexes,
+        queries: TagQueries,
     ) -> Result<(Self, Report), OpenError> {
         let name = JournalName::parse(name)?;
         let mut config = seeded(config);
@@ -128,23 +162,16 @@ impl<F: Framing> Journal<F> {
             // A trim frees only whole segments, so with fewer than two it would have to remove most records.
             config.segment_bytes = config.segments_bytes_max / 4;
         }
-        let has_events = F::layout(F::VERSION_MAX).has_tags();
-        config.index_events |= has_events && config.verify == Verify::Quick;
 
         let lease = directory.lease(&name)?;
-        // With `Verify::Tail`, the index would make the opening read segments that it otherwise skips.
-        let may_index_tags = indexes == Indexes::IfTagged && config.verify == Verify::All;
-        let index_events = config.index_events || (may_index_tags && has_tags::<F>(directory, &name));
-        let above = if config.index_events { STORED_ABOVE } else { u64::MAX };
+        let indexing = Indexing::of::<F>(directory, &name, &config, queries);
+        config.index_events = indexing != Indexing::OnFirstUse;
+        let above = if indexing == Indexing::Stored { STORED_ABOVE } else { u64::MAX };
         let policy = IndexPolicy { above, ..IndexPolicy::without_writes(&config) };
-        let examined = Examined::with_policy(
-            directory.disk(),
-            &name,
-            Config { index_events, ..config.clone() },
-            policy,
-        )?;
-        let mut opened = examined.open(intent)?;
-        if config.index_events {
+
+        let mut opened =
+            Examined::with_policy(directory.disk(), &name, config.clone(), policy)?.open(intent)?;
+        if indexing == Indexing::Stored {
             adopt_side_files(&mut opened, above);
         }
         Self::start(opened, lease, &config, policy)
