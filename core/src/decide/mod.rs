@@ -51,7 +51,9 @@ impl Seen {
         self.matched_end = last.map_or(self.matched_end, Seq::next);
         self.end = self.end.max(end);
         self.written_end = self.written_end.max(end);
-        debug_assert!(self.written_end <= self.end, "a rollback never moves a state forward");
+        assert!(self.served.is_none(), "a state on a server is not read from files");
+        assert!(self.written_end <= self.end, "a rollback never moves a state forward");
+        debug_assert!(self.matched_end <= self.end, "a state has folded only events that it has searched");
     }
 
     /// Whether this state is a better start for the next decision than another state of the same query.

@@ -2,7 +2,7 @@
 
 use super::{After, Answer, Cause, Page, Read};
 use crate::decide::{Defeats, Seen};
-use crate::{Position, Query};
+use crate::{Position, Query, Seq};
 
 /// On a cluster, turns do not protect a decision from the other nodes. So it may lose this many times as often.
 const NODE_PATIENCE: u32 = 32;
@@ -29,12 +29,14 @@ impl Seen {
     #[must_use]
     pub fn next_read(&self, query: Query) -> Read {
         let after = self.served.map_or(self.start, |served| served.cursor);
+        assert!(after.end() == self.end, "a read continues exactly where its state ends");
         Read { start: Some(self.start.seq()), ..Read::new(query, After::Position(after)) }
     }
 
     /// Describes the state after a page of the answer to the request with this number.
     #[must_use]
     pub fn with_page(self, page: &Page, answer_is_fresh: bool, request: u64) -> Self {
+        assert!(self.matched_end == Seq::ZERO, "a state on a server has no events of a local journal");
         let is_fresh = answer_is_fresh && !page.has_more;
         let served = Served { cursor: page.cursor, position: page.position, request, is_fresh };
         Self { end: page.cursor.end(), served: Some(served), ..self }
