@@ -88,7 +88,7 @@ pub struct Workloads {
     #[arg(long, alias = "copy", conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster"])]
     #[cfg_attr(feature = "network", arg(conflicts_with = "network"))]
     operator: bool,
-    /// Simulate callers that decide on folded states, together with a plain appender
+    /// Simulate callers that decide on events and on folded states, together with a plain appender
     #[arg(long, conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster", "operator"])]
     #[cfg_attr(feature = "network", arg(conflicts_with = "network"))]
     decisions: bool,

@@ -25,7 +25,7 @@ pub struct Searched {
     /// The condition to use in place of the original one, if any.
     pub condition: Option<Condition>,
     /// While this copy exists, the index of all later events stays in memory.
-    _sealed: Option<Arc<View<EventFraming>>>,
+    pub sealed: Option<Arc<View<EventFraming>>>,
 }
 
 impl EventJournal {
@@ -107,7 +107,7 @@ impl Shared<EventFraming> {
         let sealed = self.try_lock()?.core()?.view_to_search().shared_sealed().cloned();
         let Some(sealed) = sealed else { return Ok(Ok(Searched::default())) };
         let searched = condition.searched_in(&sealed, serve);
-        Ok(searched.map(|condition| Searched { condition, _sealed: Some(sealed) }))
+        Ok(searched.map(|condition| Searched { condition, sealed: Some(sealed) }))
     }
 
     /// Does what the search of an index file needs. Call this without the journal's lock.

@@ -1,14 +1,15 @@
 //! The callers that decide and read, and the order in which they run.
 
 use std::cell::RefCell;
+use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use rand_chacha::ChaCha8Rng;
-use strandline::tools::{decide_on, read_state};
-use strandline::{AppendError, DecideError, Position, Query, State, States};
+use strandline::tools::{decide, decide_on, read_state};
+use strandline::{AppendError, DecideError, OwnedDraft, Position, Query, Scope, Seq, State, States};
 
-use super::answers::{Answer, TAGS, apply, draft};
+use super::answers::{Answer, Sighting, TAGS, apply, draft};
 use super::machine::Machine;
 use super::pick;
 
@@ -33,7 +34,8 @@ impl Callers {
         let mut calls: Vec<Call<'_>> = Vec::new();
         for _ in 0..steps {
             match machine.below(50) {
-                0..8 if calls.len() < 6 => calls.push(Box::pin(self.decide(machine))),
+                0..6 if calls.len() < 6 => calls.push(Box::pin(self.decide_on(machine))),
+                6..8 if calls.len() < 6 => calls.push(Box::pin(self.decide(machine))),
                 8..10 if calls.len() < 6 => calls.push(Box::pin(self.read(machine))),
                 10 if !calls.is_empty() => drop(calls.remove(machine.below(calls.len()))),
                 11..35 => poll_one(machine, &mut calls, answered),
@@ -66,31 +68,50 @@ impl Callers {
         }
     }
 
+    async fn decide_on(&self, machine: &Machine) -> Vec<Answer> {
+        let mut decision = Decision::new(machine);
+        let named: Vec<_> = decision.tags.iter().map(|tag| self.state(machine, *tag)).collect();
+        let decided = decide_on(machine, named, |values| decision.rule(values.into_iter().copied())).await;
+        decision.answers(decided)
+    }
+
     async fn decide(&self, machine: &Machine) -> Vec<Answer> {
-        let (id, earliest) = (machine.new_id(), machine.state.borrow().acknowledged.get());
-        let tags: Vec<_> = (0..=machine.below(2)).map(|_| machine.any_tag()).collect();
-        let (named, mut states) =
-            (tags.iter().map(|tag| self.state(machine, *tag)).collect::<Vec<_>>(), Vec::new());
-        let decided = decide_on(machine, named, |values| {
-            states = tags.iter().copied().zip(values.into_iter().copied()).collect();
-            // Other threads continue while a rule runs.
-            (0..machine.below(3)).for_each(|_| machine.disturb());
-            match machine.below(6) {
-                0 => Err(None),
-                1 => Ok(vec![]),
-                2 => Ok(vec![draft(id, &states, tags[0]), draft(machine.new_id(), &[], machine.any_tag())]),
-                _ => Ok(vec![draft(id, &states, tags[0])]),
-            }
+        let mut decision = Decision::new(machine);
+        let tags = decision.tags.clone();
+        let query =
+            tags.iter().map(|tag| Query::tagged(TAGS[*tag])).reduce(Query::or).expect("there is a tag");
+        // A position applies to the whole query, so only a decision on one state can start from a saved one.
+        let saved = self.saved.borrow()[tags[0]].filter(|_| tags.len() == 1 && machine.below(3) == 0);
+        let (initial, scope) = match saved {
+            Some((value, position)) => (value, query.after(position)),
+            None => (0, Scope::from(query)),
+        };
+
+        let mut last_seen = None;
+        let decided = decide(machine, scope, |events| {
+            let seq = events.position().seq();
+            let newest = events.last().map_or(seq, |event| event.seq().max(seq));
+            assert!(
+                newest < machine.durable_end(),
+                "F9: a rule has seen event {newest} before it was durable"
+            );
+            last_seen = Some(seq.get());
+
+            let values = tags.iter().map(|tag| {
+                let mut value = initial;
+                for event in events.iter().filter(|event| event.tags().contains(TAGS[*tag])) {
+                    apply(&mut value, event.payload());
+                }
+                value
+            });
+            decision.rule(values)
         });
-        match decided.await {
-            Ok(stored) if !stored.is_empty() => vec![Answer::Stored { id, seq: stored.start }],
-            Ok(_) | Err(None) => {
-                let after = earliest..=machine.state.borrow().acknowledged.get();
-                vec![Answer::Unstored { id }, Answer::Seen { states, after, is_saved: false }]
-            }
-            Err(Some(DecideError::Append(AppendError::NoSpace))) => vec![Answer::Unstored { id }],
-            Err(Some(error)) => expect_poisoned(&error),
-        }
+        let decided = decided.await.map_err(|error: Option<AppendError>| error.map(DecideError::from));
+
+        // The program may save what its rule has seen, whatever becomes of the decision.
+        let states = decision.states.clone();
+        let seen = last_seen.map(|seq| Answer::Seen { states, after: seq..=seq, is_saved: true });
+        decision.answers(decided).into_iter().chain(seen).collect()
     }
 
     async fn read(&self, machine: &Machine) -> Vec<Answer> {
@@ -103,6 +124,52 @@ impl Callers {
                 vec![seen(seq..=seq, true), seen(earliest..=latest, false)]
             }
             Err(error) => expect_poisoned(&error),
+        }
+    }
+}
+
+/// One call of `decide_on` or `decide`. An error of `None` is a refusal of its rule.
+struct Decision<'a> {
+    machine: &'a Machine,
+    id: u64,
+    /// The last event that was acknowledged before the call.
+    earliest: u64,
+    tags: Vec<usize>,
+    /// The states that the rule has seen last.
+    states: Vec<Sighting>,
+}
+
+impl<'a> Decision<'a> {
+    fn new(machine: &'a Machine) -> Self {
+        let (id, earliest) = (machine.new_id(), machine.state.borrow().acknowledged.get());
+        let tags = (0..=machine.below(2)).map(|_| machine.any_tag()).collect();
+        Self { machine, id, earliest, tags, states: Vec::new() }
+    }
+
+    fn rule<E>(&mut self, values: impl Iterator<Item = u64>) -> Result<Vec<OwnedDraft>, Option<E>> {
+        let machine = self.machine;
+        self.states = self.tags.iter().copied().zip(values).collect();
+        // Other threads continue while a rule runs.
+        (0..machine.below(3)).for_each(|_| machine.disturb());
+        let event = draft(self.id, &self.states, self.tags[0]);
+        match machine.below(6) {
+            0 => Err(None),
+            1 => Ok(vec![]),
+            2 => Ok(vec![event, draft(machine.new_id(), &[], machine.any_tag())]),
+            _ => Ok(vec![event]),
+        }
+    }
+
+    fn answers(self, decided: Result<Range<Seq>, Option<DecideError>>) -> Vec<Answer> {
+        let Self { machine, id, earliest, states, .. } = self;
+        match decided {
+            Ok(stored) if !stored.is_empty() => vec![Answer::Stored { id, seq: stored.start }],
+            Ok(_) | Err(None) => {
+                let after = earliest..=machine.state.borrow().acknowledged.get();
+                vec![Answer::Unstored { id }, Answer::Seen { states, after, is_saved: false }]
+            }
+            Err(Some(DecideError::Append(AppendError::NoSpace))) => vec![Answer::Unstored { id }],
+            Err(Some(error)) => expect_poisoned(&error),
         }
     }
 }

@@ -9,13 +9,14 @@ use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline::tools::{
-    Host, Locked, Unshared, Wait, adopt_side_files, load_tier, serve_index, store_index, store_summary,
+    Host, LoadingHost, Locked, Searched, Unshared, Wait, adopt_side_files, load_tier, serve_index,
+    store_index, store_summary,
 };
-use strandline::{AppendError, Disk as _};
+use strandline::{AppendError, Disk as _, OwnedEvent};
 use strandline_core::decide::Turns;
 use strandline_core::remote::{Source as _, Stop};
 use strandline_core::{
-    Completion, Config, Effect, EffectId, EventFraming, History, Monotonic, Output, ReadError,
+    Completion, Condition, Config, Effect, EffectId, EventFraming, History, Monotonic, Output, ReadError,
     SelectionCursor, SelectionEnd, Seq, Timestamp, Verify,
 };
 
@@ -144,6 +145,36 @@ impl Machine {
         }
     }
 
+    /// Sometimes lets other callers run first.
+    async fn pause(&self) {
+        poll_fn(|_| if self.below(3) == 0 { Poll::Pending } else { Poll::Ready(()) }).await;
+    }
+
+    fn next_frame(&self, cursor: &mut SelectionCursor) -> Result<Option<Bytes>, ReadError> {
+        self.state.borrow_mut().driven.next_frame(cursor, SelectionEnd::Oldest).map_err(|stop| match stop {
+            Stop::Refused(error) => error,
+            Stop::NeedsDisk => unreachable!("the source performs every read"),
+        })
+    }
+
+    fn search_sealed(&self, condition: &Condition) -> Result<Searched, ReadError> {
+        let driven = &mut self.state.borrow_mut().driven;
+        while self.has_index_files
+            && let Some(sealed) = driven.journal.view_to_search().shared_sealed().cloned()
+        {
+            let journal = Unshared::new(&driven.performer, &mut driven.journal);
+            match condition.searched_in(&sealed, |need| serve_index(&journal, need).ok()) {
+                Ok(condition) => return Ok(Searched { condition, sealed: Some(sealed) }),
+                Err(need) => _ = serve_index(&journal, need)?,
+            }
+        }
+        Ok(Searched::default())
+    }
+
+    pub(super) fn durable_end(&self) -> Seq {
+        self.state.borrow().driven.journal.view().durable_end()
+    }
+
     /// Stores, loads or corrupts an index file or a summary.
     fn tend_index(&self, driven: &mut Driven<EventFraming>) {
         let journal = Unshared::new(&driven.performer, &mut driven.journal);
@@ -234,17 +265,37 @@ impl Host for Machine {
     }
 
     async fn read(&self, mut cursor: SelectionCursor) -> Result<(Vec<Bytes>, bool), ReadError> {
-        poll_fn(|_| if self.below(3) == 0 { Poll::Pending } else { Poll::Ready(()) }).await;
-        let driven = &mut self.state.borrow_mut().driven;
+        self.pause().await;
         let (mut frames, len) = (Vec::new(), 1 + self.below(12));
         while frames.len() < len {
-            match driven.next_frame(&mut cursor, SelectionEnd::Oldest) {
-                Ok(Some(frame)) => frames.push(frame),
-                Ok(None) => return Ok((frames, true)),
-                Err(Stop::Refused(error)) => return Err(error),
-                Err(Stop::NeedsDisk) => unreachable!("the source performs every read"),
-            }
+            let Some(frame) = self.next_frame(&mut cursor)? else { return Ok((frames, true)) };
+            frames.push(frame);
         }
         Ok((frames, false))
+    }
+}
+
+impl LoadingHost for Machine {
+    async fn ensure_index(&self) -> Result<(), ReadError> {
+        unreachable!("the journal is indexed when it opens")
+    }
+
+    async fn read_all(
+        &self,
+        mut cursor: SelectionCursor,
+        events: &mut Vec<OwnedEvent>,
+    ) -> Result<(), ReadError> {
+        self.pause().await;
+        while let Some(frame) = self.next_frame(&mut cursor)? {
+            events.push(OwnedEvent::of_verified(frame));
+        }
+        Ok(())
+    }
+
+    async fn search_files(&self, condition: &Condition) -> Result<Searched, AppendError> {
+        self.pause().await;
+        let searched = self.search_sealed(condition)?;
+        self.pause().await;
+        Ok(searched)
     }
 }
