@@ -40,7 +40,8 @@ impl KnownCursors {
 }
 
 /// Whether a position may have a digest.
-pub(super) const fn is_cursor(position: Position) -> bool {
+#[must_use]
+pub const fn is_cursor(position: Position) -> bool {
     position.history().0 & !HASH_BITS == MARK
 }
 

@@ -3,7 +3,6 @@
 use alloc::string::{String, ToString as _};
 use core::fmt::Display;
 
-use super::cursor::is_cursor;
 use crate::ReadError;
 
 /// An attempt without an answer.
@@ -105,13 +104,6 @@ impl From<ReadError> for Failure {
                     "the events before {first} were trimmed, and any of them may have matched; start from a saved state that covers them, or select only later events"
                 );
                 return Self::new(Cause::MissingEvents, message);
-            }
-            ReadError::OtherHistory { position } if is_cursor(position) => {
-                let message = format_args!(
-                    "the position {position} does not fit: it is from before a restore, or from another store; if it is from a cluster, and this program has opened a directory, connect to a server instead. Otherwise, {}",
-                    crate::cursor::KEEP_STATE
-                );
-                return Self::new(Cause::StalePosition, message);
             }
             ReadError::Lost { .. } | ReadError::Unaccepted { .. } => Cause::MissingEvents,
             ReadError::Corrupt { .. } | ReadError::Shrank { .. } => Cause::Corrupt,

@@ -20,7 +20,7 @@ const PAGES_BYTES: usize = 1 << 20;
 /// The kind of place that has the journal. It determines the positions and cursors of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// The program has the directory open. Positions and cursors have its history.
+    /// The program has the directory open. Positions and cursors have its history, but it accepts digests too.
     Directory,
     /// Cursors have digests. Positions have the history, so that they stay valid without the server.
     Server,
@@ -246,7 +246,7 @@ impl<S: Source> Lookup<'_, S> {
     /// Whether a position is a cursor of this store.
     fn has_event_of(&mut self, cursor: Position) -> Result<bool, Stop> {
         let seq = cursor.seq();
-        if self.place == Place::Directory || !is_cursor(cursor) || seq >= self.end {
+        if !is_cursor(cursor) || seq >= self.end {
             return Ok(false);
         }
         // A trim up to a saved state must not invalidate its position, although the digest cannot be checked now.

@@ -38,7 +38,7 @@ pub use admission::{ServedStore, StoreId};
 pub use attempts::{Attempts, Peer, Purpose, Verdict};
 pub use binding::{Binding, Heard, Reply, check_store};
 pub use call::CallId;
-pub use cursor::KnownCursors;
+pub use cursor::{KnownCursors, is_cursor};
 pub use exchange::{Contact, Exchange, Next, Patience, Unanswered};
 pub use failure::{Cause, Failure, Sender};
 pub use identity::{

@@ -82,7 +82,8 @@ impl Local {
         unmatched: Option<Scope>,
         events: &[OwnedDraft],
     ) -> Result<Range<Seq>, StoreError> {
-        let condition = self.admit(unmatched, events)?;
+        self.admit(events)?;
+        let condition = unmatched.map(|scope| self.condition(scope)).transpose()?;
         self.journal.append_tagged(condition.as_ref(), events).map_err(StoreError::of_append)
     }
 
@@ -91,24 +92,32 @@ impl Local {
         unmatched: Option<Scope>,
         events: &[OwnedDraft],
     ) -> Result<Range<Seq>, StoreError> {
-        let condition = self.admit(unmatched, events)?;
+        self.admit(events)?;
+        let condition = match unmatched.map(Scope::into_parts) {
+            Some((query, Some(position))) => {
+                // With the journal's own position, making the condition reads no event.
+                let own = self.journal.shared().own_position_async(position).await;
+                Some(self.condition(query.after(own.map_err(StoreError::of_read)?))?)
+            }
+            Some((query, None)) => Some(self.condition(query.into())?),
+            None => None,
+        };
         self.journal.append_tagged_async(condition.as_ref(), events).await.map_err(StoreError::of_append)
     }
 
-    /// Checks what the journal does not check itself, and returns the condition of an append.
-    fn admit(
-        &self,
-        unmatched: Option<Scope>,
-        events: &[OwnedDraft],
-    ) -> Result<Option<Condition>, StoreError> {
-        let journal = self.open_journal()?;
-        check_own_tags(events).map_err(StoreError::invalid)?;
-        let Some((query, position)) = unmatched.map(Scope::into_parts) else { return Ok(None) };
+    /// Checks what the journal does not check itself.
+    fn admit(&self, events: &[OwnedDraft]) -> Result<(), StoreError> {
+        self.open_journal()?;
+        check_own_tags(events).map_err(StoreError::invalid)
+    }
+
+    fn condition(&self, unmatched: Scope) -> Result<Condition, StoreError> {
+        let (query, position) = unmatched.into_parts();
         let after = match position {
-            Some(position) => journal.resume(position).map_err(StoreError::of_read)?,
+            Some(position) => self.journal.resume(position).map_err(StoreError::of_read)?,
             None => Seq::ZERO,
         };
-        Ok(Some(Condition::unmatched(query, after)))
+        Ok(Condition::unmatched(query, after))
     }
 
     pub(super) async fn read(&self, request: Request, waits: Waits) -> Result<Answer, StoreError> {

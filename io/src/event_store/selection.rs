@@ -5,13 +5,14 @@ use std::fmt;
 use std::iter::FusedIterator;
 
 use strandline_core::remote::{After, Page, Read, Request};
-use strandline_core::{Filter, Position, Seq};
+use strandline_core::{Position, Seq};
 
 use super::EventStore;
 use super::error::StoreError;
 use super::remote::block_on;
 use crate::journal::decide::loaded::Loaded;
 use crate::journal::decide::running::Waits;
+use crate::journal::read::digests::check_of;
 use crate::journal::read::record_iter::OwnedEvent;
 
 /// The events that match a query, oldest first. [`EventStore::select`] creates it.
@@ -159,11 +160,6 @@ impl StoreSelection {
     fn end_before(&mut self, seq: Seq) {
         self.read.before = Some(self.read.before.map_or(seq, |before| before.min(seq)));
     }
-}
-
-/// Returns a read that only checks a position.
-fn check_of(position: Position) -> Read {
-    Read { before: Some(position.seq().next()), ..Read::new(Filter::all().into(), After::Position(position)) }
 }
 
 impl Iterator for StoreSelection {

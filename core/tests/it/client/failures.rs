@@ -44,7 +44,7 @@ fn a_failed_read_gives_advice_that_a_client_can_follow() {
     for (error, cause, advice) in [
         (ReadError::Trimmed { first: seq }, Cause::MissingEvents, "select only later events"),
         (lost(2, 3), Cause::MissingEvents, "restore a backup"),
-        (stale("5@c0de000000000001"), Cause::StalePosition, "connect to a server instead"),
+        (stale("5@c0de000000000001"), Cause::StalePosition, "from a different journal"),
         (stale("5@0000000000000001"), Cause::StalePosition, "from a different journal"),
         (ReadError::Shrank { segment: SegmentId(seq), end: 0, expected: seq }, Cause::Corrupt, "verify"),
         (ReadError::NotIndexed, Cause::Storage, "index"),

@@ -28,16 +28,19 @@ fn each_place_names_an_event_by_its_history_or_by_the_digest_of_the_format() {
 }
 
 #[test]
-fn a_cursor_fits_only_a_server_that_has_its_event() {
+fn a_cursor_fits_every_place_that_has_its_event() {
     let cursor = Server::new(Place::Node, "a a").cursor(2);
-    for place in [Place::Server, Place::Node] {
+    for place in [Place::Directory, Place::Server, Place::Node] {
         let page = Server::new(place, "a a a").page(resuming(cursor)).unwrap();
         assert_eq!(numbers(&page.frames), [3]);
         for events in ["", "a", "a b a"] {
             assert_eq!(Server::new(place, events).page(resuming(cursor)), Err(stale(cursor)));
         }
     }
-    assert_eq!(Server::new(Place::Directory, "a a a").page(resuming(cursor)), Err(stale(cursor)));
+
+    let mut directory = Server::new(Place::Directory, "a a");
+    let page = directory.page(resuming(cursor)).unwrap();
+    assert_eq!([page.position, page.cursor], [directory.store.position(2); 2]);
 }
 
 #[test]

@@ -6,7 +6,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use strandline_core::decide::Seen;
 use strandline_core::{Position, Query};
@@ -76,6 +76,9 @@ impl<S> Start<S> {
 pub(super) struct Slot<S> {
     pub(super) key: Arc<Key>,
     pub(super) start: Arc<Start<S>>,
+    /// The position of the start in the journal's history, once its digest is checked. A durable event never changes
+    /// while its journal is open.
+    pub(super) own_start: OnceLock<Position>,
     /// Whether a load from the files has begun and not ended. Later callers then wait for that load.
     pub(super) is_loading: AtomicBool,
     /// No code of the user runs under this lock, not even a `Drop`.
@@ -106,7 +109,7 @@ impl<S> Drop for ResetOnDrop<'_, S> {
 impl<S> Slot<S> {
     pub(super) fn new(key: Arc<Key>, start: Arc<Start<S>>) -> Arc<Self> {
         let newest = Mutex::new(NewestValue { value: None, seen: start.seen() });
-        Arc::new(Self { key, start, is_loading: AtomicBool::new(false), newest })
+        Arc::new(Self { key, start, own_start: OnceLock::new(), is_loading: AtomicBool::new(false), newest })
     }
 
     pub(super) fn seen(&self) -> Seen {
@@ -127,7 +130,8 @@ impl<S> Slot<S> {
         {
             return Ok((Arc::clone(value), seen));
         }
-        let seen = check(self.start.seen())?;
+        let start = self.own_start.get().unwrap_or(&self.start.position);
+        let seen = check(Seen::after(*start))?;
         Ok((Arc::clone(&self.start.value), seen.expect("no rollback affects an initial value")))
     }
 

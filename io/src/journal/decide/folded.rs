@@ -200,6 +200,12 @@ impl<'a, H: Host> FoldedDecision<'a, H> {
     /// Loads states before the turn, so that no other decision waits for these reads. Returns the written end.
     async fn preload(&mut self) -> Result<Seq, DecideError> {
         let host = self.turn.host;
+        for member in &self.members {
+            if let Some(saved) = member.state.unchecked_start() {
+                member.state.set_start(Box::pin(host.own_position(saved)).await?);
+            }
+        }
+
         let (written_end, _) = host.lock(|journal| {
             for member in &mut self.members {
                 member.check_cache(journal);

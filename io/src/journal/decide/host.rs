@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use strandline_core::decide::{Caller, CallerId, Turns};
 use strandline_core::{
-    CommitId, Condition, EventFraming, History, Journal as Core, Monotonic, OwnedDraft, ReadError,
+    CommitId, Condition, EventFraming, History, Journal as Core, Monotonic, OwnedDraft, Position, ReadError,
     SelectionCursor, Timestamp,
 };
 
@@ -42,6 +42,12 @@ pub trait Host {
 
     /// Returns the frames of the first events of a selection, and whether these are all. Builds a missing index.
     fn read(&self, cursor: SelectionCursor) -> impl Future<Output = Result<(Vec<Bytes>, bool), ReadError>>;
+
+    /// Checks a position with a digest, and returns it with the journal's history. Returns any other position
+    /// unchecked. The default reads no event, so the journal will refuse a digest.
+    fn own_position(&self, position: Position) -> impl Future<Output = Result<Position, ReadError>> {
+        std::future::ready(Ok(position))
+    }
 }
 
 /// The further work that `decide` needs from a host. None of it holds the journal's lock for long.

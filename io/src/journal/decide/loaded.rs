@@ -61,7 +61,11 @@ pub async fn decide<E: From<AppendError>>(
     mut rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
 ) -> Result<Range<Seq>, E> {
     let (query, after) = scope.into_parts();
-    let mut loaded = Loaded { events: Vec::new(), position: after.unwrap_or(Position::START) };
+    let position = match after {
+        Some(saved) => host.own_position(saved).await.map_err(AppendError::from)?,
+        None => Position::START,
+    };
+    let mut loaded = Loaded { events: Vec::new(), position };
     let mut turn = CallerTurn::new(host);
 
     loop {

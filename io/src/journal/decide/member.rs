@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use strandline_core::decide::Seen;
+use strandline_core::remote::is_cursor;
 use strandline_core::{Position, Query, ReadError, Seq};
 
 use super::cache::Slot;
@@ -121,6 +122,12 @@ pub(crate) trait AnyState: Send + Sync {
     /// Returns the events that the cached value contains, or will contain after a running fold.
     fn cached(&self) -> Seen;
 
+    /// Returns the position of the start if it may have a digest, and no caller has checked that yet.
+    fn unchecked_start(&self) -> Option<Position>;
+
+    /// Sets [`Slot::own_start`].
+    fn set_start(&self, own: Position);
+
     /// Takes a reference to the newest valid value.
     fn fetch(&mut self, journal: &Locked<'_>) -> Result<Seen, ReadError> {
         self.fetch_if(&|seen| journal.core.check_state(seen, journal.history))
@@ -163,6 +170,15 @@ impl<S: Clone + Send + Sync + 'static> AnyState for TypedState<S> {
 
     fn cached(&self) -> Seen {
         self.slot.seen()
+    }
+
+    fn unchecked_start(&self) -> Option<Position> {
+        let position = self.slot.start.position;
+        (is_cursor(position) && self.slot.own_start.get().is_none()).then_some(position)
+    }
+
+    fn set_start(&self, own: Position) {
+        self.slot.own_start.get_or_init(|| own);
     }
 
     fn fetch_if(&mut self, check: &Check<'_>) -> Result<Seen, ReadError> {

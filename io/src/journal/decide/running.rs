@@ -8,7 +8,9 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use strandline_core::decide::{CallerId, Turns};
-use strandline_core::{Condition, EventFraming, Monotonic, ReadError, SelectionCursor, Seq, Timestamp};
+use strandline_core::{
+    Condition, EventFraming, Monotonic, Position, ReadError, SelectionCursor, Seq, Timestamp,
+};
 
 use super::host::{Host, LoadingHost, Locked, Wait};
 use crate::journal::EventJournal;
@@ -186,6 +188,13 @@ impl Host for Running<'_> {
             return shared.workers.run(move || selection.first_frames()).await;
         }
         selection.first_frames()
+    }
+
+    async fn own_position(&self, position: Position) -> Result<Position, ReadError> {
+        match self.waits {
+            Waits::AsThread => self.journal.shared().own_position(position),
+            Waits::AsTask => self.journal.shared().own_position_async(position).await,
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use strandline_core::feed::{FeedId, FeedStep, Part};
 use strandline_core::remote::{Source as _, Stop};
-use strandline_core::{EventFraming, Position, ReadError, Scope, Seq};
+use strandline_core::{EventFraming, Position, Query, ReadError, Scope, Seq};
 
 use crate::directory::files::read_files::refusal;
 use crate::journal::EventJournal;
@@ -44,6 +44,8 @@ pub struct Feed {
     shared: Arc<Shared<EventFraming>>,
     /// The error of a feed that could not start.
     id: Result<FeedId, ReadError>,
+    /// The start of a feed whose position has a digest, until a call that may read has checked it.
+    unchecked: Option<(Query, Position)>,
     /// The part that a worker reads. It waits here, so that a cancelled task loses no work.
     job: Option<Job<Result<Part, ReadError>>>,
 }
@@ -74,12 +76,17 @@ impl EventJournal {
     pub fn follow(&self, query: impl Into<Scope>) -> Feed {
         let shared = Arc::clone(self.shared());
         let (query, after) = query.into().into_parts();
-        let id = shared.try_lock().map_err(|_| forked(Seq::ZERO)).and_then(|mut state| {
-            let (feeds, view) = state.feeds();
-            feeds.add((query, after.unwrap_or(Position::START)), view, &shared.history)
-        });
-        Feed { shared, id, job: None }
+        let after = after.unwrap_or(Position::START);
+        let unchecked = shared.needs_event(after).then(|| (query.clone(), after));
+        let id = add(&shared, query, after);
+        Feed { shared, id, unchecked, job: None }
     }
+}
+
+fn add(shared: &Shared<EventFraming>, query: Query, after: Position) -> Result<FeedId, ReadError> {
+    let mut state = shared.try_lock().map_err(|_| forked(Seq::ZERO))?;
+    let (feeds, view) = state.feeds();
+    feeds.add((query, after), view, &shared.history)
 }
 
 impl Feed {
@@ -92,6 +99,9 @@ impl Feed {
     ///
     /// Returns [`ReadError::Poisoned`] after the last durable match of a [poisoned](crate::Journal::poisoned) journal.
     pub fn next_batch(&mut self, timeout: Option<Duration>) -> Result<Option<Loaded>, ReadError> {
+        if let Some((_, position)) = self.unchecked {
+            self.start_after(self.shared.own_position(position)?);
+        }
         let id = self.id()?;
         let signal = Arc::new(Signal::default());
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
@@ -119,7 +129,17 @@ impl Feed {
     /// # Errors
     /// Returns the errors of [`next_batch`](Self::next_batch).
     pub async fn next_batch_async(&mut self) -> Result<Option<Loaded>, ReadError> {
+        if let Some((_, position)) = self.unchecked {
+            let checked = self.shared.own_position_async(position).await?;
+            self.start_after(checked);
+        }
         poll_fn(|context| self.poll_batch(context)).await
+    }
+
+    fn start_after(&mut self, checked: Position) {
+        if let Some((query, _)) = self.unchecked.take() {
+            self.id = add(&self.shared, query, checked);
+        }
     }
 
     fn poll_batch(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Loaded>, ReadError>> {

@@ -9,10 +9,13 @@ pub(crate) mod feed;
 pub(crate) mod reader;
 
 pub(crate) mod background_read;
+pub(crate) mod digests;
 mod look_up;
 pub(crate) mod open_journal;
 mod source;
 
+#[cfg(test)]
+mod digests_tests;
 #[cfg(test)]
 mod feed_tests;
 #[cfg(all(test, not(strandline_shuttle)))]

@@ -103,11 +103,14 @@ impl Journal<EventFraming> {
     }
 
     /// Checks a saved position, and returns its number. A [`reader`](Self::reader) continues with the next one.
+    /// For a position from a cluster, the call reads one event like a [selection](Self::select), and can block.
     ///
     /// # Errors
     /// Returns [`ReadError::OtherHistory`] or [`ReadError::PastEnd`] if the events up to the position are not those
     /// that were read. Keep what was computed from them until it is rebuilt, which trimmed events can prevent.
+    /// For a position from a cluster, it also returns the error of that read.
     pub fn resume(&self, position: Position) -> Result<Seq, ReadError> {
+        let position = self.shared().own_position(position)?;
         self.shared().history.resume(position, self.durable_end().previous())
     }
 }
@@ -206,7 +209,9 @@ impl Selection {
 
     fn read_at(&mut self, end: SelectionEnd) -> Result<Option<OwnedEvent>, ReadError> {
         if let Some(error) = self.failed.take() {
-            return Err(error);
+            // A position with a digest may still fit, but only a read can show that.
+            let ReadError::OtherHistory { position } = error else { return Err(error) };
+            start_after(&mut self.cursor, self.shared.own_position(position)?, &self.shared.history)?;
         }
 
         if !self.is_indexed && self.cursor.needs_plan(end) {
