@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use strandline::core::receipt::Receipt;
+use strandline::core::remote::Place;
 use strandline::tools::check_no_node;
-use strandline::{Condition, Directory, OwnedDraft, Position, ReadUpTo, Seq};
+use strandline::{Condition, Directory, EventJournal, OwnedDraft, Position, Query, ReadUpTo, Seq};
 
 use crate::failure::{Failure, Kind};
 use crate::journals::{IfAbsent, Journals, Lookup, Settings};
 use crate::notices::{Notices, Permission, Ticket, WAIT_MS};
-use crate::pages::{read, read_absent, resolve};
+use crate::pages::{parse_position, read, read_absent};
 use crate::request::{Answer, Call, Draft, Item, Read, Request, Revision, Scope, checked, query_of};
 
 pub struct Calls {
@@ -81,7 +82,7 @@ impl Calls {
             let mut reader = open.journal.reader(after.next(), ReadUpTo::Durable);
             reader.next_batch(Some(Duration::from_millis(WAIT_MS)))?;
         }
-        read(&mut &open.journal, call, request.options.links, request.revision)
+        read(request, call, &mut |reads| open.journal.look_up(Place::Directory, reads, None))
     }
 
     fn begin(&self, request: &Request, query: &[Item], rule_ms: u64) -> Result<Answer, Failure> {
@@ -158,7 +159,7 @@ impl Calls {
         let Lookup::Open(open) = self.find(request, IfAbsent::Create)? else {
             unreachable!("an append creates its journal");
         };
-        let condition = condition.map(|scope| resolve(&&open.journal, scope)).transpose()?;
+        let condition = condition.map(|scope| resolve(&open.journal, scope)).transpose()?;
 
         if let Some(ticket) = ticket
             && let Some((query, _)) = &condition
@@ -175,6 +176,15 @@ impl Calls {
         let numbers = open.journal.append_with_receipt(condition.as_ref(), drafts, announce)?;
         Ok(Some(Answer::Appended(numbers.start.get(), numbers.end.get())))
     }
+}
+
+/// Checks the position of a condition, and returns its query and its number.
+fn resolve(journal: &EventJournal, scope: &Scope) -> Result<(Query, Seq), Failure> {
+    let (items, after, known) = scope;
+    if let Some(known) = known {
+        journal.resume(parse_position(known)?)?;
+    }
+    Ok((query_of(items), Seq::new(*after)))
 }
 
 fn ticket_of(request: &Request) -> Option<Ticket> {

@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
+use strandline::Seq;
 use strandline::core::remote::{
     self, After, Answer, Append, AskedPause, CallId, Cause, Check, Failure as Refusal, InvalidRequest, Next,
     Page, Read, Reply, Request, STORE_HEADER, Traffic, Unanswered,
 };
-use strandline::{EventFraming, Framing as _, Seq};
 use strandline_wire as wire;
 
 use crate::contact::{Contact, patience_of};
 use crate::failure::{Failure, Kind};
+use crate::pages::{batch_ends_of, linked_in, parse_position, rows_of};
 use crate::request::{Draft, Item, Row, checked, query_of};
 
 /// A position, or a number.
@@ -143,19 +144,13 @@ impl Exchange {
             let advice = "the events may be stored, so repeat the call only with a rule or a condition that would notice them";
             return Kind::Unconfirmed.with(format!("{message}; {advice}"));
         }
-        let kind = match cause {
-            Cause::Invalid | Cause::TooLong => {
+        match Kind::of_cause(cause) {
+            Kind::ValueError => {
                 let argument = if self.request.append.is_some() { "events" } else { "query" };
-                return Kind::ValueError.with(format!("{argument}: {message}"));
+                Kind::ValueError.with(format!("{argument}: {message}"))
             }
-            Cause::StalePosition => Kind::StalePosition,
-            Cause::MissingEvents => Kind::MissingEvents,
-            Cause::Corrupt => Kind::Corrupt,
-            Cause::Storage => Kind::StorageError,
-            Cause::Refused | Cause::Foreign | Cause::Untrusted => Kind::Refused,
-            Cause::Temporary => Kind::Unavailable,
-        };
-        kind.with(message)
+            kind => kind.with(message),
+        }
     }
 }
 
@@ -190,10 +185,7 @@ fn describe(status: u16, detail: Option<&str>) -> String {
 fn after_of(place: Place) -> Result<After, Failure> {
     match place {
         Place::Number(seq) => Ok(After::Number(Seq::new(seq))),
-        Place::Position(text) => text
-            .parse()
-            .map(After::Position)
-            .map_err(|error| Kind::ValueError.with(format!("after: {error}"))),
+        Place::Position(text) => parse_position(&text).map(After::Position),
     }
 }
 
@@ -231,14 +223,9 @@ fn fields_of(answer: Answer) -> AnswerFields {
 }
 
 fn page_fields(page: &Page) -> PageFields {
-    let rows = page.frames.iter().map(|frame| row_of(frame)).collect();
-    let ends = page.positions.iter().map(|event| event.batch_end.seq().get()).collect();
-    let mut linked = Vec::new();
-    for pair in page.positions.windows(2) {
-        if pair[0].batch_end == pair[1].batch_end {
-            linked.push(pair[0].own.seq().min(pair[1].own.seq()).get());
-        }
-    }
+    let rows = rows_of(page);
+    let linked = linked_in(page);
+    let ends = batch_ends_of(page);
     let end = page.position.seq().get();
     let position = page.position.to_string();
     let irregular = irregular_positions(page, &position);
@@ -256,11 +243,4 @@ fn irregular_positions(page: &Page, usual: &str) -> BTreeMap<u64, String> {
         }
     }
     irregular
-}
-
-fn row_of(frame: &[u8]) -> Row {
-    let event = EventFraming::decode(frame).expect("the parser of the answer has encoded this frame");
-    let tags = EventFraming::tags(frame).iter().map(String::from).collect();
-    let time = event.timestamp.as_millis();
-    Row(event.seq.get(), event.event_type.into(), event.source.into(), event.payload.into(), tags, time)
 }

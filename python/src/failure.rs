@@ -5,8 +5,10 @@ use std::fmt::Display;
 use pyo3::prelude::*;
 use serde::{Deserialize, Serialize};
 use strandline::core::directory::{Fault, FaultKind, ManifestError};
+use strandline::core::remote::{self, Cause};
 use strandline::core::{RecoveryError, Refusal};
-use strandline::{AppendError, DirectoryError, InspectError, OpenError, ReadError, Unmet};
+use strandline::tools::append_failure;
+use strandline::{AppendError, DirectoryError, DraftError, InspectError, OpenError, ReadError};
 
 /// The name of an exception.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -33,6 +35,18 @@ impl Kind {
             Refusal::Unreadable { .. } | Refusal::UnsupportedVersion { .. } => Self::StorageError,
             Refusal::MissingRecords { .. } => Self::MissingEvents,
             _ => Self::Corrupt,
+        }
+    }
+
+    pub const fn of_cause(cause: Cause) -> Self {
+        match cause {
+            Cause::Invalid | Cause::TooLong => Self::ValueError,
+            Cause::StalePosition => Self::StalePosition,
+            Cause::MissingEvents => Self::MissingEvents,
+            Cause::Corrupt => Self::Corrupt,
+            Cause::Storage => Self::StorageError,
+            Cause::Refused | Cause::Foreign | Cause::Untrusted => Self::Refused,
+            Cause::Temporary => Self::Unavailable,
         }
     }
 
@@ -84,44 +98,31 @@ impl From<OpenError> for Failure {
     }
 }
 
+impl From<remote::Failure> for Failure {
+    fn from(failure: remote::Failure) -> Self {
+        let kind = if failure.may_take_effect { Kind::Unconfirmed } else { Kind::of_cause(failure.cause) };
+        Self(kind, failure.message)
+    }
+}
+
 impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {
-        let kind = match error {
-            // The library's own message names a call that Python lacks.
-            ReadError::Trimmed { first } => {
-                return Kind::MissingEvents.with(format!(
-                    "the events before {first} were trimmed, and any of them may have matched; start from a saved state with `after`"
-                ));
-            }
-            ReadError::Lost { .. } | ReadError::Unaccepted { .. } => Kind::MissingEvents,
-            ReadError::Corrupt { .. } | ReadError::Shrank { .. } => Kind::Corrupt,
-            ReadError::PastEnd { .. } | ReadError::OtherHistory { .. } => Kind::StalePosition,
-            _ => Kind::StorageError,
-        };
-        kind.with(error)
+        remote::Failure::from(error).into()
     }
 }
 
 impl From<AppendError> for Failure {
     fn from(error: AppendError) -> Self {
-        let kind = match error {
-            AppendError::Draft(strandline::DraftError::LocalWrite) => {
-                return Kind::Locked.with(
-                    "the cluster of this directory runs again, so nothing was appended; connect to its nodes, or stop them and open the directory again",
-                );
-            }
-            AppendError::Draft(_) => return Kind::ValueError.with(format!("events: {error}")),
-            AppendError::Unreadable(error) => return error.into(),
-            AppendError::Conflict { .. } => Kind::Conflict,
-            AppendError::Undecidable(Unmet::PastEnd { .. }) => Kind::StalePosition,
-            AppendError::Undecidable(_) => Kind::MissingEvents,
-            AppendError::Closed => Kind::OwnerLeft,
-            AppendError::NoSpace | AppendError::TooManyFiles | AppendError::SequenceExhausted => {
-                Kind::StorageError
-            }
-            // Only a known error proves that nothing was stored.
-            _ => Kind::Unconfirmed,
-        };
-        kind.with(error)
+        match error {
+            // The library's own message names a call that Python lacks.
+            AppendError::Draft(DraftError::LocalWrite) => Kind::Locked.with(
+                "the cluster of this directory runs again, so nothing was appended; connect to its nodes, or stop them and open the directory again",
+            ),
+            AppendError::Draft(_) => Kind::ValueError.with(format!("events: {error}")),
+            AppendError::Conflict { .. } => Kind::Conflict.with(error),
+            // The journal has stored nothing, so the caller repeats the append at the next owner.
+            AppendError::Closed => Kind::OwnerLeft.with(error),
+            _ => append_failure(error).into(),
+        }
     }
 }

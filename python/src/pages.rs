@@ -1,64 +1,13 @@
-//! Answers a read with a page of events, for an owner and for a read-only handle.
+//! Translates between the pages of the core and those of Python and of the socket. The core selects the events.
 
-use std::ops::Range;
-
-use strandline::core::{OPEN_END, SelectionEnd};
-use strandline::{EventJournal, OwnedEvent, Position, Query, ReadError, Seq};
+use strandline::core::remote::{self, After, Found, Page};
+use strandline::{EventFraming, Filter, Framing as _, Position, ReadError, Seq};
 
 use crate::failure::{Failure, Kind};
-use crate::request::{Answer, Item, Read, Revision, Row, Scope, query_of};
+use crate::request::{Answer, Read, Request, Revision, Row, query_of};
 
-/// The bytes of payloads after which a page ends.
-const PAGE_BYTES: usize = 1 << 20;
-
-/// The durable events of a journal.
-pub trait Readable {
-    fn last(&self) -> Seq;
-
-    fn check_position(&self, position: Position) -> Result<Seq, ReadError>;
-
-    /// Returns the first exclusive end at or after `end` that does not divide an atomic batch.
-    fn end_of_batch(&self, end: Seq) -> Seq;
-
-    /// Returns the position at which a selection ends, and its events.
-    fn between(
-        &mut self,
-        query: Query,
-        after: Seq,
-        before: Seq,
-        from: SelectionEnd,
-    ) -> (Position, impl Iterator<Item = Result<OwnedEvent, ReadError>>);
-}
-
-impl Readable for &EventJournal {
-    fn last(&self) -> Seq {
-        self.durable_end().previous()
-    }
-
-    fn check_position(&self, position: Position) -> Result<Seq, ReadError> {
-        self.resume(position)
-    }
-
-    fn end_of_batch(&self, end: Seq) -> Seq {
-        self.batch_end(end)
-    }
-
-    fn between(
-        &mut self,
-        query: Query,
-        after: Seq,
-        before: Seq,
-        from: SelectionEnd,
-    ) -> (Position, impl Iterator<Item = Result<OwnedEvent, ReadError>>) {
-        let mut selection = self.matching(query).after(after).before(before);
-        let position = selection.position();
-        let events = std::iter::from_fn(move || match from {
-            SelectionEnd::Oldest => selection.next(),
-            SelectionEnd::Newest => selection.next_back(),
-        });
-        (position, events)
-    }
-}
+/// Performs reads on the durable events of a directory.
+type LookUp<'a> = dyn FnMut(&remote::Request) -> Result<Found, remote::Failure> + 'a;
 
 /// Answers a read of a journal that does not exist.
 pub fn read_absent(call: &Read) -> Result<Answer, Failure> {
@@ -69,116 +18,110 @@ pub fn read_absent(call: &Read) -> Result<Answer, Failure> {
     }
 }
 
-pub fn resolve(journal: &impl Readable, scope: &Scope) -> Result<(Query, Seq), Failure> {
-    let (items, after, known) = scope;
-    if let Some(known) = known {
-        let position = known.parse().map_err(|error| Kind::ValueError.with(format!("after: {error}")))?;
-        journal.check_position(position)?;
-    }
-    Ok((query_of(items), Seq::new(*after)))
-}
+/// Answers a read of a directory in the form that its caller understands.
+pub fn read(request: &Request, call: &Read, look_up: &mut LookUp) -> Result<Answer, Failure> {
+    let links = request.options.links;
+    let pages = pages_of(reads_of(call, links)?, look_up)?;
+    let [.., page, at_end] = &pages[..] else { unreachable!("each read has a page") };
 
-pub fn read(
-    journal: &mut impl Readable,
-    call: &Read,
-    links: bool,
-    revision: Revision,
-) -> Result<Answer, Failure> {
-    let (query, after) = resolve(journal, &call.scope)?;
-    // A page without room for events would not notice this.
-    let last = journal.last();
-    if after > last {
-        return Err(ReadError::PastEnd { after, last }.into());
-    }
-
-    let before = call.before.map_or(OPEN_END, Seq::new);
-    let from = if call.backwards { SelectionEnd::Newest } else { SelectionEnd::Oldest };
-    let (end, mut selection) = journal.between(query, after, before, from);
-    let mut rows = Vec::new();
-    let mut bytes = 0;
-    let mut continued = Vec::new();
-    let has_more = loop {
-        if rows.len() >= call.limit || bytes >= PAGE_BYTES {
-            break true;
-        }
-        let event = match selection.next() {
-            None => break false,
-            Some(Ok(event)) => event,
-            Some(Err(error)) if rows.is_empty() => return Err(error.into()),
-            // The next page begins with this error.
-            Some(Err(_)) => break true,
-        };
-        if links && event.continues_batch() {
-            continued.push(event.seq());
-        }
-        let tags = event.tags().iter().map(String::from).collect();
-        let event = event.as_event();
-        let time = event.timestamp.as_millis();
-        rows.push(Row(
-            event.seq.get(),
-            event.event_type.into(),
-            event.source.into(),
-            event.payload.into(),
-            tags,
-            time,
-        ));
-        bytes += event.payload.len();
-    };
-    drop(selection);
-
+    let rows = rows_of(page);
+    // The caller may have asked for fewer events than it needs.
+    let has_more = page.has_more || rows.len() == call.limit;
+    let end = at_end.position.seq().get();
+    let position = at_end.position.to_string();
     if !links {
-        return Ok(Answer::Page(rows, has_more, end.seq().get(), end.to_string()));
+        return Ok(Answer::Page(rows, has_more, end, position));
     }
-    let ends = batch_ends(journal, &rows, continued);
+
+    let mut linked = linked_in(page);
+    let may_cut_batch = call.before.is_some() || (has_more && !call.backwards);
+    if may_cut_batch && let Some(newest) = linked_beyond(page, call, look_up) {
+        let index = if call.backwards { 0 } else { linked.len() };
+        linked.insert(index, newest);
+    }
+    if request.revision < Revision::BatchEnds {
+        return Ok(Answer::LinkedPage(rows, has_more, end, position, linked));
+    }
+    Ok(Answer::BatchedPage(rows, has_more, end, position, linked, batch_ends_of(page)))
+}
+
+/// Returns the check of the position, if the scope has one, then the read itself, and then one that finds its end.
+fn reads_of(call: &Read, has_positions: bool) -> Result<Vec<remote::Read>, Failure> {
+    let (items, after, known) = &call.scope;
+    let after = After::Number(Seq::new(*after));
+    let before = call.before.map(Seq::new);
+    let without_events = |after, before| remote::Read {
+        before,
+        limit: Some(0),
+        is_backwards: true,
+        ..remote::Read::new(Filter::all().into(), after)
+    };
+
+    let mut reads = Vec::with_capacity(3);
+    if let Some(known) = known {
+        reads.push(without_events(After::Position(parse_position(known)?), Some(Seq::ZERO)));
+    }
+    reads.push(remote::Read {
+        query: query_of(items),
+        after,
+        before,
+        limit: Some(call.limit),
+        is_backwards: call.backwards,
+        start: None,
+        has_positions,
+    });
+    reads.push(without_events(after, before));
+    Ok(reads)
+}
+
+fn pages_of(reads: Vec<remote::Read>, look_up: &mut LookUp) -> Result<Vec<Page>, Failure> {
+    match look_up(&remote::Request::reading(reads))? {
+        Found::Answer(answer) => Ok(answer.pages),
+        Found::Unmatched(_) => unreachable!("the request has no append"),
+    }
+}
+
+/// Returns the newest event of a page, if its atomic batch has a further match.
+fn linked_beyond(page: &Page, call: &Read, look_up: &mut LookUp) -> Option<u64> {
+    let newest = if call.backwards { page.positions.first() } else { page.positions.last() };
+    let newest = newest.filter(|event| event.own != event.batch_end)?;
     let (items, ..) = &call.scope;
-    let linked = linked(journal, items, &rows, &ends);
-    if revision < Revision::BatchEnds {
-        return Ok(Answer::LinkedPage(rows, has_more, end.seq().get(), end.to_string(), linked));
-    }
-    Ok(Answer::BatchedPage(rows, has_more, end.seq().get(), end.to_string(), linked, ends))
+    let rest = remote::Read {
+        before: Some(newest.batch_end.seq().next()),
+        limit: Some(1),
+        ..remote::Read::new(query_of(items), After::Position(newest.own))
+    };
+    // An unreadable event counts as a match, so that no caller takes a part of a batch for the whole.
+    let is_last = pages_of(vec![rest], look_up).is_ok_and(|pages| pages[0].frames.is_empty());
+    if is_last { None } else { Some(newest.own.seq().get()) }
 }
 
-/// Returns the last number of the atomic batch of each row. Only the `continued` events are not the last themselves.
-fn batch_ends(journal: &impl Readable, rows: &[Row], mut continued: Vec<Seq>) -> Vec<u64> {
-    // Finding the end of a batch takes time, so each is found only once.
-    continued.sort_unstable();
-    let mut batches = Vec::<Range<Seq>>::new();
-    for seq in continued {
-        if batches.last().is_none_or(|batch| batch.end <= seq) {
-            batches.push(seq..journal.end_of_batch(seq.next()));
-        }
-    }
-
-    let end_of = |seq: Seq| {
-        let index = batches.partition_point(|batch| batch.end <= seq);
-        match batches.get(index) {
-            Some(batch) if batch.contains(&seq) => batch.end.previous(),
-            _ => seq,
-        }
-    };
-    rows.iter().map(|&Row(seq, ..)| end_of(Seq::new(seq)).get()).collect()
+pub fn parse_position(text: &str) -> Result<Position, Failure> {
+    text.parse().map_err(|error| Kind::ValueError.with(format!("after: {error}")))
 }
 
-/// Returns the events after which another event of the same atomic batch matches. `ends` has the last number of the
-/// batch of each row.
-fn linked(journal: &mut impl Readable, items: &[Item], rows: &[Row], ends: &[u64]) -> Vec<u64> {
-    let mut numbers = Vec::from_iter(rows.iter().map(|&Row(seq, ..)| seq));
-    numbers.sort_unstable();
-    let mut has_later_match = |seq: u64, last: u64| {
-        let next_index = numbers.partition_point(|number| *number <= seq);
-        if let Some(&next) = numbers.get(next_index) {
-            return next <= last;
-        }
-        // The batch of the newest row continues outside the page.
-        let before = Seq::new(last).next();
-        let (_, mut rest) = journal.between(query_of(items), Seq::new(seq), before, SelectionEnd::Oldest);
-        rest.next().is_some()
-    };
+pub fn rows_of(page: &Page) -> Vec<Row> {
+    page.frames.iter().map(|frame| row_of(frame)).collect()
+}
 
+fn row_of(frame: &[u8]) -> Row {
+    let event = EventFraming::decode(frame).expect("a page has only valid frames");
+    let tags = EventFraming::tags(frame).without_call().iter().map(String::from).collect();
+    let time = event.timestamp.as_millis();
+    Row(event.seq.get(), event.event_type.into(), event.source.into(), event.payload.into(), tags, time)
+}
+
+/// Returns the last number of the atomic batch of each event.
+pub fn batch_ends_of(page: &Page) -> Vec<u64> {
+    page.positions.iter().map(|event| event.batch_end.seq().get()).collect()
+}
+
+/// Returns the events after which the page has another event of the same atomic batch.
+pub fn linked_in(page: &Page) -> Vec<u64> {
     let mut linked = Vec::new();
-    for (&Row(seq, ..), &last) in rows.iter().zip(ends) {
-        if seq < last && has_later_match(seq, last) {
-            linked.push(seq);
+    for pair in page.positions.windows(2) {
+        if pair[0].batch_end == pair[1].batch_end {
+            linked.push(pair[0].own.seq().min(pair[1].own.seq()).get());
         }
     }
     linked

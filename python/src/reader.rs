@@ -5,16 +5,16 @@ use std::sync::{Arc, Mutex};
 
 use pyo3::prelude::*;
 use strandline::core::directory::Fault;
-use strandline::core::{History, SelectionCursor, SelectionEnd, Verdict};
+use strandline::core::remote::{self, Found};
+use strandline::core::{History, Verdict};
 use strandline::tools::{IndexedInspection, faults_after, faults_of, others_if_absent};
 use strandline::{
-    Disk, InspectError, JournalName, OpenError, OwnedEvent, Position, Query, ReadError, Seq, Verify,
-    open_to_read, random_seed,
+    Disk, InspectError, JournalName, OpenError, Position, ReadError, Seq, Verify, open_to_read, random_seed,
 };
 
 use crate::failure::{Failure, Kind};
 use crate::journals::{check_first, locked, verify_of};
-use crate::pages::{Readable, read, read_absent};
+use crate::pages::{read, read_absent};
 use crate::request::{Answer, Call, Request};
 
 #[pyclass(frozen)]
@@ -58,7 +58,7 @@ impl Reader {
             let Some(scanned) = &*scanned else {
                 return Ok(Ends { position: Position::START.to_string(), ..Ends::default() });
             };
-            let last = scanned.last();
+            let last = scanned.indexed.inspection.view.durable_end().previous();
             Ok(Ends {
                 opening: scanned.opening,
                 proven: last.get(),
@@ -75,8 +75,7 @@ impl Reader {
         };
         py.detach(|| {
             let mut scanned = locked(&self.scanned);
-            let attempt =
-                |scanned: &mut Scanned| read(scanned, call, request.options.links, request.revision);
+            let attempt = |scanned: &mut Scanned| read(request, call, &mut |reads| scanned.look_up(reads));
             if let Some(scanned) = scanned.as_mut()
                 && let Ok(answer) = attempt(scanned)
             {
@@ -156,38 +155,15 @@ impl Reader {
     }
 }
 
-impl Readable for Scanned {
-    fn last(&self) -> Seq {
-        self.indexed.inspection.view.durable_end().previous()
-    }
-
-    fn check_position(&self, position: Position) -> Result<Seq, ReadError> {
-        self.history.resume(position, self.last())
-    }
-
-    fn end_of_batch(&self, end: Seq) -> Seq {
-        self.indexed.inspection.view.batch_end(end)
-    }
-
-    fn between(
-        &mut self,
-        query: Query,
-        after: Seq,
-        before: Seq,
-        from: SelectionEnd,
-    ) -> (Position, impl Iterator<Item = Result<OwnedEvent, ReadError>>) {
-        let mut cursor = SelectionCursor::new(query, &self.indexed.inspection.view);
-        cursor.after(after);
-        cursor.before(before);
-        let position = cursor.position(&self.history);
+impl Scanned {
+    fn look_up(&mut self, request: &remote::Request) -> Result<Found, remote::Failure> {
         let trimmed = self.indexed.inspection.view.trimmed();
-        let events = self.indexed.select(cursor, from).map(move |frame| match frame {
+        self.indexed.look_up(&self.history, request).map_err(|error| match error {
             // The oldest files are missing, and no trim explains that.
-            Err(ReadError::Trimmed { first }) if trimmed < first => {
-                Err(ReadError::Lost { from: trimmed, to: first.previous() })
+            ReadError::Trimmed { first } if trimmed < first => {
+                ReadError::Lost { from: trimmed, to: first.previous() }.into()
             }
-            frame => frame.map(OwnedEvent::of_verified),
-        });
-        (position, events)
+            error => error.into(),
+        })
     }
 }

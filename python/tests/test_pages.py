@@ -1,0 +1,68 @@
+"""An owner, a guest, a read-only handle and a server select the same events and positions, and refuse alike."""
+
+import itertools
+import shutil
+
+import pytest
+from servers import Served
+from shop import OTHER, SEAT, sell
+
+import strandline
+from strandline import Query
+
+# The numbers of the seats are 1, 3 to 5, 8, 9 and 11.
+BATCHES = [[sell(1), OTHER, sell(3)], [sell(4)], [sell(5), OTHER, OTHER, sell(8), sell(9), OTHER], [sell(11)]]
+FOREIGN = "3@0123456789abcdef"
+
+
+def outcome(journal, query, **options):
+    try:
+        selection = journal.select(query, **options)
+        events = [(event.seq, event.position, event.tags, event.continues_batch) for event in selection]
+    except strandline.Error as error:
+        return type(error)
+    return events, selection.position
+
+
+def outcomes(journal, position):
+    afters = [0, 1, 4, 8, 12, 13, position, FOREIGN]
+    cases = itertools.product([SEAT, Query()], afters, [None, 0, 3, 9, 99], [None, 0, 1, 4], [False, True])
+    found = {}
+    for query, after, before, limit, backwards in cases:
+        options = {"after": after, "before": before, "limit": limit, "backwards": backwards}
+        found[f"{query} {options}"] = outcome(journal, query, **options)
+    return found
+
+
+@pytest.mark.parametrize("trimmed", [0, 4])
+def test_every_place_selects_the_same(path, tmp_path, spawn, command, trimmed):
+    with strandline.open(path) as journal:
+        for batch in BATCHES:
+            journal.append(batch)
+        journal.append(OTHER)
+        position = journal.select(before=6).position
+    if trimmed:
+        command("compact", path, "--through", str(trimmed))
+
+    with strandline.open(path, read_only=True) as reader:
+        expected = outcomes(reader, position)
+    assert strandline.StalePosition in expected.values()
+    assert (strandline.MissingEvents in expected.values()) == bool(trimmed)
+
+    with strandline.open(path) as owner:
+        assert outcomes(owner, position) == expected
+    shutil.copytree(path, tmp_path / "node-0")
+    spawn()
+    with strandline.open(path) as guest:
+        assert outcomes(guest, position) == expected
+    with Served(tmp_path) as served, strandline.open(served.address) as client:
+        assert outcomes(client, position) == expected
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+def test_a_directory_names_the_remedy_for_the_position_of_a_cluster(path, read_only):
+    with strandline.open(path) as journal:
+        journal.append(OTHER)
+    refusal = pytest.raises(strandline.StalePosition, match="from a different journal")
+    with strandline.open(path, read_only=read_only) as journal, refusal:
+        journal.select(after="1@c0de000000000001")
