@@ -16,6 +16,7 @@ use crate::contact::{Contact, patience_of};
 use crate::failure::{Failure, Kind};
 use crate::pages::{batch_ends_of, linked_in, parse_position, rows_of};
 use crate::request::{Draft, Item, Row, checked, query_of};
+use crate::standing::{Seen, number_request};
 
 /// A position, or a number.
 #[derive(FromPyObject)]
@@ -35,7 +36,7 @@ pub struct RequestFields(Vec<ReadFields>, Option<Vec<Draft>>, Option<Place>, Opt
 
 /// The fields of `Page` in `strandline/_store.py`.
 #[derive(IntoPyObject)]
-pub struct PageFields(Vec<Row>, bool, u64, String, Vec<u64>, Vec<u64>, BTreeMap<u64, String>, String);
+pub struct PageFields(Vec<Row>, bool, u64, String, Vec<u64>, Vec<u64>, BTreeMap<u64, String>, String, Seen);
 
 /// The fields of `Answer` in `strandline/_server/client.py`.
 #[derive(IntoPyObject)]
@@ -56,6 +57,7 @@ pub enum Step {
 #[pyclass]
 pub struct Exchange {
     request: Request,
+    number: u64,
     state: remote::Exchange,
     contact: Py<Contact>,
 }
@@ -84,7 +86,7 @@ impl Exchange {
         let patience = patience_of(timeout, waited);
         let state =
             contact.get().step(|contact, now| remote::Exchange::new(contact, &request, patience, now));
-        Ok(Self { request, state, contact })
+        Ok(Self { request, number: number_request(), state, contact })
     }
 
     /// Returns the next step, or raises the error of the call.
@@ -117,7 +119,7 @@ impl Exchange {
             self.contact.get().step(|contact, now| self.state.note_pause(contact, asked, now));
         }
         let reply = Reply { answer: answer_in(status, &body), statement: identity.parse().ok() };
-        self.hear(reply).map(fields_of)
+        self.hear(reply).map(|answer| fields_of(answer, self.number))
     }
 
     /// Notes an attempt without a response. A lasting failure before the request was sent is that of TLS.
@@ -211,9 +213,10 @@ fn append_of(id: u128, events: &[Draft], searched_after: Option<Place>) -> Resul
     }
 }
 
-fn fields_of(answer: Answer) -> AnswerFields {
+fn fields_of(answer: Answer, request: u64) -> AnswerFields {
+    let fields = |page| page_fields(page, Seen::of_page(page, answer.is_fresh, request));
     AnswerFields(
-        answer.pages.iter().map(page_fields).collect(),
+        answer.pages.iter().map(fields).collect(),
         answer.cursor.to_string(),
         answer.is_fresh,
         answer.stored.map(Seq::get),
@@ -222,14 +225,14 @@ fn fields_of(answer: Answer) -> AnswerFields {
     )
 }
 
-fn page_fields(page: &Page) -> PageFields {
+fn page_fields(page: &Page, seen: Seen) -> PageFields {
     let rows = rows_of(page);
     let linked = linked_in(page);
     let ends = batch_ends_of(page);
     let end = page.position.seq().get();
     let position = page.position.to_string();
     let irregular = irregular_positions(page, &position);
-    PageFields(rows, page.has_more, end, position, linked, ends, irregular, page.cursor.to_string())
+    PageFields(rows, page.has_more, end, position, linked, ends, irregular, page.cursor.to_string(), seen)
 }
 
 /// Returns the positions that differ from that of the page in more than their number.

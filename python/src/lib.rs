@@ -17,6 +17,7 @@ mod request;
 mod response;
 #[cfg(unix)]
 mod server;
+mod standing;
 
 #[pyo3::pymodule]
 mod _native {
@@ -51,6 +52,8 @@ mod _native {
     use crate::request::{Request, decode};
     #[pymodule_export]
     use crate::response::usual_response;
+    #[pymodule_export]
+    use crate::standing::{Seen, Standing};
 
     #[pymodule_export]
     const FOLLOW_WAIT_MS: u64 = remote::FOLLOW_WAIT_MS;

@@ -33,16 +33,14 @@ from typing import Any, Generic, NamedTuple, TypeVar, cast
 from . import _arguments as check
 from ._errors import Closed, Conflict, Error, unconfirmed
 from ._loading import Caught, Slot
-from ._native import Matcher
-from ._states import Entry, State, now
+from ._native import Matcher, Standing
+from ._states import Entry, State
 from ._store import Draft, Moment, Store
 from ._turns import Turn
 from ._values import Event, drafts_of, is_revealed, listed, provisional
 
 S = TypeVar("S", bound=Store)
 
-# After this many conflicts, a call fails.
-ATTEMPTS_MAX = 32
 # After this many conflicts, a call decides alone, so that the states of other calls cannot defeat it.
 GROUPED_ATTEMPTS_MAX = 8
 # The limit for the events of a group. Only a single call can exceed it, so an oversized batch fails no other call.
@@ -54,9 +52,6 @@ _since_of: Callable[[Call], float] = attrgetter("since")
 class Attempts(NamedTuple):
     """What a call has learned from its earlier attempts."""
 
-    # The weighted number of conflicts. A conflict usually adds 1. It adds `1 / NODE_PATIENCE` if it comes from a
-    # cluster node that may lack events, and 0 if the process that owns the directory is too old to support turns.
-    conflicts: float = 0.0
     # In a directory, the duration of the slowest attempt. The next one asks for a turn that is long enough.
     slowest_seconds: float = 0.0
     # Whether a server has rejected a cached state. The next attempt must then read before it runs the rule.
@@ -86,7 +81,8 @@ class Call:
 
         self.store = store
         self.rule = rule
-        self.began = now()
+        # Counts its defeats, and knows which answers of a server are recent enough for it.
+        self.standing = Standing()
         # The timeout of a server counts from this time.
         self.since = time.monotonic()
         # Keeps its states between attempts, even if the cache does not.
@@ -177,7 +173,7 @@ class Group(ABC, Generic[S]):
 
     @abstractmethod
     def _is_fresh_for(self, call: Call) -> bool:
-        """Whether the states have all events that were acknowledged before a call began."""
+        """Whether the states of a call have all events that were acknowledged before it began."""
 
     @abstractmethod
     def _end_without_events(self) -> None:
@@ -403,16 +399,16 @@ class Group(ABC, Generic[S]):
         if call.store.is_closed or not is_from_closed_handle:
             call.outcome = error
 
-    def _count_conflict(self, weight: float, cause: Error | None = None) -> None:
+    def _count_conflict(self, is_fresh: bool = True, cause: Error | None = None) -> None:
         """Counts a conflict for each pending call. It will try again, alone after many conflicts, until it fails."""
         for call in self._pending:
-            conflicts = call.attempts.conflicts + weight
-            call.attempts = call.attempts._replace(conflicts=conflicts)
-            if conflicts >= GROUPED_ATTEMPTS_MAX:
+            standing = call.standing
+            standing.note_conflict(is_fresh)
+            if standing.defeats >= GROUPED_ATTEMPTS_MAX:
                 call.is_alone = True
-            if conflicts >= ATTEMPTS_MAX:
+            if standing.is_defeated:
                 call.outcome = cause or Conflict(
-                    f"the state changed during {ATTEMPTS_MAX} attempts in a row, so nothing was appended; "
+                    f"the state changed during {standing.defeats} attempts in a row, so nothing was appended; "
                     "use decide_on for all appends to this entity, or make the rule faster"
                 )
 

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from ._connection import cancellation
 from ._errors import Refused
+from ._native import Seen
 from ._notices import Notices, Ticket, Tickets
 
 # Sources, types, tags, domain.
@@ -56,6 +57,8 @@ class Page(NamedTuple):
     irregular: dict[int, str] | None = None
     # The form of `position` that a server checks more strictly.
     cursor: str | None = None
+    # On a server, the core's description of a state that has this page.
+    seen: Seen | None = None
 
     def position_of(self, seq: int) -> str:
         """Returns the position of an event of the page, of the end of its batch, or of either end of the selection."""
@@ -96,8 +99,8 @@ class Moment(NamedTuple):
     has_turns: bool = True
     # On a server, the form of `position` for the next request on one state.
     cursor: str = ""
-    # On a server, all events that were acknowledged before this time of `_states.now` are included.
-    fresh_at: int = 0
+    # On a server, the core's description of that state.
+    seen: Seen | None = None
 
 
 def without_stop(call: Callable[[], T]) -> T:

@@ -219,3 +219,42 @@ def test_threads_do_not_wait_for_the_turn_that_their_process_has(served, proxy, 
         assert all(call.result() for call in calls)
     assert (count, proxy.requests[1]["turn"]) == (1, proxy.requests[0]["turn"])
     assert sold(far) == list(range(6))
+
+
+@pytest.mark.parametrize(
+    ("error", "refusals", "is_final"),
+    [
+        (strandline.StalePosition, 1, False),
+        (strandline.StalePosition, 2, False),
+        (strandline.StalePosition, 31, False),
+        (strandline.StalePosition, 32, True),
+        (strandline.MissingEvents, 1, False),
+        (strandline.MissingEvents, 2, True),
+        (strandline.Corrupt, 1, False),
+        (strandline.Corrupt, 2, True),
+        (strandline.StorageError, 1, True),
+    ],
+)
+def test_a_load_starts_again_as_often_as_in_rust(alone, monkeypatch, error, refusals, is_final):
+    """Each attempt gets its first page, and then the refusal of its cursor."""
+    with strandline.open(alone.address, timeout=600) as journal:
+        journal.append(sell(0))
+        send = journal._store.send
+        starts = []
+
+        def refuse(request, since):
+            (read,) = request.reads
+            if read.after == 0:
+                starts.append(read)
+            elif len(starts) <= refusals:
+                raise error("refused")
+            answer = send(request, since)
+            return answer._replace(pages=[answer.pages[0]._replace(has_more=read.after == 0)])
+
+        monkeypatch.setattr(journal._store, "send", refuse)
+        if is_final:
+            with pytest.raises(error, match="refused"):
+                journal.read_state(counter())
+        else:
+            assert journal.read_state(counter())[0] == 1
+        assert len(starts) == refusals + (not is_final)

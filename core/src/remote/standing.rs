@@ -90,9 +90,13 @@ impl Standing {
     pub const fn note(&mut self, answer: &Answer) {
         if answer.conflict.is_some() {
             self.has_turn = answer.has_turn;
-            // Only a node answers a conflict without being sure that it has all events.
-            self.defeats += if answer.is_fresh { NODE_PATIENCE } else { 1 };
+            self.note_conflict(answer.is_fresh);
         }
+    }
+
+    /// Notes a lost append. Only a node answers a conflict without being sure that it has all events.
+    pub const fn note_conflict(&mut self, is_fresh: bool) {
+        self.defeats += if is_fresh { NODE_PATIENCE } else { 1 };
     }
 
     /// Notes a refusal, and returns whether the call starts again from the initial values. A cache never changes a
@@ -115,9 +119,15 @@ impl Standing {
         discards
     }
 
+    /// Returns the number of whole defeats so far.
+    #[must_use]
+    pub const fn defeats(&self) -> u32 {
+        self.defeats / NODE_PATIENCE
+    }
+
     /// Whether the decision has lost too often.
     #[must_use]
     pub const fn is_defeated(&self) -> bool {
-        self.defeats >= Defeats::MAX * NODE_PATIENCE
+        self.defeats() >= Defeats::MAX
     }
 }

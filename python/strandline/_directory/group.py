@@ -66,7 +66,8 @@ class DirectoryGroup(Group[DirectoryStore]):
                 slowest = max(call.attempts.slowest_seconds, self.turn.seconds)
                 call.attempts = call.attempts._replace(slowest_seconds=slowest)
             # An owner of 0.3.0 has no turns, so conflicts are normal there.
-            self._count_conflict(weight=1 if moment.has_turns else 0)
+            if moment.has_turns:
+                self._count_conflict()
             return False
         if numbers is None:
             return None

@@ -14,15 +14,14 @@ from .._errors import Error, Unavailable, Unconfirmed
 from .._group import Answer as RuleAnswer
 from .._group import Call, Group
 from .._loading import Caught, Slot
+from .._native import Standing
 from .._notices import SLICE
-from .._states import News, now
+from .._states import News
 from .._store import PAYLOAD, SEQ, Draft, Moment, Page
 from .client import Answer
-from .loading import STALE, load, moment_of, read_after
+from .loading import STALE, load, moment_of, read_after, seen_of
 from .store import ServerStore, ServerTurn, end_own_turn
 
-# On a cluster, turns do not protect a decision from the other nodes. So it may lose this many times as often.
-NODE_PATIENCE = 32
 # A cached state keeps the events of its last append for the next load, unless they have more bytes than this.
 NEWS_BYTES_MAX = 4096
 
@@ -39,8 +38,6 @@ class ServerGroup(Group[ServerStore]):
             if call.attempts.must_read:
                 self._may_guess = False
                 call.attempts = call.attempts._replace(must_read=False)
-        # The states have all events that were acknowledged before this time.
-        self._fresh_at = 0
 
     def give_up(self, error: Exception) -> None:
         if isinstance(error, Unavailable):
@@ -71,15 +68,14 @@ class ServerGroup(Group[ServerStore]):
         usable = [folded for folded in cached if folded and folded.is_immutable]
         if len(usable) < len(cached):
             return False
-        cursors = {folded.moment.cursor for folded in usable}
-        if len(cursors) > 1:
+        if not Standing.are_aligned([folded.moment.seen for folded in usable]):
             return False
         if any(slot.entry.news for slot in self._slots):
             return False
 
         for slot, folded in zip(self._slots, usable):
             slot.resume(folded)
-        self._note_moments()
+        self._moment = usable[0].moment
         return True
 
     def _load(self) -> bool:
@@ -99,16 +95,11 @@ class ServerGroup(Group[ServerStore]):
             if not self._split():
                 raise
             return True
-        self._note_moments()
+        self._moment = next(iter(self._loaded().values()), None)
         return True
 
     def _loaded(self) -> dict[Slot, Moment]:
         return {slot: slot.moment for slot in self._slots if slot.moment and not slot.has_failed}
-
-    def _note_moments(self) -> None:
-        if moments := list(self._loaded().values()):
-            self._moment = moments[0]
-            self._fresh_at = min(moment.fresh_at for moment in moments)
 
     def answer(self, call: Call) -> RuleAnswer:
         if not self._has_kept_turn:
@@ -120,7 +111,7 @@ class ServerGroup(Group[ServerStore]):
             end_own_turn.reset(token)
 
     def _is_fresh_for(self, call: Call) -> bool:
-        return self._fresh_at > call.began
+        return call.standing.are_fresh([seen_of(slot) for slot in self._slots_of[call]])
 
     def _end_without_events(self) -> None:
         """Reads the states again if an answer depends on them. That request also ends the turn."""
@@ -131,7 +122,7 @@ class ServerGroup(Group[ServerStore]):
         for call in self._pending:
             call.attempts = call.attempts._replace(has_refused=True)
         try:
-            answer, asked_at = self._send(drafts=None)
+            answer = self._send(drafts=None)
         except STALE as error:
             self._distrust(error)
         except (Error, ValueError) as error:
@@ -139,15 +130,14 @@ class ServerGroup(Group[ServerStore]):
             if not will_retry_alone:
                 self.give_up(error)
         else:
-            self._leave_news(answer, asked_at)
+            self._leave_news(answer)
             has_news = any(page.rows or page.has_more for page in answer.pages)
             if not has_news:
-                self._fresh_at = asked_at
                 self._release_answers(range(0))
 
     def _append(self, moment: Moment) -> bool:
         try:
-            answer, asked_at = self._send(self._drafts)
+            answer = self._send(self._drafts)
         except STALE as error:
             self._distrust(error)
             return False
@@ -157,9 +147,8 @@ class ServerGroup(Group[ServerStore]):
             raise
 
         if answer.stored is None:
-            self._leave_news(answer, asked_at)
-            # Only a node answers a conflict without being sure that it has all events.
-            self._count_conflict(weight=1 if answer.is_fresh else 1 / NODE_PATIENCE)
+            self._leave_news(answer)
+            self._count_conflict(answer.is_fresh)
             if any(call.outcome is None for call in self._pending):
                 self.kept_turn = self.turn.hand_over()
             self.turn.leave(self._handle())
@@ -168,15 +157,13 @@ class ServerGroup(Group[ServerStore]):
         numbers = range(answer.stored, answer.stored + len(self._drafts))
         self._release_answers(numbers)
         for (slot, earlier), page in zip(self._loaded().items(), answer.pages):
-            news = News(earlier.cursor, page, moment_of(page, answer, asked_at))
+            news = News(earlier.cursor, page, moment_of(page))
             self._cache(slot, news, numbers)
         return True
 
-    def _send(self, drafts: Sequence[Draft] | None) -> tuple[Answer, int]:
+    def _send(self, drafts: Sequence[Draft] | None) -> Answer:
         reads = [read_after(slot, moment.cursor) for slot, moment in self._loaded().items()]
-        asked_at = now()
-        answer = self.turn.send(self._handle(), reads, drafts)
-        return answer, asked_at
+        return self.turn.send(self._handle(), reads, drafts)
 
     def _cache(self, slot: Slot, news: News, numbers: range) -> None:
         """Lets the next decision on a state begin without a request."""
@@ -190,13 +177,13 @@ class ServerGroup(Group[ServerStore]):
         if _bytes_of(news.page) <= NEWS_BYTES_MAX:
             slot.entry.news = news
 
-    def _leave_news(self, answer: Answer, asked_at: int) -> None:
+    def _leave_news(self, answer: Answer) -> None:
         for (slot, earlier), page in zip(self._loaded().items(), answer.pages):
-            slot.entry.news = News(earlier.cursor, page, moment_of(page, answer, asked_at))
+            slot.entry.news = News(earlier.cursor, page, moment_of(page))
 
     def _distrust(self, error: Error) -> None:
         """Makes the next attempt read first, to find out which cached state the server has rejected."""
-        self._count_conflict(weight=1, cause=error)
+        self._count_conflict(cause=error)
         for call in self.calls:
             call.attempts = call.attempts._replace(must_read=True)
 

@@ -7,16 +7,18 @@ and needs no request before a rule runs.
 from __future__ import annotations
 
 import time
+from collections import defaultdict
 from collections.abc import Sequence
 
 from .._errors import Corrupt, MissingEvents, StalePosition
 from .._loading import Catchup, Caught, Loader, Slot
-from .._states import News, now
+from .._native import Seen, Standing
+from .._states import News
 from .._store import Moment, Page
-from .client import Answer, Read, Request
+from .client import Read, Request
 from .store import ServerStore
 
-# The refusals that can be due to a cached value.
+# The refusals that can concern only some states of a request.
 STALE = StalePosition, MissingEvents, Corrupt
 
 
@@ -24,10 +26,13 @@ def read_after(slot: Slot, cursor: str | int) -> Read:
     return Read(slot.query, cursor, start=slot.entry.start.after, positions=True)
 
 
-def moment_of(page: Page, answer: Answer, asked_at: int) -> Moment:
+def moment_of(page: Page) -> Moment:
     assert page.cursor
-    fresh_at = asked_at if answer.is_fresh and not page.has_more else 0
-    return Moment(epoch=None, opening=None, end=page.end, position=page.position, cursor=page.cursor, fresh_at=fresh_at)
+    return Moment(epoch=None, opening=None, end=page.end, position=page.position, cursor=page.cursor, seen=page.seen)
+
+
+def seen_of(state: Slot | Catchup) -> Seen | None:
+    return state.moment.seen if state.moment else None
 
 
 def load(
@@ -46,7 +51,7 @@ class _ServerLoader(Loader):
         self._since = since
         self._is_fresh = is_fresh
         self._may_guess = may_guess
-        self._restarted: set[Catchup] = set()
+        self._standings: defaultdict[Catchup, Standing] = defaultdict(Standing)
         self._news: dict[Slot, News] = {}
 
     def _check_wait(self) -> None:
@@ -99,8 +104,7 @@ class _ServerLoader(Loader):
         return [catchup for catchup in self._taken if not catchup.slot.has_failed]
 
     def _are_aligned(self) -> bool:
-        cursors = set(map(_cursor_of, self._working()))
-        return len(cursors) <= 1 and None not in cursors
+        return Standing.are_aligned([seen_of(catchup) for catchup in self._working()])
 
     def _fold_news(self) -> bool:
         """Folds the pages that the last attempt has got. Returns whether one of them has ended early."""
@@ -116,12 +120,11 @@ class _ServerLoader(Loader):
         """Folds the next page of each value. Returns whether one of them has ended early."""
         wanted = [self._next_read(catchup) for catchup in catchups]
         reads = list(dict.fromkeys(wanted))
-        asked_at = now()
         answer = self._store.send(Request(reads, is_fresh=self._is_fresh), self._since)
         pages = dict(zip(reads, answer.pages))
         for catchup, read in zip(catchups, wanted):
             page = pages[read]
-            self._fold(catchup, page, moment_of(page, answer, asked_at))
+            self._fold(catchup, page, moment_of(page))
         return any(page.has_more for page in answer.pages)
 
     def _next_read(self, catchup: Catchup) -> Read:
@@ -129,12 +132,13 @@ class _ServerLoader(Loader):
         return read_after(catchup.slot, _cursor_of(catchup) or start.position or start.after)
 
     def _read_alone(self, catchup: Catchup) -> None:
-        """A cache never changes a result. So a refusal is final only if it does not depend on a cached value."""
+        """After a refusal, the core decides whether the value starts again."""
         try:
             self._read([catchup])
         except STALE as error:
-            if catchup.moment and catchup not in self._restarted:
-                self._restarted.add(catchup)
+            standing = self._standings[catchup]
+            discards = standing.discards_states(type(error).__name__, are_cold=not catchup.moment)
+            if discards and not standing.is_defeated:
                 catchup.restart()
             elif isinstance(error, self._caught):
                 catchup.slot.fail(error)

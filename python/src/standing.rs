@@ -1,0 +1,82 @@
+//! The rules for the cached states of a decision or a read. They are those of the Rust client.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use pyo3::prelude::*;
+use strandline::Position;
+use strandline::core::decide;
+use strandline::core::remote::{self, Cause, Page};
+
+/// The handles of a process share their cached states, so they also count their requests together.
+static NEXT_REQUEST: AtomicU64 = AtomicU64::new(0);
+
+/// Returns the number of a request that has not been sent yet.
+pub fn number_request() -> u64 {
+    NEXT_REQUEST.fetch_add(1, Ordering::SeqCst)
+}
+
+/// Describes a state that has the events of a server's page. `None` stands for an initial value.
+#[pyclass(frozen, from_py_object)]
+#[derive(Clone)]
+pub struct Seen(decide::Seen);
+
+impl Seen {
+    pub fn of_page(page: &Page, answer_is_fresh: bool, request: u64) -> Self {
+        Self(cold().with_page(page, answer_is_fresh, request))
+    }
+}
+
+/// The progress of one decision, or of the load of one value.
+#[pyclass]
+pub struct Standing(remote::Standing);
+
+#[pymethods]
+impl Standing {
+    #[new]
+    fn new() -> Self {
+        Self(remote::Standing::new(NEXT_REQUEST.load(Ordering::SeqCst)))
+    }
+
+    #[staticmethod]
+    fn are_aligned(states: Vec<Option<Seen>>) -> bool {
+        remote::Standing::are_aligned(unwrapped(states))
+    }
+
+    fn are_fresh(&self, states: Vec<Option<Seen>>) -> bool {
+        self.0.are_fresh(unwrapped(states))
+    }
+
+    fn note_conflict(&mut self, is_fresh: bool) {
+        self.0.note_conflict(is_fresh);
+    }
+
+    /// `exception` is the name of the refusal's class.
+    fn discards_states(&mut self, exception: &str, are_cold: bool) -> bool {
+        let cause = match exception {
+            "StalePosition" => Cause::StalePosition,
+            "MissingEvents" => Cause::MissingEvents,
+            "Corrupt" => Cause::Corrupt,
+            _ => Cause::Refused,
+        };
+        self.0.discards_states(cause, are_cold)
+    }
+
+    #[getter]
+    fn defeats(&self) -> u32 {
+        self.0.defeats()
+    }
+
+    #[getter]
+    fn is_defeated(&self) -> bool {
+        self.0.is_defeated()
+    }
+}
+
+/// The start of a value stays in Python, because it can be a number. No rule of a standing depends on it.
+fn cold() -> decide::Seen {
+    decide::Seen::after(Position::START)
+}
+
+fn unwrapped(states: Vec<Option<Seen>>) -> impl Iterator<Item = decide::Seen> {
+    states.into_iter().map(|state| state.map_or_else(cold, |Seen(seen)| seen))
+}
