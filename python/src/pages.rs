@@ -25,7 +25,7 @@ pub fn read(request: &Request, call: &Read, look_up: &mut LookUp) -> Result<Answ
     let [.., page, at_end] = &pages[..] else { unreachable!("each read has a page") };
 
     let rows = rows_of(page);
-    // The caller may have asked for fewer events than it needs.
+    // The limit is that of one page, so the selection can continue after it.
     let has_more = page.has_more || rows.len() == call.limit;
     let end = at_end.position.seq().get();
     let position = at_end.position.to_string();

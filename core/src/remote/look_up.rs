@@ -168,33 +168,38 @@ impl<S: Source> Lookup<'_, S> {
         };
         let cursor = self.cursor_before(end)?;
         let position = self.saved_position_before(end)?;
-        let positions = if read.has_positions { self.positions_of(&frames)? } else { Vec::new() };
+        let positions = if read.has_positions { self.positions_of(read, &frames)? } else { Vec::new() };
         let page = Page { frames, position, cursor: self.toggle_losses(read, cursor), has_more, positions };
         self.assert_page(read, &page);
         Ok(page)
     }
 
-    fn positions_of(&mut self, frames: &[Bytes]) -> Result<Vec<EventPositions>, Stop> {
+    fn positions_of(&mut self, read: &Read, frames: &[Bytes]) -> Result<Vec<EventPositions>, Stop> {
         if self.place == Place::Node {
             let cursors = frames.iter().filter_map(|frame| cursor_of(frame));
             self.cursors.extend(cursors.map(|cursor| (cursor.seq(), cursor)));
         }
 
         let mut positions = Vec::with_capacity(frames.len());
-        // Finding the end of a batch takes time, so each is found only once.
-        let mut batch = Seq::ZERO..Seq::ZERO;
-        for frame in frames {
+        // Finding the end of a batch takes time. In ascending order, each is found only once.
+        let mut known_end = Seq::ZERO;
+        let side = if read.is_backwards { SelectionEnd::Newest } else { SelectionEnd::Oldest };
+        let mut rest = frames.iter();
+        while let Some(frame) = side.next_of(&mut rest) {
             let seq = EventFraming::stated_seq(frame).expect("a selection returns only verified frames");
             let mut batch_end = seq.next();
             if EventFraming::continues(frame) {
-                if !batch.contains(&seq) {
-                    batch = self.source.with_view(|view| view.batch_start(seq)..view.batch_end(seq.next()));
+                if known_end <= seq {
+                    known_end = self.source.with_view(|view| view.batch_end(seq.next()));
                 }
-                batch_end = batch.end;
+                batch_end = known_end;
             }
             let own = self.saved_position_before(seq.next())?;
             let batch_end = self.saved_position_before(batch_end)?;
             positions.push(EventPositions { own, batch_end });
+        }
+        if read.is_backwards {
+            positions.reverse();
         }
         Ok(positions)
     }
