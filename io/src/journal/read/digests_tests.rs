@@ -1,5 +1,7 @@
 //! Positions from a cluster, on a directory.
 
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use strandline_core::remote::{After, Found, Place, Read, Request};
@@ -92,6 +94,22 @@ fn every_reader_continues_after_the_event_of_a_digest() {
         assert_eq!(count.unwrap(), 1, "{way}");
     }
     assert_eq!(journal("x y").resume(position), Ok(Seq::new(2)));
+}
+
+#[test]
+fn a_feed_checks_its_digest_even_if_each_call_is_cancelled_at_once() {
+    let journal = journal("a b c");
+    let mut feed = journal.follow(Query::tagged("a").after(digest_after("a b")));
+    let mut context = Context::from_waker(Waker::noop());
+    strandline_testkit::wait_until("the feed delivers", || {
+        match pin!(feed.next_batch_async()).poll(&mut context) {
+            Poll::Ready(batch) => {
+                assert_eq!(batch.unwrap().unwrap()[0].payload(), b"c");
+                true
+            }
+            Poll::Pending => false,
+        }
+    });
 }
 
 #[test]

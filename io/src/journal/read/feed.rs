@@ -46,6 +46,8 @@ pub struct Feed {
     id: Result<FeedId, ReadError>,
     /// The start of a feed whose position has a digest, until a call that may read has checked it.
     unchecked: Option<(Query, Position)>,
+    /// The check of that digest on a worker. Like `job`, it outlasts a cancelled task.
+    check: Option<Job<Result<Position, ReadError>>>,
     /// The part that a worker reads. It waits here, so that a cancelled task loses no work.
     job: Option<Job<Result<Part, ReadError>>>,
 }
@@ -79,7 +81,7 @@ impl EventJournal {
         let after = after.unwrap_or(Position::START);
         let unchecked = shared.needs_event(after).then(|| (query.clone(), after));
         let id = add(&shared, query, after);
-        Feed { shared, id, unchecked, job: None }
+        Feed { shared, id, unchecked, check: None, job: None }
     }
 }
 
@@ -129,14 +131,30 @@ impl Feed {
     /// # Errors
     /// Returns the errors of [`next_batch`](Self::next_batch).
     pub async fn next_batch_async(&mut self) -> Result<Option<Loaded>, ReadError> {
-        if let Some((_, position)) = self.unchecked {
-            let checked = self.shared.own_position_async(position).await?;
-            self.start_after(checked);
-        }
+        poll_fn(|context| self.poll_start(context)).await?;
         poll_fn(|context| self.poll_batch(context)).await
     }
 
+    /// Checks the digest in the position of a new feed.
+    fn poll_start(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ReadError>> {
+        let Some((_, position)) = self.unchecked else { return Poll::Ready(Ok(())) };
+        self.shared.process.check().map_err(|_| forked(Seq::ZERO))?;
+        let mut check = self.check.take().unwrap_or_else(|| {
+            let shared = Arc::clone(&self.shared);
+            // The check may have to build the index.
+            self.shared.workers.run_in_turn(move || shared.own_position(position))
+        });
+
+        let Poll::Ready(checked) = Pin::new(&mut check).poll(context) else {
+            self.check = Some(check);
+            return Poll::Pending;
+        };
+        self.start_after(checked?);
+        Poll::Ready(Ok(()))
+    }
+
     fn start_after(&mut self, checked: Position) {
+        self.check = None;
         if let Some((query, _)) = self.unchecked.take() {
             self.id = add(&self.shared, query, checked);
         }
