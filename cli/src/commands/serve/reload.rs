@@ -47,7 +47,9 @@ pub(super) async fn reload<const N: usize>(
                 tracing::info!("{}: the server has reloaded {what}", path.display());
             }
         }
-        if let Some(why) = failure.as_ref().filter(|_| Instant::now() >= log_at) {
+        if let Some(why) = &failure
+            && Instant::now() >= log_at
+        {
             tracing::error!("{why}; until then, the server keeps its previous settings");
             log_at = Instant::now() + REMIND_AFTER;
         }
