@@ -115,7 +115,7 @@ fn count_poll(source: &mut (impl Source + ?Sized), selection: &mut SelectionCurs
     source.count_steps(selection.take_steps().saturating_add(STEPS_OF_A_POLL))
 }
 
-/// The reason why a selection or a [lookup](super::look_up) has no result.
+/// The reason why a selection or a lookup has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
     /// A position does not fit, or events are missing or unreadable.
