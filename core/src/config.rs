@@ -70,14 +70,7 @@ pub enum Verify {
     Quick,
 }
 
-impl Verify {
-    /// Returns the setting for a journal that cannot leave its index in files.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn at_least_tail(self) -> Self {
-        if matches!(self, Self::Quick) { Self::Tail } else { self }
-    }
-}
+impl Verify {}
 
 /// The settings of a journal. Start with the default and change individual settings. If you use this crate
 /// without the crate `strandline`, start with [`Config::new`] and pass a random seed.

@@ -384,7 +384,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         let guard = Arc::new(bus.events().attach_node());
         // This node does not know where the subscribers connected before it started.
         for name in bus.subscriptions().into_iter().filter_map(|status| status.name) {
-            bus.handle_connected_elsewhere(&name);
+            bus.with_core(|core, _| core.handle_connected_elsewhere(&name));
         }
 
         let journal_end = bus.events().durable_end();

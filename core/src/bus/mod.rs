@@ -45,8 +45,7 @@ use bytes::Bytes;
 pub use config::BusConfig;
 pub use deliver::{Delivery, EventBatch, Events};
 pub use error::{AcknowledgeError, RestoreError, SubscribeError};
-#[doc(hidden)]
-pub use gap::Matches;
+
 pub use gap::{GapReason, SubscriptionGap};
 pub use query::{EventQuery, Found, QueryCursor, QueryStep};
 use record::Record;

@@ -4,7 +4,7 @@ use core::marker::PhantomData;
 
 use bytes::{Buf as _, Bytes};
 
-use crate::{Bounds, Event, EventFraming, Framing, Links, RecordFraming, Seq, Tags};
+use crate::{Bounds, Event, EventFraming, Framing, RecordFraming, Seq, Tags};
 
 /// Consecutive records. A batch owns its bytes, so it can outlive a lock or an await. Its frames were
 /// verified when it was created. Decoding them allocates nothing.
@@ -115,12 +115,6 @@ pub struct Records<'a, F: Framing> {
 }
 
 impl<'a, F: Framing> Records<'a, F> {
-    /// Returns the next record with its place in its atomic batch.
-    #[doc(hidden)]
-    pub fn next_linked(&mut self) -> Option<(Links, F::Record<'a>)> {
-        self.next_frame().map(|(frame, record)| (F::links(frame), record))
-    }
-
     /// Iterates over the records with all their stored tags, as copies and queries need them.
     #[doc(hidden)]
     pub fn tagged(mut self) -> impl Iterator<Item = (F::Record<'a>, Tags<'a>)> + Clone {

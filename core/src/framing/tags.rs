@@ -63,9 +63,7 @@ impl<'a> Tags<'a> {
     }
 
     /// Reads the result of [`as_stored`](Self::as_stored). Returns `None` if it has text before the first tag.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn from_stored(stored: &'a str) -> Option<Self> {
+    pub(crate) fn from_stored(stored: &'a str) -> Option<Self> {
         (stored.is_empty() || stored.starts_with(TAG_START)).then_some(Self(stored))
     }
 

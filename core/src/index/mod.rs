@@ -293,9 +293,7 @@ impl<F: Framing> View<F> {
     }
 
     /// Returns the oldest retained record that fits into `bytes` together with all later ones.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn first_within(&self, bytes: u64) -> Seq {
+    pub(crate) fn first_within(&self, bytes: u64) -> Seq {
         self.first_that(|seq| self.bytes_since(seq) <= bytes)
     }
 

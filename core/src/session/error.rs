@@ -153,22 +153,7 @@ pub enum ExecutionError<E> {
     },
 }
 
-impl<E> ExecutionError<E> {
-    /// Names the loss instead of a difference, if the recorded event is the placeholder of a `lost` one.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_lost_events(self, lost: &[core::ops::Range<Seq>]) -> Self {
-        match self {
-            Self::Differs(found)
-                if found.recorded.as_ref().is_some_and(Bytes::is_empty)
-                    && lost.iter().any(|lost| lost.contains(&found.event)) =>
-            {
-                Self::EventReplaced { event: found.event }
-            }
-            other => other,
-        }
-    }
-}
+impl<E> ExecutionError<E> {}
 
 /// The first difference between the recorded events and those that the engine emits.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -263,7 +263,8 @@ fn a_cursor_returns_links_and_tags_up_to_the_requested_end() {
     let step = Cursor::new(Seq::new(1), ReadUpTo::Durable).poll_before(journal.view(), Seq::new(3));
     let CursorStep::Records(batch) = step else { panic!("{step:?}") };
     assert!(batch.tagged().map(|(_, tags)| tags).eq(drafts[..2].iter().map(OwnedDraft::tags)));
-    let (links, first) = batch.records().next_linked().unwrap();
+    let (frame, first) = batch.records().next_frame().unwrap();
+    let links = EventFraming::links(frame);
     assert_eq!((first.seq.get(), links.previous, links.next), (1, false, true));
 }
 

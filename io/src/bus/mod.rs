@@ -180,12 +180,6 @@ impl EventBus {
         self.inner.acknowledge(ack, Urgency::Soon)
     }
 
-    /// Reports that the newest connection of a subscription may be on another node of a cluster.
-    #[doc(hidden)]
-    pub fn handle_connected_elsewhere(&self, name: &str) {
-        self.inner.lock().core.handle_connected_elsewhere(name);
-    }
-
     /// Acknowledges events on behalf of a durable subscriber, for example to skip events that it cannot
     /// process. Afterwards, the bus no longer delivers these events to the subscriber.
     ///

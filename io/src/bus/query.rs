@@ -61,25 +61,12 @@ impl EventBus {
         OpenJournalFiles::new(Arc::clone(self.events().shared()))
             .with_view(|view| query.check_files(view))??;
         let by = query.filter.clone().into();
-        self.query_tagged(query, by, |found, _| each(found))
+        self.query_while(|| true, query, by, |found, _| each(found))
     }
 
     /// Works like [`query`](Self::query), but `by` takes the place of the filter, and `each` also gets the stored
-    /// tags. It returns the events around lost files, so the caller must ask `query` for those.
-    ///
-    /// # Errors
-    /// Returns the errors of [`query`](Self::query).
-    #[doc(hidden)]
-    pub fn query_tagged(
-        &self,
-        query: EventQuery,
-        by: Query,
-        each: impl FnMut(Found<'_>, Tags<'_>) -> ControlFlow<()>,
-    ) -> Result<(), ReadError> {
-        self.query_while(|| true, query, by, each)
-    }
-
-    /// Works like [`query_tagged`](Self::query_tagged), but ends early once `is_wanted` returns `false`.
+    /// tags. It returns the events around lost files, so the caller must ask `query` for those. It ends early once
+    /// `is_wanted` returns `false`.
     ///
     /// # Errors
     /// Returns the errors of [`query`](Self::query).

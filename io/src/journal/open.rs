@@ -139,13 +139,14 @@ impl<F: Framing> Journal<F> {
         Self::open_for(directory, name, config, Intent::new(accepts, true), TagQueries::Unlikely)
     }
 
-    /// Opens a journal of a session.
+    /// Opens a journal of a session. It cannot leave its index in files, so at least its tail is verified.
     pub(crate) fn open_in_session(
         directory: &Directory,
         name: &str,
         config: Config,
     ) -> Result<(Self, Report), OpenError> {
-        let config = Config { verify: config.verify.at_least_tail(), ..config };
+        let verify = if config.verify == Verify::Quick { Verify::Tail } else { config.verify };
+        let config = Config { verify, ..config };
         Self::open_for(directory, name, config, Intent::of_session(), TagQueries::Unlikely)
     }
 

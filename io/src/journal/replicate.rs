@@ -44,7 +44,7 @@ impl<F: Framing> Journal<F> {
     /// under one lock, so that they share a commit.
     ///
     /// # Errors
-    /// Returns the errors of [`append_replicated`](Self::append_replicated). Earlier batches may be stored.
+    /// Returns the errors of `append_replicated`. Earlier batches may be stored.
     #[doc(hidden)]
     pub fn store_replicated<'a>(
         &self,

@@ -210,17 +210,23 @@ fn judged<T, X>(
     };
     refuse(|fault| fault.stops_session() && matches!(fault.kind, FaultKind::Manifest(_)))?;
 
-    let events = JournalName::own(EVENTS);
-    let checked = check().map_err(|error| match (error, manifest_of(&**disk, &events)) {
-        (ReplayCheckError::Check(CheckError::Execution(error)), Some(manifest)) => {
-            error.with_lost_events(&manifest.lost).into()
-        }
-        (error, _) => error,
-    })?;
+    let checked = check().map_err(|error| explain_placeholder(&**disk, error))?;
 
     refuse(Fault::stops_session)?;
     faults?;
     Ok(checked)
+}
+
+/// Turns a difference at the placeholder of an event that a salvage has lost into an error that says so.
+fn explain_placeholder<X>(disk: &dyn Disk, error: ReplayCheckError<X>) -> ReplayCheckError<X> {
+    if let Some(found) = error.difference()
+        && found.recorded.as_ref().is_some_and(|recorded| recorded.is_empty())
+        && let Some(manifest) = manifest_of(disk, &JournalName::own(EVENTS))
+        && manifest.lost.iter().any(|lost| lost.contains(&found.event))
+    {
+        return ExecutionError::EventReplaced { event: found.event }.into();
+    }
+    error
 }
 
 /// Returns an error if the check did not reach the snapshot because commands are missing, and not because a

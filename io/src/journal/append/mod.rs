@@ -25,8 +25,8 @@ use std::ops::Range;
 
 use strandline_core::{Drafts, Framing, Seq, untagged};
 
+use crate::journal::Journal;
 use crate::journal::error::AppendError;
-use crate::journal::{EventJournal, Journal};
 
 impl<F: Framing> Journal<F> {
     /// Checks a record without appending it.
@@ -49,15 +49,6 @@ impl<F: Framing> Journal<F> {
             return Err(poisoned.into());
         }
         Ok(state.core()?.check_tagged(drafts)?)
-    }
-}
-
-impl EventJournal {
-    /// Returns the first exclusive end at or after `end` that does not divide an atomic batch.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn batch_end(&self, end: Seq) -> Seq {
-        self.with_view(|view| view.batch_end(end))
     }
 }
 

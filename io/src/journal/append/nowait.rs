@@ -95,8 +95,7 @@ impl<F: Framing> Journal<F> {
     ///
     /// # Errors
     /// Returns the errors of that call.
-    #[doc(hidden)]
-    pub fn append_replicated<'a>(
+    pub(crate) fn append_replicated<'a>(
         &self,
         expected: Seq,
         drafts: impl Drafts<'a, F>,

@@ -23,11 +23,16 @@ impl Bank {
 
 fn query(bus: &EventBus, by: Query) -> Vec<u64> {
     let mut numbers = Vec::new();
-    let queried = bus.query_tagged(EventQuery::default(), by, |found, _| {
-        let Found::Event(event) = found else { panic!("{found:?}") };
-        numbers.push(event.seq.get());
-        ControlFlow::Continue(())
-    });
+    let queried = bus.query_while(
+        || true,
+        EventQuery::default(),
+        by,
+        |found, _| {
+            let Found::Event(event) = found else { panic!("{found:?}") };
+            numbers.push(event.seq.get());
+            ControlFlow::Continue(())
+        },
+    );
     queried.unwrap();
     numbers
 }
