@@ -9,7 +9,7 @@ use strandline::bus::{
     self, AckRequest, EVENT_JOURNAL, EventBus, EventBusError, EventQuery, Found, Received, RetentionPlan,
     SubscribeRequest, SubscriptionId, SubscriptionStatus, TrimLimits, TrimReason,
 };
-use strandline::{AppendError, CommitCounts, EventDraft, EventFraming, Poisoned, Ticket};
+use strandline::{AppendError, CommitCounts, EventDraft, EventFraming, Poisoned, Ticket, untagged};
 use strandline_core::bus::ConnectionStatus;
 use strandline_core::cluster::Health;
 use strandline_core::{Condition, DraftError, Event, HistoryId, OwnedDraft, Query, ReadError, Seq, Tags};
@@ -304,10 +304,7 @@ impl Backend for EventBus {
         event: EventDraft<'_>,
         previous: Option<&Self::Accepted>,
     ) -> Result<Self::Accepted, AppendError> {
-        match previous {
-            None => self.publish_nowait(event),
-            Some(previous) => self.events().append_nowait_after(previous, event),
-        }
+        self.events().append_tagged_after(previous, std::iter::once((event, Tags::NONE)))
     }
 
     fn publish_atomic(
@@ -315,10 +312,7 @@ impl Backend for EventBus {
         events: &[EventDraft<'_>],
         condition: Option<&Condition>,
     ) -> BoxFuture<'static, Result<Range<Seq>, BatchError>> {
-        let ticket = match condition {
-            None => self.publish_atomic_nowait(events),
-            Some(condition) => self.publish_if_nowait(condition, events),
-        };
+        let ticket = self.events().append_tagged_nowait(condition, untagged::<EventFraming>(events));
         numbers(ticket, events.len())
     }
 

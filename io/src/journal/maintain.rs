@@ -112,9 +112,7 @@ impl<F: Framing> Journal<F> {
     pub(crate) fn sync_written(&self) -> Result<(), FlushError> {
         let shared = self.shared();
         let mut state = shared.lock();
-        if let Some(poisoned) = state.poisoned() {
-            return Err(poisoned.into());
-        }
+        state.check_poison()?;
         let written = state.written;
         if state.durable >= written || state.closed {
             return Ok(());
@@ -132,9 +130,7 @@ impl<F: Framing> Journal<F> {
     pub(crate) fn trim_prepared(&self, seq: Seq) -> Result<(), Poisoned> {
         let shared = self.shared();
         let mut state = shared.lock();
-        if let Some(poisoned) = state.poisoned() {
-            return Err(poisoned);
-        }
+        state.check_poison()?;
         state.core()?.trim_to(seq);
         state.dirty = true;
         if !state.leading {
@@ -151,17 +147,13 @@ impl<F: Framing> Journal<F> {
         if first <= state.stored_trim {
             return Ok(());
         }
-        if let Some(poisoned) = state.poisoned() {
-            return Err(poisoned.into());
-        }
+        state.check_poison()?;
         drop(state);
 
         let Err(failure) = shared.performer.note(|keeper| keeper.note_trim(first)) else {
             // The manifest is released without this trim if the journal has stopped meanwhile.
             let mut state = shared.lock();
-            if let Some(poisoned) = state.poisoned() {
-                return Err(poisoned.into());
-            }
+            state.check_poison()?;
             state.stored_trim = state.stored_trim.max(first);
             return Ok(());
         };

@@ -238,9 +238,7 @@ impl<F: Framing> Handle<F> {
 
     fn finish(&self) -> Result<(), Poisoned> {
         let mut state = self.shared.lock();
-        if let Some(poisoned) = state.poisoned() {
-            return Err(poisoned);
-        }
+        state.check_poison()?;
         if state.closed {
             return Ok(());
         }

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use strandline_core::Journal as Core;
 use strandline_core::{Drafts, Framing, Seq};
 
 use crate::clock::timestamp;
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
 use crate::journal::shared::Shared;
+use crate::journal::side_files::RunningJournal as _;
 use crate::journal::ticket::{Pending, Ticket};
 
 /// Makes a journal refuse local writes until it is dropped. It does not keep the journal open.
@@ -17,11 +19,7 @@ pub struct NodeGuard<F: Framing>(Arc<Shared<F>>);
 
 impl<F: Framing> Drop for NodeGuard<F> {
     fn drop(&mut self) {
-        if let Ok(mut state) = self.0.try_lock()
-            && let Ok(core) = state.core()
-        {
-            core.detach_node();
-        }
+        self.0.with_core(&mut Core::detach_node);
     }
 }
 
@@ -30,11 +28,7 @@ impl<F: Framing> Journal<F> {
     /// the node moves the end afterwards.
     #[doc(hidden)]
     pub fn attach_node(&self) -> NodeGuard<F> {
-        if let Ok(mut state) = self.shared().try_lock()
-            && let Ok(core) = state.core()
-        {
-            core.attach_node();
-        }
+        self.shared().with_core(&mut Core::attach_node);
         // A rollback ends the pending appends too, and a poisoned journal stops the node at its first record.
         let _ = self.flush();
         NodeGuard(Arc::clone(self.shared()))

@@ -376,9 +376,7 @@ impl<F: Framing> JournalState<F> {
 
     /// Returns the state machines that a decision needs, unless the journal is poisoned.
     pub(crate) fn core_and_turns(&mut self) -> Result<(&mut Core<F>, &mut Turns), Poisoned> {
-        if let Some(poisoned) = self.poisoned() {
-            return Err(poisoned);
-        }
+        self.check_poison()?;
         Ok((&mut self.core, &mut self.deciders.turns))
     }
 
@@ -411,6 +409,11 @@ impl<F: Framing> JournalState<F> {
     /// Returns the failure that stopped the journal, if any.
     pub(crate) fn poisoned(&self) -> Option<Poisoned> {
         self.abandoned.or_else(|| self.core.poison().map(|poison| Poisoned::Disk(*poison)))
+    }
+
+    /// Fails if the journal is poisoned.
+    pub(crate) fn check_poison(&self) -> Result<(), Poisoned> {
+        self.poisoned().map_or(Ok(()), Err)
     }
 
     /// Whether there may be work on the commit path.

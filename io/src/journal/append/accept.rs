@@ -11,16 +11,6 @@ use crate::journal::shared::{JournalState, Watch};
 use crate::journal::ticket::Pending;
 
 impl<F: Framing> JournalState<F> {
-    /// Appends a record to the core, but only with the `expected` number.
-    pub(super) fn append_if_next(
-        &mut self,
-        expected: Seq,
-        draft: F::Draft<'_>,
-    ) -> Result<Pending, AppendError> {
-        self.check_next(expected)?;
-        self.append_atomic(&[draft])
-    }
-
     /// Fails unless the next record gets the `expected` number.
     pub(in crate::journal) fn check_next(&self, expected: Seq) -> Result<(), AppendError> {
         let next = self.next_seq();

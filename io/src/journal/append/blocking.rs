@@ -56,7 +56,10 @@ impl<F: Framing> Journal<F> {
     /// Returns [`AppendError::NotNext`] if the next sequence number is not `seq`. Other errors are those of
     /// [`append`](Self::append).
     pub fn append_if_next(&self, seq: Seq, draft: F::Draft<'_>) -> Result<Seq, AppendError> {
-        self.append_waiting(|state| state.append_if_next(seq, draft))
+        self.append_waiting(|state| {
+            state.check_next(seq)?;
+            state.append_atomic(&[draft])
+        })
     }
 
     /// Calls `accept` under the lock until there is room, and waits for the outcome.

@@ -45,9 +45,7 @@ impl<F: Framing> Journal<F> {
     pub fn check_tagged<'a>(&self, drafts: impl Drafts<'a, F>) -> Result<(), AppendError> {
         self.shared().process.check()?;
         let mut state = self.shared().lock();
-        if let Some(poisoned) = state.poisoned() {
-            return Err(poisoned.into());
-        }
+        state.check_poison()?;
         Ok(state.core()?.check_tagged(drafts)?)
     }
 }

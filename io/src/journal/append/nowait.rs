@@ -37,7 +37,7 @@ impl<F: Framing> Journal<F> {
     /// Returns [`AppendError::NotNext`] if the next sequence number is not `seq`. Other errors are those of
     /// [`append_nowait`](Self::append_nowait).
     pub fn append_nowait_if_next(&self, seq: Seq, draft: F::Draft<'_>) -> Result<Ticket<F>, AppendError> {
-        self.append_with_ticket(|state| state.append_if_next(seq, draft))
+        self.append_tagged_at(seq, untagged::<F>(&[draft]))
     }
 
     /// Appends a record like [`append_nowait`](Self::append_nowait), but only if the record of `earlier` was
