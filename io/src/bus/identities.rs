@@ -14,7 +14,7 @@ use strandline_core::{Cursor, CursorStep, ReadError, ReadUpTo, SegmentView, Seq}
 use super::EventBus;
 use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::directory::open::parallel::for_each_segment;
-use crate::disk::transfer::read_full;
+use crate::disk::transfer::read_up_to;
 use crate::disk::{Access, Disk, DiskFile};
 use crate::journal::side_files::{RunningJournal, ask, store};
 use crate::sync::{Locked, Mutex};
@@ -93,9 +93,7 @@ impl SegmentIdentities {
 }
 
 fn read(disk: &dyn Disk, file: &DiskFile, offset: u64, len: usize) -> Option<Vec<u8>> {
-    let mut bytes = vec![0; len];
-    let read_len = read_full(disk, file, offset, &mut bytes).ok()?;
-    (read_len == len).then_some(bytes)
+    read_up_to(disk, file, offset, len).ok().filter(|bytes| bytes.len() == len)
 }
 
 impl Identities {

@@ -62,6 +62,14 @@ pub(crate) fn read_full(
     Ok(filled)
 }
 
+/// Reads `len` bytes. Returns fewer only at the end of the file.
+pub(crate) fn read_up_to(disk: &dyn Disk, file: &DiskFile, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; len];
+    let read = read_full(disk, file, offset, &mut bytes)?;
+    bytes.truncate(read);
+    Ok(bytes)
+}
+
 /// A range of a file, which is copied or compared in chunks.
 pub(crate) struct FileRange<'a> {
     pub(crate) disk: &'a dyn Disk,

@@ -6,7 +6,7 @@ use strandline_core::names::FileName;
 use strandline_core::{IoFailure, IoOperation};
 
 use crate::disk::failure::failed;
-use crate::disk::transfer::{read_full, write_all};
+use crate::disk::transfer::{read_up_to, write_all};
 use crate::disk::{Access, Disk, DiskFile};
 
 /// Treats a missing file as no error.
@@ -23,10 +23,8 @@ pub(crate) fn read_whole(disk: &dyn Disk, name: &str, bytes_max: u64) -> Result<
         return Ok(None);
     };
     let len = disk.len(&file).map_err(failed(IoOperation::Read))?.min(bytes_max);
-    let mut bytes = vec![0; usize::try_from(len).unwrap_or_default()];
-    let read = read_full(disk, &file, 0, &mut bytes).map_err(failed(IoOperation::Read))?;
-    bytes.truncate(read);
-    Ok(Some(bytes))
+    let len = usize::try_from(len).unwrap_or_default();
+    read_up_to(disk, &file, 0, len).map(Some).map_err(failed(IoOperation::Read))
 }
 
 /// Creates an empty file, in place of any file with this name.

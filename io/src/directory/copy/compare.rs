@@ -12,7 +12,7 @@ use crate::directory::inspect::offline::OfflineReader;
 use crate::directory::inspect::salvage::{Salvaged, read_segment};
 use crate::directory::inspect::step::ReadStep;
 use crate::disk::failure::failed;
-use crate::disk::transfer::{FileRange, read_full};
+use crate::disk::transfer::{FileRange, read_up_to};
 use crate::disk::whole_file::read_whole;
 use crate::disk::{Access, Disk};
 
@@ -44,9 +44,8 @@ pub(super) fn recognise<F: Framing>(
     equal: u64,
 ) -> Option<EarlierFile> {
     let open = to.open(name, Access::Read).ok()?;
-    let mut tail = vec![0; F::MARK_LEN];
-    let read = read_full(to, &open, file.len.saturating_sub(F::MARK_LEN as u64), &mut tail).ok()?;
-    plan.recognise::<F>(ComparedFile { file, equal, salt: salt_of::<F>(to, name), tail: &tail[..read] })
+    let tail = read_up_to(to, &open, file.len.saturating_sub(F::MARK_LEN as u64), F::MARK_LEN).ok()?;
+    plan.recognise::<F>(ComparedFile { file, equal, salt: salt_of::<F>(to, name), tail: &tail })
 }
 
 /// Compares each valid record of a backup's file with the record of `source` that has its number. `next` is

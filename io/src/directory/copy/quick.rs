@@ -8,7 +8,7 @@ use strandline_core::copy::{FileEnds, sealed_in_both};
 use crate::directory::files::listing::listed_once;
 use crate::directory::inspect::Skipped;
 use crate::directory::inspect::survey::glance;
-use crate::disk::transfer::read_full;
+use crate::disk::transfer::read_up_to;
 use crate::disk::{Access, Disk};
 
 /// Returns the segments that count as copied. It leaves out unreadable files, because the scan handles them.
@@ -38,12 +38,7 @@ pub(super) fn counts_as_equal(from: &dyn Disk, to: &dyn Disk, journal: &JournalN
 fn read_ends(disk: &dyn Disk, name: &str) -> Option<FileEnds> {
     let file = disk.open(name, Access::Read).ok()?;
     let len = disk.len(&file).ok()?;
-    let read_at = |offset| {
-        let mut bytes = vec![0; FileEnds::LEN];
-        let count = read_full(disk, &file, offset, &mut bytes).ok()?;
-        bytes.truncate(count);
-        Some(bytes)
-    };
+    let read_at = |offset| read_up_to(disk, &file, offset, FileEnds::LEN).ok();
     let head = read_at(0)?;
     let tail = read_at(len.saturating_sub(FileEnds::LEN as u64))?;
     Some(FileEnds { len, head, tail })

@@ -14,7 +14,7 @@ use strandline_core::{
 use crate::directory::files::perform::Performer;
 use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::disk::failure::failed;
-use crate::disk::transfer::{read_full, write_all};
+use crate::disk::transfer::{read_up_to, write_all};
 use crate::disk::whole_file::{create_anew, read_whole};
 use crate::disk::{Access, Disk, DiskFile, Entry};
 use crate::sync::Locked;
@@ -77,10 +77,8 @@ impl Performer {
         let file = self.disk.open(&SideFile::Index.name(&self.journal, segment), Access::Read).ok()?;
         let file_len = self.disk.len(&file).ok()?;
         let read = |offset: u64, len: usize| {
-            let mut bytes = vec![0; len.min(usize::try_from(file_len).ok()?)];
-            let len = read_full(&*self.disk, &file, offset, &mut bytes).ok()?;
-            bytes.truncate(len);
-            Some(bytes)
+            let len = len.min(usize::try_from(file_len).ok()?);
+            read_up_to(&*self.disk, &file, offset, len).ok()
         };
 
         let mut start = read(0, IndexFile::FIRST_READ_LEN)?;

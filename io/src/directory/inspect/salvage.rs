@@ -16,7 +16,7 @@ use crate::directory::files::listing::ListingError;
 use crate::directory::inspect::InspectError;
 use crate::directory::inspect::reread::reread;
 use crate::disk::failure::failed;
-use crate::disk::transfer::read_full;
+use crate::disk::transfer::{read_full, read_up_to};
 use crate::disk::{Access, Disk, DiskFile, Entry};
 
 /// The number of bytes that are read from each file to identify it.
@@ -266,15 +266,13 @@ fn heads(disk: &dyn Disk, journal: &JournalName) -> Result<Vec<(Entry, Vec<u8>)>
     entries.retain(|entry| entry.is_file && may_belong_to(&entry.name, journal));
     let mut heads = Vec::new();
     for entry in entries {
-        let mut head = vec![0; HEAD_BYTES];
         let file = match open(disk, &entry.name) {
             // An active writer has removed the segment since the files were listed.
             Err(InspectError::Io { failure, .. }) if failure.cause == IoCause::NotFound => continue,
             opened => opened?,
         };
         // If the read fails, the file is not identified. `Self::read` reports the failure later.
-        let n = read_full(disk, &file, 0, &mut head).unwrap_or(0);
-        head.truncate(n);
+        let head = read_up_to(disk, &file, 0, HEAD_BYTES).unwrap_or_default();
         heads.push((entry, head));
     }
     Ok(heads)
