@@ -12,9 +12,9 @@ use strandline_core::{
     EventFraming, FramingKind, JournalName, ReadUpTo, RecordFraming, RecoveryPolicy, Report, Seq, Timestamp,
 };
 
-use super::verify::range;
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
+use crate::output::extent::Extent;
 use crate::output::records::{Printable, rfc3339};
 use crate::output::terminal::{print_report, print_table};
 use crate::output::verdict::Finding;
@@ -58,9 +58,8 @@ struct Description {
     /// The size of other files: files that were prepared for the next segment, leftovers of interrupted
     /// creations, and copies of incomplete writes.
     other_bytes: u64,
-    first: Option<u64>,
-    last: Option<u64>,
-    count: u64,
+    #[serde(flatten)]
+    records: Extent,
     /// The sequence number of the next record.
     next: u64,
     /// The times of the first and the last record, if the framing stores them.
@@ -105,11 +104,10 @@ fn describe<F: Printable>(source: &Source) -> Result<Description, Failure> {
     let other_bytes = files.other_bytes + files.torn_bytes + side_bytes;
     let inspection = source.inspect::<F>(RecoveryPolicy::Standard)?;
     let Report { segments, first, end, .. } = &inspection.report;
-    let count = first.until(*end);
-    let last = end.previous();
-    let (first_time, last_time) = match count {
+    let records = Extent::of(*first..*end);
+    let (first_time, last_time) = match records.count {
         0 => (None, None),
-        _ => (time_of(&inspection, *first)?, time_of(&inspection, last)?),
+        _ => (time_of(&inspection, *first)?, time_of(&inspection, end.previous())?),
     };
     Ok(Description {
         name: source.name().to_string(),
@@ -120,9 +118,7 @@ fn describe<F: Printable>(source: &Source) -> Result<Description, Failure> {
         bytes: segments.iter().map(|segment| segment.bytes).sum(),
         file_bytes: segments.iter().map(|segment| segment.file_bytes).sum(),
         other_bytes,
-        first: (count > 0).then(|| first.get()),
-        last: (count > 0).then(|| last.get()),
-        count,
+        records,
         next: end.get(),
         first_time: first_time.and_then(rfc3339),
         last_time: last_time.and_then(rfc3339),
@@ -160,7 +156,7 @@ impl Description {
                     self.bytes, self.file_bytes, self.other_bytes
                 ),
             ],
-            ["records".to_string(), format!("{} ({})", self.count, range(self.first, self.last))],
+            ["records".to_string(), format!("{} ({})", self.records.count, self.records)],
             ["next".to_string(), self.next.to_string()],
         ];
         if let Some(id) = &self.store_id {

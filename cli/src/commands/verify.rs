@@ -14,6 +14,7 @@ use strandline_core::{
 
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
+use crate::output::extent::Extent;
 use crate::output::terminal::{print_report, print_table};
 use crate::output::verdict::{Finding, row, unproven};
 
@@ -54,9 +55,8 @@ struct VerifyDocument<'a> {
     segments: Vec<Segment>,
     /// The number of segment files that are not in `segments`, because the scan stopped before them.
     not_verified: usize,
-    first: Option<u64>,
-    last: Option<u64>,
-    count: u64,
+    #[serde(flatten)]
+    records: Extent,
     /// The number of records that are not proven durable.
     unproven: u64,
     verdict: Finding,
@@ -67,9 +67,8 @@ struct VerifyDocument<'a> {
 struct Segment {
     file: String,
     version: u8,
-    first: Option<u64>,
-    last: Option<u64>,
-    count: u64,
+    #[serde(flatten)]
+    records: Extent,
     marks: u64,
     /// The offset at which the valid data ends. The data is the header, the records and the marks.
     bytes: u64,
@@ -119,16 +118,14 @@ fn verify<F: Framing>(flags: &Flags, source: &Source) -> Result<Outcome, Failure
         (Verdict::Refused(_), Listing::Segments(files)) => files.len().saturating_sub(report.segments.len()),
         _ => 0,
     };
-    let count = report.first.until(report.end);
+
     let wrong_indexes = remove_wrong_indexes(&inspection, random_seed());
     let document = VerifyDocument {
         name: source.name(),
         framing: F::LABEL,
         segments: report.segments.iter().map(|segment| Segment::new(source, segment)).collect(),
         not_verified,
-        first: (count > 0).then(|| report.first.get()),
-        last: (count > 0).then(|| report.end.get() - 1),
-        count,
+        records: Extent::of(report.first..report.end),
         unproven: report.unproven(),
         verdict: wrong_indexes.iter().fold(Finding::new(source, &inspection), Finding::with_wrong_index),
     };
@@ -138,13 +135,10 @@ fn verify<F: Framing>(flags: &Flags, source: &Source) -> Result<Outcome, Failure
 
 impl Segment {
     fn new(source: &Source, report: &SegmentReport) -> Self {
-        let count = report.first.until(report.end);
         Self {
             file: source.file_name(report.id),
             version: report.version,
-            first: (count > 0).then(|| report.first.get()),
-            last: (count > 0).then(|| report.end.get() - 1),
-            count,
+            records: Extent::of(report.first..report.end),
             marks: report.marks,
             bytes: report.bytes,
             file_bytes: report.file_bytes,
@@ -172,7 +166,7 @@ impl Segment {
         [
             self.file.clone(),
             self.version.to_string(),
-            range(self.first, self.last),
+            self.records.to_string(),
             self.diagnosis.clone().unwrap_or_else(|| "-".to_string()),
             self.bytes.to_string(),
             self.file_bytes.to_string(),
@@ -190,20 +184,11 @@ fn print_text(document: &VerifyDocument<'_>, report: &Report, out: &mut impl Wri
     if document.not_verified > 0 {
         writeln!(out, "segments not verified: {}", document.not_verified)?;
     }
-    let VerifyDocument { name, framing, verdict, .. } = document;
-    let range = range(document.first, document.last);
+    let VerifyDocument { name, framing, records, verdict, .. } = document;
     let unproven = unproven(report).map(|unproven| format!("; {unproven}")).unwrap_or_default();
-    write!(out, "{}: {name} ({framing}): {} records ({range}){unproven}", verdict.state, document.count)?;
+    write!(out, "{}: {name} ({framing}): {} records ({records}){unproven}", verdict.state, records.count)?;
     match &verdict.message {
         Some(message) => writeln!(out, "; {message}"),
         None => writeln!(out),
-    }
-}
-
-/// Formats a range of sequence numbers such as `1..329`. Both ends are included.
-pub(crate) fn range(first: Option<u64>, last: Option<u64>) -> String {
-    match (first, last) {
-        (Some(first), Some(last)) => format!("{first}..{last}"),
-        _ => "none".to_string(),
     }
 }

@@ -5,7 +5,6 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
 use strandline::{EventJournal, RecordIter};
 use strandline_core::directory::Accepts;
 use strandline_core::{Config, EventDraft, EventFraming, JournalName, OwnedDraft, Seq, Verify};
@@ -15,6 +14,7 @@ use crate::input::lock_flags::LockFlags;
 use crate::input::membership::{Departure, leave_cluster};
 use crate::input::values::place::InputPlace;
 use crate::outcome::Failure;
+use crate::output::extent::Extent;
 use crate::output::terminal::print_json;
 use crate::signals;
 
@@ -22,14 +22,6 @@ use crate::signals;
 const BATCH_BYTES: usize = 4 << 20;
 /// The time after which an event is appended, even if slow input keeps arriving.
 const WAIT_MAX: Duration = Duration::from_millis(250);
-
-/// The appended events, which the command prints at the end.
-#[derive(Debug, Default, Serialize)]
-struct ImportSummary {
-    first: Option<u64>,
-    last: Option<u64>,
-    count: u64,
-}
 
 /// Writes to a journal. Opens the journal when the first event arrives, because a new journal begins with the
 /// number of this event.
@@ -53,7 +45,7 @@ pub(super) struct Writer {
     existing: Option<RecordIter<EventFraming>>,
     /// The number of input events that the journal already had.
     pub(super) repeated: u64,
-    summary: ImportSummary,
+    summary: Extent,
 }
 
 impl Writer {
@@ -79,7 +71,7 @@ impl Writer {
             waiting_since: None,
             existing: None,
             repeated: 0,
-            summary: ImportSummary::default(),
+            summary: Extent::default(),
         }
     }
 
@@ -190,7 +182,7 @@ impl Writer {
             return Ok(());
         }
 
-        let first = journal.durable_end().get();
+        let first = journal.durable_end();
         let drafts: Vec<_> = waiting.iter().map(|imported| imported.event.parts()).collect();
         let mut rest = drafts.as_slice();
         let batches = batches.into_iter().filter_map(|len| rest.split_off(..len));
@@ -200,11 +192,7 @@ impl Writer {
             Ok(_) => waiting.len() as u64,
             Err(error) => error.appended,
         };
-        if count > 0 {
-            self.summary.first.get_or_insert(first);
-            self.summary.last = Some(first + count - 1);
-            self.summary.count += count;
-        }
+        self.summary.add(Extent::of(first..Seq::new(first.get() + count)));
         appended.map(drop).map_err(|error| {
             let event = usize::try_from(count).ok().and_then(|count| waiting.get(count));
             let place = event.map_or(InputPlace::FIRST, |event| event.place);

@@ -22,6 +22,7 @@ use crate::input::values::options::Options;
 use crate::input::values::place::InputPlace;
 use crate::input::values::{Halt, Input, InputFlags, Step};
 use crate::outcome::{Failure, Outcome, warn};
+use crate::output::extent::Extent;
 use crate::output::terminal::print_json;
 use crate::signals;
 use queue::{Closer, Event, Queue};
@@ -65,9 +66,8 @@ pub(crate) struct Flags {
 /// The published events, which the command prints at the end.
 #[derive(Default, Serialize)]
 struct PublishSummary {
-    first: Option<u64>,
-    last: Option<u64>,
-    count: u64,
+    #[serde(flatten)]
+    events: Extent,
     /// The number of these events that the server already had.
     #[serde(skip_serializing_if = "Option::is_none")]
     known: Option<u64>,
@@ -228,7 +228,9 @@ impl Sender<'_> {
             }
         })?;
         *events = &events[numbers.len()..];
-        self.summary.add(&numbers);
+        let first = numbers.first().copied();
+        let last = numbers.last().copied();
+        self.summary.events.add(Extent { first, last, count: numbers.len() as u64 });
 
         if self.flags.ack {
             let mut lines = String::new();
@@ -244,15 +246,9 @@ impl Sender<'_> {
 }
 
 impl PublishSummary {
-    fn add(&mut self, numbers: &[u64]) {
-        self.first = self.first.or(numbers.first().copied());
-        self.last = numbers.last().copied().or(self.last);
-        self.count += numbers.len() as u64;
-    }
-
     /// Describes how much of the input was published before `stopped`.
     fn describe_until(&self, stopped: &Stopped) -> String {
-        let numbers = match (self.first, self.last) {
+        let numbers = match (self.events.first, self.events.last) {
             (Some(first), Some(last)) => {
                 format!(", the first with number {first}, the last with number {last}")
             }
@@ -265,7 +261,7 @@ impl PublishSummary {
             Some(Unconfirmed { count: 1, .. }) => format!("{place} {doubt}"),
             Some(Unconfirmed { count, last }) => format!("the {count} events from {place} to {last} {doubt}"),
         };
-        format!("{} events were published{numbers}; {rest}", self.count)
+        format!("{} events were published{numbers}; {rest}", self.events.count)
     }
 }
 

@@ -5,25 +5,17 @@ use std::io::{self, BufWriter, StdoutLock, Write};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::Duration;
 
-use serde::Serialize;
 use strandline::Journal;
 use strandline_core::{EventFraming, Seq};
 
 use super::ingest::{AppendedLine, Stop};
+use crate::output::extent::Extent;
 use crate::output::terminal::print_json;
 use crate::platform::is_closed_pipe;
 
 /// The interval between checks for newly durable events while no lines arrive. With the sync policies
 /// `interval` and `never`, events become durable some time after the journal has acknowledged them.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-
-/// The last line on standard output.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-struct RecordSummary {
-    first: Option<u64>,
-    last: Option<u64>,
-    count: u64,
-}
 
 /// Takes each [`AppendedLine`], waits for its commit, and prints the numbers of durable
 /// events.
@@ -95,14 +87,7 @@ impl Acknowledger {
     /// Returns an error if standard output cannot be written, unless its reader has closed the pipe.
     pub(super) fn print_summary(&mut self) -> io::Result<()> {
         let durable_end = self.journal.durable_end().min(self.acknowledged_end);
-        let summary = match self.first {
-            Some(first) if first.until(durable_end) > 0 => RecordSummary {
-                first: Some(first.get()),
-                last: Some(durable_end.get() - 1),
-                count: first.until(durable_end),
-            },
-            _ => RecordSummary { first: None, last: None, count: 0 },
-        };
+        let summary = self.first.map_or_else(Extent::default, |first| Extent::of(first..durable_end));
 
         // Releases the lock of standard output, which this writer holds.
         self.acks = None;
