@@ -78,8 +78,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
             acknowledged.map_err(Failure::problem)?;
         }
         BusAccess::Server(server) => {
-            let client = server.client.clone();
-            server.answer(client.force_acknowledge(name, sequence.get()))?;
+            server.answer(async |client| client.force_acknowledge(name, sequence.get()).await)?;
         }
     }
 

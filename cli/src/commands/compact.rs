@@ -189,9 +189,7 @@ fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
         }
         BusAccess::Server(server) => {
             let before = OfflineBus::read_to_maintain(&flags.directory)?;
-            let client = server.client.clone();
-            let request = flags.request();
-            let answer = server.answer(client.compact(&request))?;
+            let answer = server.answer(async |client| client.compact(&flags.request()).await)?;
             return Ok((before.of_faults, EffectDocument::from_server(flags, &before, answer)));
         }
     };

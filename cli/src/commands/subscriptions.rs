@@ -79,10 +79,7 @@ fn remove(directory: &Path, name: &str) -> Result<Outcome, Failure> {
             bus.close().map_err(Failure::problem)?;
             removed.map_err(Failure::problem)?;
         }
-        BusAccess::Server(server) => {
-            let client = server.client.clone();
-            server.answer(client.remove_subscription(name))?;
-        }
+        BusAccess::Server(server) => server.answer(async |client| client.remove_subscription(name).await)?,
     }
     print_json(&Removed { removed: name, lag_events: status.lag_events })?;
     Ok(Outcome::Sound)

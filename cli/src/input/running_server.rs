@@ -6,7 +6,6 @@
 //! the request. Any program can take the address of a killed server, so a token is sent only while the server
 //! holds the file. Servers of earlier releases do not hold it, and are asked only if they need no token.
 
-use std::future::Future;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -126,7 +125,7 @@ pub(crate) enum BusAccess {
 
 /// The server that has a bus open.
 pub(crate) struct RunningServer {
-    pub(crate) client: Client,
+    client: Client,
     address: String,
     /// The error to report if the server does not answer or has another directory open.
     locked: DirectoryError,
@@ -218,10 +217,10 @@ impl RunningServer {
     /// Waits for the answer to a request.
     pub(crate) fn answer<T>(
         self,
-        request: impl Future<Output = Result<T, ClientError>>,
+        request: impl AsyncFnOnce(Client) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
         let address = self.address;
-        match runtime()?.block_on(request) {
+        match runtime()?.block_on(request(self.client)) {
             Ok(answer) => Ok(answer),
             Err(error) => Err(match is_elsewhere(&error) {
                 // The file contains the address of an earlier server. Another program has the directory open

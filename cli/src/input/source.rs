@@ -129,10 +129,8 @@ impl Source {
 
     /// Returns the two journals of a bus: its events and its subscriptions. A missing journal is `None`.
     pub(crate) fn bus(directory: &Path) -> Result<(Option<Self>, Option<Self>), Failure> {
-        let events_name = JournalName::parse(EVENT_JOURNAL).map_err(Failure::cannot_run)?;
-        let records_name = JournalName::parse(SUBSCRIPTIONS).map_err(Failure::cannot_run)?;
-        let events = Self::of_bus(directory, events_name, FramingKind::Event)?;
-        let records = Self::of_bus(directory, records_name, FramingKind::Record)?;
+        let events = Self::of_bus(directory, JournalName::own(EVENT_JOURNAL), FramingKind::Event)?;
+        let records = Self::of_bus(directory, JournalName::own(SUBSCRIPTIONS), FramingKind::Record)?;
         Ok((events, records))
     }
 
@@ -288,7 +286,7 @@ impl Source {
     pub(crate) fn indexed_if_sound(&self, verify: Verify) -> Option<IndexedInspection> {
         let Target::Journal(name) = &self.target else { return None };
         // Building the whole index would cost more than reading the events in order.
-        if strandline::tools::side_files(&*self.disk, name).is_empty() {
+        if self.side_files().is_empty() {
             return None;
         }
         let indexed =

@@ -66,17 +66,19 @@ pub(crate) struct StatusFlags {
     nats: NatsFlags,
 }
 
+/// Fails, because both commands need NATS.
+#[cfg(not(feature = "nats"))]
+pub(crate) fn run(_: &Flags) -> Result<Outcome, Failure> {
+    Err(super::relay::missing())
+}
+
 /// Runs the command of the flags.
+#[cfg(feature = "nats")]
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     match &flags.command {
         ClusterCommand::Status(flags) => status(flags),
         ClusterCommand::Trim(flags) => trim(flags),
     }
-}
-
-#[cfg(not(feature = "nats"))]
-fn trim(_: &TrimFlags) -> Result<Outcome, Failure> {
-    Err(super::relay::missing())
 }
 
 #[cfg(feature = "nats")]
@@ -97,11 +99,6 @@ fn trim(flags: &TrimFlags) -> Result<Outcome, Failure> {
         nodes.join(", ")
     )?;
     Ok(Outcome::Sound)
-}
-
-#[cfg(not(feature = "nats"))]
-fn status(_: &StatusFlags) -> Result<Outcome, Failure> {
-    Err(super::relay::missing())
 }
 
 #[cfg(feature = "nats")]

@@ -55,7 +55,7 @@ struct DoctorDocument {
 }
 
 /// The problems of one journal.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Diagnosis {
     name: String,
     framing: &'static str,
@@ -64,7 +64,7 @@ struct Diagnosis {
 }
 
 /// One problem.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Explanation {
     cause: &'static str,
     message: String,
@@ -118,12 +118,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         let name = fault.journal.to_string();
         if document.journals.iter().all(|diagnosis| diagnosis.name != name) {
             let framing = kind_of(&disk, &fault.journal)?.label();
-            document.journals.push(Diagnosis {
-                name: name.clone(),
-                framing,
-                problems: Vec::new(),
-                ways_out: Vec::new(),
-            });
+            document.journals.push(Diagnosis { name: name.clone(), framing, ..Diagnosis::default() });
         }
         for diagnosis in document.journals.iter_mut().filter(|diagnosis| diagnosis.name == name) {
             diagnosis.add_fault(&flags.directory, fault, &faults, &positions);
@@ -251,11 +246,9 @@ impl Diagnosis {
                 cause: "wrong_index",
                 message: "an index is from another copy of its segment".to_string(),
                 file: wrong.file.clone(),
-                offset: 0,
-                affected: None,
-                is_correctable: false,
+
                 evidence: wrong.to_string(),
-                unacknowledged_by: Vec::new(),
+                ..Explanation::default()
             });
         }
         if !all.is_empty() {
@@ -273,11 +266,9 @@ impl Diagnosis {
             cause: "obstacle",
             message: "the journal cannot be opened for writing".to_string(),
             file: name.clone(),
-            offset: 0,
-            affected: None,
-            is_correctable: false,
+
             evidence: error.to_string(),
-            unacknowledged_by: Vec::new(),
+            ..Explanation::default()
         });
         let loses = "nothing that the journal contains now".to_string();
         self.ways_out.push(WayOut { action: format!("move {name} out of the directory"), loses });
@@ -336,10 +327,8 @@ impl Explanation {
             message: "the cause is unknown".to_string(),
             file: segment.map(|segment| disk.real_name(&name.segment_file(segment))).unwrap_or_default(),
             offset,
-            affected: None,
-            is_correctable: false,
             evidence: verdict.to_string(),
-            unacknowledged_by: Vec::new(),
+            ..Self::default()
         }
     }
 

@@ -8,7 +8,7 @@ mod security;
 
 use std::fmt::Display;
 use std::io::{self, Write};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -122,7 +122,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(no_thread)?;
     let security = flags.security.load(&runtime).map_err(Failure::cannot_run)?;
-    let is_local = flags.unix.is_some() || is_loopback(flags.listen.ip());
+    let is_local = flags.unix.is_some() || flags.listen.ip().is_loopback();
     if !is_local && !security.has_tokens() {
         return Err(Failure::cannot_run(anyhow::anyhow!(
             "{}: other machines can reach this address; require a token with --token-file or --access-file, or listen on 127.0.0.1",
@@ -358,10 +358,6 @@ fn print_address(address: impl Display) {
 /// because the bus refuses events if it cannot open the next segment.
 fn connection_limit() -> usize {
     open_files_max().map_or(usize::MAX, |files| files - OTHER_FILES.min(files / 2))
-}
-
-fn is_loopback(address: IpAddr) -> bool {
-    address.is_loopback()
 }
 
 #[cfg(test)]
