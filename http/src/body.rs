@@ -21,6 +21,7 @@ use crate::backend::blocking;
 use crate::encoding::utf8_text;
 use crate::problem::Problem;
 use crate::server::ServerSettings;
+use serde::de::DeserializeOwned;
 
 /// Memory is counted in units of this many bytes. Each request takes whole units.
 const ROOM_BYTES: usize = 1 << 10;
@@ -200,6 +201,19 @@ pub(crate) fn short_text(body: &[u8]) -> Result<&str, Problem> {
 /// Returns the text of a JSON body, without a byte order mark.
 pub(crate) fn text(body: &[u8]) -> Result<&str, Problem> {
     utf8_text(body).map_err(|form| Problem::bad(format!("the body is {form}")))
+}
+
+/// Parses a short JSON object. `bad` turns the reason why the body is not one into the answer.
+pub(crate) fn short_object<T: DeserializeOwned>(
+    body: &[u8],
+    bad: impl Fn(&str) -> Problem,
+) -> Result<T, Problem> {
+    let body = short_text(body)?;
+    // Without this check, an array of the values would be accepted too. `[null, 0]` would then drop all events.
+    if !body.trim_ascii_start().starts_with('{') {
+        return Err(bad("it is not an object"));
+    }
+    serde_json::from_str(body).map_err(|error| bad(&error.to_string()))
 }
 
 #[cfg(test)]

@@ -72,12 +72,7 @@ impl CompactRequest {
             let wanted = r#"{"max_size": BYTES, "max_age_ms": MILLISECONDS, "dry_run": true}"#;
             Problem::bad(format!("the body is not {wanted}: {why}"))
         };
-        let body = crate::body::short_text(body)?.as_bytes();
-        // Without this check, an array such as `[null, 0]` would drop all events.
-        if !body.trim_ascii_start().starts_with(b"{") {
-            return Err(bad("it is not an object"));
-        }
-        let request: Self = serde_json::from_slice(body).map_err(|error| bad(&error.to_string()))?;
+        let request: Self = crate::body::short_object(body, bad)?;
         match request {
             Self { max_size: None, max_age_ms: None, .. } => Err(bad("it has neither a size nor an age")),
             Self { max_size: Some(..SIZE_MIN), .. } => {

@@ -265,8 +265,13 @@ impl Client {
     /// Sends an acknowledgement, whose answer has no body.
     async fn post_ack(&self, node: usize, path: &str, body: Bytes) -> Result<(), ClientError> {
         let head = self.request(node, Method::POST, path).header(CONTENT_TYPE, "application/json");
-        let answer = self.answer(node, head, body).await?;
-        if answer.is_empty() { Ok(()) } else { Err(refusal::foreign("it confirms no acknowledgement")) }
+        let was_lost = AtomicBool::new(false);
+        let answer = self.exchange(node, head, body, ANSWER_BYTES_MAX, Reuse::Repeating(&was_lost)).await?;
+        if answer.body().is_empty() {
+            Ok(())
+        } else {
+            Err(refusal::foreign("it confirms no acknowledgement"))
+        }
     }
 
     /// Starts a request for a path of the bus.
@@ -286,18 +291,6 @@ impl Client {
             crate::history::write(headers, followed);
         }
         head
-    }
-
-    /// Sends a request that is harmless to repeat, and returns the whole body of the answer.
-    async fn answer(
-        &self,
-        node: usize,
-        head: axum::http::request::Builder,
-        body: Bytes,
-    ) -> Result<Bytes, ClientError> {
-        let was_lost = AtomicBool::new(false);
-        let reuse = Reuse::Repeating(&was_lost);
-        self.exchange(node, head, body, ANSWER_BYTES_MAX, reuse).await.map(Response::into_body)
     }
 
     /// Sends a request, and returns its successful answer of at most `bytes_max` bytes. Boxes the future,

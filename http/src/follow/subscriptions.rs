@@ -144,12 +144,7 @@ impl Acknowledgement {
         let bad = |why: &str| {
             Problem::bad(format!("the body is not {{\"sequence\": N, \"connection\": C}}: {why}"))
         };
-        let body = crate::body::short_text(body)?.as_bytes();
-        // Without this check, an array of the two values would be accepted too.
-        if !body.trim_ascii_start().starts_with(b"{") {
-            return Err(bad("it is not an object"));
-        }
-        let parsed: Self = serde_json::from_slice(body).map_err(|error| bad(&error.to_string()))?;
+        let parsed: Self = crate::body::short_object(body, bad)?;
         if parsed.force && parsed.connection.is_some() {
             return Err(bad("it has both `connection` and `force`; use one of them"));
         }
