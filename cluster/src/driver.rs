@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use crate::clients::Clients;
 use crate::executor::newest_digest;
 use crate::link::{Link, LinkEvent};
-use crate::local;
+use crate::local::{self, LocalSession};
 use crate::network::Network;
 
 /// The longest time between two polls of the replica.
@@ -130,10 +130,10 @@ impl<E: Engine + Send + 'static> Driver<E> {
             while self.journal_end() < replica.log_end().next_command {
                 sleep(TICK).await;
             }
-            let setup = local::setup_of(session)?;
+            let setup = LocalSession(session).setup()?;
             let replaces_log = true;
             local::begin(log, Some(session), &setup, first, replaces_log).await?;
-            local::find(log, session).await
+            LocalSession(session).find_in(log).await
         };
 
         match link.search(find, || self.while_waiting(replica)).await {
@@ -160,21 +160,17 @@ impl<E: Engine + Send + 'static> Driver<E> {
 
     fn handle(&self, replica: &mut Replica, event: DriverEvent, now: Monotonic) -> Result<(), ReplicaError> {
         match event {
-            DriverEvent::Link(LinkEvent::Appended(after, records, outcome)) => {
-                return replica.handle_appended(now, (after, &records), &outcome);
-            }
-            DriverEvent::Link(LinkEvent::Record(position, record)) => {
-                return replica.handle_record(now, position, &record);
-            }
-            DriverEvent::Link(LinkEvent::Unavailable) => {}
-            DriverEvent::Link(LinkEvent::Reread(position, record)) => {
-                return replica.handle_reread(position, record.as_ref());
-            }
-            DriverEvent::Link(LinkEvent::Last(last)) => replica.handle_last(now, last),
-            DriverEvent::Link(LinkEvent::Status { status, .. }) => {
-                return replica.handle_status(now, &status);
-            }
-            DriverEvent::Link(LinkEvent::Message(message)) => replica.handle_forwarded(message),
+            DriverEvent::Link(event) => match event {
+                LinkEvent::Appended(after, records, outcome) => {
+                    replica.handle_appended(now, (after, &records), &outcome)?;
+                }
+                LinkEvent::Record(position, record) => replica.handle_record(now, position, &record)?,
+                LinkEvent::Unavailable => {}
+                LinkEvent::Reread(position, record) => replica.handle_reread(position, record.as_ref())?,
+                LinkEvent::Last(last) => replica.handle_last(now, last),
+                LinkEvent::Status { status, .. } => replica.handle_status(now, &status)?,
+                LinkEvent::Message(message) => replica.handle_forwarded(message),
+            },
             DriverEvent::Submitted(commands) => {
                 for command in commands {
                     replica.submit(now, command);
@@ -205,7 +201,7 @@ impl<E: Engine + Send + 'static> Driver<E> {
                         "the log has lost the commands from {from} to {}; appending them again",
                         end.previous()
                     );
-                    match local::recall(&self.session, from, end) {
+                    match LocalSession(&self.session).recall(from, end) {
                         Ok(commands) => replica.handle_recalled(commands),
                         Err(why) => return self.stop(&why),
                     }

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, mpsc};
 
 use crate::clients::{Clients, Outcome};
 use crate::error::SubmitError;
-use crate::local::{compare, read_records};
+use crate::local::{LocalSession, read_records};
 
 /// The time after which a full disk is tried again.
 const FULL_RETRY: Duration = Duration::from_secs(1);
@@ -153,7 +153,8 @@ impl<E: Engine + Send + 'static> Executor<E> {
         if seq >= recorded {
             return Ok(Some(self.session.submit_replicated(seq, command)?));
         }
-        compare(&self.session, seq, std::slice::from_ref(command))
+        LocalSession(&self.session)
+            .compare(seq, std::slice::from_ref(command))
             .map_err(|error| ExecuteFailure::Stopped(error.to_string()))?;
         Ok(None)
     }

@@ -12,7 +12,32 @@ use strandline_core::cluster::{
 
 use crate::error::ClusterOpenError;
 
-struct LocalSession<'a, E: Engine>(&'a Session<Numbered<E>>);
+/// The session of this node.
+pub(crate) struct LocalSession<'a, E: Engine>(pub(crate) &'a Session<Numbered<E>>);
+
+impl<E: Engine + Send + 'static> LocalSession<'_, E> {
+    /// Compares commands of the log with those in the journal. Ignores commands that were trimmed.
+    pub(crate) fn compare(&self, first: Seq, commands: &[Bytes]) -> Result<(), ClusterOpenError> {
+        compare_commands(self, first, commands).map_err(about_commands)
+    }
+
+    /// Finds the position of the session in the log.
+    pub(crate) async fn find_in(self, log: &impl SharedLog) -> Result<LogEnd, ClusterOpenError> {
+        join_session(log, &self).await.map_err(about_commands)
+    }
+
+    /// Reads commands that the log lacks.
+    pub(crate) fn recall(&self, from: Seq, end: Seq) -> Result<Vec<Bytes>, ClusterOpenError> {
+        recall_commands(self, from..end).map_err(about_commands)
+    }
+
+    /// Returns the first record of the journal `input`. It is empty if it was trimmed.
+    pub(crate) fn setup(&self) -> Result<Bytes, ClusterOpenError> {
+        let mut first =
+            self.read(Seq::ZERO, 1).map_err(|error| ClusterOpenError::Session(Box::new(error)))?;
+        Ok(first.pop().unwrap_or_default())
+    }
+}
 
 impl<E: Engine + Send + 'static> OwnCommands for LocalSession<'_, E> {
     fn end(&self) -> Seq {
@@ -49,32 +74,6 @@ pub(crate) fn read_records<E: Engine + Send + 'static>(
     Ok(records)
 }
 
-/// Compares commands of the log with those in the journal. Ignores commands that were trimmed.
-pub(crate) fn compare<E: Engine + Send + 'static>(
-    session: &Session<Numbered<E>>,
-    first: Seq,
-    commands: &[Bytes],
-) -> Result<(), ClusterOpenError> {
-    compare_commands(&LocalSession(session), first, commands).map_err(about_commands)
-}
-
-/// Finds the position of the session in the log.
-pub(crate) async fn find<E: Engine + Send + 'static, L: SharedLog>(
-    log: &L,
-    session: &Session<Numbered<E>>,
-) -> Result<LogEnd, ClusterOpenError> {
-    join_session(log, &LocalSession(session)).await.map_err(about_commands)
-}
-
-/// Reads commands that the log lacks.
-pub(crate) fn recall<E: Engine + Send + 'static>(
-    session: &Session<Numbered<E>>,
-    from: Seq,
-    end: Seq,
-) -> Result<Vec<Bytes>, ClusterOpenError> {
-    recall_commands(&LocalSession(session), from..end).map_err(about_commands)
-}
-
 /// The beginning of a log.
 pub(crate) struct Begun {
     /// Whether this node has begun the log.
@@ -94,13 +93,4 @@ pub(crate) async fn begin<E: Engine + Send + 'static, L: SharedLog>(
     let begun = begin_session_log(log, (own.as_ref(), setup), first, replaces).await;
     let (is_first, oldest_record) = begun.map_err(PositionError::from)?;
     Ok(Begun { is_first, oldest_record })
-}
-
-/// Returns the first record of the journal `input`. It is empty if it was trimmed.
-pub(crate) fn setup_of<E: Engine + Send + 'static>(
-    session: &Session<Numbered<E>>,
-) -> Result<Bytes, ClusterOpenError> {
-    let first = read_records(session, SessionJournal::Input, Seq::ZERO, 1);
-    let mut first = first.map_err(|error| ClusterOpenError::Session(Box::new(error)))?;
-    Ok(first.pop().unwrap_or_default())
 }

@@ -21,7 +21,7 @@ use crate::driver::Driver;
 use crate::error::{ClusterOpenError, SubmitError};
 use crate::executor::Executor;
 use crate::link::Link;
-use crate::local::{Begun, begin, find, setup_of};
+use crate::local::{Begun, LocalSession, begin};
 use crate::network::Network;
 use crate::{Background, Cluster, RUNTIME_THREAD};
 
@@ -191,7 +191,7 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     let next_command =
         existing.as_ref().map_or(Seq::new(1), |session| session.durable_end(SessionJournal::Input));
     let own_setup = match &existing {
-        Some(session) => setup_of(session)?,
+        Some(session) => LocalSession(session).setup()?,
         None => Setup { engine: Numbered::<E>::ID, setup }.encode(),
     };
 
@@ -235,7 +235,7 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     let opened = session.clone();
     let instance = status.instance;
     let found = cluster.runtime.run(async move {
-        let found = link.search(|_| find(&log, &opened), || Some(status.clone())).await;
+        let found = link.search(|_| LocalSession(&opened).find_in(&log), || Some(status.clone())).await;
         found.map(|end| (link, end))
     });
     let (link, end) = found.ok_or(ClusterOpenError::Closed)??;
