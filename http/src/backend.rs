@@ -19,7 +19,7 @@ use tokio::task::spawn_blocking;
 use crate::fetch::unreadable;
 use crate::problem::Problem;
 use crate::publish::{BatchError, OlderIds};
-use crate::store::reads::StoreReads;
+use crate::store::reads::StoreHandle;
 use crate::tags::names_tags;
 use crate::transport::BoxFuture;
 
@@ -194,9 +194,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
         None
     }
 
-    /// Returns the events that `POST /v1/store` reads. Without them, that route answers 501.
-    #[doc(hidden)]
-    fn store_reads(&self) -> Option<Arc<dyn StoreReads>> {
+    /// Returns what `POST /v1/store` reads from. Without it, that route answers 501.
+    ///
+    /// To serve a store, forward this method and [`publish_atomic_tagged`](Self::publish_atomic_tagged) to the bus that
+    /// you wrap. If it is a node of a cluster, also forward [`health`](Self::health) and [`confirm`](Self::confirm).
+    /// Appends of the store then pass through your backend, but its reads go straight to the bus.
+    fn store_reads(&self) -> Option<StoreHandle> {
         None
     }
 
@@ -435,8 +438,8 @@ impl Backend for EventBus {
         Some(OlderIds::of(self))
     }
 
-    fn store_reads(&self) -> Option<Arc<dyn StoreReads>> {
-        Some(Arc::new(self.clone()))
+    fn store_reads(&self) -> Option<StoreHandle> {
+        Some(StoreHandle(Arc::new(self.clone())))
     }
 
     async fn read_back<R: Send + 'static>(

@@ -110,7 +110,7 @@ pub(crate) async fn compact<S: Backend>(
     let CompactRequest { max_size, max_age_ms, dry_run } = request;
     let limits = TrimLimits { bytes_max: max_size, age_ms_max: max_age_ms };
     let subscriptions = shared.backend.subscriptions();
-    let has_tags = shared.backend.store_reads().is_some_and(|store| store.has_tags());
+    let has_tags = shared.backend.store_reads().is_some_and(|store| store.0.has_tags());
     let action = format!("compact with {}", serde_json::to_string(&request).unwrap_or_default());
     let plan = caller.administers(&action, || shared.backend.trim(limits, dry_run)).await??;
     let document = CompactDocument::new(dry_run, &plan, shared.backend.last(), &subscriptions);

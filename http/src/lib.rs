@@ -97,6 +97,7 @@ pub use problem::Problem;
 pub use publish::OlderIds;
 pub use publish::{BatchError, event_identity};
 pub use server::{Server, ServerSettings};
+pub use store::reads::StoreHandle;
 #[doc(hidden)]
 pub use store::reads::StoreReads;
 

@@ -1,7 +1,6 @@
 //! Serves the bus over HTTP. Reads come from the bus of this node, and changes go through the log.
 
 use std::ops::{ControlFlow, Range};
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -13,7 +12,7 @@ use strandline::{AppendError, CommitCounts, Condition, EventDraft, OwnedDraft, Q
 use strandline_core::cluster::{Health, SubscriptionChange};
 use strandline_core::{Event, HistoryId, ReadError};
 use strandline_http::{
-    Backend, BatchError, JournalStatus, OlderIds, Problem, StoreReads, ThreadedSubscriber,
+    Backend, BatchError, JournalStatus, OlderIds, Problem, StoreHandle, ThreadedSubscriber,
 };
 use tokio::time::timeout;
 
@@ -188,7 +187,7 @@ impl Backend for ReplicatedBus {
         EventBus::dropped_events(self.local(), reason)
     }
 
-    fn store_reads(&self) -> Option<Arc<dyn StoreReads>> {
+    fn store_reads(&self) -> Option<StoreHandle> {
         self.local().store_reads()
     }
 

@@ -24,6 +24,7 @@ use crate::fetch::unreadable;
 use crate::history;
 use crate::problem::Problem;
 use crate::server::ServerState;
+use crate::store::reads::StoreHandle;
 pub use atomic::BatchError;
 use atomic::{Atomic, StoredBatch};
 use dedup::Attempt;
@@ -213,7 +214,7 @@ impl<S: Backend> Request<S> {
     async fn search_sealed(&mut self) {
         let condition = self.atomic.as_mut().and_then(|atomic| atomic.condition.as_mut());
         if let Some(condition) = condition
-            && let Some(reads) = self.server.backend.store_reads()
+            && let Some(StoreHandle(reads)) = self.server.backend.store_reads()
             && let Some(searched) = reads.search_sealed(condition).await
         {
             *condition = searched;

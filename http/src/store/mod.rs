@@ -174,7 +174,7 @@ fn report<S: Backend>(server: &ServerState<S>, request: &Request, outcome: &Outc
 
 /// Adds the identity of the store to the response of another route.
 pub(crate) fn with_identity(backend: &impl Backend, response: Response) -> Response {
-    let identity = backend.store_reads().and_then(|reads| reads.served_store().identity);
+    let identity = backend.store_reads().and_then(|store| store.0.served_store().identity);
     stating(identity.map(Statement::from), response)
 }
 

@@ -1,5 +1,6 @@
 //! The reads that the store needs from a bus.
 
+use std::fmt;
 use std::sync::Arc;
 
 use strandline::bus::EventBus;
@@ -7,6 +8,17 @@ use strandline_core::remote::{Failure, Found, Place, Request, ServedStore, Wake}
 use strandline_core::{Condition, Seq};
 
 use crate::transport::BoxFuture;
+
+/// What a server needs from a bus to serve a store. You get it from [`Backend::store_reads`](crate::Backend::store_reads)
+/// of the bus, and can only pass it on.
+#[derive(Clone)]
+pub struct StoreHandle(pub(crate) Arc<dyn StoreReads>);
+
+impl fmt::Debug for StoreHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoreHandle").finish_non_exhaustive()
+    }
+}
 
 /// The events of one server or node. Its methods do not block the calling thread.
 pub trait StoreReads: Send + Sync {
@@ -37,6 +49,14 @@ pub trait StoreReads: Send + Sync {
     /// Returns what tells this store from others. The default is that of a new store.
     fn served_store(&self) -> ServedStore {
         ServedStore::default()
+    }
+
+    /// Wraps these reads for a backend.
+    fn into_handle(self: Arc<Self>) -> StoreHandle
+    where
+        Self: Sized + 'static,
+    {
+        StoreHandle(self)
     }
 }
 

@@ -85,7 +85,7 @@ struct Call<'a, S> {
 impl<S: Backend> StoreService<S> {
     pub(crate) fn new(backend: S) -> Self {
         let place = if backend.health().is_some() { Place::Node } else { Place::Server };
-        let reads = backend.store_reads();
+        let reads = backend.store_reads().map(|store| store.0);
         Self {
             backend,
             reads,

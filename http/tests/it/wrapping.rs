@@ -1,14 +1,19 @@
-//! A backend that was written before the trait had atomic batches and tags.
+//! Backends that wrap a bus: one from before the trait had atomic batches and tags, and one that serves a store.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
+use std::pin::Pin;
 
 use strandline::bus::{
-    AckRequest, EventBus, EventBusError, EventQuery, Found, RetentionPlan, SubscribeRequest, SubscriptionId,
-    SubscriptionStatus, TrimLimits,
+    AckRequest, BusSettings, EventBus, EventBusError, EventQuery, Found, RetentionPlan, SubscribeRequest,
+    SubscriptionId, SubscriptionStatus, TrimLimits,
 };
-use strandline::{AppendError, Event, EventDraft, Filter, OwnedDraft, Query, ReadError, Seq};
+use strandline::{
+    AppendError, Condition, Directory, Event, EventDraft, Filter, OwnedDraft, Query, ReadError, Seq,
+};
 use strandline_http::client::{Client, ClientError, Unchanged};
-use strandline_http::{Backend, ConnectionLimits, JournalStatus, Server, ServerSettings};
+use strandline_http::{
+    Backend, BatchError, ConnectionLimits, JournalStatus, Server, ServerSettings, StoreHandle,
+};
 use tokio::net::TcpListener;
 
 use crate::server::with_stopped_clock;
@@ -139,4 +144,66 @@ fn a_backend_without_tags_refuses_a_page_that_would_lose_the_attribute() {
         assert!(refused.to_string().contains("implement `Backend::query_tagged`"), "{refused}");
         assert_eq!(client.load(&Unchanged::new(&["/b"], 0, None)).await.unwrap().0.len(), 1);
     });
+}
+
+/// Forwards the required methods, and the two that a store needs.
+#[derive(Clone)]
+struct StoreWrapper(EventBus);
+
+type Published = Pin<Box<dyn Future<Output = Result<Range<Seq>, BatchError>> + Send>>;
+
+impl Backend for StoreWrapper {
+    type Accepted = <EventBus as Backend>::Accepted;
+    type Subscriber = <EventBus as Backend>::Subscriber;
+
+    forward! {
+        fn store_reads() -> Option<StoreHandle>;
+        fn publish_atomic_tagged(events: &[OwnedDraft], condition: Option<&Condition>) -> Published;
+        fn subscribe(request: SubscribeRequest) -> impl Future<Output = Result<Self::Subscriber, EventBusError>>;
+        fn publish(event: EventDraft<'_>, previous: Option<&Self::Accepted>) -> Result<Self::Accepted, AppendError>;
+        fn acknowledge(ack: AckRequest) -> impl Future<Output = Result<(), EventBusError>>;
+        fn force_acknowledge(name: &str, sequence: Seq) -> impl Future<Output = Result<(), EventBusError>>;
+        fn trim(limits: TrimLimits, is_dry_run: bool) -> impl Future<Output = Result<RetentionPlan, EventBusError>>;
+        fn remove(name: &str) -> impl Future<Output = Result<(), EventBusError>>;
+        fn find(name: &str) -> Option<SubscriptionId>;
+        fn subscriptions() -> Vec<SubscriptionStatus>;
+        fn first() -> Seq;
+        fn last() -> Seq;
+        fn journal() -> JournalStatus;
+    }
+
+    async fn read_back<R: Send + 'static>(
+        &self,
+        state: R,
+        each: fn(&mut R, &Event<'_>),
+    ) -> Result<R, ReadError> {
+        self.0.read_back(state, each).await
+    }
+
+    async fn query<R: Send + 'static>(
+        &self,
+        query: EventQuery,
+        state: R,
+        each: fn(&mut R, Found<'_>) -> ControlFlow<()>,
+    ) -> Result<R, ReadError> {
+        Backend::query(&self.0, query, state, each).await
+    }
+}
+
+#[tokio::test]
+async fn a_backend_that_forwards_its_handle_serves_a_store() {
+    let (bus, _) = EventBus::open_with(&Directory::in_memory(), BusSettings::keep_all()).unwrap();
+    let server = Server::on(StoreWrapper(bus), ServerSettings::default()).await.unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let store = strandline_http::connect(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
+    tokio::spawn(
+        async move { server.serve(listener, ConnectionLimits::default(), std::future::pending()).await },
+    );
+
+    let events = [OwnedDraft::new("opened", "/bank", b"{}".to_vec()).tagged(["account:1"])];
+    let open_account = || store.append_if_async(Query::tagged("account:1"), &events);
+    assert_eq!(open_account().await.unwrap(), Seq::new(1)..Seq::new(2));
+    assert!(matches!(open_account().await, Err(strandline::StoreError::Conflict { .. })));
+    let loaded = store.select(Query::tagged("account:1")).load_async().await.unwrap();
+    assert_eq!(loaded.iter().map(|event| event.event_type()).collect::<Vec<_>>(), ["opened"]);
 }

@@ -22,7 +22,7 @@ use strandline_core::{
     Accepted, CommitId, Condition, ConditionError, Event, Output, OwnedDraft, Query, ReadError, Seq,
     Shortage, Tags,
 };
-use strandline_http::{Backend, BatchError, JournalStatus, Problem, StoreReads};
+use strandline_http::{Backend, BatchError, JournalStatus, Problem, StoreHandle, StoreReads as _};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -392,8 +392,8 @@ impl Backend for SimBackend {
         self.node.as_ref().map(Node::health)
     }
 
-    fn store_reads(&self) -> Option<Arc<dyn StoreReads>> {
-        Some(Arc::clone(&self.inner) as _)
+    fn store_reads(&self) -> Option<StoreHandle> {
+        Some(Arc::clone(&self.inner).into_handle())
     }
 
     async fn subscribe(&self, request: SubscribeRequest) -> Result<SimSubscriber, EventBusError> {
