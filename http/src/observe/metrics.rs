@@ -13,7 +13,7 @@ use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::exemplar::Exemplar;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
+use prometheus_client::registry::{Metric, Registry};
 use strandline::CommitCounts;
 use strandline::bus::{BusReport, GapReason, SubscriptionStatus, TrimReason};
 use strandline_core::Verdict;
@@ -64,7 +64,7 @@ pub(crate) struct Metrics {
 }
 
 /// Metrics that are updated for each request to `/metrics`.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct CurrentValues {
     first: Gauge,
     durable: Gauge,
@@ -79,38 +79,22 @@ struct CurrentValues {
 impl Metrics {
     pub(crate) fn new(settings: &ServerSettings) -> Self {
         let mut registry = Registry::with_prefix("strandline");
-        let current = CurrentValues::default();
-        let published = Counter::default();
-        let deduplicated = Counter::default();
-        let delivered = Counter::default();
-        let gaps = Family::<Labels, Counter>::default();
+        let published =
+            add(&mut registry, "events_published", "New events that were published and are durable");
+        let help = "Published events that were not stored again, because the bus already had them";
+        let deduplicated: Counter = add(&mut registry, "events_deduplicated", help);
+        registry.register("events_repeated", "Deprecated name of events_deduplicated", deduplicated.clone());
+        let refused = add(&mut registry, "requests_refused", "Requests that were refused, by status");
+        let delivered = add(&mut registry, "events_delivered", "Events delivered to streams");
+        let gaps: Family<Labels, Counter> = add(&mut registry, "gaps", "Gaps reported to streams, by reason");
         for reason in GAP_REASONS {
             gaps.get_or_create(&[("reason", reason.label().to_string())]).inc_by(0);
         }
-        let streams = Gauge::default();
-        let connections = Gauge::default();
-        let streams_evicted = Counter::default();
-        let refused = Family::default();
-
-        registry.register(
-            "events_published",
-            "New events that were published and are durable",
-            published.clone(),
-        );
-        registry.register(
-            "events_deduplicated",
-            "Published events that were not stored again, because the bus already had them",
-            deduplicated.clone(),
-        );
-        registry.register("events_repeated", "Deprecated name of events_deduplicated", deduplicated.clone());
-        registry.register("requests_refused", "Requests that were refused, by status", refused.clone());
-        registry.register("events_delivered", "Events delivered to streams", delivered.clone());
-        registry.register("gaps", "Gaps reported to streams, by reason", gaps.clone());
-        registry.register("streams", "Open streams", streams.clone());
+        let streams = add(&mut registry, "streams", "Open streams");
         let help = "Streams that the server ended because the memory for unread messages was full";
-        registry.register("streams_evicted", help, streams_evicted.clone());
-        registry.register("connections", "Open connections", connections.clone());
-        current.register(&mut registry);
+        let streams_evicted = add(&mut registry, "streams_evicted", help);
+        let connections = add(&mut registry, "connections", "Open connections");
+        let current = Mutex::new(CurrentValues::register(&mut registry));
         let store = StoreMetrics::register(&mut registry);
 
         let commits = CommitMetrics::default();
@@ -124,7 +108,6 @@ impl Metrics {
             disk.register(&mut registry);
         }
 
-        let current = Mutex::new(current);
         Self {
             registry,
             published,
@@ -197,17 +180,26 @@ fn escaped(value: &str) -> String {
     value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
 }
 
+/// Creates a metric, and registers it.
+fn add<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register(name, help, metric.clone());
+    metric
+}
+
 impl CurrentValues {
-    fn register(&self, registry: &mut Registry) {
-        registry.register("journal_first_sequence", "The oldest retained event", self.first.clone());
-        registry.register("journal_durable_sequence", "The last durable event", self.durable.clone());
-        registry.register("journal_next_sequence", "The number of the next event", self.next.clone());
-        registry.register("journal_bytes", "Bytes in all segments", self.bytes.clone());
-        registry.register("journal_segments", "Segments", self.segments.clone());
-        let help = "Events that retention dropped since the bus was opened, by reason";
-        registry.register("events_dropped", help, self.dropped.clone());
-        registry.register("subscriptions", "Subscriptions, by state", self.subscribers.clone());
-        registry.register("subscription_lag_events", "Events not yet acknowledged", self.lag.clone());
+    fn register(registry: &mut Registry) -> Self {
+        let dropped_help = "Events that retention dropped since the bus was opened, by reason";
+        Self {
+            first: add(registry, "journal_first_sequence", "The oldest retained event"),
+            durable: add(registry, "journal_durable_sequence", "The last durable event"),
+            next: add(registry, "journal_next_sequence", "The number of the next event"),
+            bytes: add(registry, "journal_bytes", "Bytes in all segments"),
+            segments: add(registry, "journal_segments", "Segments"),
+            dropped: add(registry, "events_dropped", dropped_help),
+            subscribers: add(registry, "subscriptions", "Subscriptions, by state"),
+            lag: add(registry, "subscription_lag_events", "Events not yet acknowledged"),
+        }
     }
 
     fn update(&self, journal: &JournalStatus, subscriptions: &[SubscriptionStatus]) {
