@@ -9,7 +9,7 @@ use strandline::bus::{BusSettings, EVENT_JOURNAL, EventBusError, Retention, Trim
 use strandline::tools::split_at;
 use strandline::{Config, Directory, EventJournal, OpenError, random_seed, timestamp};
 use strandline_core::directory::Accepts;
-use strandline_core::{DiskUsage, EventFraming, RecoveryError, Seq, Timestamp, View};
+use strandline_core::{DiskUsage, EventFraming, RecoveryError, Seq, View};
 use strandline_http::{CompactDocument, CompactRequest, LossDescription};
 
 use crate::input::offline_bus::{OfflineBus, open_to_maintain};
@@ -268,8 +268,8 @@ impl EffectDocument {
         let bytes = Change { before: before.bytes, after: None };
         let occupied = flags.occupied()?;
         let before = before.start(BusSettings::keep_all().bus);
-        let now = Timestamp::from_millis(jiff::Timestamp::now().as_millisecond());
-        let plan = before.bus.plan_trim(flags.limits(), now, &before.events, occupied);
+
+        let plan = before.bus.plan_trim(flags.limits(), timestamp(), &before.events, occupied);
         let first = plan.to.max(flags.first_kept(&before.events)?);
         let dropped = before.events.first().until(first);
         let retained = first.until(before.events.written_end());

@@ -10,7 +10,7 @@ use strandline::{Inspection, OpenError, open_to_read};
 use strandline_core::bus::{EventBus, Restore};
 use strandline_core::directory::{EVENT_JOURNAL, Fault, FaultKind, SUBSCRIPTIONS};
 use strandline_core::{
-    EventFraming, Framing, Monotonic, ReadUpTo, RecordFraming, RecoveryPolicy, Seq, Timestamp, Verdict, View,
+    EventFraming, Framing, Monotonic, ReadUpTo, RecordFraming, RecoveryPolicy, Seq, Verdict, View,
 };
 
 use crate::input::source::Source;
@@ -164,8 +164,12 @@ impl OfflineBus {
 
     /// Restores the state of the bus in memory.
     pub(crate) fn start(self, config: BusConfig) -> StartedBus {
-        let now = Timestamp::from_millis(jiff::Timestamp::now().as_millisecond());
-        let bus = self.subscriptions.start(config, Monotonic::from_millis(0), now, &self.events);
+        let bus = self.subscriptions.start(
+            config,
+            Monotonic::from_millis(0),
+            strandline::timestamp(),
+            &self.events,
+        );
         StartedBus { bus, events: self.events }
     }
 }

@@ -62,7 +62,9 @@ pub(crate) trait Printable: Framing {
     fn payload<'a: 'a>(record: Self::Record<'a>) -> &'a [u8];
 
     /// Returns the time of recording, if the framing stores it.
-    fn timestamp(record: Self::Record<'_>) -> Option<Timestamp>;
+    fn timestamp(record: Self::Record<'_>) -> Option<Timestamp> {
+        Self::as_event(&record).map(|event| event.timestamp)
+    }
 }
 
 /// A record and its tags. An opaque record has none.
@@ -154,10 +156,6 @@ impl Printable for EventFraming {
 
     fn payload<'a: 'a>(event: Event<'a>) -> &'a [u8] {
         event.payload
-    }
-
-    fn timestamp(event: Event<'_>) -> Option<Timestamp> {
-        Some(event.timestamp)
     }
 }
 
@@ -268,10 +266,6 @@ impl Printable for RecordFraming {
 
     fn payload<'a: 'a>(record: OpaqueRecord<'a>) -> &'a [u8] {
         record.payload
-    }
-
-    fn timestamp(_: OpaqueRecord<'_>) -> Option<Timestamp> {
-        None
     }
 }
 

@@ -8,6 +8,7 @@ use futures_util::future::{Either, select};
 use tokio::time::timeout;
 
 use super::NatsError;
+use strandline_core::remote::percent_decode;
 
 /// The time without a connection after which the servers may be waiting for a TLS handshake.
 const TLS_FIRST_AFTER: Duration = Duration::from_secs(1);
@@ -120,16 +121,5 @@ fn split(text: &str) -> Option<(String, Option<Login>)> {
 
 /// Replaces each `%XX` by its byte.
 fn decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        // `from_str_radix` would accept a sign.
-        if part.starts_with('+') {
-            return None;
-        }
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8(bytes).ok()
+    String::from_utf8(percent_decode(text.as_bytes())?).ok()
 }

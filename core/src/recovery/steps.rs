@@ -10,8 +10,8 @@ use crate::framing::{Frame, Front, front};
 use crate::index::SegmentView;
 use crate::journal::{Active, NewSegment, Preallocation, in_proportion, push_mark};
 use crate::{
-    Answer, Effect, Framing, IoFailure, Journal, Layout, Listing, Mark, ReadRequest, Report, Scan,
-    ScanOptions, ScanStep, SegmentId, Seq, Timestamp, Verdict, View,
+    Answer, Effect, Framing, Journal, Layout, Listing, Mark, ReadRequest, Report, Scan, ScanOptions,
+    ScanStep, SegmentId, Seq, Timestamp, Verdict, View,
 };
 
 type StepResult<F> = Result<RecoveryStep<F>, RecoveryError>;
@@ -301,12 +301,8 @@ impl<F: Framing> Recovery<F> {
 fn check_done(answer: Answer<'_>, step: &'static str, segment: SegmentId) -> Result<(), RecoveryError> {
     match answer {
         Answer::Done | Answer::Bytes(_) => Ok(()),
-        Answer::Failed(failure) => Err(failed(step, segment, failure)),
+        Answer::Failed(failure) => Err(RecoveryError::Failed { step, segment, failure }),
     }
-}
-
-const fn failed(step: &'static str, segment: SegmentId, failure: IoFailure) -> RecoveryError {
-    RecoveryError::Failed { step, segment, failure }
 }
 
 /// The progress of the rewrite, which verifies the records that no mark proves and writes them again in

@@ -100,7 +100,7 @@ pub(crate) fn explain(refused: Problem, query: Option<&str>) -> Problem {
 
 /// Answers `HEAD` like `GET`, but without reading events.
 pub(crate) fn check(headers: &HeaderMap, query: Option<&str>) -> Result<Response, Problem> {
-    PageRequest::parse(query, now())?;
+    PageRequest::parse(query, strandline::timestamp())?;
     history::followed(headers, query, PARAMETERS)?;
     Ok(([(CONTENT_TYPE, HeaderValue::from_static(BATCH))], Body::empty()).into_response())
 }
@@ -111,7 +111,7 @@ pub(crate) async fn answer<S: Backend>(
     headers: &HeaderMap,
     query: Option<&str>,
 ) -> Result<Response, Problem> {
-    let request = PageRequest::parse(query, now())?;
+    let request = PageRequest::parse(query, strandline::timestamp())?;
     let followed = history::followed(headers, query, PARAMETERS)?;
     let freshness = fresh::confirm(backend, &request).await?;
 
@@ -189,10 +189,6 @@ async fn lost_files(backend: &impl Backend, query: EventQuery) -> Result<Option<
 
 pub(crate) fn unreadable(error: ReadError) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, format!("the events cannot be read now: {error}"))
-}
-
-fn now() -> Timestamp {
-    Timestamp::from_millis(jiff::Timestamp::now().as_millisecond())
 }
 
 #[cfg(test)]
