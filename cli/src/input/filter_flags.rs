@@ -14,10 +14,10 @@ use crate::input::units::read_time;
 use crate::outcome::{Failure, warn};
 use crate::output::records::{Format, Times};
 
-/// The flags `--source`, `--type` and `--domain`. They choose events as the filter of a subscription does.
+/// The flags that choose events. All but `--tag` work like the filter of a subscription, which cannot have tags.
 #[derive(Args)]
 #[group(skip)]
-pub(crate) struct FilterFlags {
+pub(crate) struct QueryFlags {
     /// Only events of this source; can be repeated
     #[arg(long = "source", value_name = "SOURCE")]
     sources: Vec<String>,
@@ -27,22 +27,6 @@ pub(crate) struct FilterFlags {
     /// Only events of this domain, a number from 1 to 255; can be repeated
     #[arg(long = "domain", value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
     domains: Vec<u8>,
-}
-
-impl FilterFlags {
-    pub(crate) fn filter(&self) -> Filter {
-        let filter = self.domains.iter().fold(Filter::all(), |filter, domain| filter.domain(*domain));
-        let filter = self.sources.iter().fold(filter, |filter, source| filter.source(source));
-        self.event_types.iter().fold(filter, |filter, event_type| filter.event_type(event_type))
-    }
-}
-
-/// The flags of a filter, and `--tag`. A subscription cannot have tags.
-#[derive(Args)]
-#[group(skip)]
-pub(crate) struct QueryFlags {
-    #[command(flatten)]
-    filter: FilterFlags,
     /// Only events with this tag; if it is repeated, only events with all of them
     #[arg(long = "tag", value_name = "TAG", value_parser = parse_tag)]
     tags: Vec<String>,
@@ -58,7 +42,9 @@ impl QueryFlags {
     }
 
     pub(crate) fn without_tags(&self) -> Filter {
-        self.filter.filter()
+        let filter = self.domains.iter().fold(Filter::all(), |filter, domain| filter.domain(*domain));
+        let filter = self.sources.iter().fold(filter, |filter, source| filter.source(source));
+        self.event_types.iter().fold(filter, |filter, event_type| filter.event_type(event_type))
     }
 }
 

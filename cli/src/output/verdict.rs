@@ -14,7 +14,7 @@ use crate::outcome::{Outcome, warn};
 pub(crate) const AFTER_WRONG_INDEX: &str = "restart all programs that have the directory open";
 
 /// The verdict on a journal, for `--json`.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Finding {
     /// `sound`, `in flight`, `torn` or `refused`. In flight means that a running writer has not finished its
     /// last write.
@@ -65,8 +65,7 @@ impl Finding {
     }
 
     fn of_bytes<F: Framing>(source: &Source, inspection: &Inspection<F>) -> Self {
-        let plain =
-            |state| Self { state, diagnosis: None, row: None, file: None, offset: None, message: None };
+        let plain = |state| Self { state, ..Self::default() };
         match &inspection.report.verdict {
             Verdict::Sound => plain("sound"),
             _ if inspection.in_flight => plain("in flight"),
