@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple, TypeVar
 
 from ._connection import cancellation
-from ._errors import Refused
+from ._errors import Closed, Refused
 from ._native import Seen
 from ._notices import Notices, Ticket, Tickets
 
@@ -125,6 +125,8 @@ class Store(ABC):
 
     # Equal for all handles that may share cached states and requests.
     key: object
+    # The path or the addresses, for messages.
+    location: str
 
     def __init__(self, timeout: float) -> None:
         # Even a healthy owner or server needs a moment, and so does a takeover.
@@ -147,8 +149,9 @@ class Store(ABC):
         self.is_closed = True
         self.tickets.notify_all()
 
-    @abstractmethod
-    def check_open(self) -> None: ...
+    def check_open(self) -> None:
+        if self.is_closed:
+            raise Closed(f"{self.location}: the journal is closed; open it again")
 
     def check_writable(self) -> None:
         if self.is_read_only:

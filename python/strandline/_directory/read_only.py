@@ -6,14 +6,14 @@ import logging
 import os
 import time
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from .._connection import check_cancellation
-from .._errors import Closed, Unavailable
+from .._errors import Unavailable
 from .._native import Reader, Request
 from .._notices import Notices
-from .._store import PAGE, Draft, Moment, Page, Scope
-from .store import LocalStore, warn_of_others
+from .._store import Draft, Moment, Scope
+from .store import LocalStore
 
 # The pauses in which a call waits for the proof of written events, in seconds. An idle writer adds it after 50 ms.
 PROOF_PAUSES = (0.001, 0.003, *[0.01] * 10, *[0.1] * 9)
@@ -45,8 +45,8 @@ class ReadOnlyStore(LocalStore):
         super().__init__(timeout)
         self.is_read_only = True
         self.key = object()
-        self._path = os.path.join(os.getcwd(), path) if not os.path.isabs(path) else path
-        self._name = name
+        self.location = os.path.join(os.getcwd(), path) if not os.path.isabs(path) else path
+        self.name = name
         self._verify = verify
         self._polling = _Polling()
         # The reader of each process, because another thread may have locked the parent's during the fork.
@@ -55,12 +55,9 @@ class ReadOnlyStore(LocalStore):
         self._stalled_at: str | None = None
         self._refresh()
         self._others = self._reader().others()
-        if not self._others and not any(file.endswith(".seg") for file in os.listdir(self._path)):
+        if not self._others and not any(file.endswith(".seg") for file in os.listdir(self.location)):
             message = "%s has no journal yet, so reads return nothing; check the path, and that its volume is mounted"
-            logging.getLogger("strandline").warning(message, self._path)
-
-    def __str__(self) -> str:
-        return f"{self._name!r} in {self._path!r}"
+            logging.getLogger("strandline").warning(message, self.location)
 
     @property
     def notices(self) -> Notices:
@@ -72,16 +69,6 @@ class ReadOnlyStore(LocalStore):
         super().close()
         self._readers.clear()
 
-    def check_open(self) -> None:
-        if self.is_closed:
-            raise Closed(f"{self._path}: the journal is closed; open it again")
-
-    def warn_if_absent(self) -> None:
-        others = self._others
-        self._others = None
-        if others and not self.last():
-            warn_of_others(self._path, self._name, others)
-
     def append(self, events: Sequence[Draft], condition: Scope | None) -> range:
         raise AssertionError("the journal refuses this call")
 
@@ -90,23 +77,13 @@ class ReadOnlyStore(LocalStore):
         # With a new epoch, no cached state survives another opening.
         return Moment(object(), ends.opening, ends.proven, ends.position)
 
-    def page(
-        self,
-        scope: Scope,
-        limit: int = PAGE,
-        before: int | None = None,
-        backwards: bool = False,
-        links: bool = False,
-        ticket: int | None = None,
-    ) -> Page:
-        wanted = None if before is None else max(before - 1, scope.after)
-        # A waiting follower gets the other events later, and a read with a limit of 0 needs no events.
-        may_end_early = ticket is not None or limit == 0
-        required = scope.after if may_end_early else wanted
+    def _await_events(self, after: int, before: int | None, may_end_early: bool) -> None:
+        wanted = None if before is None else max(before - 1, after)
+        required = after if may_end_early else wanted
         self._await_proof(wanted, required)
 
-        request = Request.read(self._name, scope, before, min(limit, PAGE), backwards, links, None)
-        return Page(*self._reader().read(request))
+    def _call(self, request: Request) -> Any:
+        return self._reader().read(request)
 
     def _reader(self) -> Reader:
         self.check_open()
@@ -114,7 +91,7 @@ class ReadOnlyStore(LocalStore):
         reader = self._readers.get(process)
         if reader:
             return reader
-        reader = Reader(self._path, self._name, self._verify)
+        reader = Reader(self.location, self.name, self._verify)
         return self._readers.setdefault(process, reader)
 
     def _refresh(self) -> _Ends:
@@ -140,7 +117,7 @@ class ReadOnlyStore(LocalStore):
 
         if ends.proven < min(required, ends.written):
             raise Unavailable(
-                f"{self._path}: the events after {ends.proven} may be acknowledged, but the files do not prove that "
+                f"{self.location}: the events after {ends.proven} may be acknowledged, but the files do not prove that "
                 "they are durable; try again when a writer has opened or synced the journal, "
                 f"or select with before={ends.proven + 1}"
             )

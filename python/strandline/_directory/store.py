@@ -9,7 +9,7 @@ from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Any
 
-from .._errors import ONLY_TO_READ, Closed, Error, Interrupted, OlderOwner, StorageError, unconfirmed
+from .._errors import ONLY_TO_READ, Error, Interrupted, OlderOwner, StorageError, unconfirmed
 from .._native import Request, clock_offset, is_stored
 from .._notices import Notices
 from .._store import PAGE, SEQ, Draft, Item, Moment, Page, Row, Scope, Store, position_of
@@ -20,11 +20,39 @@ from .link import Link, Settings
 class LocalStore(Store):
     """The reads of a journal in a directory."""
 
+    name: str
+    # The journals of the directory, if this one was not among them when it was opened.
+    _others: list[str] | None = None
+
+    def __str__(self) -> str:
+        return f"{self.name!r} in {self.location!r}"
+
+    def warn_if_absent(self) -> None:
+        self._warn_of_others()
+
+    def _warn_of_others(self) -> bool:
+        """Returns whether it has warned, which a handle does at most once."""
+        others = self._others
+        self._others = None
+        if not others or self.last():
+            return False
+        names = ", ".join(others[:20])
+        if len(others) > 20:
+            names += ", and more"
+        message = "%s has no journal %s yet, but it has %s; to read one of those, pass it to `open` as name="
+        logging.getLogger("strandline").warning(message, self.location, self.name, names)
+        return True
+
+    @abstractmethod
+    def _call(self, request: Request) -> Any: ...
+
+    def _await_events(self, after: int, before: int | None, may_end_early: bool) -> None:
+        """Waits until a read of this range would miss no acknowledged event. An owner has them all already."""
+
     @abstractmethod
     def now(self) -> Moment:
         """Returns the end of the journal."""
 
-    @abstractmethod
     def page(
         self,
         scope: Scope,
@@ -33,7 +61,11 @@ class LocalStore(Store):
         backwards: bool = False,
         links: bool = False,
         ticket: int | None = None,
-    ) -> Page: ...
+    ) -> Page:
+        # A waiting follower gets the other events later, and a read with a limit of 0 needs no events.
+        self._await_events(scope.after, before, may_end_early=ticket is not None or limit == 0)
+        request = Request.read(self.name, scope, before, min(limit, PAGE), backwards, links, ticket)
+        return Page(*self._call(request))
 
     def news(self, scope: Scope, ticket: int | None, since: float) -> tuple[Page, Scope]:
         page = self.batches(scope, ticket=ticket)
@@ -78,12 +110,11 @@ class DirectoryStore(LocalStore):
         self.name = name
         self.link = Link.join(path, shared, settings, self, name)
         self.key = f"{self.link.key} {name}"
-        # The journals of the directory, if this one was not among them when it was opened.
-        self.others: list[str] | None = None
+        self.location = self.link.path
         self._is_current = False
         try:
             try:
-                self.others = self._call(Request.open(name, creates))
+                self._others = self._call(Request.open(name, creates))
             except OlderOwner:
                 self.last()
         except BaseException as error:
@@ -91,9 +122,6 @@ class DirectoryStore(LocalStore):
             if isinstance(error, StorageError) and not os.access(path, os.W_OK):
                 raise StorageError(f"{error}; {ONLY_TO_READ}") from None
             raise
-
-    def __str__(self) -> str:
-        return f"{self.name!r} in {self.link.path!r}"
 
     @property
     def notices(self) -> Notices:
@@ -103,10 +131,6 @@ class DirectoryStore(LocalStore):
         super().close()
         self.link.leave(self)
 
-    def check_open(self) -> None:
-        if self.is_closed:
-            raise Closed(f"{self.link.path}: the journal is closed; open it again")
-
     def check_current(self) -> None:
         if not self._is_current:
             # The owner refuses this in the directory of a node.
@@ -114,11 +138,8 @@ class DirectoryStore(LocalStore):
             self._is_current = True
 
     def warn_if_absent(self) -> None:
-        others = self.others
-        self.others = None
-        if others and not self.link.has_listed_journals and not self.last():
+        if not self.link.has_listed_journals and self._warn_of_others():
             self.link.has_listed_journals = True
-            warn_of_others(self.link.path, self.name, others)
 
     def _call(self, request: Request) -> Any:
         self.check_open()
@@ -170,26 +191,6 @@ class DirectoryStore(LocalStore):
         moment = self.begin()
         assert moment, "only a ticket can wait"
         return moment
-
-    def page(
-        self,
-        scope: Scope,
-        limit: int = PAGE,
-        before: int | None = None,
-        backwards: bool = False,
-        links: bool = False,
-        ticket: int | None = None,
-    ) -> Page:
-        request = Request.read(self.name, scope, before, min(limit, PAGE), backwards, links, ticket)
-        return Page(*self._call(request))
-
-
-def warn_of_others(path: str, name: str, others: list[str]) -> None:
-    names = ", ".join(others[:20])
-    if len(others) > 20:
-        names += ", and more"
-    message = "%s has no journal %s yet, but it has %s; to read one of those, pass it to `open` as name="
-    logging.getLogger("strandline").warning(message, path, name, names)
 
 
 def scope_after(scope: Scope, page: Page) -> Scope:

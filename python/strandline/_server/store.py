@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from typing import TypeVar
 
-from .._errors import Closed, Conflict, Error, MissingEvents, StalePosition
+from .._errors import Conflict, Error, MissingEvents, StalePosition
 from .._notices import SLICE, Notices
 from .._store import NOTHING, PAGE, SEQ, Draft, Page, Scope, Store, number_of
 from .._turns import Turn
@@ -38,6 +38,7 @@ class ServerStore(Store):
     def __init__(self, nodes: tuple[Address, ...], timeout: float, store_id: str | None) -> None:
         super().__init__(timeout)
         self.client = Client(nodes, self.timeout, store_id)
+        self.location = self.client.name
         # The addresses include the token, so no handle can use the permission of another.
         self.key = nodes, store_id
         self._threads = Threads.shared(self.key)
@@ -48,7 +49,7 @@ class ServerStore(Store):
         self._cursor: str | None = None
 
     def __str__(self) -> str:
-        return f"at {self.client.name!r}"
+        return f"at {self.location!r}"
 
     def has_server_of(self, other: Store) -> bool:
         assert isinstance(other, ServerStore)
@@ -64,10 +65,6 @@ class ServerStore(Store):
         # A group must see that this handle is closed before it gets `Closed` from the client.
         super().close()
         self.client.close()
-
-    def check_open(self) -> None:
-        if self.is_closed:
-            raise Closed(f"{self.client.name}: the journal is closed; open it again")
 
     async def in_thread(self, step: Callable[[], T], since: float | None = None) -> T:
         return await self._threads.run(self.client, step, since)
