@@ -28,7 +28,7 @@ import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import Any, Generic, NamedTuple, TypeVar, cast
+from typing import Any, Generic, TypeVar, cast
 
 from . import _arguments as check
 from ._errors import Closed, Conflict, Error, unconfirmed
@@ -49,17 +49,6 @@ BYTES_MAX = 1 << 20
 _since_of: Callable[[Call], float] = attrgetter("since")
 
 
-class Attempts(NamedTuple):
-    """What a call has learned from its earlier attempts."""
-
-    # In a directory, the duration of the slowest attempt. The next one asks for a turn that is long enough.
-    slowest_seconds: float = 0.0
-    # Whether a server has rejected a cached state. The next attempt must then read before it runs the rule.
-    must_read: bool = False
-    # Whether an attempt had nothing to append. A node must then send fresh states, so that such an answer is final.
-    has_refused: bool = False
-
-
 class Call:
     """A call of `decide_on`, through all its attempts."""
 
@@ -67,7 +56,12 @@ class Call:
     outcome: range | BaseException | None = None
     # Whether it gets its own group from now on.
     is_alone = False
-    attempts = Attempts()
+    # In a directory, the duration of the slowest attempt. The next one asks for a turn that is long enough.
+    slowest_seconds = 0.0
+    # Whether a server has rejected a cached state. The next attempt must then read before it runs the rule.
+    must_read = False
+    # Whether an attempt had nothing to append. A node must then send fresh states, so that such an answer is final.
+    has_refused = False
 
     def __init__(self, store: Store, states: object, rule: Callable[..., object]) -> None:
         if isinstance(states, State):

@@ -42,7 +42,7 @@ class DirectoryGroup(Group[DirectoryStore]):
 
     def _load(self) -> bool:
         store = self._handle()
-        self.turn.seconds = max(call.attempts.slowest_seconds for call in self.calls)
+        self.turn.seconds = max(call.slowest_seconds for call in self.calls)
         moment = self.turn.ask(store, self._query)
         if not moment:
             return False
@@ -63,8 +63,7 @@ class DirectoryGroup(Group[DirectoryStore]):
             numbers = self.turn.append(self._handle(), self._drafts, condition)
         except Conflict:
             for call in self._pending:
-                slowest = max(call.attempts.slowest_seconds, self.turn.seconds)
-                call.attempts = call.attempts._replace(slowest_seconds=slowest)
+                call.slowest_seconds = max(call.slowest_seconds, self.turn.seconds)
             # An owner of 0.3.0 has no turns, so conflicts are normal there.
             if moment.has_turns:
                 self._count_conflict()

@@ -35,9 +35,9 @@ class ServerGroup(Group[ServerStore]):
         self._store = store
         self._may_guess = True
         for call in calls:
-            if call.attempts.must_read:
+            if call.must_read:
                 self._may_guess = False
-                call.attempts = call.attempts._replace(must_read=False)
+                call.must_read = False
 
     def give_up(self, error: Exception) -> None:
         if isinstance(error, Unavailable):
@@ -81,7 +81,7 @@ class ServerGroup(Group[ServerStore]):
     def _load(self) -> bool:
         if self.guess():
             return True
-        is_fresh = any(call.attempts.has_refused for call in self.calls)
+        is_fresh = any(call.has_refused for call in self.calls)
         try:
             load(
                 self._handle(),
@@ -120,7 +120,7 @@ class ServerGroup(Group[ServerStore]):
             self.turn.leave(self._handle())
             return
         for call in self._pending:
-            call.attempts = call.attempts._replace(has_refused=True)
+            call.has_refused = True
         try:
             answer = self._send(drafts=None)
         except STALE as error:
@@ -185,7 +185,7 @@ class ServerGroup(Group[ServerStore]):
         """Makes the next attempt read first, to find out which cached state the server has rejected."""
         self._count_conflict(cause=error)
         for call in self.calls:
-            call.attempts = call.attempts._replace(must_read=True)
+            call.must_read = True
 
     def _split(self) -> bool:
         """Lets each call decide alone, so that the limits of a request fail no small call.
