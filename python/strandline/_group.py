@@ -34,7 +34,7 @@ from . import _arguments as check
 from ._errors import Closed, Conflict, Error, unconfirmed
 from ._loading import Caught, Slot
 from ._native import Matcher, Standing
-from ._states import Entry, State
+from ._states import Entry, Folded, State
 from ._store import Draft, Moment, Store
 from ._turns import Turn
 from ._values import Event, drafts_of, is_revealed, listed, provisional
@@ -154,12 +154,23 @@ class Group(ABC, Generic[S]):
         self._slots = list(slots.values())
         self._matcher = Matcher([slot.query for slot in self._slots])
 
-    @abstractmethod
     def guess(self) -> bool:
         """Takes the states from the cache in place of `load`, if that needs neither a request nor a fold.
 
         Returns whether it did. These states may be outdated, which the condition of the append detects.
         """
+        cached = [slot.entry.original.peek() for slot in self._slots]
+        usable = [folded for folded in cached if folded and folded.is_immutable]
+        if len(usable) < len(cached) or not self._accept_guess(usable):
+            return False
+        for slot, folded in zip(self._slots, usable):
+            slot.resume(folded)
+        self._moment = usable[0].moment
+        return True
+
+    @abstractmethod
+    def _accept_guess(self, cached: list[Folded]) -> bool:
+        """Returns whether the rules will run on these values, which must all be from one moment."""
 
     @abstractmethod
     def _load(self) -> bool:
@@ -169,9 +180,9 @@ class Group(ABC, Generic[S]):
     def _is_fresh_for(self, call: Call) -> bool:
         """Whether the states of a call have all events that were acknowledged before it began."""
 
-    @abstractmethod
     def _end_without_events(self) -> None:
-        """Ends the turn. Calls `_release_answers` if it can confirm that the rules saw current states."""
+        """Ends the turn. A group that can confirm that the rules saw current states also calls `_release_answers`."""
+        self.turn.leave(self._handle())
 
     @abstractmethod
     def _append(self, moment: Moment) -> bool | None:

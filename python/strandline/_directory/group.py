@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from .._errors import Conflict
 from .._group import Call, Group
 from .._loading import Caught
+from .._states import Folded
 from .._store import Moment, Scope, position_of
 from .loading import load
 from .store import DirectoryStore, DirectoryTurn
@@ -21,24 +22,15 @@ class DirectoryGroup(Group[DirectoryStore]):
         self._is_guess = False
         self._is_only_writer = False
 
-    def guess(self) -> bool:
+    def _accept_guess(self, cached: list[Folded]) -> bool:
         """Skips the load if this process has just been the only writer."""
         link = self._handle().link
-        # Only a successful append allows another guess.
+        # After a guess, only a successful append allows another.
         moment = link.undisturbed_at
         link.undisturbed_at = None
-        originals = [slot.entry.original.peek() for slot in self._slots]
-        # An original has the moment of an append only if it is immutable.
-        current = [folded for folded in originals if folded and folded.moment is moment]
-        if len(current) < len(originals):
-            return False
-
-        for slot, folded in zip(self._slots, current):
-            slot.resume(folded)
-        self._moment = current[0].moment
-        self._is_guess = True
-        self._is_only_writer = True
-        return True
+        self._is_guess = all(folded.moment is moment for folded in cached)
+        self._is_only_writer = self._is_guess
+        return self._is_guess
 
     def _load(self) -> bool:
         store = self._handle()
@@ -53,9 +45,6 @@ class DirectoryGroup(Group[DirectoryStore]):
 
     def _is_fresh_for(self, call: Call) -> bool:
         return not self._is_guess
-
-    def _end_without_events(self) -> None:
-        self.turn.leave(self._handle())
 
     def _append(self, moment: Moment) -> bool | None:
         condition = Scope(self._query, moment.end, moment.position)

@@ -16,7 +16,7 @@ from .._group import Call, Group
 from .._loading import Caught, Slot
 from .._native import Standing
 from .._notices import SLICE
-from .._states import News
+from .._states import Folded, News
 from .._store import PAYLOAD, SEQ, Draft, Moment, Page
 from .client import Answer
 from .loading import STALE, load, moment_of, read_after, seen_of
@@ -61,22 +61,12 @@ class ServerGroup(Group[ServerStore]):
             if call.outcome is None and call.since < limit:
                 call.outcome = error
 
-    def guess(self) -> bool:
+    def _accept_guess(self, cached: list[Folded]) -> bool:
         if not self._may_guess or self._store.has_lost_time(self.since):
-            return False
-        cached = [slot.entry.original.peek() for slot in self._slots]
-        usable = [folded for folded in cached if folded and folded.is_immutable]
-        if len(usable) < len(cached):
-            return False
-        if not Standing.are_aligned([folded.moment.seen for folded in usable]):
             return False
         if any(slot.entry.news for slot in self._slots):
             return False
-
-        for slot, folded in zip(self._slots, usable):
-            slot.resume(folded)
-        self._moment = usable[0].moment
-        return True
+        return Standing.are_aligned([folded.moment.seen for folded in cached])
 
     def _load(self) -> bool:
         if self.guess():
@@ -117,7 +107,7 @@ class ServerGroup(Group[ServerStore]):
         """Reads the states again if an answer depends on them. That request also ends the turn."""
         is_needed = any(call.outcome is None and not self._is_fresh_for(call) for call in self.calls)
         if not is_needed or not self._moment:
-            self.turn.leave(self._handle())
+            super()._end_without_events()
             return
         for call in self._pending:
             call.has_refused = True
