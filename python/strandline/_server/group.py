@@ -8,7 +8,7 @@ answer, all calls have their whole timeout for the append.
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from .._errors import Error, Unavailable, Unconfirmed
 from .._group import Answer as RuleAnswer
@@ -113,28 +113,20 @@ class ServerGroup(Group[ServerStore]):
             call.has_refused = True
         try:
             answer = self._send(drafts=None)
-        except STALE as error:
-            self._distrust(error)
         except (Error, ValueError) as error:
-            will_retry_alone = isinstance(error, ValueError) and self._split()
-            if not will_retry_alone:
-                self.give_up(error)
-        else:
-            self._leave_news(answer)
-            has_news = any(page.rows or page.has_more for page in answer.pages)
-            if not has_news:
-                self._release_answers(range(0))
+            self.give_up(error)
+            return
+        if not answer:
+            return
+        self._leave_news(answer)
+        has_news = any(page.rows or page.has_more for page in answer.pages)
+        if not has_news:
+            self._release_answers(range(0))
 
     def _append(self, moment: Moment) -> bool:
-        try:
-            answer = self._send(self._drafts)
-        except STALE as error:
-            self._distrust(error)
+        answer = self._send(self._drafts)
+        if not answer:
             return False
-        except ValueError:
-            if self._split():
-                return False
-            raise
 
         if answer.stored is None:
             self._leave_news(answer)
@@ -146,14 +138,24 @@ class ServerGroup(Group[ServerStore]):
 
         numbers = range(answer.stored, answer.stored + len(self._drafts))
         self._release_answers(numbers)
-        for (slot, earlier), page in zip(self._loaded().items(), answer.pages):
-            news = News(earlier.cursor, page, moment_of(page))
+        for slot, news in self._news_in(answer):
             self._cache(slot, news, numbers)
         return True
 
-    def _send(self, drafts: Sequence[Draft] | None) -> Answer:
+    def _send(self, drafts: Sequence[Draft] | None) -> Answer | None:
+        """Returns `None` after a refusal that another attempt can avoid."""
         reads = [read_after(slot, moment.cursor) for slot, moment in self._loaded().items()]
-        return self.turn.send(self._handle(), reads, drafts)
+        try:
+            return self.turn.send(self._handle(), reads, drafts)
+        except STALE as error:
+            self._count_conflict(cause=error)
+            # The next attempt reads first, to find out which cached state the server has rejected.
+            for call in self.calls:
+                call.must_read = True
+        except ValueError:
+            if not self._split():
+                raise
+        return None
 
     def _cache(self, slot: Slot, news: News, numbers: range) -> None:
         """Lets the next decision on a state begin without a request."""
@@ -167,15 +169,13 @@ class ServerGroup(Group[ServerStore]):
         if _bytes_of(news.page) <= NEWS_BYTES_MAX:
             slot.entry.news = news
 
-    def _leave_news(self, answer: Answer) -> None:
+    def _news_in(self, answer: Answer) -> Iterator[tuple[Slot, News]]:
         for (slot, earlier), page in zip(self._loaded().items(), answer.pages):
-            slot.entry.news = News(earlier.cursor, page, moment_of(page))
+            yield slot, News(earlier.cursor, page, moment_of(page))
 
-    def _distrust(self, error: Error) -> None:
-        """Makes the next attempt read first, to find out which cached state the server has rejected."""
-        self._count_conflict(cause=error)
-        for call in self.calls:
-            call.must_read = True
+    def _leave_news(self, answer: Answer) -> None:
+        for slot, news in self._news_in(answer):
+            slot.entry.news = news
 
     def _split(self) -> bool:
         """Lets each call decide alone, so that the limits of a request fail no small call.
