@@ -164,9 +164,9 @@ class Loader(ABC):
         self._caught = caught
         self._taken: list[Catchup] = []
 
-    @abstractmethod
     def _still_holds(self, slot: Slot, earlier: Moment) -> bool:
-        """Whether a cached value can be continued."""
+        """Whether a cached value can be continued. A server checks that itself, with each request."""
+        return True
 
     @abstractmethod
     def _catch_up(self) -> None:
@@ -177,6 +177,7 @@ class Loader(ABC):
         check_cancellation()
 
     def load(self) -> None:
+        """Brings all states to the same moment, or gives a slot its error."""
         try:
             self._run()
             self._end()

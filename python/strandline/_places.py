@@ -10,8 +10,8 @@ from ._directory.group import DirectoryGroup
 from ._directory.store import DirectoryStore, DirectoryTurn, LocalStore
 from ._group import Call, Group
 from ._loading import Caught, Slot
-from ._server import loading as server_loading
 from ._server.group import ServerGroup
+from ._server.loading import ServerLoader
 from ._server.store import ServerStore, ServerTurn
 from ._server.threads import step_began
 from ._store import Store
@@ -38,6 +38,6 @@ def load_fresh(store: Store, slot: Slot) -> str:
     if isinstance(store, LocalStore):
         return directory_loading.load(store, [slot], store.now()).position
     assert type(store) is ServerStore
-    server_loading.load(store, [slot], since=step_began(), is_fresh=True, may_guess=False)
+    ServerLoader(store, [slot], caught=(), since=step_began(), is_fresh=True, may_guess=False).load()
     assert slot.moment
     return slot.moment.position

@@ -19,7 +19,7 @@ from .._notices import SLICE
 from .._states import Folded, News
 from .._store import PAYLOAD, SEQ, Draft, Moment, Page
 from .client import Answer
-from .loading import STALE, load, moment_of, read_after, seen_of
+from .loading import STALE, ServerLoader, moment_of, read_after, seen_of
 from .store import ServerStore, ServerTurn, end_own_turn
 
 # A cached state keeps the events of its last append for the next load, unless they have more bytes than this.
@@ -72,15 +72,9 @@ class ServerGroup(Group[ServerStore]):
         if self.guess():
             return True
         is_fresh = any(call.has_refused for call in self.calls)
+        loader = ServerLoader(self._handle(), self._slots, self._caught, self.since, is_fresh, self._may_guess)
         try:
-            load(
-                self._handle(),
-                self._slots,
-                self._caught,
-                since=self.since,
-                is_fresh=is_fresh,
-                may_guess=self._may_guess,
-            )
+            loader.load()
         except ValueError:
             if not self._split():
                 raise

@@ -35,14 +35,7 @@ def seen_of(state: Slot | Catchup) -> Seen | None:
     return state.moment.seen if state.moment else None
 
 
-def load(
-    store: ServerStore, slots: Sequence[Slot], caught: Caught = (), *, since: float, is_fresh: bool, may_guess: bool
-) -> None:
-    """Brings all states to the same moment, or gives a slot its error."""
-    _ServerLoader(store, slots, caught, since, is_fresh, may_guess).load()
-
-
-class _ServerLoader(Loader):
+class ServerLoader(Loader):
     def __init__(
         self, store: ServerStore, slots: Sequence[Slot], caught: Caught, since: float, is_fresh: bool, may_guess: bool
     ) -> None:
@@ -57,9 +50,6 @@ class _ServerLoader(Loader):
     def _check_wait(self) -> None:
         super()._check_wait()
         self._store.client.check_patience(time.monotonic() - self._since)
-
-    def _still_holds(self, slot: Slot, earlier: Moment) -> bool:
-        return True
 
     def _take_original(self, slot: Slot) -> Catchup:
         original = super()._take_original(slot)
