@@ -27,6 +27,7 @@ from typing import Any, Generic, TypeVar
 
 from ._errors import Unavailable
 from ._group import Answer, Call, Group
+from ._notices import start_thread
 from ._places import group_of
 
 W = TypeVar("W", bound="_Waiter")
@@ -368,13 +369,8 @@ class ThreadLine(_Line[_ThreadWaiter]):
 
     def _start_worker(self) -> bool:
         context = contextvars.copy_context()
-        try:
-            worker = threading.Thread(target=context.run, args=[self._work], name="strandline-line", daemon=True)
-            worker.start()
-        except RuntimeError:
-            # No thread can be started, for example during the exit.
-            return False
-        return True
+        worker = start_thread(lambda: context.run(self._work), "strandline-line")
+        return worker is not None
 
     def _work(self) -> None:
         # The outer loop covers this race:

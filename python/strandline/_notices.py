@@ -35,6 +35,24 @@ _numbers = itertools.count()
 _fetching: set[Notices] = set()
 
 
+def start_thread(work: Callable[[], object], name: str) -> threading.Thread | None:
+    """Returns `None` if no thread can start, as while the interpreter exits."""
+    thread = threading.Thread(target=work, name=name, daemon=True)
+    try:
+        thread.start()
+    except RuntimeError:
+        return None
+    return thread
+
+
+async def wait_at_most(seconds: float, awake: asyncio.Event) -> None:
+    timer = asyncio.get_running_loop().call_later(seconds, awake.set)
+    try:
+        await awake.wait()
+    finally:
+        timer.cancel()
+
+
 class Tickets:
     """The tickets that are still in use. A `WeakValueDictionary` runs Python code for each, which can swallow Ctrl-C."""
 
@@ -198,15 +216,11 @@ class Ticket:
     async def wait_async(self, seconds: float = SLICE) -> bool:
         loop = asyncio.get_running_loop()
         awake = asyncio.Event()
-        timer = None
         try:
             if self._must_wait(lambda: loop.call_soon_threadsafe(awake.set)):
-                timer = loop.call_later(self._limited(seconds), awake.set)
-                await awake.wait()
+                await wait_at_most(self._limited(seconds), awake)
         finally:
             self._notices.sleepers.pop(self.number, None)
-            if timer:
-                timer.cancel()
         return self._is_due()
 
     def _limited(self, seconds: float) -> float:

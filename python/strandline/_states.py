@@ -14,6 +14,7 @@ from typing import Any, Generic, NamedTuple, TypeVar, final
 
 from . import _arguments as check
 from ._copies import are_equal, copied
+from ._notices import SLICE
 from ._store import Moment, Page, Store
 from ._values import Query, StoredEvent
 
@@ -21,8 +22,6 @@ S = TypeVar("S")
 
 # For each query, the cache keeps this many starts that the program has dropped. So outdated saved values do not pile up.
 DROPPED_STARTS_MAX = 2
-# The seconds of one wait for the lock of an entry.
-SLICE = 0.1
 # A caller stops waiting for the load of another after this many slices without progress.
 PATIENCE = 50
 

@@ -13,9 +13,10 @@ from typing import Any, NamedTuple
 from .._connection import check_cancellation
 from .._errors import Broken, Closed, Unavailable, unconfirmed
 from .._native import PROBE_MS, Contact, Exchange, Outage
+from .._notices import start_thread
 from .._store import Draft, Item, Page
 from .addresses import Address
-from .connecting import SLICE, start_thread
+from .connecting import SLICE
 from .pool import Pool
 
 _outages: weakref.WeakValueDictionary[object, Outage] = weakref.WeakValueDictionary()

@@ -10,13 +10,13 @@ import ipaddress
 import os
 import selectors
 import socket
-import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any
 
 from .._native import RACE_MS
+from .._notices import start_thread
 from .signals import is_from_handler
 
 # The longest wait without a call of `check`, in seconds.
@@ -72,16 +72,6 @@ def _is_number(host: str) -> bool:
     except ValueError:
         return False
     return True
-
-
-def start_thread(work: Callable[[], object], name: str) -> threading.Thread | None:
-    """Returns `None` if no thread can start, as while the interpreter exits."""
-    thread = threading.Thread(target=work, name=name, daemon=True)
-    try:
-        thread.start()
-    except RuntimeError:
-        return None
-    return thread
 
 
 class _Race:

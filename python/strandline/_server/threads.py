@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 from .._connection import cancellation
 from .._errors import Unavailable
-from .._notices import SLICE
+from .._notices import SLICE, wait_at_most
 from .._store import without_stop
 from .client import Client
 
@@ -83,11 +83,7 @@ async def _wait(job: Future[Any], client: Client, since: float) -> None:
     job.add_done_callback(wake)
     while True:
         seconds = client.patience(time.monotonic() - since)
-        timer = loop.call_later(max(seconds, SLICE), awake.set)
-        try:
-            await awake.wait()
-        finally:
-            timer.cancel()
+        await wait_at_most(max(seconds, SLICE), awake)
         if job.done():
             return
 
