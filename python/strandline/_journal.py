@@ -272,7 +272,7 @@ class Journal:
         return history
 
     def _reload(self, turn: Turn[Any], history: Selection) -> Selection | None:
-        if not turn.has_come(self._store, history._scope):
+        if not turn.ask(self._store, history._scope.query):
             return None
         return history._extended()
 

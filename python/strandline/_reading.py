@@ -164,7 +164,8 @@ class Follower:
         is_cancelled = cancellation.get()
         token = cancellation.set(lambda: self._is_over() or is_cancelled())
         try:
-            return self._cursor.read(since, waits=self._timeout > 0)
+            ticket = self._cursor.ticket.arm() if self._timeout > 0 else None
+            return self._cursor.store.news(self._cursor.scope, ticket, since)
         finally:
             cancellation.reset(token)
 

@@ -221,8 +221,3 @@ class Cursor:
         self.scope = scope
         self.ticket = Ticket(store, scope.query)
         store.tickets.add(self.ticket)
-
-    def read(self, since: float, waits: bool) -> tuple[Page, Scope]:
-        """Returns the next page, and the scope after it. With `waits`, the ticket gets a notice of the next match."""
-        ticket = self.ticket.arm() if waits else None
-        return self.store.news(self.scope, ticket, since)

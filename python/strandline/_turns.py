@@ -12,7 +12,7 @@ from typing import Generic, TypeVar
 
 from ._errors import Unavailable
 from ._notices import Ticket
-from ._store import Draft, Scope, Store
+from ._store import Draft, Item, Scope, Store
 
 S = TypeVar("S", bound=Store)
 T = TypeVar("T")
@@ -28,8 +28,8 @@ class Turn(ABC, Generic[S]):
         self._is_held = False
 
     @abstractmethod
-    def has_come(self, store: S, scope: Scope) -> bool:
-        """Asks for the turn on a query. Use it with `take`."""
+    def ask(self, store: S, query: Sequence[Item]) -> object:
+        """Asks for the turn on a query, and returns `None` until it has come. Use it with `take`."""
 
     @abstractmethod
     def append(self, store: S, drafts: Sequence[Draft], condition: Scope) -> range | None:
@@ -43,7 +43,7 @@ class Turn(ABC, Generic[S]):
         """Ends the turn without an append."""
 
     def take(self, attempt: Callable[[], T | None]) -> T:
-        """Repeats an attempt, which calls `has_come` or `append`, until it has a result."""
+        """Repeats an attempt, which calls `ask` or `append`, until it has a result."""
         while (result := attempt()) is None:
             while not self.ticket.wait():
                 pass

@@ -207,9 +207,6 @@ class DirectoryTurn(Turn[DirectoryStore]):
         self.seconds = 0.0
         self._since = time.monotonic()
 
-    def has_come(self, store: DirectoryStore, scope: Scope) -> bool:
-        return self.ask(store, scope.query) is not None
-
     def ask(self, store: DirectoryStore, query: Sequence[Item]) -> Moment | None:
         """Returns the end of the journal if the turn has come."""
         self._is_held = True

@@ -16,7 +16,7 @@ from typing import TypeVar
 
 from .._errors import Conflict, Error, MissingEvents, StalePosition
 from .._notices import SLICE, Notices
-from .._store import NOTHING, PAGE, SEQ, Draft, Page, Scope, Store, number_of
+from .._store import NOTHING, PAGE, SEQ, Draft, Item, Page, Scope, Store, number_of
 from .._turns import Turn
 from .addresses import Address
 from .client import Answer, Client, Read, Request, new_id
@@ -165,7 +165,7 @@ class ServerTurn(Turn[ServerStore]):
         self._is_held = kept is not None
         self._since = time.monotonic()
 
-    def has_come(self, store: ServerStore, scope: Scope) -> bool:
+    def ask(self, store: ServerStore, query: Sequence[Item]) -> bool:
         return True
 
     def append(self, store: ServerStore, drafts: Sequence[Draft], condition: Scope) -> range:
