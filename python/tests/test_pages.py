@@ -5,10 +5,10 @@ import shutil
 
 import pytest
 from servers import Served
-from shop import OTHER, SEAT, sell
+from shop import OTHER, SEAT, sell, sold
 
 import strandline
-from strandline import Query
+from strandline import Condition, Query
 
 # The numbers of the seats are 1, 3 to 5, 8, 9 and 11.
 BATCHES = [[sell(1), OTHER, sell(3)], [sell(4)], [sell(5), OTHER, OTHER, sell(8), sell(9), OTHER], [sell(11)]]
@@ -66,3 +66,25 @@ def test_a_directory_names_the_remedy_for_the_position_of_a_cluster(path, read_o
     refusal = pytest.raises(strandline.StalePosition, match="from a different journal")
     with strandline.open(path, read_only=read_only) as journal, refusal:
         journal.select(after="1@c0de000000000001")
+
+
+@pytest.mark.parametrize("path", ["node-0"], indirect=True)
+@pytest.mark.parametrize("is_guest", [False, True])
+def test_a_directory_checks_the_digest_of_a_condition(path, tmp_path, spawn, is_guest):
+    with Served(tmp_path) as served, strandline.open(served.address, timeout=600) as client:
+        client.append([sell(0), sell(1)])
+        # The cursor of a single server is the position that a cluster would state.
+        position = client.select()._first.cursor
+    assert position.startswith("2@c0de")
+    wrong = position[:-1] + ("1" if position.endswith("0") else "0")
+
+    if is_guest:
+        spawn()
+    with strandline.open(path, timeout=600) as journal:
+        journal.append(OTHER)
+        with pytest.raises(strandline.StalePosition):
+            journal.append(sell(2), Condition(SEAT, wrong))
+        assert journal.append(sell(2), Condition(SEAT, position)) == range(4, 5)
+        with pytest.raises(strandline.Conflict):
+            journal.append(sell(3), Condition(SEAT, position))
+        assert sold(journal) == [0, 1, 2]
