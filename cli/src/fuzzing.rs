@@ -6,7 +6,7 @@ use strandline_http::time::TimeParser;
 use crate::commands::import::line::Fields;
 use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::exported::ExportedEvent;
-pub use crate::input::values::in_memory::{Found, read};
+pub use crate::input::values::in_memory::{Parsed, read};
 use crate::input::values::place::InputPlace;
 use crate::output::records::Printable as _;
 

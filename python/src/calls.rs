@@ -11,7 +11,7 @@ use crate::failure::{Failure, Kind};
 use crate::journals::{IfAbsent, Journals, Lookup, Settings};
 use crate::notices::{Notices, Permission, Ticket, WAIT_MS};
 use crate::pages::{parse_position, read, read_absent};
-use crate::request::{Answer, Call, Draft, Item, Read, Request, Revision, Scope, checked, query_of};
+use crate::request::{Call, Draft, Item, OwnerAnswer, Read, Request, Revision, Scope, checked, query_of};
 
 pub struct Calls {
     journals: Journals,
@@ -33,10 +33,10 @@ impl Calls {
     }
 
     /// `announce` gets the receipt of an append before its events can be written.
-    pub fn call(&self, request: &Request, announce: impl Fn(Receipt)) -> Result<Answer, Failure> {
+    pub fn call(&self, request: &Request, announce: impl Fn(Receipt)) -> Result<OwnerAnswer, Failure> {
         let Request { journal: name, call, options, .. } = request;
         if options.is_hello {
-            return Ok(Answer::Done(true));
+            return Ok(OwnerAnswer::Done(true));
         }
         match call {
             Call::Read(call) => self.read(request, call),
@@ -44,30 +44,30 @@ impl Calls {
             Call::Begin(query, rule_ms) => self.begin(request, query, *rule_ms),
             Call::Leave => {
                 self.notices.finish(name, ticket_of(request), &[]);
-                Ok(Answer::Done(true))
+                Ok(OwnerAnswer::Done(true))
             }
             Call::Notices(known_owner, waits) => self.notices.fetch(options.process, *known_owner, *waits),
             Call::Open(creates) => self.open(request, *creates),
             Call::Close => {
                 self.journals.release(name, options.process);
-                Ok(Answer::Done(true))
+                Ok(OwnerAnswer::Done(true))
             }
         }
     }
 
-    fn open(&self, request: &Request, creates: Option<bool>) -> Result<Answer, Failure> {
+    fn open(&self, request: &Request, creates: Option<bool>) -> Result<OwnerAnswer, Failure> {
         let if_absent = match creates {
             Some(true) => IfAbsent::Create,
             Some(false) => IfAbsent::Report,
             None => IfAbsent::CreateFirst,
         };
         match self.find(request, if_absent)? {
-            Lookup::Open(_) => Ok(Answer::Opened(None)),
-            Lookup::Absent(others) => Ok(Answer::Opened(Some(others))),
+            Lookup::Open(_) => Ok(OwnerAnswer::Opened(None)),
+            Lookup::Absent(others) => Ok(OwnerAnswer::Opened(Some(others))),
         }
     }
 
-    fn read(&self, request: &Request, call: &Read) -> Result<Answer, Failure> {
+    fn read(&self, request: &Request, call: &Read) -> Result<OwnerAnswer, Failure> {
         let (items, after, _) = &call.scope;
         if let Some(ticket) = ticket_of(request) {
             self.notices.watch(&request.journal, ticket, &query_of(items));
@@ -85,7 +85,7 @@ impl Calls {
         read(request, call, &mut |reads| open.journal.look_up(Place::Directory, reads, None))
     }
 
-    fn begin(&self, request: &Request, query: &[Item], rule_ms: u64) -> Result<Answer, Failure> {
+    fn begin(&self, request: &Request, query: &[Item], rule_ms: u64) -> Result<OwnerAnswer, Failure> {
         self.check_no_node()?;
         let has_turn = match ticket_of(request) {
             Some(ticket) => self.notices.take_turn(&request.journal, ticket, |caller| {
@@ -103,9 +103,9 @@ impl Calls {
             Lookup::Absent(_) => (0, Position::START),
         };
         if !has_turn {
-            return Ok(Answer::Begun(None));
+            return Ok(OwnerAnswer::Begun(None));
         }
-        Ok(Answer::Begun(Some((opening, end.seq().get(), end.to_string()))))
+        Ok(OwnerAnswer::Begun(Some((opening, end.seq().get(), end.to_string()))))
     }
 
     /// Tries to append. Both success and failure end the turn of the caller.
@@ -115,7 +115,7 @@ impl Calls {
         events: &[Draft],
         condition: Option<&Scope>,
         announce: impl Fn(Receipt),
-    ) -> Result<Answer, Failure> {
+    ) -> Result<OwnerAnswer, Failure> {
         let ticket = ticket_of(request);
         let drafts = match checked(events) {
             Ok(drafts) => drafts,
@@ -127,7 +127,7 @@ impl Calls {
 
         let result = match self.append_in_turn(request, &drafts, condition, ticket, announce) {
             // The empty range tells the caller to wait for a notice.
-            Ok(None) => return Ok(Answer::Appended(0, 0)),
+            Ok(None) => return Ok(OwnerAnswer::Appended(0, 0)),
             Ok(Some(answer)) => Ok(answer),
             Err(failure) => Err(failure),
         };
@@ -154,7 +154,7 @@ impl Calls {
         condition: Option<&Scope>,
         ticket: Option<Ticket>,
         announce: impl Fn(Receipt),
-    ) -> Result<Option<Answer>, Failure> {
+    ) -> Result<Option<OwnerAnswer>, Failure> {
         self.check_no_node()?;
         let Lookup::Open(open) = self.find(request, IfAbsent::Create)? else {
             unreachable!("an append creates its journal");
@@ -174,7 +174,7 @@ impl Calls {
 
         let condition = condition.map(|(query, after)| Condition::unmatched(query, after));
         let numbers = open.journal.append_with_receipt(condition.as_ref(), drafts, announce)?;
-        Ok(Some(Answer::Appended(numbers.start.get(), numbers.end.get())))
+        Ok(Some(OwnerAnswer::Appended(numbers.start.get(), numbers.end.get())))
     }
 }
 

@@ -7,8 +7,8 @@ use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
 use strandline::Seq;
 use strandline::core::remote::{
-    self, After, Answer, Append, AskedPause, CallId, Cause, Check, Failure as Refusal, InvalidRequest, Next,
-    Page, Read, Reply, Request, STORE_HEADER, Traffic, Unanswered,
+    self, After, Append, AskedPause, CallId, Cause, Check, Failure as Refusal, InvalidRequest, Next, Page,
+    Read, Reply, Request, STORE_HEADER, StoreAnswer, Traffic, Unanswered,
 };
 use strandline_wire as wire;
 
@@ -20,25 +20,25 @@ use crate::standing::{Seen, number_request};
 
 /// A position, or a number.
 #[derive(FromPyObject)]
-pub enum Place {
+pub enum Start {
     Position(String),
     Number(u64),
 }
 
 /// The fields of `Read` in `strandline/_server/client.py`.
 #[derive(FromPyObject)]
-pub struct ReadFields(Vec<Item>, Place, Option<u64>, Option<usize>, bool, Option<u64>, bool);
+pub struct ReadFields(Vec<Item>, Start, Option<u64>, Option<usize>, bool, Option<u64>, bool);
 
 /// The fields of `Request` in the same file: reads, events, the place after which an earlier attempt would be, the id
 /// of a turn, freshness and the wait.
 #[derive(FromPyObject)]
-pub struct RequestFields(Vec<ReadFields>, Option<Vec<Draft>>, Option<Place>, Option<u128>, bool, u64);
+pub struct RequestFields(Vec<ReadFields>, Option<Vec<Draft>>, Option<Start>, Option<u128>, bool, u64);
 
 /// The fields of `Page` in `strandline/_store.py`.
 #[derive(IntoPyObject)]
 pub struct PageFields(Vec<Row>, bool, u64, String, Vec<u64>, Vec<u64>, BTreeMap<u64, String>, String, Seen);
 
-/// The fields of `Answer` in `strandline/_server/client.py`.
+/// The fields of `StoreAnswer` in `strandline/_server/client.py`.
 #[derive(IntoPyObject)]
 pub struct AnswerFields(Vec<PageFields>, String, bool, Option<u64>, Option<u64>, bool);
 
@@ -134,7 +134,7 @@ impl Exchange {
 }
 
 impl Exchange {
-    fn hear(&mut self, reply: Reply) -> Option<Answer> {
+    fn hear(&mut self, reply: Reply) -> Option<StoreAnswer> {
         // A fork has the random keys of its parent.
         let random = || strandline::random_seed() ^ u64::from(std::process::id());
         self.contact.get().step(|contact, now| self.state.hear(contact, &self.request, reply, now, random))
@@ -156,7 +156,7 @@ impl Exchange {
     }
 }
 
-fn answer_in(status: u16, body: &[u8]) -> Result<Answer, Refusal> {
+fn answer_in(status: u16, body: &[u8]) -> Result<StoreAnswer, Refusal> {
     if status != 200 {
         return Err(wire::refusal::parse(status, body, |detail| describe(status, detail)));
     }
@@ -184,10 +184,10 @@ fn describe(status: u16, detail: Option<&str>) -> String {
     format!("the answer has the status {status}, and is probably from a proxy; {remedy}")
 }
 
-fn after_of(place: Place) -> Result<After, Failure> {
+fn after_of(place: Start) -> Result<After, Failure> {
     match place {
-        Place::Number(seq) => Ok(After::Number(Seq::new(seq))),
-        Place::Position(text) => parse_position(&text).map(After::Position),
+        Start::Number(seq) => Ok(After::Number(Seq::new(seq))),
+        Start::Position(text) => parse_position(&text).map(After::Position),
     }
 }
 
@@ -204,7 +204,7 @@ fn read_of(fields: ReadFields) -> Result<Read, Failure> {
     })
 }
 
-fn append_of(id: u128, events: &[Draft], searched_after: Option<Place>) -> Result<Append, Failure> {
+fn append_of(id: u128, events: &[Draft], searched_after: Option<Start>) -> Result<Append, Failure> {
     let invalid = |error: InvalidRequest| Kind::ValueError.with(format!("events: {error}"));
     let append = Append::new(CallId(id), checked(events)?).map_err(invalid)?;
     match searched_after {
@@ -213,7 +213,7 @@ fn append_of(id: u128, events: &[Draft], searched_after: Option<Place>) -> Resul
     }
 }
 
-fn fields_of(answer: Answer, request: u64) -> AnswerFields {
+fn fields_of(answer: StoreAnswer, request: u64) -> AnswerFields {
     let fields = |page| page_fields(page, Seen::of_page(page, answer.is_fresh, request));
     AnswerFields(
         answer.pages.iter().map(fields).collect(),

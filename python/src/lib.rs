@@ -47,7 +47,7 @@ mod _native {
     use crate::reader::Reader;
     #[pymodule_export]
     use crate::receipts::{clock_offset, is_stored};
-    use crate::request::Answer;
+    use crate::request::OwnerAnswer;
     #[pymodule_export]
     use crate::request::{Request, decode};
     #[pymodule_export]
@@ -118,7 +118,7 @@ mod _native {
             Ok(())
         }
 
-        fn call(&self, py: Python<'_>, request: &Request) -> Result<Answer, Failure> {
+        fn call(&self, py: Python<'_>, request: &Request) -> Result<OwnerAnswer, Failure> {
             py.detach(|| self.calls.call(request, |_| {}))
         }
 

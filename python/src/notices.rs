@@ -14,7 +14,7 @@ use strandline::{OwnedDraft, Query};
 
 use crate::failure::{Failure, Kind};
 use crate::journals::locked;
-use crate::request::Answer;
+use crate::request::OwnerAnswer;
 
 /// The longest wait of one call.
 pub const WAIT_MS: u64 = 100;
@@ -148,7 +148,7 @@ impl Notices {
     }
 
     /// Returns the notices of a process. This call also lets turns expire, because only a waiting caller needs that.
-    pub fn fetch(&self, process: u64, known_owner: u64, waits: bool) -> Result<Answer, Failure> {
+    pub fn fetch(&self, process: u64, known_owner: u64, waits: bool) -> Result<OwnerAnswer, Failure> {
         let wait_ms = if waits && known_owner == self.id { WAIT_MS } else { 0 };
         let end = self.now().after(wait_ms);
         let mut board = locked(&self.board);
@@ -169,7 +169,7 @@ impl Notices {
                 for &caller in &callers {
                     ready.remove(&Ticket { process, caller });
                 }
-                return Ok(Answer::Notices(self.id, callers));
+                return Ok(OwnerAnswer::Notices(self.id, callers));
             }
 
             let deadlines = journals.values().filter_map(|waiting| waiting.turns.next_deadline());

@@ -1,25 +1,25 @@
 //! Translates between the pages of the core and those of Python and of the socket. The core selects the events.
 
-use strandline::core::remote::{self, After, Found, Page};
+use strandline::core::remote::{self, After, LookedUp, Page};
 use strandline::{EventFraming, Filter, Framing as _, Position, ReadError, Seq};
 
 use crate::failure::{Failure, Kind};
-use crate::request::{Answer, Read, Request, Revision, Row, query_of};
+use crate::request::{OwnerAnswer, Read, Request, Revision, Row, query_of};
 
 /// Performs reads on the durable events of a directory.
-type LookUp<'a> = dyn FnMut(&remote::Request) -> Result<Found, remote::Failure> + 'a;
+type LookUp<'a> = dyn FnMut(&remote::Request) -> Result<LookedUp, remote::Failure> + 'a;
 
 /// Answers a read of a journal that does not exist.
-pub fn read_absent(call: &Read) -> Result<Answer, Failure> {
+pub fn read_absent(call: &Read) -> Result<OwnerAnswer, Failure> {
     let (_, after, _) = call.scope;
     match Seq::new(after) {
-        Seq::ZERO => Ok(Answer::Page(Vec::new(), false, 0, Position::START.to_string())),
+        Seq::ZERO => Ok(OwnerAnswer::Page(Vec::new(), false, 0, Position::START.to_string())),
         after => Err(ReadError::PastEnd { after, last: Seq::ZERO }.into()),
     }
 }
 
 /// Answers a read of a directory in the form that its caller understands.
-pub fn read(request: &Request, call: &Read, look_up: &mut LookUp) -> Result<Answer, Failure> {
+pub fn read(request: &Request, call: &Read, look_up: &mut LookUp) -> Result<OwnerAnswer, Failure> {
     let links = request.options.links;
     let pages = pages_of(reads_of(call, links)?, look_up)?;
     let [.., page, at_end] = &pages[..] else { unreachable!("each read has a page") };
@@ -30,7 +30,7 @@ pub fn read(request: &Request, call: &Read, look_up: &mut LookUp) -> Result<Answ
     let end = at_end.position.seq().get();
     let position = at_end.position.to_string();
     if !links {
-        return Ok(Answer::Page(rows, has_more, end, position));
+        return Ok(OwnerAnswer::Page(rows, has_more, end, position));
     }
 
     let mut linked = linked_in(page);
@@ -40,9 +40,9 @@ pub fn read(request: &Request, call: &Read, look_up: &mut LookUp) -> Result<Answ
         linked.insert(index, newest);
     }
     if request.revision < Revision::BatchEnds {
-        return Ok(Answer::LinkedPage(rows, has_more, end, position, linked));
+        return Ok(OwnerAnswer::LinkedPage(rows, has_more, end, position, linked));
     }
-    Ok(Answer::BatchedPage(rows, has_more, end, position, linked, batch_ends_of(page)))
+    Ok(OwnerAnswer::BatchedPage(rows, has_more, end, position, linked, batch_ends_of(page)))
 }
 
 /// Returns the check of the position, if the scope has one, then the read itself, and then one that finds its end.
@@ -76,8 +76,8 @@ fn reads_of(call: &Read, has_positions: bool) -> Result<Vec<remote::Read>, Failu
 
 fn pages_of(reads: Vec<remote::Read>, look_up: &mut LookUp) -> Result<Vec<Page>, Failure> {
     match look_up(&remote::Request::reading(reads))? {
-        Found::Answer(answer) => Ok(answer.pages),
-        Found::Unmatched(_) => unreachable!("the request has no append"),
+        LookedUp::Answer(answer) => Ok(answer.pages),
+        LookedUp::Unmatched(_) => unreachable!("the request has no append"),
     }
 }
 

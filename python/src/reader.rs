@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use pyo3::prelude::*;
 use strandline::core::directory::Fault;
-use strandline::core::remote::{self, Found};
+use strandline::core::remote::{self, LookedUp};
 use strandline::core::{History, Verdict};
 use strandline::tools::{IndexedInspection, faults_after, faults_of, others_if_absent};
 use strandline::{
@@ -15,7 +15,7 @@ use strandline::{
 use crate::failure::{Failure, Kind};
 use crate::journals::{check_first, locked, verify_of};
 use crate::pages::{read, read_absent};
-use crate::request::{Answer, Call, Request};
+use crate::request::{Call, OwnerAnswer, Request};
 
 #[pyclass(frozen)]
 pub struct Reader {
@@ -69,7 +69,7 @@ impl Reader {
     }
 
     /// Performs a read on the events that the last refresh has found.
-    fn read(&self, py: Python<'_>, request: &Request) -> Result<Answer, Failure> {
+    fn read(&self, py: Python<'_>, request: &Request) -> Result<OwnerAnswer, Failure> {
         let Call::Read(call) = &request.call else {
             unreachable!("a read-only handle makes no other request")
         };
@@ -156,7 +156,7 @@ impl Reader {
 }
 
 impl Scanned {
-    fn look_up(&mut self, request: &remote::Request) -> Result<Found, remote::Failure> {
+    fn look_up(&mut self, request: &remote::Request) -> Result<LookedUp, remote::Failure> {
         let trimmed = self.indexed.inspection.view.trimmed();
         self.indexed.look_up(&self.history, request).map_err(|error| match error {
             // The oldest files are missing, and no trim explains that.

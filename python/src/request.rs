@@ -77,7 +77,7 @@ pub enum Revision {
     /// Those of 0.4.0 or 0.3.0, which state no revision.
     #[default]
     Unstated,
-    /// Also [`Answer::BatchedPage`], and an append that must wait for a turn.
+    /// Also [`OwnerAnswer::BatchedPage`], and an append that must wait for a turn.
     BatchEnds,
 }
 
@@ -93,7 +93,7 @@ pub struct Request {
 }
 
 #[derive(IntoPyObject, Serialize, Deserialize)]
-pub enum Answer {
+pub enum OwnerAnswer {
     /// Events, whether more may follow, and the number and the position at which the whole selection ends.
     Page(Vec<Row>, bool, u64, String),
     /// The first new number, and the one after the last. They are equal if the caller must wait for a turn.
@@ -252,7 +252,7 @@ pub fn frame(message: &impl Serialize) -> Vec<u8> {
 
 /// Returns the answer of another process, or raises its failure.
 #[pyfunction]
-pub fn decode(answer: &[u8]) -> Result<Answer, Failure> {
+pub fn decode(answer: &[u8]) -> Result<OwnerAnswer, Failure> {
     postcard::from_bytes(answer).map_err(|error| {
         Kind::Unconfirmed.with(format!("the owner's answer is invalid: {error}; restart it"))
     })?

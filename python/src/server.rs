@@ -21,7 +21,7 @@ use strandline::core::receipt::Receipt;
 use crate::calls::Calls;
 use crate::failure::Kind;
 use crate::journals::descriptors_max;
-use crate::request::{Answer, Request, frame};
+use crate::request::{OwnerAnswer, Request, frame};
 
 /// How long a stopped guest can delay the end of its connection. Only a page fills a socket, and it can be read again.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -160,7 +160,7 @@ fn answer(guest: &UnixStream, calls: &Calls, greeting: &[u8]) -> io::Result<()> 
         send(guest, &frame(&answer))?;
     }
     // This answers a request that is on its way, so that the guest can repeat it.
-    send(guest, &frame(&Err::<Answer, _>(Kind::OwnerLeft.with(""))))
+    send(guest, &frame(&Err::<OwnerAnswer, _>(Kind::OwnerLeft.with(""))))
 }
 
 /// Works like `write_all`. With Rust 1.89, that raises SIGPIPE if the guest has left, which can end the owner.

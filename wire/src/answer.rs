@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
-use strandline_core::remote::{Answer, EventPositions, Page};
+use strandline_core::remote::{EventPositions, Page, StoreAnswer};
 use strandline_core::{EventDraft, EventFraming, Framing as _, Position, Seq};
 
 use super::{Form, ReceivedEvent, SentEvent};
@@ -61,7 +61,7 @@ fn sent_event<'a>(frame: &'a [u8], positions: Option<&EventPositions>) -> SentEv
 }
 
 /// Returns the most memory that an answer and its JSON need together, in bytes.
-pub fn memory_of(answer: &Answer) -> usize {
+pub fn memory_of(answer: &StoreAnswer) -> usize {
     let frames = answer.pages.iter().flat_map(|page| &page.frames);
     let events: usize = frames.map(|frame| 3 * frame.len() + MEMBERS_BYTES).sum();
     let positions: usize = answer.pages.iter().map(|page| page.positions.len()).sum();
@@ -69,7 +69,7 @@ pub fn memory_of(answer: &Answer) -> usize {
 }
 
 /// Returns the body of an answer.
-pub fn encode(answer: &Answer) -> Vec<u8> {
+pub fn encode(answer: &StoreAnswer) -> Vec<u8> {
     let pages = answer.pages.iter().map(|page| SentPage {
         events: page,
         position: page.position.to_string(),
@@ -135,9 +135,9 @@ struct StoredEvent<'a> {
 }
 
 /// Parses the body of an answer.
-pub fn parse(json: &[u8]) -> Result<Answer, String> {
+pub fn parse(json: &[u8]) -> Result<StoreAnswer, String> {
     let received: ReceivedAnswer<'_> = serde_json::from_slice(json).map_err(|error| error.to_string())?;
-    Ok(Answer {
+    Ok(StoreAnswer {
         pages: received.reads.into_iter().map(parse_page).collect::<Result<_, _>>()?,
         cursor: parse_position(&received.cursor)?,
         is_fresh: received.fresh,

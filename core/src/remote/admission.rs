@@ -5,7 +5,7 @@ use alloc::vec;
 use core::fmt;
 use core::str::FromStr;
 
-use super::{After, Cause, Expectation, Failure, Found, Place, Read, Request, Statement, StoreIdentity};
+use super::{After, Cause, Expectation, Failure, LookedUp, Place, Read, Request, Statement, StoreIdentity};
 use crate::{Filter, HistoryId, InvalidHistory, Position};
 
 /// The member `store` of requests and answers. It protects clients and servers of releases without a [`StoreIdentity`].
@@ -87,7 +87,7 @@ impl Statement {
     ///
     /// # Errors
     /// Fails if the journal is closed or unreadable. No client may move to such a server.
-    pub fn note_search(&mut self, cursor: Position, found: Result<Found, Failure>) -> Result<(), Failure> {
+    pub fn note_search(&mut self, cursor: Position, found: Result<LookedUp, Failure>) -> Result<(), Failure> {
         match found {
             Ok(_) => self.has.push(cursor),
             Err(failure) => match failure.cause {

@@ -17,7 +17,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::identity::CURSORS_MAX;
-use super::{Answer, Cause, Expectation, Failure, Statement, StoreHost, StoreId, StoreIdentity};
+use super::{Cause, Expectation, Failure, Statement, StoreAnswer, StoreHost, StoreId, StoreIdentity};
 use crate::{HistoryId, Position, Seq};
 
 /// What a handle knows about its store.
@@ -50,7 +50,7 @@ enum Left {
 #[derive(Debug)]
 pub struct Reply {
     /// The answer, or the reason why there is none.
-    pub answer: Result<Answer, Failure>,
+    pub answer: Result<StoreAnswer, Failure>,
     /// The identity of the server, if it has stated one.
     pub statement: Option<Statement>,
 }
@@ -65,7 +65,7 @@ impl From<Failure> for Reply {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Heard {
     /// The store of the handle has answered.
-    Answer(Answer),
+    Answer(StoreAnswer),
     /// The attempt has failed.
     Failure(Failure),
     /// The handle has a new expectation, with which it asks the same address again.
@@ -167,7 +167,7 @@ impl Binding {
         }
     }
 
-    fn hear_answer(&mut self, stated: Option<StoreIdentity>, answer: Answer) -> Heard {
+    fn hear_answer(&mut self, stated: Option<StoreIdentity>, answer: StoreAnswer) -> Heard {
         let checked = match stated {
             Some(identity) => self.check_stated(identity),
             None => self.check_unstated(answer.store),

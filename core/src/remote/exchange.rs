@@ -7,9 +7,9 @@ use core::time::Duration;
 
 use super::cursor::is_cursor;
 use super::{
-    After, Answer, AskedPause, Attempts, Binding, Cause, Check, Ending, Expectation, Failure, Heard, Limits,
-    Outage, Peer, Probed, Purpose, Read, Reply, Request, Routing, StoreHost, StoreId, StoreIdentity, Traffic,
-    Verdict,
+    After, AskedPause, Attempts, Binding, Cause, Check, Ending, Expectation, Failure, Heard, Limits, Outage,
+    Peer, Probed, Purpose, Read, Reply, Request, Routing, StoreAnswer, StoreHost, StoreId, StoreIdentity,
+    Traffic, Verdict,
 };
 use crate::{Monotonic, Seq};
 
@@ -230,7 +230,7 @@ impl Exchange {
         mut reply: Reply,
         now: Monotonic,
         random: impl FnOnce() -> u64,
-    ) -> Option<Answer> {
+    ) -> Option<StoreAnswer> {
         if reply.answer.as_ref().is_ok_and(|answer| !answer.fits(request)) {
             let message = "the answer does not fit the request; check the address".into();
             reply = Failure { cause: Cause::Foreign, message, may_take_effect: true }.into();

@@ -7,7 +7,7 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::cursor::{blank_cursor, cursor_of, is_cursor, toggle_losses};
-use super::{After, Answer, Append, EventPositions, Page, Read, Request, Source, Stop, StoreId};
+use super::{After, Append, EventPositions, Page, Read, Request, Source, Stop, StoreAnswer, StoreId};
 use crate::feed::Part;
 use crate::{
     EventFraming, Filter, Framing as _, OPEN_END, Position, Query, ReadError, SelectionCursor, SelectionEnd,
@@ -30,9 +30,9 @@ pub enum Place {
 
 /// The result of [`look_up`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum LookedUp {
     /// The request needs no append, or has lost to another event.
-    Answer(Answer),
+    Answer(StoreAnswer),
     /// Neither a read nor an earlier attempt has a match up to this event.
     Unmatched(Seq),
 }
@@ -47,7 +47,7 @@ pub fn look_up(
     place: Place,
     request: &Request,
     stored: Option<Seq>,
-) -> Result<Found, Stop> {
+) -> Result<LookedUp, Stop> {
     let has_states = request.reads.iter().any(|read| read.start.is_some());
     let (origin, end, lost) = source.with_view(|view| {
         let lost = if has_states { view.all_lost() } else { Vec::new() };
@@ -58,7 +58,7 @@ pub fn look_up(
 
     let Some(append) = &request.append else {
         let pages = lookup.pages(request)?;
-        return lookup.answer(pages).map(Found::Answer);
+        return lookup.answer(pages).map(LookedUp::Answer);
     };
 
     let stored = match stored {
@@ -71,16 +71,16 @@ pub fn look_up(
             pages => pages?,
         };
         let answer = lookup.answer(pages)?;
-        return Ok(Found::Answer(Answer { stored, ..answer }));
+        return Ok(LookedUp::Answer(StoreAnswer { stored, ..answer }));
     }
 
     let conflict = lookup.conflict(request, append)?;
     if conflict.is_none() {
-        return Ok(Found::Unmatched(end.previous()));
+        return Ok(LookedUp::Unmatched(end.previous()));
     }
     let pages = lookup.pages(request)?;
     let answer = lookup.answer(pages)?;
-    Ok(Found::Answer(Answer { conflict, ..answer }))
+    Ok(LookedUp::Answer(StoreAnswer { conflict, ..answer }))
 }
 
 struct Lookup<'a, S> {
@@ -106,9 +106,9 @@ struct PageMatches {
 }
 
 impl<S: Source> Lookup<'_, S> {
-    fn answer(&mut self, pages: Vec<Page>) -> Result<Answer, Stop> {
+    fn answer(&mut self, pages: Vec<Page>) -> Result<StoreAnswer, Stop> {
         let cursor = self.cursor_before(self.end)?;
-        Ok(Answer {
+        Ok(StoreAnswer {
             pages,
             cursor,
             is_fresh: true,

@@ -66,7 +66,7 @@ pub struct Append {
 
 /// The answer to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct StoreAnswer {
     /// One page for each read. After an append, there are none if the server could not read them.
     pub pages: Vec<Page>,
     /// The end of the store.
@@ -318,7 +318,7 @@ impl Page {
     }
 }
 
-impl Answer {
+impl StoreAnswer {
     /// Whether the answer has the shape that the request asks for. A client must believe no other answer, because a
     /// missing page would look like a state without events.
     #[must_use]

@@ -46,9 +46,9 @@ pub use identity::{
 };
 pub use kept_turns::KeptTurns;
 pub use limits::{FOLLOW_WAIT_MS, IDLE_MS, Limits, PROBE_MS, Pauses, RACE_MS, TIMEOUT_MS};
-pub use look_up::{Found, Place, look_up};
+pub use look_up::{LookedUp, Place, look_up};
 pub use message::{
-    After, Answer, Append, EventPositions, InvalidRequest, Page, Read, Request, check_own_tags,
+    After, Append, EventPositions, InvalidRequest, Page, Read, Request, StoreAnswer, check_own_tags,
 };
 pub use outage::Outage;
 pub use proofs::{Proofs, Stamp};

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Answer, Failure, Found, Place, Request, StoreId};
+use super::{Failure, LookedUp, Place, Request, StoreAnswer, StoreId};
 use crate::feed::PROGRESS_MS;
 use crate::{Condition, Monotonic, Position, Query, Seq};
 
@@ -22,7 +22,7 @@ pub struct Serving {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     /// Send this answer.
-    Answer(Answer),
+    Answer(StoreAnswer),
     /// Send this refusal.
     Refuse(Failure),
     /// Wait until the journal has all events that any node has acknowledged.
@@ -87,13 +87,13 @@ impl Serving {
     }
 
     /// Returns the step after a lookup.
-    pub fn next_step(&mut self, request: &Request, found: Result<Found, Failure>, now: Monotonic) -> Step {
+    pub fn next_step(&mut self, request: &Request, found: Result<LookedUp, Failure>, now: Monotonic) -> Step {
         if let Ok(found) = &found {
             self.assert_reports_stored(found);
         }
         let mut answer = match (found, self.stored) {
-            (Ok(Found::Answer(answer)), _) => answer,
-            (Ok(Found::Unmatched(last)), _) => {
+            (Ok(LookedUp::Answer(answer)), _) => answer,
+            (Ok(LookedUp::Unmatched(last)), _) => {
                 self.has_offered = true;
                 return Step::Append(condition(request, last));
             }
@@ -134,7 +134,7 @@ impl Serving {
 
     /// Returns the wait of a request without matches, unless it is over. Progress alone is reported no sooner than a
     /// feed reports it, because the client asks again at once.
-    fn wait(&self, request: &Request, answer: &Answer, now: Monotonic) -> Option<Step> {
+    fn wait(&self, request: &Request, answer: &StoreAnswer, now: Monotonic) -> Option<Step> {
         let last = answer.cursor.seq();
         let wait_end = self.began.after(request.wait_ms);
         let progress_due = self.began.after(PROGRESS_MS).min(wait_end);
@@ -147,9 +147,9 @@ impl Serving {
         Some(Step::Wait { wake, until: if on_progress { wait_end } else { progress_due } })
     }
 
-    fn assert_reports_stored(&self, found: &Found) {
+    fn assert_reports_stored(&self, found: &LookedUp) {
         let Some(first) = self.stored else { return };
-        let is_reported = matches!(found, Found::Answer(answer) if answer.stored == Some(first));
+        let is_reported = matches!(found, LookedUp::Answer(answer) if answer.stored == Some(first));
         assert!(is_reported, "a stored append is neither offered again nor reported as a conflict");
     }
 }
@@ -166,8 +166,8 @@ fn condition(request: &Request, last: Seq) -> Condition {
 }
 
 /// Returns the answer to a stored append whose reads have failed. The failure must not hide that it is stored.
-const fn only_stored(first: Seq) -> Answer {
-    Answer {
+const fn only_stored(first: Seq) -> StoreAnswer {
+    StoreAnswer {
         pages: Vec::new(),
         cursor: Position::START,
         is_fresh: true,

@@ -1,6 +1,6 @@
 //! Decides whether a client may run a rule on its cached states, and whether it may return an answer without an append.
 
-use super::{After, Answer, Cause, Page, Read};
+use super::{After, Cause, Page, Read, StoreAnswer};
 use crate::decide::{Defeats, Seen};
 use crate::{Position, Query, Seq};
 
@@ -87,7 +87,7 @@ impl Standing {
     }
 
     /// Notes an answer to a request of this call.
-    pub const fn note(&mut self, answer: &Answer) {
+    pub const fn note(&mut self, answer: &StoreAnswer) {
         if answer.conflict.is_some() {
             self.has_turn = answer.has_turn;
             self.note_conflict(answer.is_fresh);

@@ -1,7 +1,8 @@
 //! Which servers a handle accepts after its first answer.
 
 use strandline_core::remote::{
-    Answer, Binding, Cause, Expectation, Failure, Heard, Reply, Statement, StoreHost, StoreId, StoreIdentity,
+    Binding, Cause, Expectation, Failure, Heard, Reply, Statement, StoreAnswer, StoreHost, StoreId,
+    StoreIdentity,
 };
 use strandline_core::{HistoryId, Position, Seq};
 
@@ -26,9 +27,9 @@ fn server(host: StoreHost, history: u64, run: u64, events: &'static [u64]) -> Se
     Server { identity: StoreIdentity { store: id(1), history: id(history), run, host }, events }
 }
 
-fn stored(event: u64, store: StoreId) -> Answer {
+fn stored(event: u64, store: StoreId) -> StoreAnswer {
     let stored = Some(Seq::new(event));
-    Answer {
+    StoreAnswer {
         pages: Vec::new(),
         cursor: cursor(event),
         is_fresh: true,
@@ -177,7 +178,7 @@ fn attempt(binding: &mut Binding, server: Server) -> Heard {
 }
 
 /// Takes the answer of a release without identities.
-fn hear_unstated(binding: &mut Binding, answer: Answer) -> Heard {
+fn hear_unstated(binding: &mut Binding, answer: StoreAnswer) -> Heard {
     binding.hear(binding.expectation().as_ref(), Reply { answer: Ok(answer), statement: None })
 }
 

@@ -1,7 +1,7 @@
 //! Which requests a server accepts, and which answers a client believes.
 
 use strandline_core::remote::{
-    After, Answer, Append, CallId, EventPositions, InvalidRequest, Page, Read, Request, StoreId,
+    After, Append, CallId, EventPositions, InvalidRequest, Page, Read, Request, StoreAnswer, StoreId,
 };
 use strandline_core::{
     DraftError, EventFraming, Filter, Framing as _, OwnedDraft, Position, Query, Seq, TAGS_MAX,
@@ -27,8 +27,8 @@ pub(crate) const fn empty_page() -> Page {
     Page { frames: Vec::new(), position, cursor: position, has_more: false, positions: Vec::new() }
 }
 
-pub(crate) const fn answer(pages: Vec<Page>) -> Answer {
-    Answer {
+pub(crate) const fn answer(pages: Vec<Page>) -> StoreAnswer {
+    StoreAnswer {
         pages,
         cursor: Position::START,
         is_fresh: true,
@@ -116,14 +116,14 @@ fn the_answer_to_a_read_has_no_outcome_of_an_append() {
     let request = Request::reading(Vec::new());
     let seq = Some(Seq::new(1));
     assert!(answer(Vec::new()).fits(&request));
-    assert!(!Answer { stored: seq, ..answer(Vec::new()) }.fits(&request));
-    assert!(!Answer { conflict: seq, ..answer(Vec::new()) }.fits(&request));
+    assert!(!StoreAnswer { stored: seq, ..answer(Vec::new()) }.fits(&request));
+    assert!(!StoreAnswer { conflict: seq, ..answer(Vec::new()) }.fits(&request));
 }
 
 #[test]
 fn the_answer_to_a_stored_append_has_all_pages_or_none() {
     let request = appending(vec![read(); 2]);
-    let stored = |pages| Answer { stored: Some(Seq::new(1)), ..answer(vec![empty_page(); pages]) };
+    let stored = |pages| StoreAnswer { stored: Some(Seq::new(1)), ..answer(vec![empty_page(); pages]) };
     assert_eq!([0, 1, 2, 3].map(|pages| stored(pages).fits(&request)), [true, false, true, false]);
 }
 

@@ -2,8 +2,8 @@
 
 use strandline_core::decide::{Caller, Seen, Turns};
 use strandline_core::remote::{
-    After, Answer, Append, CallId, Cause, Failure, Found, KeptTurns, Page, Place, Read, Request, ServedStore,
-    Serving, Standing, Step, StoreId,
+    After, Append, CallId, Cause, Failure, KeptTurns, LookedUp, Page, Place, Read, Request, ServedStore,
+    Serving, Standing, Step, StoreAnswer, StoreId,
 };
 use strandline_core::{Filter, Monotonic, OwnedDraft, Position, Query, Seq};
 
@@ -19,9 +19,9 @@ fn decision(id: u128, entities: usize) -> Request {
     }
 }
 
-fn answer(stored: Option<u64>, conflict: Option<u64>) -> Answer {
+fn answer(stored: Option<u64>, conflict: Option<u64>) -> StoreAnswer {
     let [stored, conflict] = [stored, conflict].map(|number| number.map(Seq::new));
-    Answer {
+    StoreAnswer {
         pages: Vec::new(),
         cursor: Position::START,
         is_fresh: true,
@@ -50,7 +50,7 @@ fn a_decision_may_lose_to_other_nodes_far_more_often_than_on_one_server() {
         let mut standing = Standing::new(0);
         for _ in 0..limit {
             assert!(!standing.is_defeated());
-            standing.note(&Answer { is_fresh, ..answer(None, Some(1)) });
+            standing.note(&StoreAnswer { is_fresh, ..answer(None, Some(1)) });
         }
         assert!(standing.is_defeated());
     }
@@ -96,7 +96,7 @@ fn a_failed_lookup_after_a_conflict_is_uncertain_on_a_node() {
     for (place, expected) in [(Place::Node, Failure::uncertain("trimmed")), (Place::Server, trimmed.clone())]
     {
         let mut serving = Serving::new(place, START);
-        let offer = serving.next_step(&request, Ok(Found::Unmatched(Seq::ZERO)), START);
+        let offer = serving.next_step(&request, Ok(LookedUp::Unmatched(Seq::ZERO)), START);
         assert!(matches!(offer, Step::Append(_)));
         assert_eq!(serving.next_step(&request, Err(trimmed.clone()), START), Step::Refuse(expected));
     }

@@ -1,7 +1,7 @@
 //! When a client may use the states that it has cached.
 
 use strandline_core::decide::{Defeats, Seen};
-use strandline_core::remote::{After, Answer, Cause, Page, Read, Standing};
+use strandline_core::remote::{After, Cause, Page, Read, Standing, StoreAnswer};
 use strandline_core::{Position, Seq};
 
 use crate::messages::{answer, empty_page};
@@ -62,7 +62,7 @@ fn a_fresh_state_has_a_complete_and_fresh_answer_to_a_request_since_the_call_beg
 fn a_turn_that_the_server_keeps_outlasts_a_read_and_ends_once() {
     for has_turn in [false, true] {
         let mut standing = Standing::new(0);
-        standing.note(&Answer { conflict: Some(Seq::new(1)), has_turn, ..answer(Vec::new()) });
+        standing.note(&StoreAnswer { conflict: Some(Seq::new(1)), has_turn, ..answer(Vec::new()) });
         standing.note(&answer(Vec::new()));
         assert_eq!(standing.end_turn(), has_turn);
         assert!(!standing.end_turn());

@@ -10,7 +10,9 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use strandline_core::remote::{Answer, Cause, Expectation, Failure, Reply, Request, STORE_HEADER, Statement};
+use strandline_core::remote::{
+    Cause, Expectation, Failure, Reply, Request, STORE_HEADER, Statement, StoreAnswer,
+};
 use strandline_wire as wire;
 
 use crate::access::{Caller, Role};
@@ -163,7 +165,7 @@ fn report<S: Backend>(server: &ServerState<S>, request: &Request, outcome: &Outc
             server.shortage.note(Some(error), 0);
             StoreOutcome::Failed
         }
-        (None, Ok(Answer { stored: Some(_), .. })) => {
+        (None, Ok(StoreAnswer { stored: Some(_), .. })) => {
             metrics.deduplicated.inc_by(count);
             StoreOutcome::Repeated
         }
@@ -212,7 +214,7 @@ fn parse(CountedBody { bytes, mut room }: CountedBody) -> Result<(Arc<Request>, 
     Ok((Arc::new(request), room))
 }
 
-fn respond(mut answer: Answer, mut room: Room) -> Result<Response, Problem> {
+fn respond(mut answer: StoreAnswer, mut room: Room) -> Result<Response, Problem> {
     if let Err(busy) = room.resize(wire::answer::memory_of(&answer)) {
         if answer.stored.is_none() {
             return Err(busy);

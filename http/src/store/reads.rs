@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use strandline::bus::EventBus;
-use strandline_core::remote::{Failure, Found, Place, Request, ServedStore, Wake};
+use strandline_core::remote::{Failure, LookedUp, Place, Request, ServedStore, Wake};
 use strandline_core::{Condition, Seq};
 
 use crate::transport::BoxFuture;
@@ -28,7 +28,7 @@ pub trait StoreReads: Send + Sync {
         place: Place,
         request: &'a Arc<Request>,
         stored: Option<Seq>,
-    ) -> BoxFuture<'a, Result<Found, Failure>>;
+    ) -> BoxFuture<'a, Result<LookedUp, Failure>>;
 
     /// Searches the sealed segments for a condition, and returns one that spares its append this search, if there is one.
     fn search_sealed<'a>(&'a self, _condition: &'a Condition) -> BoxFuture<'a, Option<Condition>> {
@@ -66,7 +66,7 @@ impl StoreReads for EventBus {
         place: Place,
         request: &'a Arc<Request>,
         stored: Option<Seq>,
-    ) -> BoxFuture<'a, Result<Found, Failure>> {
+    ) -> BoxFuture<'a, Result<LookedUp, Failure>> {
         Box::pin(self.events().look_up_async(place, request, stored))
     }
 

@@ -8,8 +8,8 @@ use strandline::AppendError;
 use strandline::tools::{Boxed, SharedTurn, SharedTurns, Timer, append_failure};
 use strandline_core::cluster::Health;
 use strandline_core::remote::{
-    Answer, Cause, Expectation, Failure, KeptTurns, Place, Proofs, Reply, Request, ServedStore, Serving,
-    Stamp, Statement, Step, Wake,
+    Cause, Expectation, Failure, KeptTurns, Place, Proofs, Reply, Request, ServedStore, Serving, Stamp,
+    Statement, Step, StoreAnswer, Wake,
 };
 use strandline_core::{Condition, Monotonic, Seq};
 use tokio::sync::Semaphore;
@@ -119,7 +119,7 @@ impl<S: Backend> StoreService<S> {
         let serving = Serving::new(self.place, self.clock.now());
         let mut call = Call { service: self, reads, request, serving, arrived, turn, appended: None };
         let store = served.id(self.place);
-        let mut answer = call.run(shutdown).await.map(|answer| Answer { store, ..answer });
+        let mut answer = call.run(shutdown).await.map(|answer| StoreAnswer { store, ..answer });
 
         if let Ok(answer) = &mut answer
             && answer.conflict.is_some()
@@ -203,7 +203,7 @@ impl<S: Backend> StoreService<S> {
 }
 
 impl<S: Backend> Call<'_, S> {
-    async fn run(&mut self, shutdown: &Shutdown) -> Result<Answer, Failure> {
+    async fn run(&mut self, shutdown: &Shutdown) -> Result<StoreAnswer, Failure> {
         let mut first_step = self.serving.first_step(self.request);
         loop {
             let step = match first_step.take() {

@@ -16,7 +16,7 @@ use super::{
 use crate::clock::timestamp;
 use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::journal::changes::Observed;
-use crate::journal::read::background_read::{Answer, BackgroundRead};
+use crate::journal::read::background_read::{BackgroundRead, ReadResult};
 use crate::journal::read::reader::forked;
 use crate::sync::Instant;
 
@@ -271,7 +271,7 @@ impl Subscriber {
         }
     }
 
-    fn handle_read(&self, request: ReadRequest, answer: Answer) -> Result<(), ReadError> {
+    fn handle_read(&self, request: ReadRequest, answer: ReadResult) -> Result<(), ReadError> {
         let events = &self.inner.events;
         let mut state = self.inner.lock();
         let corruption = events.with_view(|view| state.core.handle_read(self.connection, answer, view))?;

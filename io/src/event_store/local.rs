@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use strandline_core::remote::{Answer, Found, Place, Request, check_own_tags, check_store};
+use strandline_core::remote::{LookedUp, Place, Request, StoreAnswer, check_own_tags, check_store};
 use strandline_core::{Condition, HistoryId, OwnedDraft, Scope, Seq};
 
 use super::error::StoreError;
@@ -120,15 +120,15 @@ impl Local {
         Ok(Condition::unmatched(query, after))
     }
 
-    pub(super) async fn read(&self, request: Request, waits: Waits) -> Result<Answer, StoreError> {
+    pub(super) async fn read(&self, request: Request, waits: Waits) -> Result<StoreAnswer, StoreError> {
         let journal = self.open_journal()?;
         let found = match waits {
             Waits::AsThread => journal.look_up(Place::Directory, &request, None)?,
             Waits::AsTask => journal.look_up_async(Place::Directory, &Arc::new(request), None).await?,
         };
         match found {
-            Found::Answer(answer) => Ok(answer),
-            Found::Unmatched(_) => unreachable!("the request has no append"),
+            LookedUp::Answer(answer) => Ok(answer),
+            LookedUp::Unmatched(_) => unreachable!("the request has no append"),
         }
     }
 

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::remote::{After, Answer, Cause, Failure, Read, Request, parse_store_id};
+use strandline_core::remote::{After, Cause, Failure, Read, Request, StoreAnswer, parse_store_id};
 use strandline_core::{Config, Filter, OwnedDraft, Position, Scope, Seq};
 
 use crate::bus::EventBus;
@@ -320,7 +320,7 @@ impl EventStore {
     }
 
     /// Performs a request that only reads.
-    async fn read(&self, request: Request, waits: Waits) -> Result<Answer, StoreError> {
+    async fn read(&self, request: Request, waits: Waits) -> Result<StoreAnswer, StoreError> {
         match &self.backend {
             Backend::Local(local) => local.read(request, waits).await,
             Backend::Remote(remote) => remote.read(request, waits).await,

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 use serde_json::value::RawValue;
-use strandline_cli::fuzzing::{Found, read};
+use strandline_cli::fuzzing::{Parsed, read};
 
 const PLAIN: [bool; 2] = [false, false];
 const NO_LIMIT: usize = 1 << 20;
@@ -15,7 +15,7 @@ pub(super) fn run(bytes: &[u8]) {
     for flags in [PLAIN, [true, false], [false, true], [true, true]] {
         for found in read(input, piece, limit, flags) {
             assert!(
-                !matches!(found, Found::Value(_, text) if text.len() > limit + 4),
+                !matches!(found, Parsed::Value(_, text) if text.len() > limit + 4),
                 "a value exceeds the limit"
             );
         }
@@ -35,9 +35,9 @@ pub(super) fn run(bytes: &[u8]) {
     check_layouts(&values.map_while(Result::ok).collect::<Vec<_>>(), piece);
 }
 
-fn values(found: Vec<Found>) -> Vec<Vec<u8>> {
+fn values(found: Vec<Parsed>) -> Vec<Vec<u8>> {
     let text = |found| match found {
-        Found::Value(_, text) => text,
+        Parsed::Value(_, text) => text,
         other => panic!("valid input gave {other:?}"),
     };
     found.into_iter().map(text).collect()
@@ -59,15 +59,15 @@ fn check_salvage(text: &[u8], piece: usize, limit: usize) {
     let mut returned = Vec::new();
     for found in read(text, piece, limit, [false, true]) {
         match found {
-            Found::Value(_, text) => {
+            Parsed::Value(_, text) => {
                 assert!(
                     serde_json::from_slice::<&RawValue>(String::from_utf8_lossy(&text).as_bytes()).is_ok()
                 );
                 returned.extend(text);
             }
-            Found::Unreadable(text) => returned.extend(text),
-            Found::Bad(_) => {}
-            Found::Failure(reason) => panic!("{reason}"),
+            Parsed::Unreadable(text) => returned.extend(text),
+            Parsed::Bad(_) => {}
+            Parsed::Failure(reason) => panic!("{reason}"),
         }
     }
     let is_kept = |byte: &&u8| !byte.is_ascii_whitespace() && !b"\0[],\xef\xbb\xbf".contains(byte);

@@ -7,7 +7,7 @@ use std::io::BufReader;
 use bytes::BytesMut;
 use serde_json::Value;
 use strandline::core::{EventFraming, Framing, LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX, Seq, Timestamp};
-use strandline_cli::fuzzing::{Found, read, record};
+use strandline_cli::fuzzing::{Parsed, read, record};
 use strandline_cli::input::event_lines::{Content, Defaults, EventLines, Reason};
 use strandline_cli::input::lines::{Line, Lines};
 
@@ -47,10 +47,10 @@ fn values(input: &[u8], bytes_max: usize, piece_bytes: usize) {
         }
         // The limit leaves room for one mark and a carriage return.
         if line.len() > bytes_max || whole.len() > bytes_max + BYTE_ORDER_MARK.len() + 1 {
-            wanted.push(Found::Bad(number));
+            wanted.push(Parsed::Bad(number));
         } else if let Some(last) = line.trim_ascii().last() {
             let is_nested = follows_open_line && matches!(line, [b' ' | b'\t', ..]);
-            wanted.push(if is_nested { Found::Bad(number) } else { Found::Value(number, line.into()) });
+            wanted.push(if is_nested { Parsed::Bad(number) } else { Parsed::Value(number, line.into()) });
             follows_open_line = b"[{,:".contains(last);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use strandline::core::remote::{Answer, Expectation, Found, Page, Place, Read, Request, Statement};
+use strandline::core::remote::{Expectation, LookedUp, Page, Place, Read, Request, Statement, StoreAnswer};
 use strandline::{
     Config, Directory, EventFraming, EventStore, Filter, Framing as _, OwnedDraft, OwnedEvent, Seq, Timestamp,
 };
@@ -47,7 +47,7 @@ fn check_header(text: &str) {
 }
 
 /// An answer loses only the tags of requests when it is sent again.
-fn check_round_trip(answer: &Answer) {
+fn check_round_trip(answer: &StoreAnswer) {
     let json = wire::answer::encode(answer);
     let again = wire::answer::parse(&json).expect("the client parses each answer of a server");
     let has_call_tag = json.windows(16).any(|part| part == b"strandline.call:");
@@ -65,8 +65,8 @@ fn check_lookup(request: &Request) {
     };
     let has_match = request.reads.iter().any(|read| !matches_of(read).is_empty());
     let answer = match journal.look_up(Place::Server, request, None) {
-        Ok(Found::Answer(answer)) => answer,
-        Ok(Found::Unmatched(_)) => {
+        Ok(LookedUp::Answer(answer)) => answer,
+        Ok(LookedUp::Unmatched(_)) => {
             assert!(!has_match, "an append passes a matching event");
             assert!(
                 request.reads.iter().all(|read| read.after.seq() >= Seq::new(2)),

@@ -8,7 +8,7 @@ use super::reader::{Item, Reader};
 
 /// A part of an input.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum Parsed {
     /// A line or a value, with the number of its first line.
     Value(u64, Vec<u8>),
     /// The first line of invalid text.
@@ -44,24 +44,24 @@ pub fn read(
     piece_bytes: usize,
     bytes_max: usize,
     [splits_arrays, salvages]: [bool; 2],
-) -> Vec<Found> {
+) -> Vec<Parsed> {
     let input = Box::new(Slow { input: Cursor::new(input.into()), piece_bytes, has_paused: false });
     let mut reader = match Reader::new(input, Options { bytes_max, splits_arrays, salvages, skips: true }) {
         Ok(reader) => reader,
-        Err(error) => return vec![Found::Failure(error.to_string())],
+        Err(error) => return vec![Parsed::Failure(error.to_string())],
     };
     let mut found = Vec::new();
     loop {
         match reader.next() {
-            Ok(Some((at, Item::Value(text)))) => found.push(Found::Value(at.line, reader.text(text).into())),
-            Ok(Some((at, Item::Bad(_)))) => found.push(Found::Bad(at.line)),
+            Ok(Some((at, Item::Value(text)))) => found.push(Parsed::Value(at.line, reader.text(text).into())),
+            Ok(Some((at, Item::Bad(_)))) => found.push(Parsed::Bad(at.line)),
             Ok(Some((_, Item::Unreadable { text, .. }))) => {
-                found.push(Found::Unreadable(reader.text(text).into()));
+                found.push(Parsed::Unreadable(reader.text(text).into()));
             }
             Ok(Some((_, Item::SkippedThrough { .. }))) => {}
             Ok(None) => return found,
             Err(error) if is_pause(&error) => {}
-            Err(error) => return [found, vec![Found::Failure(error.to_string())]].concat(),
+            Err(error) => return [found, vec![Parsed::Failure(error.to_string())]].concat(),
         }
     }
 }

@@ -3,7 +3,7 @@ use std::io::Write as _;
 use fastrand::Rng;
 use serde_json::{Value, json};
 
-use super::in_memory::{Found, read};
+use super::in_memory::{Parsed, read};
 
 const PLAIN: [bool; 2] = [false, false];
 const SPLIT: [bool; 2] = [true, false];
@@ -14,10 +14,10 @@ fn parts(input: impl AsRef<[u8]>, flags: [bool; 2]) -> String {
     let [whole, slow] = [1 << 16, 1].map(|piece| read(input.as_ref(), piece, 100, flags));
     assert_eq!(whole, slow);
     let describe = |found| match found {
-        Found::Value(line, text) => format!("{line}={}", String::from_utf8_lossy(&text)),
-        Found::Bad(line) => format!("{line}!"),
-        Found::Unreadable(text) => format!("?{}", String::from_utf8_lossy(&text)),
-        Found::Failure(reason) => reason,
+        Parsed::Value(line, text) => format!("{line}={}", String::from_utf8_lossy(&text)),
+        Parsed::Bad(line) => format!("{line}!"),
+        Parsed::Unreadable(text) => format!("?{}", String::from_utf8_lossy(&text)),
+        Parsed::Failure(reason) => reason,
     };
     whole.into_iter().map(describe).collect::<Vec<_>>().join(" ")
 }
@@ -101,7 +101,7 @@ fn objects_at_the_margin_of_a_damaged_record_are_not_records() {
         for flags in [PLAIN, SALVAGE] {
             let found = read(lines.replace(' ', "\n").as_bytes(), 7, 100, flags).into_iter();
             let values = found.filter_map(|it| {
-                if let Found::Value(_, text) = it { String::from_utf8(text).ok() } else { None }
+                if let Parsed::Value(_, text) = it { String::from_utf8(text).ok() } else { None }
             });
             assert_eq!(values.collect::<Vec<_>>().join(" "), wanted, "{lines} {flags:?}");
         }
@@ -154,7 +154,7 @@ fn many_unfinished_or_short_values_are_read_soon() {
         for flags in [PLAIN, SALVAGE] {
             assert_eq!(
                 read(input.as_bytes(), 1 << 16, 1 << 24, flags)[0],
-                Found::Value(1, br#"{"a":1}"#.into())
+                Parsed::Value(1, br#"{"a":1}"#.into())
             );
         }
     }
@@ -189,7 +189,7 @@ fn encodings_and_compression_are_removed() {
     let half_a_pair = [0xfeff, 0x22, 0xd83d, 0x22, 0x0a, 0x31].map(u16::to_le_bytes).concat();
     assert_eq!(
         read(&half_a_pair, 9, 9, PLAIN),
-        [Found::Value(1, b"\"\xff\"".into()), Found::Value(2, b"1".into())]
+        [Parsed::Value(1, b"\"\xff\"".into()), Parsed::Value(2, b"1".into())]
     );
 }
 
@@ -229,10 +229,10 @@ fn salvaged(input: &[u8], bytes_max: usize) -> (Vec<String>, Vec<u8>) {
     let (mut records, mut rest) = (Vec::new(), Vec::new());
     for found in read(input, 61, bytes_max, SALVAGE) {
         match found {
-            Found::Value(_, text) => records.push(String::from_utf8(text).unwrap()),
-            Found::Unreadable(text) => rest.extend(text),
-            Found::Bad(_) => {}
-            Found::Failure(reason) => panic!("{reason}"),
+            Parsed::Value(_, text) => records.push(String::from_utf8(text).unwrap()),
+            Parsed::Unreadable(text) => rest.extend(text),
+            Parsed::Bad(_) => {}
+            Parsed::Failure(reason) => panic!("{reason}"),
         }
     }
     (records, rest)

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use strandline_core::remote::{
-    After, Answer, Append, AskedPause, CallId, Cause, Check, Chore, Contact, Exchange, Failure, Next, Page,
-    Patience, Read, Reply, Request, Statement, StoreId, StoreIdentity, Traffic, Unanswered,
+    After, Append, AskedPause, CallId, Cause, Check, Chore, Contact, Exchange, Failure, Next, Page, Patience,
+    Read, Reply, Request, Statement, StoreAnswer, StoreId, StoreIdentity, Traffic, Unanswered,
 };
 use strandline_core::{Monotonic, OwnedDraft, Position, Query, Seq};
 
@@ -163,7 +163,7 @@ impl Client {
                 return Failure::new(cause, "proxy").into();
             }
             Refuses(cause) => Err(Failure::new(cause, "refused")),
-            Answers(_) => Ok(Answer {
+            Answers(_) => Ok(StoreAnswer {
                 pages: request.reads.iter().map(page).collect(),
                 cursor: Position::START,
                 is_fresh: true,

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use strandline_core::Monotonic;
 use strandline_core::remote::{
-    After, Answer, AskedPause, Cause, Check, Chore, Contact, Ending, Exchange, Failure, Next, PROBE_MS,
-    Patience, Read, Reply, Request, StoreIdentity, TIMEOUT_MS, Traffic, Unanswered,
+    After, AskedPause, Cause, Check, Chore, Contact, Ending, Exchange, Failure, Next, PROBE_MS, Patience,
+    Read, Reply, Request, StoreAnswer, StoreIdentity, TIMEOUT_MS, Traffic, Unanswered,
 };
 
 use crate::messages::{answer, empty_page};
@@ -133,14 +133,14 @@ impl Handle {
         (address, ending, self.ms - began)
     }
 
-    fn hear(&mut self, call: &mut Call, reply: Reply) -> Option<Answer> {
+    fn hear(&mut self, call: &mut Call, reply: Reply) -> Option<StoreAnswer> {
         let now = self.now();
         let answer = call.exchange.hear(&mut self.contact, &call.request, reply, now, || 0);
         self.do_chores();
         answer
     }
 
-    fn reply(&self, answer: Result<Answer, Failure>) -> Reply {
+    fn reply(&self, answer: Result<StoreAnswer, Failure>) -> Reply {
         Reply { answer, statement: self.stated.map(Into::into) }
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use strandline_core::remote::{
-    Answer, AskedPause, Cause, Chore, Ending, Failure, Next, StoreHost, StoreId, StoreIdentity,
+    AskedPause, Cause, Chore, Ending, Failure, Next, StoreAnswer, StoreHost, StoreId, StoreIdentity,
 };
 
 use super::{FROZEN, HIDDEN, Handle, NOT_READY, READY, SENT, proxy_pause, read};
@@ -25,7 +25,7 @@ fn time_to_return(handle: &mut Handle) -> Option<u64> {
 
 fn answer_for(handle: &mut Handle, store: StoreId) {
     let mut call = handle.begin(read());
-    handle.hear(&mut call, handle.reply(Ok(Answer { store, ..answer(vec![empty_page()]) }))).unwrap();
+    handle.hear(&mut call, handle.reply(Ok(StoreAnswer { store, ..answer(vec![empty_page()]) }))).unwrap();
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Whether an append may follow, has lost, or is already stored.
 
-use strandline_core::remote::{After, Append, CallId, Found, Place, Read, Request, Stop, look_up};
+use strandline_core::remote::{After, Append, CallId, LookedUp, Place, Read, Request, Stop, look_up};
 use strandline_core::{OwnedDraft, Seq, TAGS_MAX};
 
 use super::{Server, after, blank, past_end, stale, trimmed};
@@ -11,8 +11,8 @@ fn searched_after(after: After, reads: Vec<Read>) -> Request {
     Request { append: Some(append().searched_after(after)), ..Request::reading(reads) }
 }
 
-const fn unmatched(last: u64) -> Found {
-    Found::Unmatched(Seq::new(last))
+const fn unmatched(last: u64) -> LookedUp {
+    LookedUp::Unmatched(Seq::new(last))
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn an_append_that_was_just_stored_needs_the_disk_only_for_its_pages() {
     server.reads_left = 0;
     let stored = Some(Seq::new(2));
     let mut find = |reads| look_up(&mut server, Place::Directory, &appending(reads), stored);
-    assert!(matches!(find(Vec::new()), Ok(Found::Answer(answer)) if answer.stored == stored));
+    assert!(matches!(find(Vec::new()), Ok(LookedUp::Answer(answer)) if answer.stored == stored));
     assert_eq!(find(vec![after(0)]), Err(Stop::NeedsDisk));
 }
 

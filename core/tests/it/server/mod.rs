@@ -10,7 +10,7 @@ mod turns;
 
 use bytes::Bytes;
 use strandline_core::remote::{
-    After, Answer, Found, KnownCursors, Page, Place, Read, Request, Source, Stop, look_up,
+    After, KnownCursors, LookedUp, Page, Place, Read, Request, Source, Stop, StoreAnswer, look_up,
 };
 use strandline_core::{
     Config, EventFraming, History, IoFailure, OwnedDraft, Position, ReadError, ReadRequest, Seq, View,
@@ -64,12 +64,12 @@ impl Server {
         self.store.run();
     }
 
-    fn find(&mut self, request: &Request) -> Result<Found, Stop> {
+    fn find(&mut self, request: &Request) -> Result<LookedUp, Stop> {
         look_up(self, self.place, request, None)
     }
 
-    fn answer(&mut self, request: &Request) -> Result<Answer, Stop> {
-        let Found::Answer(answer) = self.find(request)? else { panic!("the append may follow") };
+    fn answer(&mut self, request: &Request) -> Result<StoreAnswer, Stop> {
+        let LookedUp::Answer(answer) = self.find(request)? else { panic!("the append may follow") };
         assert!(answer.fits(request));
         Ok(answer)
     }

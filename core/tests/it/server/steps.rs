@@ -1,7 +1,7 @@
 //! When a server answers, appends, waits or asks its cluster.
 
 use strandline_core::remote::{
-    Answer, Cause, Failure, Found, Place, Proofs, Read, Request, Serving, Step, Wake,
+    Cause, Failure, LookedUp, Place, Proofs, Read, Request, Serving, Step, StoreAnswer, Wake,
 };
 use strandline_core::{Condition, Monotonic, Query, Seq};
 
@@ -21,7 +21,7 @@ fn step(serving: &mut Serving, request: &Request, events: &str, ms: u64) -> Step
     serving.next_step(request, Ok(found), START.after(ms))
 }
 
-fn answer_of(step: Step) -> Answer {
+fn answer_of(step: Step) -> StoreAnswer {
     let Step::Answer(answer) = step else { panic!("{step:?} is no answer") };
     answer
 }
@@ -76,7 +76,7 @@ fn a_lookup_that_ignores_the_stored_events_cannot_store_them_twice() {
     let mut serving = Serving::new(Place::Server, START);
     step(&mut serving, &request, "", 0);
     serving.note_stored(Seq::new(1));
-    serving.next_step(&request, Ok(Found::Unmatched(Seq::new(1))), START);
+    serving.next_step(&request, Ok(LookedUp::Unmatched(Seq::new(1))), START);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use axum::http::{Method, Response, StatusCode};
 use bytes::Bytes;
 use strandline::tools::{Attempt, Attempted, Boxed, Link, ProbeReport, Timer};
 use strandline_core::Monotonic;
-use strandline_core::remote::{Answer, Cause, Expectation, Failure, Reply, Request};
+use strandline_core::remote::{Cause, Expectation, Failure, Reply, Request, StoreAnswer};
 use strandline_wire as wire;
 
 use crate::client::refusal::{check_head, refused};
@@ -107,7 +107,7 @@ impl HttpLink {
     }
 }
 
-fn answer_in(response: &Response<Bytes>) -> Result<Answer, Failure> {
+fn answer_in(response: &Response<Bytes>) -> Result<StoreAnswer, Failure> {
     if !response.status().is_success() {
         return Err(failure_of_refusal(response));
     }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use strandline_core::decide::{Caller, Seen};
-use strandline_core::remote::{Answer, Append, CallId, Request, Standing};
+use strandline_core::remote::{Append, CallId, Request, Standing, StoreAnswer};
 use strandline_core::{OwnedDraft, Position, Seq};
 
 use super::turns::SharedTurn;
@@ -174,7 +174,7 @@ impl<'a> RemoteDecision<'a> {
         Ok(None)
     }
 
-    fn fold(&mut self, mut answer: Answer, number: u64) -> Result<Asked, StoreError> {
+    fn fold(&mut self, mut answer: StoreAnswer, number: u64) -> Result<Asked, StoreError> {
         self.standing.note(&answer);
         self.is_behind = answer.pages.iter().any(|page| page.has_more);
         let has_changed = answer.pages.iter().any(|page| !page.frames.is_empty());
@@ -207,7 +207,7 @@ impl<'a> RemoteDecision<'a> {
 
 /// An answer whose pages are folded.
 struct Asked {
-    answer: Answer,
+    answer: StoreAnswer,
     has_changed: bool,
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
-use strandline_core::remote::{After, Answer, FOLLOW_WAIT_MS, Read, Request};
+use strandline_core::remote::{After, FOLLOW_WAIT_MS, Read, Request, StoreAnswer};
 use strandline_core::{Position, Query, Scope};
 
 use super::link::Boxed;
@@ -29,14 +29,14 @@ pub(in crate::event_store) struct Following {
 }
 
 struct PendingRequest {
-    answer: Boxed<'static, Result<Answer, StoreError>>,
+    answer: Boxed<'static, Result<StoreAnswer, StoreError>>,
     /// Whether the request was sent after the store was closed. It does not wait then.
     is_after_close: bool,
 }
 
 /// The outcome of a [`PendingRequest`].
 struct Reply {
-    answer: Result<Answer, StoreError>,
+    answer: Result<StoreAnswer, StoreError>,
     is_after_close: bool,
 }
 

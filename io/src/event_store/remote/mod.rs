@@ -14,7 +14,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use strandline_core::remote::{
-    After, Answer, Append, CallId, Cause, Contact, Failure, Read, Request, Unanswered,
+    After, Append, CallId, Cause, Contact, Failure, Read, Request, StoreAnswer, Unanswered,
 };
 use strandline_core::{HistoryId, OwnedDraft, Position, Seq};
 
@@ -108,7 +108,7 @@ impl Remote {
         self.contact.locked().binding.expect(store).map_err(|failure| failure.at(&self.address()))
     }
 
-    pub(super) async fn read(&self, request: Request, waits: Waits) -> Result<Answer, StoreError> {
+    pub(super) async fn read(&self, request: Request, waits: Waits) -> Result<StoreAnswer, StoreError> {
         self.check_open()?;
         Ok(self.send(request, waits).await?)
     }
@@ -203,7 +203,7 @@ impl Drop for Remote {
 }
 
 /// Returns the numbers of the appended events.
-fn numbers(answer: &Answer, count: usize) -> Result<Range<Seq>, StoreError> {
+fn numbers(answer: &StoreAnswer, count: usize) -> Result<Range<Seq>, StoreError> {
     match answer.stored {
         Some(first) => Ok(first..Seq::new(first.get() + count as u64)),
         None => Err(StoreError::conflict(answer.conflict.unwrap_or_default())),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use strandline_core::remote::{
-    Answer, Cause, Chore, Contact, Exchange, Failure, Next, Patience, Request, Unanswered,
+    Cause, Chore, Contact, Exchange, Failure, Next, Patience, Request, StoreAnswer, Unanswered,
 };
 use strandline_core::{Monotonic, Position};
 
@@ -18,7 +18,7 @@ impl Remote {
         &self,
         request: Request,
         waits: Waits,
-    ) -> impl Future<Output = Result<Answer, Unanswered>> {
+    ) -> impl Future<Output = Result<StoreAnswer, Unanswered>> {
         self.send_after(0, request, waits)
     }
 
@@ -28,7 +28,7 @@ impl Remote {
         waited_ms: u64,
         request: Request,
         waits: Waits,
-    ) -> Result<Answer, Unanswered> {
+    ) -> Result<StoreAnswer, Unanswered> {
         if let Err(error) = request.check() {
             return Err(Unanswered { failure: Failure::new(Cause::Invalid, error), may_be_stored: false });
         }
@@ -68,7 +68,7 @@ impl Remote {
         self.step(|contact, now| contact.is_failing() || contact.check_patience(patience, now).is_err())
     }
 
-    fn hear(&self, exchange: &mut Exchange, request: &Request, attempted: Attempted) -> Option<Answer> {
+    fn hear(&self, exchange: &mut Exchange, request: &Request, attempted: Attempted) -> Option<StoreAnswer> {
         let answer = self.step(|contact, now| {
             if let Some(asked) = attempted.pause {
                 exchange.note_pause(contact, asked, now);

@@ -11,7 +11,7 @@ use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::threads::workers::{Job, Workers};
 
 /// The result of a read.
-pub(crate) type Answer = Result<Bytes, IoFailure>;
+pub(crate) type ReadResult = Result<Bytes, IoFailure>;
 
 /// The read that a worker does or has done for one cursor, if any. The bytes wait here until the next poll, so
 /// a cancelled task loses nothing.
@@ -20,7 +20,7 @@ pub(crate) type Answer = Result<Bytes, IoFailure>;
 /// [discard](Self::discard) this read before each such poll.
 #[derive(Default)]
 pub(crate) struct BackgroundRead {
-    job: Option<(ReadRequest, Job<(SegmentReader, Answer)>)>,
+    job: Option<(ReadRequest, Job<(SegmentReader, ReadResult)>)>,
 }
 
 impl BackgroundRead {
@@ -41,7 +41,7 @@ impl BackgroundRead {
         &mut self,
         context: &mut Context<'_>,
         files: &mut SegmentReader,
-    ) -> Poll<Option<(ReadRequest, Answer)>> {
+    ) -> Poll<Option<(ReadRequest, ReadResult)>> {
         // If the read has panicked, so does the poll. The next call must not wait for the same job.
         let Some((request, mut job)) = self.job.take() else { return Poll::Ready(None) };
         let Poll::Ready((lent, answer)) = Pin::new(&mut job).poll(context) else {

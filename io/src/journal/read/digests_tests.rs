@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use strandline_core::remote::{After, Found, Place, Read, Request};
+use strandline_core::remote::{After, LookedUp, Place, Read, Request};
 
 use crate::event_store::remote::link::block_on;
 use crate::{
@@ -30,7 +30,7 @@ fn journal(payloads: &str) -> EventJournal {
 fn digest_after(payloads: &str) -> Position {
     let request = Request::reading(vec![Read::new(Query::tagged("a"), After::START)]);
     let found = journal(payloads).look_up(Place::Node, &request, None);
-    let Ok(Found::Answer(answer)) = found else { panic!("{found:?}") };
+    let Ok(LookedUp::Answer(answer)) = found else { panic!("{found:?}") };
     assert!(answer.pages[0].position.to_string().contains("@c0de"));
     answer.pages[0].position
 }

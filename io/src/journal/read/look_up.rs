@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use strandline_core::Seq;
-use strandline_core::remote::{Cause, Failure, Found, Place, Request, Stop, look_up};
+use strandline_core::remote::{Cause, Failure, LookedUp, Place, Request, Stop, look_up};
 
 use crate::journal::EventJournal;
 use crate::journal::read::source::OpenJournal;
@@ -18,7 +18,7 @@ impl EventJournal {
     ///
     /// # Errors
     /// Fails if the result could be incomplete or outdated.
-    pub fn look_up(&self, place: Place, request: &Request, stored: Option<Seq>) -> Result<Found, Failure> {
+    pub fn look_up(&self, place: Place, request: &Request, stored: Option<Seq>) -> Result<LookedUp, Failure> {
         let found = self.try_look_up(Effort::OF_CALLER, place, request, stored)?;
         Ok(found.expect("this thread declines no work"))
     }
@@ -30,7 +30,7 @@ impl EventJournal {
         place: Place,
         request: &Request,
         stored: Option<Seq>,
-    ) -> Result<Option<Found>, Failure> {
+    ) -> Result<Option<LookedUp>, Failure> {
         if !self.is_ready_for_lookup(place)? {
             if !effort.may_block() {
                 return Ok(None);
@@ -59,7 +59,7 @@ impl EventJournal {
         place: Place,
         request: &Arc<Request>,
         stored: Option<Seq>,
-    ) -> Result<Found, Failure> {
+    ) -> Result<LookedUp, Failure> {
         if request.items().max(request.values()) <= TASK_VALUES_MAX
             && let Some(found) = self.try_look_up(Effort::OF_TASK, place, request, stored)?
         {

@@ -6,7 +6,7 @@ use std::sync::{Arc, RwLock, mpsc};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use strandline_core::remote::{After, Found, Place, Read, Request};
+use strandline_core::remote::{After, LookedUp, Place, Read, Request};
 use strandline_core::{Config, OwnedDraft, Query, Seq};
 
 use crate::disk::{Disk, DiskFile, DiskLayer};
@@ -43,7 +43,7 @@ impl DiskLayer for Gated {
 async fn count(journal: EventJournal, limit: usize) -> usize {
     let read = Read { limit: Some(limit), ..Read::new(Query::tagged("0"), After::Number(Seq::ZERO)) };
     let found = journal.look_up_async(Place::Directory, &Arc::new(Request::reading(vec![read])), None).await;
-    let Ok(Found::Answer(answer)) = found else { panic!("{found:?}") };
+    let Ok(LookedUp::Answer(answer)) = found else { panic!("{found:?}") };
     answer.pages[0].frames.len()
 }
 

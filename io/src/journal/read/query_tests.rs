@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::remote::{After, Cause, Failure, Found, Place, Read, Request};
+use strandline_core::remote::{After, Cause, Failure, LookedUp, Place, Read, Request};
 use strandline_core::{JournalName, SelectionCursor, SelectionEnd};
 
 use crate::directory::inspect::indexed::IndexedInspection;
@@ -158,7 +158,7 @@ fn read_in_every_way(journal: &EventJournal, inspection: &mut IndexedInspection)
     for limit in [None, Some(usize::MAX)] {
         let request = Request::reading(vec![Read { limit, ..Read::new(query(), After::START) }]);
         let found = match journal.look_up(Place::Directory, &request, None) {
-            Ok(Found::Answer(mut answer)) => {
+            Ok(LookedUp::Answer(mut answer)) => {
                 outcome(answer.pages.remove(0).frames.into_iter().map(Ok::<_, Failure>))
             }
             other => Err(other.unwrap_err().cause),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use strandline::tools::Boxed;
 use strandline_core::Seq;
 use strandline_core::remote::{
-    After, Cause, Failure, Found, Place, Read, Request, ServedStore, Stop, Wake, look_up,
+    After, Cause, Failure, LookedUp, Place, Read, Request, ServedStore, Stop, Wake, look_up,
 };
 use strandline_http::StoreReads;
 
@@ -17,7 +17,7 @@ fn look_up_now(
     place: Place,
     request: &Request,
     stored: Option<Seq>,
-) -> Result<Found, Failure> {
+) -> Result<LookedUp, Failure> {
     if state.is_over {
         return Err(Failure::new(Cause::Temporary, "the journal of the server is closed or has stopped"));
     }
@@ -33,7 +33,7 @@ impl StoreReads for Inner {
         place: Place,
         request: &'a Arc<Request>,
         stored: Option<Seq>,
-    ) -> Boxed<'a, Result<Found, Failure>> {
+    ) -> Boxed<'a, Result<LookedUp, Failure>> {
         Box::pin(async move {
             let found = look_up_now(&mut self.lock(), place, request, stored);
             // Other requests can append before this one acts on its result.
@@ -52,7 +52,7 @@ impl StoreReads for Inner {
                 return None;
             }
             match look_up_now(state, Place::Directory, &request, None) {
-                Ok(Found::Answer(answer)) if answer.pages[0].frames.is_empty() && !on_progress => None,
+                Ok(LookedUp::Answer(answer)) if answer.pages[0].frames.is_empty() && !on_progress => None,
                 _ => Some(()),
             }
         }))

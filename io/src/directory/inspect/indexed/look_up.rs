@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::remote::{Found, Place, Request, Source, Stop, look_up};
+use strandline_core::remote::{LookedUp, Place, Request, Source, Stop, look_up};
 use strandline_core::side::IndexNeed;
 use strandline_core::{
     EventFraming, History, IoFailure, ReadError, ReadRequest, SelectionCursor, SelectionEnd, View,
@@ -27,7 +27,7 @@ impl IndexedInspection {
     ///
     /// # Errors
     /// Fails if the result could be incomplete.
-    pub fn look_up(&mut self, history: &History, request: &Request) -> Result<Found, ReadError> {
+    pub fn look_up(&mut self, history: &History, request: &Request) -> Result<LookedUp, ReadError> {
         look_up(&mut self.files(Cow::Borrowed(history)), Place::Directory, request, None).map_err(refusal)
     }
 
