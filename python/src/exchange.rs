@@ -38,7 +38,7 @@ pub struct RequestFields(Vec<ReadFields>, Option<Vec<Draft>>, Option<Start>, Opt
 #[derive(IntoPyObject)]
 pub struct PageFields(Vec<Row>, bool, u64, String, Vec<u64>, Vec<u64>, BTreeMap<u64, String>, String, Seen);
 
-/// The fields of `StoreAnswer` in `strandline/_server/client.py`.
+/// The fields of `Answer` in `strandline/_server/client.py`.
 #[derive(IntoPyObject)]
 pub struct AnswerFields(Vec<PageFields>, String, bool, Option<u64>, Option<u64>, bool);
 

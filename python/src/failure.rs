@@ -4,10 +4,8 @@ use std::fmt::Display;
 
 use pyo3::prelude::*;
 use serde::{Deserialize, Serialize};
-use strandline::core::directory::{Fault, FaultKind, ManifestError};
 use strandline::core::remote::{self, Cause};
-use strandline::core::{RecoveryError, Refusal};
-use strandline::tools::append_failure;
+use strandline::tools::{append_failure, cause_of_opening};
 use strandline::{AppendError, DirectoryError, DraftError, InspectError, OpenError, ReadError};
 
 /// The name of an exception.
@@ -30,14 +28,6 @@ pub enum Kind {
 pub struct Failure(Kind, String);
 
 impl Kind {
-    pub fn of_refusal(refusal: &Refusal) -> Self {
-        match refusal {
-            Refusal::Unreadable { .. } | Refusal::UnsupportedVersion { .. } => Self::StorageError,
-            Refusal::MissingRecords { .. } => Self::MissingEvents,
-            _ => Self::Corrupt,
-        }
-    }
-
     pub const fn of_cause(cause: Cause) -> Self {
         match cause {
             Cause::Invalid | Cause::TooLong => Self::ValueError,
@@ -83,18 +73,10 @@ impl From<InspectError> for Failure {
 
 impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Self {
-        let kind = match error {
-            OpenError::Name(_) => return Kind::ValueError.with(format!("name: {error}")),
-            OpenError::Incomplete(Fault { kind: FaultKind::Manifest(ManifestError::Version(_)), .. }) => {
-                Kind::StorageError
-            }
-            OpenError::Incomplete(_) => Kind::MissingEvents,
-            OpenError::Recovery { source: RecoveryError::Refused { ref refusal, .. }, .. } => {
-                Kind::of_refusal(refusal)
-            }
-            _ => Kind::StorageError,
-        };
-        kind.with(error)
+        match error {
+            OpenError::Name(_) => Kind::ValueError.with(format!("name: {error}")),
+            _ => Kind::of_cause(cause_of_opening(&error)).with(error),
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use pyo3::prelude::*;
 use strandline::core::directory::Fault;
-use strandline::core::remote::{self, LookedUp};
+use strandline::core::remote::{self, Cause, LookedUp};
 use strandline::core::{History, Verdict};
 use strandline::tools::{IndexedInspection, faults_after, faults_of, others_if_absent};
 use strandline::{
@@ -120,7 +120,8 @@ impl Reader {
         };
 
         if let Verdict::Refused(refusal) = &indexed.inspection.report.verdict {
-            return Err(Kind::of_refusal(refusal).with(format!("{}: {refusal}", self.path.display())));
+            let kind = Kind::of_cause(Cause::of_refusal(refusal));
+            return Err(kind.with(format!("{}: {refusal}", self.path.display())));
         }
         let has_only_grown = indexed.is_continued && first == Some(indexed.inspection.view.first());
         if !has_only_grown || indexed.manifest() != manifest.as_ref() {

@@ -7,10 +7,11 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::Identify;
 use super::bus_record::{EventBlock, continues, decode_tagged, features_of};
 use super::judge::{BatchRefused, Judge};
 use super::log::{AppendFailure, RecordId};
-use super::outbox::{Identify, Outbox, Taken, Token, Tokens, needs_judge};
+use super::outbox::{Outbox, Taken, Token, Tokens, needs_judge};
 use super::position::LogEnd;
 use super::record::{Checked, LogRecord, Role, Status};
 use super::support::Support;

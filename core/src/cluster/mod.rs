@@ -63,8 +63,9 @@ pub use bus_replica::{BusReplica, BusStep};
 pub use health::{Condition, Health};
 pub use log::{AppendFailure, LogReader, LogState, LogUnavailable, RecordId, SharedLog};
 
+pub use crate::index::identities::{Identify, Identity};
 pub use numbered::{Applied, CLIENT_BYTES_MAX, CLIENTS_MIN, Numbered, NumberedError};
-pub use outbox::{Identify, Identity, Token, Tokens};
+pub use outbox::{Token, Tokens};
 pub use position::{LogEnd, PositionError, find_bus_position, find_position};
 pub use record::{Block, Checked, LogRecord, NumberedCommand, Role, Status, checksum};
 pub use replica::{Replica, ReplicaStep};

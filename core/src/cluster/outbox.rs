@@ -12,13 +12,8 @@ use super::bus_record::{EventBlock, SubscriptionChange, decode_tagged, features_
 use super::judge::{BatchRefused, Judge, Ruling};
 use super::support::Features;
 use super::tail::BLOCK_BYTES;
-use crate::side::{RecentIds, Repetition};
+use crate::side::{Identify, Identity, RecentIds, Repetition};
 use crate::{Condition, Seq};
-
-/// A digest that identifies an event. It stays the same if the event is published again.
-pub type Identity = [u8; 16];
-/// Returns the identity of an event from its payload. `None` if the event has none.
-pub type Identify = fn(payload: &[u8]) -> Option<Identity>;
 
 /// The number that the caller of a [`BusReplica`](super::BusReplica) gives an event or a change. The replica
 /// uses it to report what became of it.

@@ -3,7 +3,7 @@
 use alloc::string::{String, ToString as _};
 use core::fmt::Display;
 
-use crate::ReadError;
+use crate::{ReadError, Refusal};
 
 /// An attempt without an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +51,16 @@ pub enum Sender {
 }
 
 impl Cause {
+    /// Sorts the reason why a journal does not open.
+    #[must_use]
+    pub const fn of_refusal(refusal: &Refusal) -> Self {
+        match refusal {
+            Refusal::Unreadable { .. } | Refusal::UnsupportedVersion { .. } => Self::Storage,
+            Refusal::MissingRecords { .. } => Self::MissingEvents,
+            _ => Self::Corrupt,
+        }
+    }
+
     /// Sorts a response that states no cause by its HTTP status.
     #[must_use]
     pub const fn of_status(status: u16) -> Self {

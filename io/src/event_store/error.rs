@@ -4,7 +4,7 @@ use std::error::Error;
 
 use strandline_core::directory::{Fault, FaultKind, ManifestError};
 use strandline_core::remote::{Cause, Failure, InvalidRequest};
-use strandline_core::{DraftError, ReadError, RecoveryError, Refusal, Seq, Unmet};
+use strandline_core::{DraftError, ReadError, RecoveryError, Seq, Unmet};
 
 use crate::directory::files::directory::DirectoryError;
 use crate::directory::open::error::OpenError;
@@ -152,17 +152,23 @@ impl StoreError {
             }
             OpenError::AlreadyOpen(_) => Self::Locked { message },
             OpenError::Directory(DirectoryError::Address { .. }) => Self::Invalid { message },
-            OpenError::Incomplete(Fault { kind: FaultKind::Manifest(ManifestError::Version(_)), .. }) => {
-                Self::Storage { message }
-            }
-            OpenError::Incomplete(_) => Self::MissingEvents { message },
-            OpenError::Recovery { source: RecoveryError::Refused { refusal, .. }, .. } => match refusal {
-                Refusal::Unreadable { .. } | Refusal::UnsupportedVersion { .. } => Self::Storage { message },
-                Refusal::MissingRecords { .. } => Self::MissingEvents { message },
-                _ => Self::Corrupt { message },
-            },
-            _ => Self::Storage { message },
+            _ => Failure::new(cause_of_opening(error), message).into(),
         }
+    }
+}
+
+/// Sorts an error of opening a journal that concerns its files, for both languages.
+#[must_use]
+pub const fn cause_of_opening(error: &OpenError) -> Cause {
+    match error {
+        OpenError::Incomplete(Fault { kind: FaultKind::Manifest(ManifestError::Version(_)), .. }) => {
+            Cause::Storage
+        }
+        OpenError::Incomplete(_) => Cause::MissingEvents,
+        OpenError::Recovery { source: RecoveryError::Refused { refusal, .. }, .. } => {
+            Cause::of_refusal(refusal)
+        }
+        _ => Cause::Storage,
     }
 }
 
