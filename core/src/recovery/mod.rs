@@ -265,7 +265,7 @@ impl<F: Framing> Plan<F> {
 }
 
 impl Report {
-    /// Creates the report for a new journal.
+    /// Creates the report for a journal without segments.
     pub(crate) fn empty(first: Seq) -> Self {
         Self {
             segments: alloc::vec::Vec::new(),

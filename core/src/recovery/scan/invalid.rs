@@ -76,7 +76,7 @@ impl<F: Framing> Scan<F> {
             Action::Truncate => {
                 assert!(next.is_none() && search.proof().is_none(), "nothing proves a torn tail durable");
                 let content = search.bytes_with_content();
-                self.has_long_tail =
+                self.report.has_long_tail =
                     !search.bad.cut_short && content > search.bad.len.unwrap_or(0) + F::MARK_LEN as u64;
                 let bytes = search.bad.offset - offset + content;
                 self.add_segment(walk, Some(diagnosis));
@@ -107,7 +107,7 @@ impl<F: Framing> Scan<F> {
     ) -> ScanStep<F> {
         let last = self.at + 1 == self.files.len();
         let (diagnosis, action) = judge(&Evidence { last, ..evidence }, self.options.policy);
-        self.segments.push(SegmentReport {
+        self.report.segments.push(SegmentReport {
             id: file.id,
             version,
             first: file.id.0,

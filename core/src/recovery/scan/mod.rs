@@ -35,7 +35,7 @@ use crate::files::Naming;
 use crate::index::IndexedPrefix;
 use crate::{
     Batch, Config, Framing, IoFailure, Listing, ReadRequest, RecoveryPolicy, SegmentFile, SegmentId,
-    SegmentView, Seq, Timestamp, Verify, View,
+    SegmentView, Seq, Verify, View,
 };
 
 /// The settings of a scan.
@@ -141,16 +141,10 @@ pub struct Scan<F: Framing> {
     request: ReadRequest,
     /// The offset of the latest invalid frame of the last file that was read a second time.
     reread: Option<u64>,
-    segments: Vec<SegmentReport>,
-    last: Option<LastSegment>,
+    /// The findings so far. It gets its verdict at the end.
+    report: Report,
     view: View<F>,
-    first: Seq,
-    end: Seq,
-    proven_end: Seq,
-    latest: Option<Timestamp>,
-    stated_first: Option<Seq>,
     times: MarkTimes,
-    has_long_tail: bool,
     /// Marks that state this start or an earlier one do not count.
     undone: Seq,
     /// Where to continue after the header and first mark of the first file. `None` to read all records.
@@ -193,16 +187,9 @@ impl<F: Framing> Scan<F> {
             stage: ScanStage::Head,
             request: ReadRequest { segment: Listing::BARE, offset: 0, len: 0 },
             reread: None,
-            segments: Vec::new(),
-            last: None,
+            report: Report::empty(start),
             view: View::empty(start),
-            first: start,
-            end: start,
-            proven_end: start,
-            latest: None,
-            stated_first: None,
             times: MarkTimes::default(),
-            has_long_tail: false,
             undone: Seq::ZERO,
             start: None,
             stored: BTreeMap::new(),
@@ -378,9 +365,9 @@ impl<F: Framing> Scan<F> {
     ) -> ScanStep<F> {
         let first = head.first;
         if self.at == 0 {
-            self.first = first;
-            self.end = first;
-            self.proven_end = first;
+            self.report.first = first;
+            self.report.end = first;
+            self.report.proven_end = first;
             self.view = View::empty(first);
         }
 
@@ -398,9 +385,9 @@ impl<F: Framing> Scan<F> {
             && start.next >= first
         {
             let offset = start.offset.max(head.records_at);
-            self.first = start.next;
-            self.end = start.next;
-            self.proven_end = start.next;
+            self.report.first = start.next;
+            self.report.end = start.next;
+            self.report.proven_end = start.next;
             walk.skip_to(start.next, offset);
             self.stage = ScanStage::Frames(walk);
             return self.request_read(offset, ReadRequest::LEN_MAX);
@@ -475,19 +462,19 @@ impl<F: Framing> Scan<F> {
     /// Adds the valid part of a segment to the view and the report.
     fn add_segment(&mut self, walk: SegmentWalk, diagnosis: Option<Diagnosis>) {
         let has_successor = self.at + 1 < self.files.len();
-        self.end = walk.expected();
-        self.proven_end = if has_successor { self.end } else { walk.proven_end() };
+        self.report.end = walk.expected();
+        self.report.proven_end = if has_successor { self.report.end } else { walk.proven_end() };
         if let Some(stated) = walk.stated_first()
             && stated > self.undone
         {
-            self.first = self.first.max(stated);
+            self.report.first = self.report.first.max(stated);
         }
-        self.latest = self.latest.max(walk.latest());
-        self.stated_first = self.stated_first.max(walk.stated_first());
+        self.report.latest = self.report.latest.max(walk.latest());
+        self.report.stated_first = self.report.stated_first.max(walk.stated_first());
         self.times = walk.times;
 
-        self.last = Some(walk.last_segment());
-        self.segments.push(walk.report(has_successor, diagnosis));
+        self.report.last = Some(walk.last_segment());
+        self.report.segments.push(walk.report(has_successor, diagnosis));
         self.view.push(walk.into_view(has_successor));
     }
 
@@ -512,19 +499,8 @@ impl<F: Framing> Scan<F> {
             verdict != Verdict::Sound || self.at == self.files.len(),
             "a sound journal was read to its end"
         );
-        let Self {
-            segments,
-            last,
-            mut view,
-            first,
-            end,
-            proven_end,
-            latest,
-            stated_first,
-            times,
-            has_long_tail,
-            ..
-        } = *self;
+        let Self { mut view, report, times, .. } = *self;
+        let Report { first, end, proven_end, .. } = report;
         assert!(first <= end, "marks trim only existing records");
         if let Verdict::TornTail(tail) = verdict {
             assert_eq!(tail.first_lost, end, "a torn tail begins after the valid records");
@@ -533,20 +509,7 @@ impl<F: Framing> Scan<F> {
         view.set_first(first);
         view.set_written_end(end);
         view.set_durable_end(proven_end);
-        let repair = Repair::default();
-        let report = Report {
-            segments,
-            first,
-            end,
-            proven_end,
-            latest,
-            verdict,
-            repair,
-            last,
-            stated_first,
-            understated: times.understated,
-            has_long_tail,
-        };
+        let report = Report { verdict, understated: times.understated, ..report };
         ScanStep::Done(Box::new(view), Box::new(report))
     }
 }
