@@ -257,7 +257,8 @@ impl<F: Framing> Scan<F> {
             }
             Err(failure) => {
                 let ReadRequest { segment, offset, .. } = request;
-                return self.stop_inside_segment(Refusal::Unreadable { segment, offset, failure });
+                let walk = self.take_walk();
+                return self.stop_inside_segment(walk, Refusal::Unreadable { segment, offset, failure });
             }
         };
         match core::mem::replace(&mut self.stage, ScanStage::Head) {
@@ -280,41 +281,34 @@ impl<F: Framing> Scan<F> {
     fn shorten_file(mut self: Box<Self>, len: u64) -> ScanStep<F> {
         let segment = self.request.segment;
         let can_be_sealed = self.may_be_written();
-        let has_lost_frames = match &self.stage {
-            ScanStage::Head => false,
+        let walk = self.take_walk();
+        let has_lost_frames = walk.as_ref().is_some_and(|walk| len < walk.position());
+        match self.files.get_mut(self.at) {
+            Some(file) if can_be_sealed && !has_lost_frames => file.len = len,
+            _ => return self.stop_inside_segment(walk, Refusal::Shrank { segment, len }),
+        }
+
+        let Some(mut walk) = walk else { return self.begin_file() };
+        walk.shorten(len);
+        let position = walk.position();
+        self.walk(walk, &[], position, &mut VerifiedFrames::default())
+    }
+
+    /// Ends the current stage, and returns its walk if it has one.
+    fn take_walk(&mut self) -> Option<SegmentWalk> {
+        match core::mem::replace(&mut self.stage, ScanStage::Head) {
+            ScanStage::Head => None,
             ScanStage::End(walk)
             | ScanStage::Frames(walk)
             | ScanStage::Carry(walk, _)
-            | ScanStage::Search(walk, _) => len < walk.position(),
-        };
-        match self.files.get_mut(self.at) {
-            Some(file) if can_be_sealed && !has_lost_frames => file.len = len,
-            _ => return self.stop_inside_segment(Refusal::Shrank { segment, len }),
-        }
-
-        match core::mem::replace(&mut self.stage, ScanStage::Head) {
-            ScanStage::Head => self.begin_file(),
-            ScanStage::End(mut walk)
-            | ScanStage::Frames(mut walk)
-            | ScanStage::Carry(mut walk, _)
-            | ScanStage::Search(mut walk, _) => {
-                walk.shorten(len);
-                let position = walk.position();
-                self.walk(walk, &[], position, &mut VerifiedFrames::default())
-            }
+            | ScanStage::Search(walk, _) => Some(walk),
         }
     }
 
     /// Stops inside a segment and keeps the valid records before the failure.
-    fn stop_inside_segment(mut self: Box<Self>, refusal: Refusal) -> ScanStep<F> {
-        match core::mem::replace(&mut self.stage, ScanStage::Head) {
-            ScanStage::Head => {}
-            ScanStage::End(walk)
-            | ScanStage::Frames(walk)
-            | ScanStage::Carry(walk, _)
-            | ScanStage::Search(walk, _) => {
-                self.add_segment(walk, None);
-            }
+    fn stop_inside_segment(mut self: Box<Self>, walk: Option<SegmentWalk>, refusal: Refusal) -> ScanStep<F> {
+        if let Some(walk) = walk {
+            self.add_segment(walk, None);
         }
         self.stop(refusal)
     }

@@ -8,7 +8,7 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::segment::{SegmentHead, ValidHead, head_len, read_head};
+use super::segment::{ValidHead, head_len};
 use crate::directory::{Manifest, confirmed_trim};
 use crate::files::Naming;
 use crate::framing::{Frame, Front, front, possible_marks};
@@ -271,10 +271,7 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
     /// Returns the verified head of a segment.
     fn head(&mut self, file: SegmentFile) -> Option<ValidHead> {
         let bytes = self.read(file, 0, head_len::<F>())?;
-        match read_head::<F>(&bytes, file.id, Naming::Numbered, None) {
-            Ok(SegmentHead::Valid(head)) => Some(head),
-            _ => None,
-        }
+        Layout::of_head::<F>(&bytes, file.id, Naming::Numbered)
     }
 
     /// Returns at least `need` bytes if the file has them, from the last piece if possible.
