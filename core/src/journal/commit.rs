@@ -387,6 +387,15 @@ impl Phase {
         matches!(self, Self::Idle)
     }
 
+    /// The commit that is being written, or that may be written again.
+    pub(super) const fn in_flight(&self) -> Option<&InFlight> {
+        match self {
+            Self::Writing(_, commit) => Some(commit),
+            Self::RollbackPending(unwritten) | Self::RollingBack { unwritten, .. } => Some(&unwritten.commit),
+            _ => None,
+        }
+    }
+
     /// The outstanding effect.
     pub(super) const fn id(&self) -> Option<EffectId> {
         match self {

@@ -75,14 +75,7 @@ impl<F: Framing> Journal<F> {
         let mut id = self.written_commit;
         assert_eq!(self.queue.pending() > 0, end < self.next, "exactly the unwritten records are pending");
 
-        let in_flight = match &self.phase {
-            Phase::Writing(_, commit) => Some(commit),
-            Phase::RollbackPending(unwritten) | Phase::RollingBack { unwritten, .. } => {
-                Some(&unwritten.commit)
-            }
-            _ => None,
-        };
-        if let Some(commit) = in_flight {
+        if let Some(commit) = self.phase.in_flight() {
             assert!(commit.first == end && commit.commit > id, "commits are written in order");
             end = commit.end;
             id = commit.commit;

@@ -2,7 +2,7 @@
 //! the last segment cannot need.
 
 use super::Journal;
-use super::commit::{Phase, Unwritten};
+use super::commit::Phase;
 use crate::side::{Fingerprint, IndexFile, IndexHome, SideFile, StoredIndex};
 use crate::{Framing, SegmentId, SegmentView};
 
@@ -95,17 +95,13 @@ impl<F: Framing> Journal<F> {
 
     /// The bytes that the last segment may need, and that no side file may take.
     fn reserved_for_last_segment(&self) -> u64 {
-        let promised = match &self.phase {
+        let promised = match (&self.phase, self.phase.in_flight()) {
             // The next segment was promised its room.
-            Phase::Sealing(..) | Phase::Creating(..) => u64::MAX,
+            (Phase::Sealing(..) | Phase::Creating(..), _) => u64::MAX,
             // This commit was promised its room too. It may be written again with other marks.
-            Phase::Writing(_, commit)
-            | Phase::RollbackPending(Unwritten { commit, .. })
-            | Phase::RollingBack { unwritten: Unwritten { commit, .. }, .. } => {
-                self.active.end.saturating_add(self.commit_len(commit.record_bytes as u64))
-            }
+            (_, Some(commit)) => self.active.end.saturating_add(self.commit_len(commit.record_bytes as u64)),
             // A mark may still have to prove the last commit.
-            _ => self.active.end.saturating_add(F::MARK_LEN as u64),
+            (_, None) => self.active.end.saturating_add(F::MARK_LEN as u64),
         };
         promised.max(self.active.extent).max(self.config.segment_bytes)
     }

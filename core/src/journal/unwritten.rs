@@ -7,7 +7,6 @@ use alloc::boxed::Box;
 use core::ops::{ControlFlow, Range};
 
 use super::Journal;
-use super::commit::Phase;
 use crate::framing::{RawLabels, frames_in};
 use crate::index::{EventIndex, Location};
 use crate::query::Wanted;
@@ -177,15 +176,8 @@ impl Journal<EventFraming> {
 
     /// Iterates over the commits that have an event from `from` on.
     fn unwritten_commits(&self, from: Seq) -> impl Iterator<Item = UnwrittenCommit<'_>> {
-        let in_flight = match &self.phase {
-            Phase::Writing(_, commit) => Some(commit),
-            // The commit may be written again.
-            Phase::RollbackPending(unwritten) | Phase::RollingBack { unwritten, .. } => {
-                Some(&unwritten.commit)
-            }
-            _ => None,
-        };
-        let in_flight = in_flight.filter(|commit| commit.end > from).map(|commit| UnwrittenCommit {
+        let in_flight = self.phase.in_flight().filter(|commit| commit.end > from);
+        let in_flight = in_flight.map(|commit| UnwrittenCommit {
             id: commit.commit,
             events: commit.first..commit.end,
             frames: commit.records(),
