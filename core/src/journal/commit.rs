@@ -368,20 +368,6 @@ pub(super) enum Phase {
     Closed,
 }
 
-/// The commits that a rollback discards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Rollback {
-    pub(super) first: Seq,
-    pub(super) commit: CommitId,
-    pub(super) shortage: Shortage,
-}
-
-impl Rollback {
-    pub(super) const fn new(commit: &InFlight, shortage: Shortage) -> Self {
-        Self { first: commit.first, commit: commit.commit, shortage }
-    }
-}
-
 impl Phase {
     pub(super) const fn is_idle(&self) -> bool {
         matches!(self, Self::Idle)

@@ -19,7 +19,6 @@ use alloc::collections::VecDeque;
 use commit::Phase;
 pub use output::{Accepted, AppendError, BackupPlan, Output, Poison};
 use queue::Queue;
-use segments::Removal;
 pub(crate) use segments::{Active, NewSegment, Preallocation, in_proportion, push_mark};
 
 use crate::config::Salts;
@@ -54,7 +53,8 @@ pub struct Journal<F: Framing> {
     active: Active,
     queue: Queue,
     phase: Phase,
-    removal: Removal,
+    /// The outstanding removal of a segment.
+    removal: Option<(EffectId, SegmentId)>,
     timers: Timers,
     outputs: VecDeque<Output>,
     next_effect: u64,
@@ -111,7 +111,7 @@ impl<F: Framing> Journal<F> {
             active,
             queue: Queue::default(),
             phase: Phase::Idle,
-            removal: Removal::default(),
+            removal: None,
             timers: Timers::default(),
             outputs: VecDeque::new(),
             next_effect: 0,
@@ -142,7 +142,7 @@ impl<F: Framing> Journal<F> {
         if self.poison.is_some() {
             return;
         }
-        if self.removal.is_outstanding(id) {
+        if self.removal.is_some_and(|(outstanding, _)| outstanding == id) {
             return self.handle_removal(result);
         }
         if matches!(self.active.preallocation, Preallocation::Running { id: running, .. } if running == id) {
@@ -180,7 +180,7 @@ impl<F: Framing> Journal<F> {
             SyncPolicy::Interval { ms } if self.has_unsynced_records() => Some(self.timers.sync_due(ms)),
             _ => None,
         };
-        [mark, sync, self.timers.removal_retry()].into_iter().flatten().min()
+        [mark, sync, self.timers.removal_retry].into_iter().flatten().min()
     }
 
     /// Requests that all records accepted so far become durable, under any sync policy. The request is
@@ -254,7 +254,7 @@ impl<F: Framing> Journal<F> {
             && self.outputs.is_empty()
             && matches!(self.phase, Phase::Idle | Phase::Closed)
             && !matches!(self.active.preallocation, Preallocation::Running { .. })
-            && !self.removal.is_busy()
+            && self.removal.is_none()
     }
 
     /// Returns the parts of a consistent copy: the durable bytes of each segment, and a mark that states
@@ -301,7 +301,7 @@ impl<F: Framing> Journal<F> {
         self.queue.clear();
         self.phase = Phase::Idle;
         self.active.preallocation = Preallocation::Disabled;
-        self.removal = Removal::default();
+        self.removal = None;
         self.outputs.retain(|output| !matches!(output, Output::Effect { .. }));
         self.outputs.push_back(Output::Poisoned(poison));
     }
@@ -315,10 +315,6 @@ impl<F: Framing> Journal<F> {
         let overhead = (F::HEADER_LEN + 3 * F::MARK_LEN) as u64;
         let room = self.config.segment_bytes.saturating_sub(overhead);
         self.config.commit_bytes_max.min(usize::try_from(room).unwrap_or(usize::MAX))
-    }
-
-    fn new_salt(&mut self) -> u64 {
-        self.salts.next()
     }
 }
 
@@ -395,9 +391,5 @@ impl Timers {
 
     fn removal_failed(&mut self, retry_ms: u64) {
         self.removal_retry = Some(self.now.after(retry_ms));
-    }
-
-    const fn removal_retry(&self) -> Option<Monotonic> {
-        self.removal_retry
     }
 }

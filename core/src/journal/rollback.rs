@@ -7,11 +7,11 @@
 
 use bytes::BytesMut;
 
-use super::commit::{InFlight, Phase, Rollback, RollbackStep, Unwritten};
+use super::commit::{InFlight, Phase, RollbackStep, Unwritten};
 use super::queue::mark_room;
 use super::segments::Preallocation;
 use super::{Journal, Output};
-use crate::{Effect, Framing, IoFailure, Shortage};
+use crate::{CommitId, Effect, Framing, IoFailure, Seq, Shortage};
 
 impl<F: Framing> Journal<F> {
     /// Returns how long a writer that gives [receipts](crate::receipt) must wait before it reads the clock for its next
@@ -58,7 +58,7 @@ impl<F: Framing> Journal<F> {
                 if unwritten.is_retried {
                     self.write_again(unwritten.commit);
                 } else {
-                    self.roll_back(Rollback::new(&unwritten.commit, Shortage::Space));
+                    self.roll_back(unwritten.commit.commit, unwritten.commit.first, Shortage::Space);
                 }
             }
         }
@@ -90,17 +90,16 @@ impl<F: Framing> Journal<F> {
     /// Rolls back the waiting records, none of which was written. Returns whether there were any.
     pub(super) fn roll_back_queue(&mut self, shortage: Shortage) -> bool {
         let Some(next) = self.queue.front() else { return false };
-        let rollback = Rollback { first: next.first, commit: next.id, shortage };
-        self.roll_back(rollback);
+        self.roll_back(next.id, next.first, shortage);
         true
     }
 
     /// Completes a rollback and reports it. All waiting records are rolled back too, because their numbers
     /// follow the reused ones.
-    pub(super) fn roll_back(&mut self, rollback: Rollback) {
-        let commit = self.queue.last_id().max(rollback.commit);
+    fn roll_back(&mut self, failed: CommitId, from: Seq, shortage: Shortage) {
+        let commit = self.queue.last_id().max(failed);
         self.queue.clear();
-        self.next = rollback.first;
+        self.next = from;
 
         // The first atomic batch or tag raises the format version. If no segment of that version was created
         // yet, return to the earlier one, so that older releases can still read the journal.
@@ -112,18 +111,14 @@ impl<F: Framing> Journal<F> {
             self.active.preallocation = Preallocation::Disabled;
         }
         assert_eq!(self.next, self.view.written_end(), "a rollback reuses exactly the unwritten numbers");
-        assert!(rollback.commit > self.written_commit, "a written commit is never rolled back");
+        assert!(failed > self.written_commit, "a written commit is never rolled back");
 
         // A requested sync now covers only written commits, because the others were rolled back.
         self.sync_after = self.sync_after.map(|after| after.min(self.written_commit));
         self.rollbacks += 1;
-        self.rolled_back_to = Some(rollback.first);
+        self.rolled_back_to = Some(from);
         self.timers.activity();
-        self.outputs.push_back(Output::RolledBack {
-            from: rollback.first,
-            commit,
-            shortage: rollback.shortage,
-        });
+        self.outputs.push_back(Output::RolledBack { from, commit, shortage });
     }
 
     /// Handles a commit that ran out of space or file descriptors. Without a file descriptor, nothing was
@@ -134,7 +129,7 @@ impl<F: Framing> Journal<F> {
                 let is_retried = self.is_preallocating() || self.active.extent > self.active.end;
                 self.phase = Phase::RollbackPending(Unwritten { commit, is_retried });
             }
-            Shortage::Files => self.roll_back(Rollback::new(&commit, shortage)),
+            Shortage::Files => self.roll_back(commit.commit, commit.first, shortage),
         }
     }
 }

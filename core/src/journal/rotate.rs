@@ -110,7 +110,7 @@ impl<F: Framing> Journal<F> {
     }
 
     fn start_create(&mut self) {
-        let salt = self.new_salt();
+        let salt = self.salts.next();
         let first = self.view.written_end();
         let logical_first = self.view.trimmed();
         let bytes = self.view.bytes();

@@ -309,40 +309,24 @@ const fn head_len<F: Framing>() -> u64 {
     (F::HEADER_LEN + F::MARK_LEN) as u64
 }
 
-/// The outstanding removal, if there is one.
-#[derive(Debug, Default)]
-pub(super) struct Removal {
-    outstanding: Option<(EffectId, SegmentId)>,
-}
-
-impl Removal {
-    pub(super) fn is_outstanding(&self, id: EffectId) -> bool {
-        self.outstanding.is_some_and(|(outstanding, _)| outstanding == id)
-    }
-
-    pub(super) const fn is_busy(&self) -> bool {
-        self.outstanding.is_some()
-    }
-}
-
 impl<F: Framing> Journal<F> {
     /// Whether a removal is outstanding or could be started now.
     pub(super) fn removals_remain(&self) -> bool {
-        self.removal.is_busy() || (self.removable().is_some() && self.timers.removal_retry().is_none())
+        self.removal.is_some() || (self.removable().is_some() && self.timers.removal_retry.is_none())
     }
 
     pub(super) fn advance_removal(&mut self) {
-        if self.removal.is_busy() || self.timers.removal_retry().is_some() {
+        if self.removal.is_some() || self.timers.removal_retry.is_some() {
             return;
         }
         if let Some(segment) = self.removable() {
             let id = self.emit(Effect::Remove { segment, keep: self.config.keeps_old });
-            self.removal.outstanding = Some((id, segment));
+            self.removal = Some((id, segment));
         }
     }
 
     pub(super) fn handle_removal(&mut self, result: Result<(), IoFailure>) {
-        let Some((_, segment)) = self.removal.outstanding.take() else { return };
+        let Some((_, segment)) = self.removal.take() else { return };
         match result {
             Ok(()) => {
                 self.view.pop_oldest();
