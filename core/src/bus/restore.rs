@@ -152,7 +152,7 @@ impl Restore {
         let complete_at = self.complete_at.get(&recorded.id);
         let is_before_loss = complete_at.is_some_and(|at| *at < self.lost_at);
         let is_before_branch = complete_at.is_some_and(|at| *at < self.branched_at);
-        let mut subscription = Subscription::restored(recorded, RecordId::default());
+        let mut subscription = Subscription::restored(recorded);
 
         // A lost record may have contained the gap for an earlier branch of the events. If the events have a new
         // branch too, the branch of the records comes from a copy, which has lost no record.

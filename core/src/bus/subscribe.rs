@@ -5,12 +5,11 @@ use alloc::sync::Arc;
 
 use super::event_cursor::EventCursor;
 use super::gap::{GapReason, MissedEvents, RecordedGap, ReplayWindow, add_counts};
-use super::given::Given;
 use super::lifecycle::{SubscriptionState, Trigger, next_state};
-use super::position::{Passed, ResumePoint};
+use super::position::Passed;
 use super::record::Record;
 use super::subscription::{Connection, DeliveryPhase, Undelivered, Unrecorded};
-use super::{ConnectionId, EventBus, RecordId, SubscribeError, Subscription, SubscriptionId};
+use super::{ConnectionId, EventBus, SubscribeError, Subscription, SubscriptionId};
 use crate::{EventFraming, Filter, Framing as _, HistoryId, Seq, Timestamp, View};
 
 /// The longest name of a subscription, in bytes.
@@ -258,34 +257,14 @@ impl EventBus {
 
     fn create(&mut self, wall: Timestamp, request: &SubscribeRequest, first: Seq) -> SubscriptionId {
         let id = SubscriptionId::new(self.next_id);
-        let acknowledged = first.previous();
         self.next_id += 1;
         if let Some(name) = &request.name {
             self.names.insert(name.clone(), id);
             self.records.push_back(Record::NextId(self.next_id));
         }
 
-        let mut subscription = Subscription {
-            id,
-            name: request.name.clone(),
-            filter: Arc::new(request.filter.clone()),
-            acknowledged,
-            resume_from: ResumePoint::starting_at(first),
-            delivered: acknowledged,
-            state: SubscriptionState::Live,
-            since: wall,
-            gap: None,
-            reported_gap: None,
-            connection: None,
-            latest_connection: 0,
-            given: Given::default(),
-            given_up: 0,
-            unmatched: Seq::ZERO..Seq::ZERO,
-            history: None,
-            known_end: Seq::ZERO,
-            unrecorded: Unrecorded::Nothing,
-            record: RecordId::default(),
-        };
+        let mut subscription =
+            Subscription::new(id, request.name.clone(), request.filter.clone(), first, wall);
         self.recorded_bytes += subscription.record_bytes();
         subscription.touch(Unrecorded::Everything);
         self.subscriptions.insert(id, subscription);

@@ -137,7 +137,38 @@ pub(super) enum DeliveryPhase {
 }
 
 impl Subscription {
-    pub(super) fn restored(recorded: Recorded, record: RecordId) -> Self {
+    /// Creates a subscription without a connection, which needs the events from `first` on.
+    pub(super) fn new(
+        id: SubscriptionId,
+        name: Option<Box<str>>,
+        filter: Filter,
+        first: Seq,
+        since: Timestamp,
+    ) -> Self {
+        Self {
+            id,
+            name,
+            filter: Arc::new(filter),
+            acknowledged: first.previous(),
+            resume_from: ResumePoint::starting_at(first),
+            delivered: first.previous(),
+            state: SubscriptionState::Live,
+            since,
+            gap: None,
+            reported_gap: None,
+            connection: None,
+            latest_connection: 0,
+            given: Given::default(),
+            given_up: 0,
+            unmatched: Range::default(),
+            history: None,
+            known_end: Seq::ZERO,
+            unrecorded: Unrecorded::Nothing,
+            record: RecordId::default(),
+        }
+    }
+
+    pub(super) fn restored(recorded: Recorded) -> Self {
         let Recorded { id, name, filter, acknowledged, resume_from, presence, since, gap, history } =
             recorded;
         let state = match presence {
@@ -145,27 +176,8 @@ impl Subscription {
             // Connected subscribers lost their connections when the earlier process ended.
             Presence::Connected | Presence::Suspended => SubscriptionState::Suspended,
         };
-        Self {
-            id,
-            name: Some(name),
-            filter: Arc::new(filter),
-            acknowledged,
-            resume_from: ResumePoint::starting_at(resume_from),
-            delivered: acknowledged,
-            state,
-            since,
-            gap,
-            reported_gap: None,
-            connection: None,
-            latest_connection: 0,
-            given: Given::default(),
-            given_up: 0,
-            unmatched: Range::default(),
-            history,
-            known_end: Seq::ZERO,
-            unrecorded: Unrecorded::Nothing,
-            record,
-        }
+        let new = Self::new(id, Some(name), filter, resume_from, since);
+        Self { acknowledged, delivered: acknowledged, state, gap, history, ..new }
     }
 
     pub(super) const fn is_durable(&self) -> bool {
