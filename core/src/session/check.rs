@@ -17,7 +17,7 @@ use crate::{Engine, IoFailure, ReadError, ReadRequest, RecordFraming, Seq, View}
 /// A running replay check. Its memory use does not grow with the length of the session.
 #[derive(Debug)]
 pub struct ReplayCheck<E, D = EventDigest, S = FromView> {
-    execution: Execution<E, S>,
+    pub(super) execution: Execution<E, S>,
     digest: D,
     commands: u64,
     scope: CheckScope<E>,
@@ -260,18 +260,6 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
         }
         self.coverage.uncompared_events += 1;
         Ok(())
-    }
-
-    pub(super) const fn execution(&self) -> &Execution<E, S> {
-        &self.execution
-    }
-
-    pub(super) fn into_execution(self) -> Execution<E, S> {
-        self.execution
-    }
-
-    pub(super) const fn execution_mut(&mut self) -> &mut Execution<E, S> {
-        &mut self.execution
     }
 
     fn end(&mut self) -> Result<CheckStep, CheckError<E::Error>> {

@@ -153,8 +153,6 @@ pub enum ExecutionError<E> {
     },
 }
 
-impl<E> ExecutionError<E> {}
-
 /// The first difference between the recorded events and those that the engine emits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {

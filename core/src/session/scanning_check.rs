@@ -80,7 +80,7 @@ impl<E: Engine, D: Digester> ScanningCheck<E, D> {
                 Err(error) => self.ended = Some(Ended::Completed(Err(error))),
             }
         }
-        let execution = self.check.execution();
+        let execution = &self.check.execution;
         for side in [SessionJournal::Events, SessionJournal::Input] {
             if let Some(request) = execution.source(side).next_read() {
                 return Some((side, request));
@@ -94,7 +94,7 @@ impl<E: Engine, D: Digester> ScanningCheck<E, D> {
     /// # Panics
     /// Panics if no read of this journal was requested.
     pub fn handle_read(&mut self, side: SessionJournal, answer: Result<Bytes, IoFailure>) {
-        self.check.execution_mut().source_mut(side).handle_read(answer);
+        self.check.execution.source_mut(side).handle_read(answer);
     }
 
     /// Stops the check after a panic of the engine. The scans continue.
@@ -106,7 +106,7 @@ impl<E: Engine, D: Digester> ScanningCheck<E, D> {
     /// the scan of the input ends.
     #[must_use]
     pub fn progress(&self) -> (u64, u64) {
-        let records = self.check.execution().source(SessionJournal::Input).records();
+        let records = self.check.execution.source(SessionJournal::Input).records();
         // The first record is the setup.
         (self.check.commands(), records.saturating_sub(1))
     }
@@ -114,8 +114,8 @@ impl<E: Engine, D: Digester> ScanningCheck<E, D> {
     /// Returns the result, or `None` before the end of both journals.
     #[must_use]
     pub fn finish(self) -> Option<Found<E::Error>> {
-        let needs = self.check.execution().needs();
-        let [input, events] = self.check.into_execution().into_sources();
+        let needs = self.check.execution.needs();
+        let [input, events] = self.check.execution.into_sources();
         let (input, input_report) = input.finish()?;
         let (events, events_report) = events.finish()?;
         // A scan returns all records that are in the files, even if they were trimmed.
