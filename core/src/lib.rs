@@ -90,6 +90,8 @@ mod framing;
 mod history;
 mod index;
 mod journal;
+#[doc(hidden)]
+pub mod named;
 mod published;
 mod query;
 #[doc(hidden)]

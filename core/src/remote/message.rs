@@ -6,7 +6,8 @@ use bytes::{Bytes, BytesMut};
 
 use super::{CallId, StoreId};
 use crate::{
-    DraftError, EventFraming, Framing as _, Links, OwnedDraft, Position, Query, Seq, TAGS_MAX, Timestamp,
+    DraftError, EventFraming, Filter, Framing as _, Links, OwnedDraft, Position, Query, Seq, TAGS_MAX,
+    Timestamp,
 };
 
 /// Returns the events after some positions. If there are none, it appends new events.
@@ -216,6 +217,15 @@ impl Read {
             is_backwards: false,
             start: None,
             has_positions: false,
+        }
+    }
+
+    /// Returns a read that only checks a position.
+    #[must_use]
+    pub fn checking(position: Position) -> Self {
+        Self {
+            before: Some(position.seq().next()),
+            ..Self::new(Filter::all().into(), After::Position(position))
         }
     }
 }

@@ -1,0 +1,196 @@
+//! Decides when an instance claims its name, works, waits, and releases the name.
+//!
+//! A standby takes over when work has been pending, without a new checkpoint, for the patience of the newest checkpoint.
+//! So an idle holder needs no heartbeat.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::checkpoint::{Checkpoint, State};
+use super::look::{Sight, Stored, check_start, first_pending, may_be_outdated, stranded};
+use super::names::NameList;
+use super::patient::Patient;
+use super::settings::Settings;
+use super::store::{Handler, Notice, Search, Store as _};
+use super::work;
+use crate::Seq;
+use crate::remote::{After, Failure};
+
+/// Runs one instance of a follower until the host closes it. `holder` must differ from that of every other run.
+///
+/// # Errors
+/// Fails if the instance cannot continue without an operator, or if it was closed and could not release the name.
+pub async fn run(host: &mut impl Handler, settings: &Settings, holder: String) -> Result<(), Failure> {
+    let store = Patient::new(host, settings);
+    let mut instance = Instance { store, settings, holder, may_hold: false, standby: None };
+    let mut sight = None;
+    let mut has_looked_again = false;
+    while !instance.is_over() {
+        match instance.round(sight.take()).await {
+            Ok(next) => {
+                sight = Some(next);
+                has_looked_again = false;
+            }
+            Err(_) if instance.is_over() => {}
+            Err(failure) if may_be_outdated(&failure) && !has_looked_again => has_looked_again = true,
+            Err(failure) => return Err(settings.name.blame(failure)),
+        }
+    }
+    Ok(())
+}
+
+struct Instance<'a, H> {
+    store: Patient<'a, H>,
+    settings: &'a Settings,
+    holder: String,
+    /// Whether the newest checkpoint may name this instance.
+    may_hold: bool,
+    standby: Option<Standby>,
+}
+
+/// The wait of an instance for a holder that has pending work.
+struct Standby {
+    checkpoint: Seq,
+    pending: Seq,
+    /// The sum of its pauses. Unlike a clock, this does not count a frozen store against the holder.
+    waited_ms: u64,
+}
+
+impl<H: Handler> Instance<'_, H> {
+    fn is_over(&self) -> bool {
+        self.store.host.is_closing() && !self.may_hold
+    }
+
+    /// Takes one step that suits the newest checkpoint, and returns the name as it is afterwards.
+    async fn round(&mut self, known: Option<Sight>) -> Result<Sight, Failure> {
+        let name = &self.settings.name;
+        let mut sight = match known {
+            Some(sight) => sight,
+            None => {
+                self.standby = None;
+                Sight::take(&mut self.store, name).await?
+            }
+        };
+        let holder = sight.newest.as_ref().and_then(|stored| stored.checkpoint.holder.as_ref());
+        self.may_hold = holder == Some(&self.holder);
+
+        let end = sight.end;
+        match sight.newest.clone() {
+            _ if self.is_over() => {}
+            None => self.register(&sight).await?,
+            Some(stored) if self.store.host.is_closing() => self.release(&sight, &stored).await?,
+            Some(stored) => self.follow(&mut sight, &stored).await?,
+        }
+        let is_renewed = sight.end != end;
+        if !is_renewed && !self.is_over() {
+            sight.renew(&mut self.store, name).await?;
+        }
+        Ok(sight)
+    }
+
+    async fn follow(&mut self, sight: &mut Sight, stored: &Stored) -> Result<(), Failure> {
+        let Settings { name, query, patience_ms, .. } = self.settings;
+        let checkpoint = &stored.checkpoint;
+        self.settings.admit(checkpoint)?;
+        let any_news = || name.checkpoints().or(query);
+        if checkpoint.state == State::Moved || !self.settings.has_query_of(checkpoint) {
+            // The claim settles the query. Without it, nobody could tell the lag of the name, or renew it.
+            return self.claim(sight, stored, *patience_ms).await;
+        }
+        if checkpoint.state == State::Held && self.may_hold {
+            let had_work = work::work(&mut self.store, sight, stored).await?;
+            return if had_work { Ok(()) } else { self.store.wait(&any_news(), sight.end).await };
+        }
+
+        let waited_for = self.standby.take().filter(|standby| standby.checkpoint == stored.landmark.seq);
+        let standby = match waited_for {
+            Some(standby) => standby,
+            None => {
+                let found = first_pending(&mut self.store, query, checkpoint.through, sight.end).await;
+                let Some(pending) = found.map_err(|failure| stranded(name, checkpoint.through, failure))?
+                else {
+                    return self.store.wait(&any_news(), sight.end).await;
+                };
+                Standby { checkpoint: stored.landmark.seq, pending, waited_ms: 0 }
+            }
+        };
+        if checkpoint.state == State::Released {
+            return self.claim(sight, stored, *patience_ms).await;
+        }
+        self.stand_by(sight, stored, standby).await
+    }
+
+    async fn stand_by(
+        &mut self,
+        sight: &Sight,
+        stored: &Stored,
+        mut standby: Standby,
+    ) -> Result<(), Failure> {
+        if core::mem::take(&mut self.store.was_disturbed) {
+            // The holder has probably waited for the store too.
+            standby.waited_ms = 0;
+        }
+        let Checkpoint { state, holder, patience_ms, .. } = &stored.checkpoint;
+        if standby.waited_ms < *patience_ms {
+            let tick_ms = self.settings.tick_ms();
+            self.store.host.sleep(tick_ms).await;
+            self.standby = Some(Standby { waited_ms: standby.waited_ms + tick_ms, ..standby });
+            return Ok(());
+        }
+
+        if *state == State::Held {
+            let message = format!(
+                "it takes over from {:?}, because event {} has been pending for {patience_ms} ms",
+                holder.as_deref().unwrap_or_default(),
+                standby.pending
+            );
+            self.store.log(Notice::Warning, &message);
+        }
+        // If the handler is only slow, all instances would otherwise take over from each other without progress.
+        let longer_ms = self.settings.patience_near(2 * patience_ms);
+        self.claim(sight, stored, longer_ms).await
+    }
+
+    async fn register(&mut self, sight: &Sight) -> Result<(), Failure> {
+        let Settings { name, after, patience_ms, .. } = self.settings;
+        if let After::Position(position) = *after {
+            self.store.search(&Search { anchor: Some(position), ..Search::end() }).await?;
+        }
+        let landmark = check_start(&mut self.store, after.seq(), sight.end).await?;
+        let first =
+            Checkpoint { landmarks: Vec::from_iter(landmark), ..self.held(after.seq(), *patience_ms) };
+        self.may_hold = true;
+        sight.append(&mut self.store, name, vec![NameList::one(name)], &first).await?;
+        Ok(())
+    }
+
+    async fn claim(&mut self, sight: &Sight, stored: &Stored, patience_ms: u64) -> Result<(), Failure> {
+        let Checkpoint { through, failed, .. } = stored.checkpoint;
+        let claim =
+            Checkpoint { failed, landmarks: vec![stored.landmark], ..self.held(through, patience_ms) };
+        self.may_hold = true;
+        sight.append(&mut self.store, &self.settings.name, Vec::new(), &claim).await?;
+        Ok(())
+    }
+
+    async fn release(&mut self, sight: &Sight, stored: &Stored) -> Result<(), Failure> {
+        let release = Checkpoint { state: State::Released, holder: None, ..stored.successor() };
+        let is_released = sight.append(&mut self.store, &self.settings.name, Vec::new(), &release).await?;
+        self.may_hold = !is_released;
+        Ok(())
+    }
+
+    fn held(&self, through: Seq, patience_ms: u64) -> Checkpoint {
+        Checkpoint {
+            state: State::Held,
+            through,
+            holder: Some(self.holder.clone()),
+            patience_ms,
+            failed: None,
+            landmarks: Vec::new(),
+            query: Some(self.settings.query.clone()),
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! Reads the newest checkpoint of a name, and the matches that it has not passed.
+
+use alloc::format;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::checkpoint::{Checkpoint, Landmark, Malformed, Name, is_work};
+use super::status::Pending;
+use super::store::{Matches, Search, Store};
+use crate::remote::{Cause, Failure};
+use crate::{Event, OwnedDraft, Position, Query, Seq};
+
+/// The events of followers can come before the first pending one, so a search for it reads this many at once.
+const PROBE_EVENTS: usize = 8;
+
+/// A name at one moment.
+#[derive(Clone, Debug)]
+pub(super) struct Sight {
+    pub(super) newest: Option<Stored>,
+    /// The end of the store at that moment. Only the events up to it may be handled, and it is the position in the
+    /// condition of the next checkpoint. So that checkpoint fails if a restore has replaced any of those events.
+    pub(super) end: Position,
+}
+
+/// A checkpoint in a store.
+#[derive(Clone, Debug)]
+pub(super) struct Stored {
+    pub(super) landmark: Landmark,
+    pub(super) checkpoint: Checkpoint,
+}
+
+impl Stored {
+    fn of(name: &Name, event: &Event<'_>) -> Result<Self, Failure> {
+        let checkpoint =
+            Checkpoint::parse(event.payload).map_err(|fault| malformed(name, event.seq, fault))?;
+        let is_earlier = |seq: Seq| seq < event.seq;
+        let mut landmarks = checkpoint.landmarks.iter();
+        if !is_earlier(checkpoint.through) || !landmarks.all(|landmark| is_earlier(landmark.seq)) {
+            return Err(renumbered(name, event.seq));
+        }
+        Ok(Self { landmark: Landmark::of(event), checkpoint })
+    }
+
+    /// Returns a checkpoint that follows this one, and changes nothing.
+    pub(super) fn successor(&self) -> Checkpoint {
+        Checkpoint { landmarks: vec![self.landmark], ..self.checkpoint.clone() }
+    }
+
+    async fn check_landmarks(
+        &self,
+        store: &mut impl Store,
+        name: &Name,
+        end: Position,
+    ) -> Result<(), Failure> {
+        for landmark in &self.checkpoint.landmarks {
+            let found = event_at(store, landmark.seq, end).await?;
+            if found.is_some_and(|(found, _)| found != *landmark) {
+                return Err(renumbered(name, self.landmark.seq));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Sight {
+    /// Reads a name without any knowledge of it.
+    pub(super) async fn take(store: &mut impl Store, name: &Name) -> Result<Self, Failure> {
+        let search = Search::newest(name.checkpoints(), Seq::ZERO);
+        let page = store.search(&search).await.map_err(|failure| without_checkpoint(name, failure))?;
+        let newest = newest_of(name, &page)?;
+        if let Some(stored) = &newest {
+            stored.check_landmarks(store, name, page.end).await?;
+        }
+        Ok(Self { newest, end: page.end })
+    }
+
+    /// Reads what has happened since. Fails if an event up to the old end was replaced.
+    pub(super) async fn renew(&mut self, store: &mut impl Store, name: &Name) -> Result<(), Failure> {
+        let search = Search { anchor: Some(self.end), ..Search::newest(name.checkpoints(), self.end.seq()) };
+        let page = store.search(&search).await?;
+        assert!(page.end.seq() >= self.end.seq(), "a store that has a position ends at it or later");
+        if let Some(newer) = newest_of(name, &page)? {
+            self.newest = Some(newer);
+        }
+        self.end = page.end;
+        Ok(())
+    }
+
+    /// Appends some events and a checkpoint, unless the name has changed. Returns whether it has appended them.
+    pub(super) async fn append(
+        &self,
+        store: &mut impl Store,
+        name: &Name,
+        mut events: Vec<OwnedDraft>,
+        checkpoint: &Checkpoint,
+    ) -> Result<bool, Failure> {
+        assert!(checkpoint.through <= self.end.seq(), "the condition covers all events that are passed");
+        events.push(checkpoint.draft(name));
+        store.append_if(&name.checkpoints(), self.end, &events).await
+    }
+}
+
+fn newest_of(name: &Name, page: &Matches) -> Result<Option<Stored>, Failure> {
+    let newest = page.events().next();
+    if newest.is_none() && page.has_more {
+        return Err(Failure::new(Cause::Temporary, "the store has ended a search without a result"));
+    }
+    newest.map(|event| Stored::of(name, &event)).transpose()
+}
+
+/// Returns an event, and the last number of its atomic batch. `None` if the event is trimmed or lost.
+async fn event_at(
+    store: &mut impl Store,
+    seq: Seq,
+    end: Position,
+) -> Result<Option<(Landmark, Seq)>, Failure> {
+    match store.search(&Search::event(seq, end)).await {
+        Ok(page) => {
+            let newest = page.get(page.frames.len().saturating_sub(1));
+            let wanted = newest.filter(|(event, _)| event.seq == seq);
+            Ok(wanted.map(|(event, batch_end)| (Landmark::of(&event), batch_end)))
+        }
+        Err(Failure { cause: Cause::MissingEvents, .. }) => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Fails unless a name can start after a number. Returns the event with that number, if the store still has it.
+pub(super) async fn check_start(
+    store: &mut impl Store,
+    through: Seq,
+    end: Position,
+) -> Result<Option<Landmark>, Failure> {
+    let last = end.seq();
+    if through > last {
+        let message = format_args!("there is no event {through}; the newest one is {last}");
+        return Err(Failure::new(Cause::StalePosition, message));
+    }
+    let found = event_at(store, through, end).await?;
+    if let Some((_, batch_end)) = found
+        && batch_end > through
+    {
+        let message = format_args!(
+            "event {through} is inside an atomic batch; start after its last event, which is {batch_end}, or before its first"
+        );
+        return Err(Failure::new(Cause::Invalid, message));
+    }
+    if through < last {
+        store.search(&Search::event(through.next(), end)).await?;
+    }
+    Ok(found.map(|(landmark, _)| landmark))
+}
+
+/// Returns the work after a number, and counts at least `count_max` of its events. `None` if there is none.
+pub(super) async fn pending(
+    store: &mut impl Store,
+    mut search: Search,
+    count_max: usize,
+) -> Result<Option<Pending>, Failure> {
+    let mut pending: Option<Pending> = None;
+    search.limit = Some(count_max.max(PROBE_EVENTS));
+    loop {
+        let page = store.search(&search).await?;
+        for event in page.events().filter(is_work) {
+            let first = Pending { oldest: event.seq, since: event.timestamp, count: 0 };
+            pending.get_or_insert(first).count += 1;
+        }
+        let has_enough = pending.is_some_and(|pending| pending.count >= count_max);
+        if has_enough || !search.continues_after(&page) {
+            return Ok(pending.map(|pending| Pending { count: pending.count.min(count_max), ..pending }));
+        }
+        search.after = last_of(&page)?;
+    }
+}
+
+/// Returns the oldest event of the work between a number and a position.
+pub(super) async fn first_pending(
+    store: &mut impl Store,
+    query: &Query,
+    through: Seq,
+    end: Position,
+) -> Result<Option<Seq>, Failure> {
+    let found = pending(store, Search::between(query.clone(), through, end), 1).await?;
+    Ok(found.map(|pending| pending.oldest))
+}
+
+/// Returns the number at which the search continues after a page that has more.
+pub(super) fn last_of(page: &Matches) -> Result<Seq, Failure> {
+    // A page ends early without an event if the next ones are missing.
+    let missing = || Failure::new(Cause::MissingEvents, "some events are lost; run `strandline doctor`");
+    page.events().next_back().map(|event| event.seq).ok_or_else(missing)
+}
+
+/// Whether a failure can have come from a restore or a trim between two steps. It is final only if it happens again
+/// after a new [`Sight::take`].
+pub(super) fn may_be_outdated(failure: &Failure) -> bool {
+    matches!(failure.cause, Cause::StalePosition | Cause::MissingEvents)
+}
+
+fn malformed(name: &Name, seq: Seq, fault: Malformed) -> Failure {
+    let repair = format!(
+        "find the last valid checkpoint with `strandline cat`, and repair the name with `{} --through NUMBER`",
+        name.move_command()
+    );
+    let next_step = if matches!(fault, Malformed::Version(_)) { "upgrade this program" } else { &repair };
+    Failure::new(
+        Cause::Refused,
+        format_args!("its checkpoint, event {seq}, is unusable: {fault}; {next_step}"),
+    )
+}
+
+fn renumbered(name: &Name, seq: Seq) -> Failure {
+    let message = format_args!(
+        "its checkpoint, event {seq}, names other events than the store has, so an import has renumbered them; find the new number of the last handled event, and run `{} --through NUMBER`",
+        name.move_command()
+    );
+    Failure::new(Cause::StalePosition, message)
+}
+
+fn without_checkpoint(name: &Name, failure: Failure) -> Failure {
+    if failure.cause != Cause::MissingEvents {
+        return failure;
+    }
+    let message = format_args!(
+        "its newest checkpoint may be among the trimmed or lost events, so it does not start as a new name; choose the event after which it starts, and run `{} --through NUMBER`",
+        name.move_command()
+    );
+    Failure::new(Cause::MissingEvents, message)
+}
+
+/// Gives a failure to read the work of a name its next step.
+pub(super) fn stranded(name: &Name, through: Seq, failure: Failure) -> Failure {
+    if failure.cause != Cause::MissingEvents {
+        return failure;
+    }
+    let message = format_args!(
+        "some events after its checkpoint at {through} were trimmed or lost, and any of them may have matched; restore a backup, or give them up with `{} --through NUMBER`",
+        name.move_command()
+    );
+    Failure::new(Cause::MissingEvents, message)
+}

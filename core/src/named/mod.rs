@@ -1,0 +1,42 @@
+//! Named followers: programs of which one instance handles the matches of a query, while the others stand by.
+//!
+//! **The newest checkpoint of a name says who works, and how far the work has come.** A checkpoint is an ordinary event.
+//! It is appended only if the name has no other checkpoint since its writer's read. So a store needs no knowledge of
+//! followers, and nothing here depends on the clocks of two machines.
+//!
+//! Each task is one async function over a [`Store`] or a [`Host`]. Rust, Python, the command line and the simulator
+//! differ only in how they perform its reads, appends and waits.
+//!
+//! | task | function |
+//! |---|---|
+//! | claim a name, work, and release it | [`run`] |
+//! | wait until a name has caught up | [`wait_caught_up`] |
+//! | show all names | [`list`] |
+//! | change a name | [`move_name`], [`retire`] |
+//! | keep names usable across a trim | [`TrimPlan`] |
+
+mod checkpoint;
+mod instance;
+mod look;
+mod names;
+mod patient;
+mod query_text;
+mod settings;
+mod status;
+mod steer;
+mod store;
+#[cfg(test)]
+mod tests;
+mod trim;
+mod watch;
+mod work;
+
+pub use checkpoint::{CHECKPOINT_TYPE, Checkpoint, Landmark, Malformed, Name, State};
+pub use instance::run;
+pub use names::{NAMES_TYPE, NameList, Names};
+pub use settings::{PATIENCE_MS, Settings};
+pub use status::{PENDING_MAX, Pending, Status, list};
+pub use steer::{Steered, move_name, retire};
+pub use store::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
+pub use trim::{Stranded, TrimPlan};
+pub use watch::wait_caught_up;

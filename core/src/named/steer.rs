@@ -1,0 +1,107 @@
+//! Moves or retires a name for an operator. An instance notices the new checkpoint like that of any other writer.
+
+use alloc::vec::Vec;
+
+use super::checkpoint::{Checkpoint, Name, State};
+use super::look::{Sight, Stored, check_start};
+use super::names::NameList;
+use super::status::problem_of_name;
+use super::store::{Search, Store};
+use crate::Seq;
+use crate::remote::{Cause, Failure};
+
+/// The effect of a command.
+#[derive(Clone, Debug)]
+pub struct Steered {
+    /// The checkpoint before the command. `None` if it was missing or unusable.
+    pub before: Option<Checkpoint>,
+    /// The new checkpoint.
+    pub after: Checkpoint,
+}
+
+/// Lets a name continue after an event, or else at its place. The next instance may have another query. With a number,
+/// this also starts a new name, and repairs one whose checkpoint is missing or unusable.
+///
+/// # Errors
+/// Fails if no follower could start there.
+pub async fn move_name(
+    store: &mut impl Store,
+    name: &Name,
+    through: Option<Seq>,
+) -> Result<Steered, Failure> {
+    steer(store, name, State::Moved, through).await.map_err(|failure| name.blame(failure))
+}
+
+/// Ends all instances of a name, and removes it from the list.
+///
+/// # Errors
+/// Fails if the store has never had the name.
+pub async fn retire(store: &mut impl Store, name: &Name) -> Result<Steered, Failure> {
+    steer(store, name, State::Retired, None).await.map_err(|failure| name.blame(failure))
+}
+
+async fn steer(
+    store: &mut impl Store,
+    name: &Name,
+    state: State,
+    through: Option<Seq>,
+) -> Result<Steered, Failure> {
+    loop {
+        // The end comes first, so that the condition notices any checkpoint that the failed read has not seen.
+        let end = store.search(&Search::end()).await?.end;
+        let (sight, problem) = match Sight::take(store, name).await {
+            Ok(sight) => (sight, None),
+            Err(failure) => (Sight { newest: None, end }, Some(problem_of_name(failure)?)),
+        };
+
+        let mut after = sight.newest.as_ref().map_or_else(without_place, Stored::successor);
+        after.state = state;
+        after.holder = None;
+        after.failed = None;
+        match (through, &sight.newest, problem) {
+            (Some(through), ..) => {
+                after.through = through;
+                after.landmarks.extend(check_start(store, through, sight.end).await?);
+            }
+            (None, None, None) => return Err(unknown()),
+            (None, None, Some(problem)) if state == State::Moved => return Err(problem),
+            (None, Some(_), _) if state == State::Moved && after.query.is_none() => {
+                return Err(no_place(name));
+            }
+            (None, ..) => {}
+        }
+
+        let registration = Vec::from_iter((state == State::Moved).then(|| NameList::one(name)));
+        if sight.append(store, name, registration, &after).await? {
+            return Ok(Steered { before: sight.newest.map(|stored| stored.checkpoint), after });
+        }
+    }
+}
+
+/// Returns the checkpoint of a name that has no usable one.
+const fn without_place() -> Checkpoint {
+    Checkpoint {
+        state: State::Retired,
+        through: Seq::ZERO,
+        holder: None,
+        patience_ms: 0,
+        failed: None,
+        landmarks: Vec::new(),
+        query: None,
+    }
+}
+
+fn unknown() -> Failure {
+    Failure::new(
+        Cause::Invalid,
+        "the store has no such follower; `strandline followers STORE` lists the names",
+    )
+}
+
+fn no_place(name: &Name) -> Failure {
+    let message = format_args!(
+        "no instance has stored a place for it; choose the event after which it starts, and run `{} --through NUMBER`",
+        name.move_command()
+    );
+    Failure::new(Cause::Invalid, message)
+}

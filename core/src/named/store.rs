@@ -1,0 +1,187 @@
+//! What a follower needs from a store, and from the program that runs it.
+
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use crate::remote::{After, Failure, Read, Request, StoreAnswer};
+use crate::{Event, EventFraming, Filter, Framing as _, Monotonic, OwnedDraft, Position, Query, Seq};
+
+/// The reads and conditional appends of a store. A failure that may pass has the cause
+/// [`Temporary`](crate::remote::Cause::Temporary), also if an append may be stored.
+pub trait Store {
+    /// Returns the first matches of a search. They reflect all events that were acknowledged before the call.
+    fn search(&mut self, search: &Search) -> impl Future<Output = Result<Matches, Failure>>;
+
+    /// Appends an atomic batch, unless an event after the position matches. Returns whether it has.
+    fn append_if(
+        &mut self,
+        unmatched: &Query,
+        after: Position,
+        events: &[OwnedDraft],
+    ) -> impl Future<Output = Result<bool, Failure>>;
+}
+
+/// A store, and the clock and the log of a program. Its waits end early when the follower is closed.
+pub trait Host: Store {
+    /// Returns the current time.
+    fn now(&self) -> Monotonic;
+
+    /// Whether the program has closed the follower.
+    fn is_closing(&self) -> bool;
+
+    /// Waits until an event after the position matches, or until a timeout. It may return earlier.
+    fn wait(
+        &mut self,
+        query: &Query,
+        after: Position,
+        timeout_ms: Option<u64>,
+    ) -> impl Future<Output = Result<(), Failure>>;
+
+    /// Waits for some milliseconds.
+    fn sleep(&mut self, ms: u64) -> impl Future<Output = ()>;
+
+    /// Writes to the program's log.
+    fn log(&mut self, notice: Notice, message: &str);
+}
+
+/// A host that has the handler of a program.
+pub trait Handler: Host {
+    /// Calls the handler with some events of the last search that went forwards, in order, and at least with the first.
+    /// It stops after an event for which the handler returns events or fails, and when the time `until` has come or the
+    /// follower is closed.
+    fn handle(
+        &mut self,
+        matches: &Matches,
+        indexes: Range<usize>,
+        until: Monotonic,
+    ) -> impl Future<Output = Handled>;
+}
+
+/// The kind of a line in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// The follower waits for the store, or takes a name over.
+    Warning,
+    /// The handler has failed, or its events cannot be stored.
+    Error,
+}
+
+/// The result of [`Handler::handle`].
+#[derive(Debug)]
+pub struct Handled {
+    /// The number of events for which the handler was called.
+    pub count: usize,
+    /// The result of the last call. All others have returned nothing.
+    pub last: Last,
+}
+
+/// The result of one call of a handler.
+#[derive(Debug)]
+pub enum Last {
+    /// It has returned these events, or none.
+    Returned(Vec<OwnedDraft>),
+    /// It has failed with this message.
+    Failed(String),
+    /// The program has interrupted it, and has closed the follower.
+    Interrupted,
+}
+
+/// A read of one page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Search {
+    /// The events to return.
+    pub query: Query,
+    /// The exclusive start.
+    pub after: Seq,
+    /// The exclusive end.
+    pub before: Option<Seq>,
+    /// The most events to return. A store may return fewer.
+    pub limit: Option<usize>,
+    /// Whether the newest event comes first.
+    pub is_backwards: bool,
+    /// A position that the store must still have.
+    pub anchor: Option<Position>,
+}
+
+/// The result of a [`Search`].
+#[derive(Clone, Debug)]
+pub struct Matches {
+    /// The frames of the events.
+    pub frames: Vec<Bytes>,
+    /// For each event, the last number of its atomic batch.
+    pub batch_ends: Vec<Seq>,
+    /// Whether more events may match. It can be false if the page has reached its limit.
+    pub has_more: bool,
+    /// The end of the store. Only a search without `before` needs to state it.
+    pub end: Position,
+}
+
+impl Search {
+    /// Returns a search for the matches after a number, up to a position.
+    pub(super) const fn between(query: Query, after: Seq, end: Position) -> Self {
+        let before = Some(end.seq().next());
+        Self { query, after, before, limit: None, is_backwards: false, anchor: Some(end) }
+    }
+
+    /// Returns a search for the newest match after a number.
+    pub(super) const fn newest(query: Query, after: Seq) -> Self {
+        Self { query, after, before: None, limit: Some(1), is_backwards: true, anchor: None }
+    }
+
+    /// Returns a search that only finds the end of the store.
+    pub(super) fn end() -> Self {
+        Self { limit: Some(0), ..Self::newest(Filter::all().into(), Seq::ZERO) }
+    }
+
+    /// Returns a search for one event.
+    pub(super) fn event(seq: Seq, anchor: Position) -> Self {
+        Self { before: Some(seq.next()), ..Self::between(Filter::all().into(), seq.previous(), anchor) }
+    }
+
+    /// Whether the search may have matches beyond a page.
+    pub(super) fn continues_after(&self, page: &Matches) -> bool {
+        page.has_more || self.limit == Some(page.frames.len())
+    }
+
+    /// Returns the request that performs this search.
+    #[must_use]
+    pub fn request(&self) -> Request {
+        let wanted = Read {
+            before: self.before,
+            limit: self.limit,
+            is_backwards: self.is_backwards,
+            has_positions: true,
+            ..Read::new(self.query.clone(), After::Number(self.after))
+        };
+        let mut reads = vec![wanted];
+        reads.extend(self.anchor.map(Read::checking));
+        Request::reading(reads)
+    }
+}
+
+impl Matches {
+    /// Returns the event at an index, and the last number of its atomic batch.
+    pub(super) fn get(&self, index: usize) -> Option<(Event<'_>, Seq)> {
+        let frame = self.frames.get(index)?;
+        let event = EventFraming::decode(frame).expect("a store returns only valid frames");
+        let batch_end = self.batch_ends.get(index).expect("each event has the end of its batch");
+        Some((event, *batch_end))
+    }
+
+    pub(super) fn events(&self) -> impl DoubleEndedIterator<Item = Event<'_>> {
+        (0..self.frames.len()).filter_map(|index| self.get(index)).map(|(event, _)| event)
+    }
+}
+
+impl From<StoreAnswer> for Matches {
+    /// Takes the answer to [`Search::request`].
+    fn from(answer: StoreAnswer) -> Self {
+        let page = answer.pages.into_iter().next().expect("an answer has a page for each read");
+        let batch_ends = page.positions.iter().map(|positions| positions.batch_end.seq()).collect();
+        Self { frames: page.frames, batch_ends, has_more: page.has_more, end: answer.cursor }
+    }
+}

@@ -1,0 +1,1 @@
+//! Tests of the formats. The simulator tests the decisions.
