@@ -30,6 +30,7 @@
 //! | check a business rule, and append | [`EventStore::decide_on`], [`States`] |
 //! | read the events of an entity | [`EventStore::select`], [`Query`], [`OwnedEvent`] |
 //! | keep a read model up to date | [`EventStore::follow`], [`Position`] |
+//! | send mail or call other services for each event | [`EventStore::named_follower`] |
 //! | do the same in a task | the calls that end in `_async` |
 //! | handle a failure | [`StoreError`] |
 //! | change settings, or test without files | [`EventStore::open_with`], [`Config`], [`Directory::in_memory`] |
@@ -75,6 +76,7 @@ pub use disk::*;
 pub use event_store::EventStore;
 pub use event_store::error::StoreError;
 pub use event_store::feed::StoreFeed;
+pub use event_store::named::NamedFollower;
 pub use event_store::selection::StoreSelection;
 pub use journal::decide::loaded::Loaded;
 pub use journal::decide::sets::StateSet;

@@ -36,6 +36,7 @@ pub use crate::disk::served::served_at;
 pub use crate::disk::sharing::{SharedNames, patiently, remove_aside, sweep};
 pub use crate::disk::sparse::SparseBytes;
 pub use crate::event_store::error::{append_failure, cause_of_opening};
+pub use crate::event_store::named::calls::StoreCalls;
 pub use crate::event_store::remote::link::{
     Attempt, Attempted, Boxed, Link, ProbeAnswer, ProbeReport, Timer,
 };

@@ -3,6 +3,7 @@
 pub(crate) mod error;
 pub(crate) mod feed;
 mod local;
+pub(crate) mod named;
 pub(crate) mod remote;
 pub(crate) mod selection;
 

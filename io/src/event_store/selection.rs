@@ -12,7 +12,6 @@ use super::error::StoreError;
 use super::remote::block_on;
 use crate::journal::decide::loaded::Loaded;
 use crate::journal::decide::running::Waits;
-use crate::journal::read::digests::check_of;
 use crate::journal::read::record_iter::OwnedEvent;
 
 /// The events that match a query, oldest first. [`EventStore::select`] creates it.
@@ -119,7 +118,7 @@ impl StoreSelection {
 
     async fn read_page(&mut self, waits: Waits) -> Result<(), StoreError> {
         let mut reads = vec![self.read.clone()];
-        reads.extend(self.anchor.map(check_of));
+        reads.extend(self.anchor.map(Read::checking));
         let answer = match self.store.read(Request::reading(reads), waits).await {
             Ok(answer) => answer,
             Err(error) => {

@@ -11,6 +11,7 @@ pub(crate) mod read;
 mod maintain;
 pub(crate) mod membership;
 
+mod alarms;
 pub(crate) mod backup;
 mod cache;
 pub(crate) mod changes;

@@ -18,6 +18,7 @@ use crate::clock::Clock;
 use crate::directory::files::directory::Lease;
 use crate::directory::files::perform::Performer;
 use crate::directory::open::scan_files::IndexPolicy;
+use crate::journal::alarms::Alarms;
 use crate::journal::cache::IndexMemory;
 use crate::journal::commit::{CommitCounter, Commits, Outcome, SharedOutcome};
 use crate::journal::decide::running::Deciders;
@@ -125,6 +126,7 @@ pub(crate) struct JournalState<F: Framing> {
     pub(crate) retention: RetentionWork,
     pub(crate) deciders: Deciders,
     feeds: Feeds<Waker>,
+    pub(crate) alarms: Alarms,
 }
 
 /// The reasons to wake the retention thread of a bus, which drops old events. Journals outside of a bus have
@@ -242,6 +244,7 @@ impl<F: Framing> Shared<F> {
             retention: RetentionWork::default(),
             deciders: Deciders::default(),
             feeds: Feeds::default(),
+            alarms: Alarms::default(),
         };
         Self {
             performer,
@@ -427,14 +430,17 @@ impl<F: Framing> JournalState<F> {
         core.into_iter().chain(self.callers_deadline()).min()
     }
 
-    /// Returns the time at which the turns or the feeds need a tick.
+    /// Returns the time at which the turns, the feeds or the sleeping tasks need a tick.
     pub(crate) fn callers_deadline(&self) -> Option<Monotonic> {
-        self.deciders.turns.next_deadline().into_iter().chain(self.feeds.next_deadline()).min()
+        let deadlines =
+            [self.deciders.turns.next_deadline(), self.feeds.next_deadline(), self.alarms.next_deadline()];
+        deadlines.into_iter().flatten().min()
     }
 
     pub(crate) fn tick_callers(&mut self, now: Monotonic, wakes: &mut Wakes) {
         self.deciders.tick(now, wakes);
         self.feeds.tick(now, &mut wakes.wakers);
+        self.alarms.tick(now, &mut wakes.wakers);
     }
 
     pub(crate) const fn feeds(&mut self) -> (&mut Feeds<Waker>, &View<F>) {
@@ -568,6 +574,7 @@ impl<F: Framing> JournalState<F> {
         }
         if self.is_over() {
             self.deciders.close(wakes);
+            self.alarms.close(&mut wakes.wakers);
         }
         // Only a journal of events has feeds.
         if let Some(events) = (self.core.view() as &dyn Any).downcast_ref() {

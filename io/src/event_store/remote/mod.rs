@@ -24,8 +24,8 @@ use crate::journal::decide::running::Waits;
 use crate::journal::shared::next_journal_id;
 use crate::sync::{Locked as _, Mutex};
 use crate::threads::fork::Process;
-use link::Link;
 pub(super) use link::block_on;
+use link::{Link, Timer};
 use turns::SharedTurns;
 
 /// How often an append gets a new cursor because a trim or a restore has invalidated the last one.
@@ -95,13 +95,17 @@ pub fn store_on(link: impl Link, timeout: Duration, first_id: u128) -> EventStor
     EventStore { backend: Backend::Remote(Arc::new(connected)) }
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Remote {
     pub(super) fn address(&self) -> String {
         self.link.addresses().join(",")
+    }
+
+    pub(super) fn timer(&self) -> &dyn Timer {
+        &*self.link
     }
 
     pub(super) fn expect(&self, store: HistoryId) -> Result<(), Failure> {

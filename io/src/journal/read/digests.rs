@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use strandline_core::remote::{After, Place, Read, Request, is_cursor, look_up};
-use strandline_core::{EventFraming, Filter, Position, ReadError, Seq};
+use strandline_core::remote::{Place, Read, Request, is_cursor, look_up};
+use strandline_core::{EventFraming, Position, ReadError, Seq};
 
 use crate::directory::files::read_files::refusal;
 use crate::journal::read::reader::forked;
@@ -28,7 +28,7 @@ impl Shared<EventFraming> {
         self.process.check().map_err(|_| forked(Seq::ZERO))?;
         self.ensure_index()?;
 
-        let request = Request::reading(vec![check_of(position)]);
+        let request = Request::reading(vec![Read::checking(position)]);
         let mut file = None;
         let mut journal = OpenJournal::new(self, Effort::OF_CALLER, &mut file).unforked();
         look_up(&mut journal, Place::Directory, &request, None).map_err(refusal)?;
@@ -49,9 +49,4 @@ impl Shared<EventFraming> {
         let shared = Arc::clone(self);
         self.workers.run(move || shared.own_position(position)).await
     }
-}
-
-/// Returns a read that only checks a position.
-pub(crate) fn check_of(position: Position) -> Read {
-    Read { before: Some(position.seq().next()), ..Read::new(Filter::all().into(), After::Position(position)) }
 }

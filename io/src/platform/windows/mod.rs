@@ -94,6 +94,11 @@ pub(crate) const fn open_files_max() -> usize {
     1 << 16
 }
 
+/// Returns the name of this machine.
+pub(crate) fn host_name() -> String {
+    std::env::var("COMPUTERNAME").unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     #[test]

@@ -1,0 +1,73 @@
+//! The reads and appends of named followers, on any store.
+
+use strandline_core::named::{Matches, Search, Store};
+use strandline_core::remote::{Cause, Failure};
+use strandline_core::{OwnedDraft, Position, Query};
+
+use crate::event_store::EventStore;
+use crate::event_store::error::StoreError;
+use crate::journal::decide::running::Waits;
+
+/// Gives the functions of [`strandline_core::named`] a store.
+pub struct StoreCalls<'a> {
+    pub(super) store: &'a EventStore,
+    pub(super) waits: Waits,
+}
+
+impl<'a> StoreCalls<'a> {
+    /// Returns calls that do not block their thread.
+    #[must_use]
+    pub const fn new(store: &'a EventStore) -> Self {
+        Self { store, waits: Waits::AsTask }
+    }
+
+    pub(super) async fn read(&self, search: &Search) -> Result<Matches, StoreError> {
+        Ok(self.store.read(search.request(), self.waits).await?.into())
+    }
+
+    pub(super) async fn append(
+        &self,
+        unmatched: &Query,
+        after: Position,
+        events: &[OwnedDraft],
+    ) -> Result<bool, StoreError> {
+        let unmatched = unmatched.clone().after(after);
+        let appended = match self.waits {
+            Waits::AsThread => self.store.append_if(unmatched, events),
+            Waits::AsTask => self.store.append_if_async(unmatched, events).await,
+        };
+        match appended {
+            Err(StoreError::Conflict { .. }) => Ok(false),
+            appended => appended.map(|_| true),
+        }
+    }
+}
+
+impl Store for StoreCalls<'_> {
+    async fn search(&mut self, search: &Search) -> Result<Matches, Failure> {
+        self.read(search).await.map_err(|error| failure_of(&error))
+    }
+
+    async fn append_if(
+        &mut self,
+        unmatched: &Query,
+        after: Position,
+        events: &[OwnedDraft],
+    ) -> Result<bool, Failure> {
+        self.append(unmatched, after, events).await.map_err(|error| failure_of(&error))
+    }
+}
+
+pub(super) fn failure_of(error: &StoreError) -> Failure {
+    let cause = match error {
+        StoreError::Unconfirmed { message } => return Failure::uncertain(message),
+        StoreError::Unavailable { .. } => Cause::Temporary,
+        StoreError::StalePosition { .. } => Cause::StalePosition,
+        StoreError::MissingEvents { .. } => Cause::MissingEvents,
+        StoreError::Corrupt { .. } => Cause::Corrupt,
+        StoreError::Storage { .. } => Cause::Storage,
+        StoreError::Invalid { .. } => Cause::Invalid,
+        _ => Cause::Refused,
+    };
+    Failure::new(cause, error)
+}

@@ -1,0 +1,155 @@
+//! Performs the waits of a named follower, calls its handler, and sorts the errors of its store.
+
+use std::error::Error;
+use std::future::pending;
+use std::ops::Range;
+
+use strandline_core::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
+use strandline_core::remote::{Cause, Failure};
+use strandline_core::{Monotonic, OwnedDraft, Position, Query};
+
+use super::Reaction;
+use super::calls::{StoreCalls, failure_of};
+use super::closing::{Closing, unless};
+use crate::event_store::error::StoreError;
+use crate::event_store::{Backend, EventStore};
+use crate::journal::decide::running::Waits;
+use crate::journal::read::record_iter::OwnedEvent;
+
+pub(super) struct FollowerHost<'a, H> {
+    calls: StoreCalls<'a>,
+    closing: &'a Closing,
+    handler: H,
+    /// The error of the last call, if its [`Failure`] has lost its kind.
+    exact: Option<StoreError>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Call {
+    Read,
+    Append,
+}
+
+impl<'a, H> FollowerHost<'a, H> {
+    pub(super) const fn new(store: &'a EventStore, closing: &'a Closing, handler: H, waits: Waits) -> Self {
+        Self { calls: StoreCalls { store, waits }, closing, handler, exact: None }
+    }
+
+    /// Returns the error for the program.
+    pub(super) fn error_of(&mut self, failure: Failure) -> StoreError {
+        self.exact.take().unwrap_or_else(|| failure.into())
+    }
+
+    fn sorted<T>(&mut self, call: Call, result: Result<T, StoreError>) -> Result<T, Failure> {
+        self.exact = None;
+        let error = match result {
+            Ok(value) => return Ok(value),
+            Err(error) => error,
+        };
+        // A server can restart. But a journal of this process stays stopped after any failure other than a full disk.
+        let is_remote = matches!(self.calls.store.backend, Backend::Remote(_));
+        let cause = match error {
+            StoreError::Storage { .. } if is_remote || call == Call::Append => Cause::Temporary,
+            StoreError::Unconfirmed { .. } if is_remote => Cause::Temporary,
+            StoreError::Unconfirmed { .. } | StoreError::Closed | StoreError::Locked { .. } => Cause::Refused,
+            _ => return Err(failure_of(&error)),
+        };
+        let failure = Failure { cause, ..failure_of(&error) };
+        self.exact = Some(error);
+        Err(failure)
+    }
+}
+
+impl<H> Store for FollowerHost<'_, H> {
+    async fn search(&mut self, search: &Search) -> Result<Matches, Failure> {
+        let result = self.calls.read(search).await;
+        self.sorted(Call::Read, result)
+    }
+
+    async fn append_if(
+        &mut self,
+        unmatched: &Query,
+        after: Position,
+        events: &[OwnedDraft],
+    ) -> Result<bool, Failure> {
+        let result = self.calls.append(unmatched, after, events).await;
+        self.sorted(Call::Append, result)
+    }
+}
+
+impl<H> Host for FollowerHost<'_, H> {
+    fn now(&self) -> Monotonic {
+        match &self.calls.store.backend {
+            Backend::Local(local) => local.journal.shared().clock.monotonic(),
+            Backend::Remote(remote) => remote.timer().now(),
+        }
+    }
+
+    fn is_closing(&self) -> bool {
+        self.closing.has_begun()
+    }
+
+    async fn wait(&mut self, query: &Query, after: Position, timeout_ms: Option<u64>) -> Result<(), Failure> {
+        let store = self.calls.store;
+        let timeout = async {
+            match timeout_ms {
+                Some(ms) => sleep(store, ms).await,
+                None => pending().await,
+            }
+        };
+        let matched = unless(timeout, next_match(store, query, after));
+        let result = unless(self.closing.wait(), matched).await.flatten();
+        self.sorted(Call::Read, result.unwrap_or(Ok(())))
+    }
+
+    async fn sleep(&mut self, ms: u64) {
+        unless(self.closing.wait(), sleep(self.calls.store, ms)).await;
+    }
+
+    fn log(&mut self, notice: Notice, message: &str) {
+        match notice {
+            Notice::Warning => tracing::warn!("{message}"),
+            Notice::Error => tracing::error!("{message}"),
+        }
+    }
+}
+
+impl<H: FnMut(OwnedEvent) -> F, F: Future<Output = Reaction>> Handler for FollowerHost<'_, H> {
+    async fn handle(&mut self, matches: &Matches, indexes: Range<usize>, until: Monotonic) -> Handled {
+        let mut count = 0;
+        for frame in &matches.frames[indexes] {
+            count += 1;
+            match (self.handler)(OwnedEvent { frame: frame.clone() }).await {
+                Ok(events) if events.is_empty() => {}
+                Ok(events) => return Handled { count, last: Last::Returned(events) },
+                Err(error) => return Handled { count, last: Last::Failed(with_sources(&*error)) },
+            }
+            if self.is_closing() || self.now() >= until {
+                break;
+            }
+        }
+        Handled { count, last: Last::Returned(Vec::new()) }
+    }
+}
+
+async fn sleep(store: &EventStore, ms: u64) {
+    match &store.backend {
+        Backend::Local(local) => local.journal.shared().sleep(ms).await,
+        Backend::Remote(remote) => remote.timer().sleep(ms).await,
+    }
+}
+
+async fn next_match(store: &EventStore, query: &Query, after: Position) -> Result<(), StoreError> {
+    let mut feed = store.follow(query.clone().after(after));
+    loop {
+        let batch = feed.next_batch_async().await?.ok_or(StoreError::Closed)?;
+        if !batch.is_empty() {
+            return Ok(());
+        }
+    }
+}
+
+fn with_sources(error: &(dyn Error + 'static)) -> String {
+    let chain = std::iter::successors(Some(error), |error| (*error).source());
+    Vec::from_iter(chain.map(ToString::to_string)).join(": ")
+}

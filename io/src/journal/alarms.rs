@@ -1,0 +1,82 @@
+//! Lets a task sleep without a runtime. The housekeeping thread or the commit leader wakes it.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
+
+use strandline_core::{Framing, Monotonic};
+
+use crate::journal::shared::Shared;
+
+/// The sleeping tasks of a journal.
+#[derive(Default)]
+pub(crate) struct Alarms {
+    wakers: BTreeMap<AlarmId, Waker>,
+    last_number: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct AlarmId {
+    deadline: Monotonic,
+    number: u64,
+}
+
+/// Removes the alarm of a cancelled sleep.
+struct Alarm<'a, F: Framing> {
+    shared: &'a Shared<F>,
+    id: AlarmId,
+}
+
+impl Alarms {
+    pub(crate) fn next_deadline(&self) -> Option<Monotonic> {
+        self.wakers.first_key_value().map(|(id, _)| id.deadline)
+    }
+
+    /// Collects the wakers that are due.
+    pub(crate) fn tick(&mut self, now: Monotonic, woken: &mut Vec<Waker>) {
+        while let Some(due) = self.wakers.first_entry().filter(|entry| entry.key().deadline <= now) {
+            woken.push(due.remove());
+        }
+    }
+
+    /// Collects all wakers, because a journal that is over has no thread to wake them later.
+    pub(crate) fn close(&mut self, woken: &mut Vec<Waker>) {
+        woken.extend(std::mem::take(&mut self.wakers).into_values());
+    }
+}
+
+impl<F: Framing> Shared<F> {
+    /// Waits for some milliseconds, or until the journal is closed or poisoned.
+    pub(crate) async fn sleep(&self, ms: u64) {
+        let Some(alarm) = self.new_alarm(ms) else { return };
+        let rung = poll_fn(|context| {
+            // Declared before the lock, so that the old waker is dropped without it.
+            let _replaced;
+            let mut state = self.lock();
+            if state.is_over() || self.clock.monotonic() >= alarm.id.deadline {
+                return Poll::Ready(());
+            }
+            _replaced = state.alarms.wakers.insert(alarm.id, context.waker().clone());
+            self.watch_deadline(&mut state);
+            Poll::Pending
+        });
+        rung.await;
+    }
+
+    /// Returns `None` in a forked process.
+    fn new_alarm(&self, ms: u64) -> Option<Alarm<'_, F>> {
+        let mut state = self.try_lock().ok()?;
+        state.alarms.last_number += 1;
+        let id = AlarmId { deadline: self.clock.monotonic().after(ms), number: state.alarms.last_number };
+        Some(Alarm { shared: self, id })
+    }
+}
+
+impl<F: Framing> Drop for Alarm<'_, F> {
+    fn drop(&mut self) {
+        let Ok(mut state) = self.shared.try_lock() else { return };
+        let _waker = state.alarms.wakers.remove(&self.id);
+        // Dropping a waker runs foreign code, so the lock is released first.
+        drop(state);
+    }
+}
