@@ -8,7 +8,6 @@ use strandline_core::named::{Handled, Handler, Host, Last, Matches, Notice, Sear
 use strandline_core::remote::{Cause, Failure};
 use strandline_core::{Monotonic, OwnedDraft, Position, Query};
 
-use super::Reaction;
 use super::calls::{StoreCalls, failure_of};
 use super::closing::{Closing, unless};
 use crate::event_store::error::StoreError;
@@ -114,15 +113,14 @@ impl<H> Host for FollowerHost<'_, H> {
     }
 }
 
-impl<H: FnMut(OwnedEvent) -> F, F: Future<Output = Reaction>> Handler for FollowerHost<'_, H> {
+impl<H: FnMut(OwnedEvent) -> F, F: Future<Output: Into<Outcome>>> Handler for FollowerHost<'_, H> {
     async fn handle(&mut self, matches: &Matches, indexes: Range<usize>, until: Monotonic) -> Handled {
         let mut count = 0;
         for frame in &matches.frames[indexes] {
             count += 1;
-            match (self.handler)(OwnedEvent { frame: frame.clone() }).await {
-                Ok(events) if events.is_empty() => {}
-                Ok(events) => return Handled { count, last: Last::Returned(events) },
-                Err(error) => return Handled { count, last: Last::Failed(with_sources(&*error)) },
+            let Outcome(last) = (self.handler)(OwnedEvent { frame: frame.clone() }).await.into();
+            if !matches!(&last, Last::Returned(events) if events.is_empty()) {
+                return Handled { count, last };
             }
             if self.is_closing() || self.now() >= until {
                 break;
@@ -149,7 +147,21 @@ async fn next_match(store: &EventStore, query: &Query, after: Position) -> Resul
     }
 }
 
-fn with_sources(error: &(dyn Error + 'static)) -> String {
-    let chain = std::iter::successors(Some(error), |error| (*error).source());
-    Vec::from_iter(chain.map(ToString::to_string)).join(": ")
+/// The result of a handler.
+pub(super) struct Outcome(Last);
+
+/// If the host named one lifetime for the error, the compiler could not prove that a run is `Send`.
+impl From<Result<Vec<OwnedDraft>, Box<dyn Error + Send + Sync + '_>>> for Outcome {
+    #[inline]
+    fn from(result: Result<Vec<OwnedDraft>, Box<dyn Error + Send + Sync + '_>>) -> Self {
+        Self(result.map_or_else(|error| Last::Failed(with_sources(&*error)), Last::Returned))
+    }
+}
+
+fn with_sources(error: &dyn Error) -> String {
+    let mut text = error.to_string();
+    for source in std::iter::successors(error.source(), |source| (*source).source()) {
+        text = format!("{text}: {source}");
+    }
+    text
 }
