@@ -2,6 +2,7 @@
 
 mod deciding;
 mod moving;
+mod named;
 mod places;
 mod reading;
 mod roles;
@@ -48,6 +49,17 @@ everywhere! {
     deciding::the_error_of_a_fold_names_its_event,
     deciding::a_rule_can_call_the_store,
     deciding::a_blocking_call_works_inside_a_task,
+    named::a_closed_follower_hands_over_at_once,
+    named::a_standby_takes_over_from_a_stalled_holder,
+    named::a_failing_handler_skips_nothing_and_splits_no_batch,
+    named::events_that_the_store_refuses_count_as_a_failure,
+    named::followers_of_all_events_get_no_checkpoints,
+    named::only_a_new_name_starts_after_its_position,
+    named::another_query_needs_an_operator,
+    named::a_trimmed_name_never_starts_as_a_new_one,
+    named::a_renewed_holder_outlasts_a_trim,
+    named::a_malformed_checkpoint_stops_the_name_until_it_is_moved,
+    named::a_run_ends_with_its_store_and_checks_its_settings,
 }
 
 fn posting(account: &str, cents: i64) -> OwnedDraft {

@@ -1,1 +1,94 @@
 //! Tests of the formats. The simulator tests the decisions.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec;
+
+use super::{Checkpoint, Landmark, Malformed, Name, NameList, State};
+use crate::{Event, Filter, Query, Seq, Timestamp};
+
+/// Returns the JSON example of `FORMAT.md` that has this member.
+fn example(member: &str) -> &'static str {
+    let mut lines = include_str!("../../FORMAT.md").lines();
+    lines.find(|line| line.starts_with("{\"version\"") && line.contains(member)).unwrap()
+}
+
+fn checkpoint() -> Checkpoint {
+    Checkpoint::parse(example("\"through\"").as_bytes()).unwrap()
+}
+
+#[test]
+fn the_examples_of_the_format_are_what_a_follower_writes() {
+    let invoice = Event {
+        seq: Seq::new(8),
+        timestamp: Timestamp::from_millis(1_800_000_000_000),
+        domain: 1,
+        event_type: "invoice.issued",
+        source: "/billing",
+        payload: b"",
+    };
+    let expected = Checkpoint {
+        state: State::Held,
+        through: Seq::new(8),
+        holder: Some("web-1:4711:c42b344a7317a2ed".into()),
+        patience_ms: 30_000,
+        failed: None,
+        landmarks: vec![Landmark { seq: Seq::new(5), checksum: 2_712_847_316 }, Landmark::of(&invoice)],
+        query: Some(Filter::all().event_type("invoice.issued").into()),
+    };
+    assert_eq!(checkpoint(), expected);
+    assert_eq!(expected.encode(), example("\"through\""));
+
+    let list = NameList { names: vec![Name::new("mailer").unwrap()], is_complete: false };
+    assert_eq!(list.draft().as_draft().payload, example("\"names\"").as_bytes());
+    assert_eq!(NameList::parse(example("\"names\"").as_bytes()), Some(list));
+}
+
+#[test]
+fn a_query_keeps_its_texts_but_not_their_order() {
+    let odd = "\"\\\u{0}\u{7f}\u{85}ü𝄞";
+    let one = Query::of(Filter::all().domain(7).source(odd).event_type(odd)).tag("b").tag(odd).tag("b");
+    let same = Query::of(Filter::all().event_type(odd).source(odd).domain(7)).tag(odd).tag("b");
+    let with = |query: Query| Checkpoint { query: Some(query), holder: Some(odd.into()), ..checkpoint() };
+
+    let text = with(one.or(Filter::all())).encode();
+    assert_eq!(text, with(Query::of(Filter::all()).or(&same)).encode());
+    assert_eq!(Checkpoint::parse(text.as_bytes()), Ok(with(same.or(Filter::all()))));
+}
+
+#[test]
+fn a_malformed_checkpoint_names_its_fault() {
+    let edited =
+        |old: &str, new: &str| Checkpoint::parse(example("\"through\"").replacen(old, new, 1).as_bytes());
+    assert_eq!(edited("{", r#"{"later":[{}],"#), Ok(checkpoint()));
+    assert_eq!(edited("\"version\":1", "\"version\":2"), Err(Malformed::Version(2)));
+    assert_eq!(edited("{", "["), Err(Malformed::NoObject));
+    assert_eq!(edited("{", &format!("{{{}", " ".repeat(40_000))), Err(Malformed::NoObject));
+
+    let faults = [
+        ("\"version\":1,", "", "version"),
+        ("held", "paused", "state"),
+        ("\"through\":8", "\"through\":-8", "through"),
+        ("\"through\":8", "\"through\":8.5", "through"),
+        ("\"through\":8", "\"through\":18446744073709551615", "through"),
+        ("30000", "18446744073709551615", "patience_ms"),
+        ("[5,", "[5,5,", "landmarks"),
+        ("types", "subjects", "query"),
+        (r#"[{"types":["invoice.issued"]}]"#, "[]", "query"),
+    ];
+    for (old, new, member) in faults {
+        assert_eq!(edited(old, new), Err(Malformed::Member(member)), "{new}");
+    }
+}
+
+#[test]
+fn a_name_needs_no_quotes_and_is_no_flag() {
+    for name in ["mailer", "0", "Billing.v2_eu-1", &"a".repeat(128)] {
+        assert!(Name::new(name).is_ok(), "{name}");
+    }
+    for name in
+        [String::new(), "-a".into(), ".".into(), "a/b".into(), "a b".into(), "ü".into(), "a".repeat(129)]
+    {
+        assert!(Name::new(&name).is_err(), "{name}");
+    }
+}
