@@ -8,6 +8,7 @@
 
 mod accounts;
 mod appends;
+mod backlog;
 mod busy;
 mod entities;
 mod feeds;
@@ -48,6 +49,7 @@ fn main() -> Result<()> {
         accounts::rows(),
         busy::rows(),
         feeds::rows(),
+        backlog::rows(),
         entities::rows(),
         network::rows(),
         served::rows(),
@@ -66,7 +68,9 @@ fn main() -> Result<()> {
         let result = report::Summary::new(&row, &samples);
         println!("{result}");
         // The entities and decisions have too many rows for the chart.
-        results.extend((!row.name.contains("events by") && row.unit != "decisions/s").then_some(result));
+        let is_left_out =
+            row.name.contains("events by") || row.name.contains("backlog") || row.unit == "decisions/s";
+        results.extend((!is_left_out).then_some(result));
     }
     chart.map_or(Ok(()), |file| Ok(std::fs::write(file, report::chart(&results))?))
 }

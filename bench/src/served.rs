@@ -6,7 +6,7 @@
 pub mod ages;
 mod latency;
 mod postgres;
-mod servers;
+pub mod servers;
 
 use std::cell::OnceCell;
 use std::path::Path;
@@ -34,7 +34,7 @@ struct Load {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Setup {
+pub enum Setup {
     Server,
     /// The server and its clients use TLS.
     Encrypted,

@@ -29,7 +29,7 @@ pub struct Servers {
 }
 
 impl Servers {
-    pub(super) fn start(setup: Setup) -> Result<Self> {
+    pub fn start(setup: Setup) -> Result<Self> {
         let directory = tempfile::tempdir_in(".")?;
         if setup == Setup::Encrypted {
             return Self::start_encrypted(directory);
@@ -72,7 +72,7 @@ impl Servers {
         Ok(Self { _running: vec![server], addresses, ca_file, _nats: None, _directory: directory })
     }
 
-    pub(super) fn connect(&self) -> Result<EventStore> {
+    pub fn connect(&self) -> Result<EventStore> {
         let mut client = Client::new(&self.addresses)?;
         if let Some(ca_file) = &self.ca_file {
             client = client.with_ca_file(ca_file)?.with_token(TOKEN);
