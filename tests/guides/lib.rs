@@ -12,6 +12,9 @@ struct JournalReference;
 #[doc = include_str!("../../docs/event-sourcing.md")]
 struct EventSourcing;
 
+#[doc = include_str!("../../docs/followers.md")]
+struct Followers;
+
 #[doc = include_str!("../../docs/recipes.md")]
 struct Recipes;
 
