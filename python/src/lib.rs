@@ -9,6 +9,7 @@ mod exchange;
 mod failure;
 mod journals;
 mod matcher;
+mod named;
 mod notices;
 mod pages;
 mod reader;
@@ -44,6 +45,8 @@ mod _native {
     #[pymodule_export]
     use crate::matcher::{Interests, Matcher};
     #[pymodule_export]
+    use crate::named::{FollowerSettings, FollowerTask};
+    #[pymodule_export]
     use crate::reader::Reader;
     #[pymodule_export]
     use crate::receipts::{clock_offset, is_stored};
@@ -59,6 +62,8 @@ mod _native {
     const FOLLOW_WAIT_MS: u64 = remote::FOLLOW_WAIT_MS;
     #[pymodule_export]
     const IDLE_MS: u64 = remote::IDLE_MS;
+    #[pymodule_export]
+    const PATIENCE_MS: u64 = strandline::core::named::PATIENCE_MS;
     #[pymodule_export]
     const PROBE_MS: u64 = remote::PROBE_MS;
     #[pymodule_export]

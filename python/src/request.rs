@@ -19,7 +19,7 @@ pub type Item = (Vec<String>, Vec<String>, Vec<String>, Option<u8>);
 pub type Scope = (Vec<Item>, u64, Option<String>);
 
 /// Type, source, payload, tags and domain.
-#[derive(FromPyObject, Serialize, Deserialize)]
+#[derive(FromPyObject, IntoPyObject, Serialize, Deserialize)]
 pub struct Draft(pub String, pub String, #[serde(with = "serde_bytes")] pub Vec<u8>, pub Vec<String>, pub u8);
 
 /// Number, type, source, payload, tags and milliseconds.
@@ -231,11 +231,34 @@ fn alternative_of(item: &Item) -> Query {
     query
 }
 
+/// Reverses [`query_of`].
+pub fn items_of(query: &Query) -> Vec<Item> {
+    let item_of = |(filter, tags): (&Filter, &[Box<str>])| {
+        let sources = filter.sources().map(String::from).collect();
+        let types = filter.event_types().map(String::from).collect();
+        let tags = tags.iter().map(ToString::to_string).collect();
+        (sources, types, tags, filter.domains().next())
+    };
+    query.items().map(item_of).collect()
+}
+
+impl Draft {
+    pub fn of(event: &OwnedDraft) -> Self {
+        let (draft, tags) = event.parts();
+        let tags = tags.iter().map(String::from).collect();
+        Self(draft.event_type.into(), draft.source.into(), draft.payload.into(), tags, draft.domain)
+    }
+
+    pub fn unchecked(&self) -> OwnedDraft {
+        let Self(name, source, payload, tags, domain) = self;
+        OwnedDraft::new(name, source, &payload[..]).tagged(tags).domain(*domain)
+    }
+}
+
 pub fn checked(events: &[Draft]) -> Result<Vec<OwnedDraft>, Failure> {
     let mut drafts = Vec::new();
     for (index, event) in events.iter().enumerate() {
-        let Draft(name, source, payload, tags, domain) = event;
-        let draft = OwnedDraft::new(name, source, &payload[..]).tagged(tags).domain(*domain);
+        let draft = event.unchecked();
         draft.check().map_err(|error| Kind::ValueError.with(format!("events[{index}]: {error}")))?;
         drafts.push(draft);
     }

@@ -14,6 +14,7 @@ from ._errors import (
     Unconfirmed,
 )
 from ._journal import Journal, open
+from ._named import NamedFollower
 from ._reading import Follower, Selection
 from ._states import State, States
 from ._values import Condition, Event, Query, StoredEvent
@@ -29,6 +30,7 @@ __all__ = [
     "Journal",
     "Locked",
     "MissingEvents",
+    "NamedFollower",
     "Query",
     "Refused",
     "Selection",

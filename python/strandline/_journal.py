@@ -19,7 +19,8 @@ from ._errors import Conflict
 from ._gathering import TaskLine, ThreadLine
 from ._group import Call
 from ._loading import Slot
-from ._native import check_store_id, lone_warning
+from ._named import NamedFollower
+from ._native import PATIENCE_MS, check_store_id, lone_warning
 from ._places import load_fresh, turn_of
 from ._reading import Follower, Selection
 from ._server import addresses
@@ -38,6 +39,7 @@ NAME = "event-journal"
 TIMEOUT = 10.0
 # It outlasts an election among the NATS servers of a cluster.
 SERVER_TIMEOUT = 60.0
+PATIENCE = PATIENCE_MS / 1000
 
 
 def open(
@@ -211,6 +213,29 @@ class Journal:
         cursor = Cursor(self._store, scope)
         seconds = math.inf if timeout is None else check.seconds("timeout", timeout)
         return Follower(cursor, seconds)
+
+    def named_follower(
+        self,
+        name: str,
+        query: Query | None = None,
+        *,
+        source: Texts | None = None,
+        type: Texts | None = None,
+        tags: Texts = (),
+        after: int | str = 0,
+        patience: float = PATIENCE,
+    ) -> NamedFollower:
+        """Returns a follower that keeps its position in this journal, under a name of letters, digits and `._-`.
+
+        `after` applies only to a new name. `patience` is the number of seconds for which an event may be pending before
+        another instance takes over, or tries a failed event again. Choose more than the longest run of the handler.
+        """
+        self._store.check_open()
+        self._store.warn_if_absent()
+        name = check.text("name", name)
+        query = _query(query, source, type, tags)
+        scope = Scope(query._items, *check.start(after))
+        return NamedFollower(self._store, name, scope, check.seconds("patience", patience))
 
     async def append_async(self, events: Events, condition: Condition | None = None) -> range:
         """Works like `append` without blocking the loop. If the task is cancelled, the events may still be stored."""

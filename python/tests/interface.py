@@ -7,7 +7,13 @@ import strandline
 import strandline.eventsourcing
 
 # Only the module creates these.
-RESULTS = strandline.Follower, strandline.Journal, strandline.Selection, strandline.StoredEvent
+RESULTS = (
+    strandline.Follower,
+    strandline.Journal,
+    strandline.NamedFollower,
+    strandline.Selection,
+    strandline.StoredEvent,
+)
 PROTOCOLS = r"__(aiter|anext|bool|contains|enter|eq|exit|getitem|hash|iter|len|next|or|reversed)__"
 
 

@@ -1,0 +1,150 @@
+//! A host that posts each call of the core into a mailbox, and finds the reply there when it is polled again.
+
+use std::future::poll_fn;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+use std::time::Instant;
+
+use pyo3::prelude::*;
+use strandline::core::Monotonic;
+use strandline::core::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
+use strandline::core::remote::{Cause, Failure};
+use strandline::{OwnedDraft, Position, Query, Seq};
+
+use crate::journals::locked;
+use crate::request::{Draft, Scope, items_of};
+
+/// The name of a method of the driver, and its arguments. All times are in seconds.
+#[derive(IntoPyObject)]
+pub enum Step {
+    /// The scope, the limit, the exclusive end, and whether the newest event comes first.
+    Search(&'static str, Scope, Option<usize>, Option<u64>, bool),
+    Append(&'static str, Vec<Draft>, Scope),
+    Wait(&'static str, Scope, f64),
+    Sleep(&'static str, f64),
+    /// A range of the last page that went forwards, and the time for it.
+    Handle(&'static str, usize, usize, f64),
+    End(&'static str, bool),
+}
+
+impl Step {
+    pub const fn end(result: bool) -> Self {
+        Self::End("end", result)
+    }
+}
+
+pub enum Reply {
+    Page(Matches),
+    Done(bool),
+    Failed(Failure),
+    Handled(Handled),
+}
+
+#[derive(Default)]
+pub struct Mailbox {
+    pub step: Option<Step>,
+    pub reply: Option<Reply>,
+    pub log: Vec<(bool, String)>,
+    pub is_closing: bool,
+}
+
+pub struct MailboxHost {
+    mailbox: Arc<Mutex<Mailbox>>,
+    start: Instant,
+}
+
+impl MailboxHost {
+    pub fn new(mailbox: Arc<Mutex<Mailbox>>) -> Self {
+        Self { mailbox, start: Instant::now() }
+    }
+
+    /// Returns `None` if the step was interrupted.
+    async fn ask(&self, step: Step) -> Option<Reply> {
+        let mut unsent = Some(step);
+        let reply = poll_fn(|_| {
+            let mut mailbox = locked(&self.mailbox);
+            mailbox.step = unsent.take();
+            let reply = mailbox.reply.take();
+            if mailbox.step.is_some() { Poll::Pending } else { Poll::Ready(reply) }
+        });
+        reply.await
+    }
+}
+
+impl Store for MailboxHost {
+    async fn search(&mut self, search: &Search) -> Result<Matches, Failure> {
+        let anchor = search.anchor.map(|anchor| anchor.to_string());
+        let scope = (items_of(&search.query), search.after.get(), anchor);
+        let before = search.before.map(Seq::get);
+        match self.ask(Step::Search("search", scope, search.limit, before, search.is_backwards)).await {
+            Some(Reply::Page(matches)) => Ok(matches),
+            other => Err(failure_in(other)),
+        }
+    }
+
+    async fn append_if(
+        &mut self,
+        unmatched: &Query,
+        after: Position,
+        events: &[OwnedDraft],
+    ) -> Result<bool, Failure> {
+        let drafts = events.iter().map(Draft::of).collect();
+        match self.ask(Step::Append("append", drafts, scope_of(unmatched, after))).await {
+            Some(Reply::Done(is_stored)) => Ok(is_stored),
+            other => Err(failure_in(other)),
+        }
+    }
+}
+
+impl Host for MailboxHost {
+    fn now(&self) -> Monotonic {
+        Monotonic::from_millis(self.start.elapsed().as_millis() as u64)
+    }
+
+    fn is_closing(&self) -> bool {
+        locked(&self.mailbox).is_closing
+    }
+
+    async fn wait(&mut self, query: &Query, after: Position, timeout_ms: Option<u64>) -> Result<(), Failure> {
+        let timeout = timeout_ms.map_or(f64::INFINITY, seconds_of);
+        match self.ask(Step::Wait("wait", scope_of(query, after), timeout)).await {
+            Some(Reply::Done(_)) => Ok(()),
+            other => Err(failure_in(other)),
+        }
+    }
+
+    async fn sleep(&mut self, ms: u64) {
+        self.ask(Step::Sleep("sleep", seconds_of(ms))).await;
+    }
+
+    fn log(&mut self, notice: Notice, message: &str) {
+        locked(&self.mailbox).log.push((notice == Notice::Error, message.into()));
+    }
+}
+
+impl Handler for MailboxHost {
+    async fn handle(&mut self, _: &Matches, indexes: Range<usize>, until: Monotonic) -> Handled {
+        let left_ms = until.as_millis().saturating_sub(self.now().as_millis());
+        match self.ask(Step::Handle("handle", indexes.start, indexes.end, seconds_of(left_ms))).await {
+            Some(Reply::Handled(handled)) => handled,
+            _ => Handled { count: 1, last: Last::Interrupted },
+        }
+    }
+}
+
+/// The outcome of an interrupted call is unknown. This cause makes the core read the name again.
+fn failure_in(reply: Option<Reply>) -> Failure {
+    match reply {
+        Some(Reply::Failed(failure)) => failure,
+        _ => Failure::new(Cause::StalePosition, "the program has interrupted a call"),
+    }
+}
+
+fn scope_of(query: &Query, after: Position) -> Scope {
+    (items_of(query), after.seq().get(), Some(after.to_string()))
+}
+
+fn seconds_of(ms: u64) -> f64 {
+    ms as f64 / 1000.0
+}

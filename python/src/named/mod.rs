@@ -1,0 +1,160 @@
+//! Runs the core's named followers one step at a time. `strandline/_driver.py` performs each step, and replies.
+
+mod host;
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+
+use bytes::BytesMut;
+use pyo3::prelude::*;
+use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
+use strandline::core::named::{self, Handled, Last, Matches, Settings};
+use strandline::core::remote::{self, After, Cause};
+use strandline::core::{EventDraft, Timestamp};
+use strandline::{EventFraming, Framing as _, Seq};
+
+use crate::failure::Failure;
+use crate::journals::locked;
+use crate::pages::parse_position;
+use crate::request::{Draft, Scope, query_of};
+use host::{Mailbox, MailboxHost, Reply, Step};
+
+type Work = Pin<Box<dyn Future<Output = Result<bool, remote::Failure>> + Send>>;
+
+/// A [`Row`](crate::request::Row) that stays in Python.
+#[derive(FromPyObject)]
+struct BorrowedRow<'py>(
+    u64,
+    PyBackedStr,
+    PyBackedStr,
+    PyBackedBytes,
+    #[allow(dead_code)] Bound<'py, PyAny>,
+    i64,
+);
+
+/// The checked arguments of a named follower.
+#[pyclass(frozen)]
+pub struct FollowerSettings(Settings);
+
+#[pymethods]
+impl FollowerSettings {
+    #[new]
+    fn new(name: &str, scope: Scope, patience_ms: u64) -> Result<Self, Failure> {
+        let (items, number, position) = scope;
+        let after = match position {
+            Some(position) => After::Position(parse_position(&position)?),
+            None => After::Number(Seq::new(number)),
+        };
+        Ok(Self(Settings::new(name, query_of(&items), after, patience_ms)?))
+    }
+
+    fn run(&self, holder: String) -> FollowerTask {
+        let settings = self.0.clone();
+        FollowerTask::new(|mut host| {
+            Box::pin(async move { named::run(&mut host, &settings, holder).await.map(|()| true) })
+        })
+    }
+
+    fn wait_caught_up(&self, timeout_ms: u64) -> FollowerTask {
+        let settings = self.0.clone();
+        FollowerTask::new(|mut host| {
+            Box::pin(async move { named::wait_caught_up(&mut host, &settings, timeout_ms).await })
+        })
+    }
+}
+
+/// One call of the core.
+#[pyclass(frozen)]
+pub struct FollowerTask {
+    mailbox: Arc<Mutex<Mailbox>>,
+    /// `None` after its end.
+    work: Mutex<Option<Work>>,
+}
+
+impl FollowerTask {
+    fn new(start: impl FnOnce(MailboxHost) -> Work) -> Self {
+        let mailbox = Arc::default();
+        let work = start(MailboxHost::new(Arc::clone(&mailbox)));
+        Self { mailbox, work: Mutex::new(Some(work)) }
+    }
+
+    fn reply(&self, reply: Reply) {
+        locked(&self.mailbox).reply = Some(reply);
+    }
+}
+
+#[pymethods]
+impl FollowerTask {
+    /// Returns the next step, or raises the error of the call. A step without a reply counts as interrupted.
+    fn next_step(&self, is_closing: bool) -> Result<Step, Failure> {
+        locked(&self.mailbox).is_closing = is_closing;
+        let mut work = locked(&self.work);
+        let Some(future) = work.as_mut() else { return Ok(Step::end(false)) };
+        match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Pending => Ok(locked(&self.mailbox).step.take().expect("the core waits only for its host")),
+            Poll::Ready(result) => {
+                *work = None;
+                Ok(Step::end(result?))
+            }
+        }
+    }
+
+    /// Returns the new lines for the log, and whether each is an error.
+    fn take_log(&self) -> Vec<(bool, String)> {
+        std::mem::take(&mut locked(&self.mailbox).log)
+    }
+
+    /// Replies to a search. The core reads only the payloads of checkpoints, so other pages need no copy of theirs.
+    fn note_page(
+        &self,
+        rows: Vec<BorrowedRow<'_>>,
+        batch_ends: Vec<u64>,
+        has_more: bool,
+        end: &str,
+        needs_payloads: bool,
+    ) -> Result<(), Failure> {
+        let layout = EventFraming::layout(EventFraming::VERSION_MAX);
+        let mut buffer = BytesMut::new();
+        let mut frames = Vec::with_capacity(rows.len());
+        for BorrowedRow(seq, name, source, payload, _, ms) in &rows {
+            let payload: &[u8] = if needs_payloads { payload } else { &[] };
+            let draft = EventDraft::new(name, source, payload);
+            EventFraming::encode(layout, Seq::new(*seq), Timestamp::from_millis(*ms), draft, &mut buffer);
+            frames.push(buffer.split().freeze());
+        }
+        let batch_ends = batch_ends.into_iter().map(Seq::new).collect();
+        self.reply(Reply::Page(Matches { frames, batch_ends, has_more, end: parse_position(end)? }));
+        Ok(())
+    }
+
+    /// Replies to an append, or to a wait.
+    fn note_done(&self, is_stored: bool) {
+        self.reply(Reply::Done(is_stored));
+    }
+
+    /// Replies to a call of the store. `exception` is the name of a class. All that are not listed here may pass.
+    fn note_failure(&self, exception: &str, message: &str) {
+        let cause = match exception {
+            "StalePosition" => Cause::StalePosition,
+            "MissingEvents" => Cause::MissingEvents,
+            "ValueError" => Cause::Invalid,
+            _ => Cause::Temporary,
+        };
+        self.reply(Reply::Failed(remote::Failure::new(cause, message)));
+    }
+
+    /// States the number of the handler's calls, and the events of the last one. The core checks them.
+    fn note_returned(&self, count: usize, events: Vec<Draft>) {
+        let last = Last::Returned(events.iter().map(Draft::unchecked).collect());
+        self.reply(Reply::Handled(Handled { count, last }));
+    }
+
+    fn note_failed(&self, count: usize, message: String) {
+        self.reply(Reply::Handled(Handled { count, last: Last::Failed(message) }));
+    }
+
+    fn note_interrupted(&self, count: usize) {
+        self.reply(Reply::Handled(Handled { count, last: Last::Interrupted }));
+    }
+}
