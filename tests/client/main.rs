@@ -1,5 +1,7 @@
 //! A client of a server that takes its calls from standard input. `python/tests/network/clients.py` runs it, and
 //! describes the lines. The variables `TEST_TOKEN` and `TEST_CA_FILE` are optional.
+//!
+//! With `named`, it instead runs the follower of `python/tests/test_named_processes.py` until it is killed.
 
 use std::error::Error;
 use std::time::Duration;
@@ -11,10 +13,14 @@ use strandline_http::client::Client;
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let [form, addresses, seconds] = arguments.as_slice() else {
-        return Err("pass `threads` or `tasks`, the addresses, and the timeout in seconds".into());
+        return Err("pass `threads`, `tasks` or `named`, the addresses, and the timeout in seconds".into());
     };
     let timeout = Duration::from_secs(seconds.parse()?);
     let store = strandline_http::connect_with(client_of(addresses)?, timeout)?;
+    if form == "named" {
+        return Ok(run_mailer(&store)?);
+    }
+
     let counts = States::new(1, 0_u64, |count, _| {
         *count += 1;
         Ok(())
@@ -44,6 +50,12 @@ fn client_of(addresses: &str) -> Result<Client, Box<dyn Error>> {
         client = client.with_ca_file(ca_file)?;
     }
     Ok(client)
+}
+
+fn run_mailer(store: &EventStore) -> Result<(), StoreError> {
+    let invoices = Filter::all().event_type("invoice.issued");
+    let mailer = store.named_follower("mailer", invoices).patience(Duration::from_millis(500));
+    mailer.run(|invoice| Ok(vec![OwnedDraft::new("mail.sent", "/rust", invoice.seq().to_string())]))
 }
 
 struct Call {
