@@ -33,6 +33,7 @@ STATE = b'{"text":"%s"}' % (b"x" * 245)
 ROUNDS_MIN = 9
 ROUNDS_MAX = 45
 SECONDS = 0.5
+BACKLOG = 100_000
 
 SCHEMA = """
     CREATE TABLE balances (account bigint PRIMARY KEY, balance bigint NOT NULL);
@@ -317,6 +318,34 @@ def compare_served(name: str, ours: Callable[[str, int], float], theirs: Callabl
     print(f"| {' | '.join(cells)} |", flush=True)
 
 
+def backlog_rate(journal: strandline.Journal, is_named: bool, number: int) -> float:
+    """Includes the claim and the release of a new name."""
+    query = strandline.Query(type="debited")
+    plain = journal.follow(query)
+    named = journal.named_follower(f"round-{number}", query)
+
+    def handle(event: strandline.StoredEvent) -> None:
+        if event.seq == BACKLOG:
+            plain.close()
+            named.close()
+
+    start = time.monotonic()
+    if is_named:
+        named.run(handle)
+    else:
+        for event in plain:
+            handle(event)
+    return BACKLOG / (time.monotonic() - start)
+
+
+def compare_backlogs(name: str, place: contextlib.AbstractContextManager[str]) -> None:
+    with place as path, strandline.open(path) as journal:
+        for _ in range(BACKLOG // 10):
+            journal.append([strandline.Event("debited", "/bank", STATE, "account:1")] * 10)
+        named, plain = run_rounds(2, lambda way, number: backlog_rate(journal, way == 0, number))
+    print(f"| {name} | {rate_cell(named)} | {rate_cell(plain)} | {ratio_cell(named, plain)} |", flush=True)
+
+
 def main() -> None:
     print(f"| Calls in a second | Strandline | SQLite {sqlite3.sqlite_version} | Ratio |\n|---|---|---|---|")
     for work, versions in ("save a new aggregate", 1), ("save its next event", 100):
@@ -331,6 +360,11 @@ def main() -> None:
         compare_served(name, quiet_in_strandline, quiet_in_postgres)
     if is_chosen(name := "on a server, 64 tasks on one busy account"):
         compare_served(name, busy_in_strandline, busy_in_postgres)
+    print("\n| Events in a second | Named follower | `follow` | Ratio |\n|---|---|---|---|")
+    if is_chosen(name := "a backlog in a directory"):
+        compare_backlogs(name, tempfile.TemporaryDirectory(dir="."))
+    if is_chosen(name := "a backlog on a server"):
+        compare_backlogs(name, strandline_server())
 
 
 if __name__ == "__main__":
