@@ -239,9 +239,14 @@ impl<H: Handler> Work<'_, '_, H> {
 
     fn checkpoint(&self, through: Seq) -> Checkpoint {
         let spent_ms = self.store.host.now().since(self.since);
+        let mut wanted_ms = spent_ms.saturating_mul(PATIENCE_FACTOR);
         let mut checkpoint = self.stored.successor();
+        if through == checkpoint.through {
+            // Otherwise, the quick events of a batch would undo each doubling before its slow event is reached.
+            wanted_ms = wanted_ms.max(checkpoint.patience_ms);
+        }
         checkpoint.through = through;
-        checkpoint.patience_ms = self.store.settings.patience_near(spent_ms.saturating_mul(PATIENCE_FACTOR));
+        checkpoint.patience_ms = self.store.settings.patience_near(wanted_ms);
         checkpoint.landmarks.extend(self.progress.last);
         checkpoint
     }
