@@ -18,6 +18,9 @@ use super::work;
 use crate::Seq;
 use crate::remote::{After, Failure};
 
+/// The most failures in a row after which an instance looks again. The text of a lasting one can change with each event.
+const DOUBTS_MAX: usize = 16;
+
 /// Runs one instance of a follower until the host closes it. `holder` must differ from that of every other run.
 ///
 /// # Errors
@@ -26,19 +29,25 @@ pub async fn run(host: &mut impl Handler, settings: &Settings, holder: String) -
     let store = Patient::new(host, settings);
     let mut instance = Instance { store, settings, holder, may_hold: false, standby: None };
     let mut sight = None;
-    let mut has_looked_again = false;
+    let mut doubted: Vec<Failure> = Vec::new();
     while !instance.is_over() {
         match instance.round(sight.take()).await {
             Ok(next) => {
                 sight = Some(next);
-                has_looked_again = false;
+                doubted.clear();
             }
             Err(_) if instance.is_over() => {}
-            Err(failure) if may_be_outdated(&failure) && !has_looked_again => has_looked_again = true,
+            Err(failure) if deserves_another_look(&failure, &doubted) => doubted.push(failure),
             Err(failure) => return Err(settings.name.blame(failure)),
         }
     }
     Ok(())
+}
+
+/// Whether a failure may be gone after a new look. A round can be long enough to meet another restore or trim, but that
+/// gives another failure.
+fn deserves_another_look(failure: &Failure, doubted: &[Failure]) -> bool {
+    may_be_outdated(failure) && doubted.last() != Some(failure) && doubted.len() < DOUBTS_MAX
 }
 
 struct Instance<'a, H> {
