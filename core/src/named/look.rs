@@ -74,9 +74,11 @@ impl Sight {
         Ok(Self { newest, end: page.end })
     }
 
-    /// Reads what has happened since. Fails if an event up to the old end was replaced.
+    /// Reads what has happened since. Fails if an event up to the old end was replaced, or if the newest
+    /// checkpoint was trimmed.
     pub(super) async fn renew(&mut self, store: &mut impl Store, name: &Name) -> Result<(), Failure> {
-        let search = Search { anchor: Some(self.end), ..Search::newest(name.checkpoints(), self.end.seq()) };
+        let after = self.newest.as_ref().map_or(self.end.seq(), |stored| stored.landmark.seq.previous());
+        let search = Search { anchor: Some(self.end), ..Search::newest(name.checkpoints(), after) };
         let page = store.search(&search).await?;
         assert!(page.end.seq() >= self.end.seq(), "a store that has a position ends at it or later");
         if let Some(newer) = newest_of(name, &page)? {
