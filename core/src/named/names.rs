@@ -72,6 +72,8 @@ pub struct Names {
     pub(super) all: BTreeSet<Name>,
     /// The end of the store when the names were read.
     pub(super) end: Option<Position>,
+    /// Whether some lists are gone. A name that has lost all its events can then return with a checkpoint alone.
+    lacks_lists: bool,
 }
 
 impl Names {
@@ -83,8 +85,10 @@ impl Names {
             *self = Self::default();
             has_all = self.add_lists(store, end).await?;
         }
-        if !has_all {
-            self.add_checkpoints(store, first, end).await?;
+        self.lacks_lists |= !has_all;
+        if self.lacks_lists {
+            let unread = self.end.map_or(first, |known| first.max(known.seq().next()));
+            self.add_checkpoints(store, unread, end).await?;
         }
         self.end = Some(end);
         Ok(())
@@ -111,6 +115,7 @@ impl Names {
                 };
                 self.all.extend(list.names);
                 if list.is_complete {
+                    self.lacks_lists = false;
                     return Ok(are_all_valid);
                 }
             }
