@@ -12,7 +12,7 @@ use crate::served::Setup;
 use crate::served::servers::Servers;
 use crate::stores::record;
 
-const EVENTS: usize = 200_000;
+const EVENTS: usize = 500_000;
 const BATCH_EVENTS: usize = 500;
 
 type Reader = fn(&EventStore) -> Result<()>;

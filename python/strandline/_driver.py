@@ -190,7 +190,7 @@ class Driver:
             if not backwards:
                 self._page = page
                 self._events = []
-            # Only the searches for checkpoints go backwards.
+            # The core reads payloads only from searches that go backwards.
             self._task.note_page(page.rows, page.ends or [], page.has_more, page.cursor or page.position, backwards)
 
     async def _append(self, events: Sequence[Draft], condition: PlainScope) -> None:

@@ -111,16 +111,15 @@ fn newest_of(name: &Name, page: &Matches) -> Result<Option<Stored>, Failure> {
 }
 
 /// Returns an event, and the last number of its atomic batch. `None` if the event is trimmed or lost.
-async fn event_at(
+pub(super) async fn event_at(
     store: &mut impl Store,
     seq: Seq,
     end: Position,
 ) -> Result<Option<(Landmark, Seq)>, Failure> {
     match store.search(&Search::event(seq, end)).await {
         Ok(page) => {
-            let newest = page.get(page.frames.len().saturating_sub(1));
-            let wanted = newest.filter(|(event, _)| event.seq == seq);
-            Ok(wanted.map(|(event, batch_end)| (Landmark::of(&event), batch_end)))
+            let wanted = page.get(0).filter(|event| event.seq == seq);
+            Ok(wanted.map(|event| Landmark::of(&event)).zip(page.batch_end(0)))
         }
         Err(Failure { cause: Cause::MissingEvents, .. }) => Ok(None),
         Err(failure) => Err(failure),

@@ -112,7 +112,8 @@ pub struct Search {
 pub struct Matches {
     /// The frames of the events.
     pub frames: Vec<Bytes>,
-    /// For each event, the last number of its atomic batch.
+    /// For each event, the last number of its atomic batch. Stating them slows a long read down. So this may be empty if
+    /// the search has no limit, and if the frames show which events continue their batch.
     pub batch_ends: Vec<Seq>,
     /// Whether more events may match. It can be false if the page has reached its limit.
     pub has_more: bool,
@@ -139,7 +140,8 @@ impl Search {
 
     /// Returns a search for one event.
     pub(super) fn event(seq: Seq, anchor: Position) -> Self {
-        Self { before: Some(seq.next()), ..Self::between(Filter::all().into(), seq.previous(), anchor) }
+        let all_later = Self::between(Filter::all().into(), seq.previous(), anchor);
+        Self { before: Some(seq.next()), limit: Some(1), is_backwards: true, ..all_later }
     }
 
     /// Whether the search may have matches beyond a page.
@@ -154,27 +156,36 @@ impl Search {
             before: self.before,
             limit: self.limit,
             is_backwards: self.is_backwards,
-            has_positions: true,
+            has_positions: self.limit.is_some(),
             ..Read::new(self.query.clone(), After::Number(self.after))
         };
         let mut reads = vec![wanted];
         reads.extend(self.anchor.map(Read::checking));
-        Request::reading(reads)
+        // A node that has the anchor has all earlier events.
+        let is_covered =
+            self.before.zip(self.anchor).is_some_and(|(before, anchor)| before <= anchor.seq().next());
+        Request { is_fresh: !is_covered, ..Request::reading(reads) }
     }
 }
 
 impl Matches {
-    /// Returns the event at an index, and the last number of its atomic batch.
-    pub(super) fn get(&self, index: usize) -> Option<(Event<'_>, Seq)> {
-        let frame = self.frames.get(index)?;
-        let event = EventFraming::decode(frame).expect("a store returns only valid frames");
-        let batch_end = self.batch_ends.get(index).expect("each event has the end of its batch");
-        Some((event, *batch_end))
+    pub(super) fn get(&self, index: usize) -> Option<Event<'_>> {
+        self.frames.get(index).map(|frame| decoded(frame))
     }
 
     pub(super) fn events(&self) -> impl DoubleEndedIterator<Item = Event<'_>> {
-        (0..self.frames.len()).filter_map(|index| self.get(index)).map(|(event, _)| event)
+        self.frames.iter().map(|frame| decoded(frame))
     }
+
+    /// Returns the last number of the atomic batch of an event, if the page shows it.
+    pub(super) fn batch_end(&self, index: usize) -> Option<Seq> {
+        let last_of_batch = self.frames.get(index).filter(|frame| !EventFraming::continues(frame));
+        self.batch_ends.get(index).copied().or_else(|| last_of_batch.map(|frame| decoded(frame).seq))
+    }
+}
+
+fn decoded(frame: &[u8]) -> Event<'_> {
+    EventFraming::decode(frame).expect("a store returns only valid frames")
 }
 
 impl From<StoreAnswer> for Matches {

@@ -8,16 +8,18 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::checkpoint::{Checkpoint, Landmark, State, is_work, may_match_own_events};
-use super::look::{Sight, Stored, last_of, stranded};
+use super::look::{Sight, Stored, event_at, last_of, stranded};
 use super::patient::Patient;
 use super::store::{Handled, Handler, Last, Matches, Notice, Search, Store as _};
 use crate::remote::{Cause, Failure, InvalidRequest, check_own_tags};
-use crate::{Monotonic, OwnedDraft, Seq};
+use crate::{EventFraming, Framing as _, Monotonic, OwnedDraft, Seq};
 
 /// The work that one checkpoint covers, and that a crash can repeat.
 const WORK_MS: u64 = 100;
 /// The patience of a checkpoint is this multiple of the work that it covers.
 const PATIENCE_FACTOR: u64 = 4;
+/// The search for the start of an atomic batch reads this many events at once.
+const EVENTS_AT_ONCE: usize = 64;
 
 /// Handles the events between the holder's checkpoint and the end of a sight. Returns earlier if the name is lost, the
 /// handler fails, or the follower is closed. Returns whether there was an event for the handler.
@@ -62,8 +64,6 @@ struct Work<'a, 'host, H> {
 
 /// The work that no checkpoint covers yet.
 struct Progress {
-    /// The end of the last atomic batch before the open one.
-    closed: Seq,
     /// The end of the atomic batch of the last handled event. More of its events may match.
     open: Seq,
     /// The first handled event.
@@ -76,16 +76,7 @@ struct Progress {
 
 impl Progress {
     const fn after(through: Seq) -> Self {
-        Self { closed: through, open: through, first: None, last: None, returned: Vec::new() }
-    }
-
-    /// Notes that an event of the atomic batch with this end has gone to the handler.
-    fn enter(&mut self, batch_end: Seq) {
-        if batch_end > self.open {
-            assert!(self.returned.is_empty(), "returned events are stored before the next batch begins");
-            self.closed = self.open;
-            self.open = batch_end;
-        }
+        Self { open: through, first: None, last: None, returned: Vec::new() }
     }
 }
 
@@ -122,7 +113,7 @@ impl<H: Handler> Work<'_, '_, H> {
     async fn next_event(&mut self) -> Result<Option<Seq>, Failure> {
         loop {
             match self.page.get(self.index) {
-                Some((event, _)) if is_work(&event) => return Ok(Some(event.seq)),
+                Some(event) if is_work(&event) => return Ok(Some(event.seq)),
                 Some(_) => self.index += 1,
                 None if self.page.has_more => self.read_page().await?,
                 None => return Ok(None),
@@ -132,9 +123,8 @@ impl<H: Handler> Work<'_, '_, H> {
 
     async fn read_page(&mut self) -> Result<(), Failure> {
         let name = &self.store.settings.name;
-        let through = self.stored.checkpoint.through;
         let found = self.store.search(&self.search).await;
-        self.page = found.map_err(|failure| stranded(name, through, failure))?;
+        self.page = found.map_err(|failure| self.stranded(failure))?;
         self.index = 0;
         if self.page.events().next().is_some_and(|event| event.seq == Seq::ZERO) {
             let message = format_args!(
@@ -149,13 +139,13 @@ impl<H: Handler> Work<'_, '_, H> {
         Ok(())
     }
 
-    /// Returns the next events of the page that are all work, and in atomic batches that end with `last` or earlier.
+    /// Returns the next events of the page that are all work, up to the number `last`.
     fn run_up_to(&self, last: Seq) -> Range<usize> {
-        let end = self.page.batch_ends.partition_point(|batch_end| *batch_end <= last);
+        let end = self.page.frames.partition_point(|frame| EventFraming::stated_seq(frame) <= Some(last));
         if !may_match_own_events(&self.store.settings.query) {
             return self.index..end;
         }
-        let is_own = |index: &usize| self.page.get(*index).is_some_and(|(event, _)| !is_work(&event));
+        let is_own = |index: &usize| self.page.get(*index).is_some_and(|event| !is_work(&event));
         // The handler may stop after one event, so a long search would often be wasted.
         let end = end.min(self.index + 64);
         self.index..(self.index..end).find(is_own).unwrap_or(end)
@@ -167,16 +157,13 @@ impl<H: Handler> Work<'_, '_, H> {
         assert!((1..=indexes.len()).contains(&count), "the handler gets at least one event, and no other");
         self.index += count;
 
-        let called = indexes.start..self.index;
-        for batch_end in self.page.batch_ends.get(called).unwrap_or_default() {
-            self.progress.enter(*batch_end);
-        }
-        let (first, _) = self.page.get(indexes.start).expect("the page has the handled events");
-        let (event, _) = self.page.get(self.index - 1).expect("the page has the handled events");
+        let first = self.page.get(indexes.start).expect("the page has the handled events");
+        let event = self.page.get(self.index - 1).expect("the page has the handled events");
+        let seq = event.seq;
         self.progress.first.get_or_insert(first.seq);
         self.progress.last = Some(Landmark::of(&event));
+        self.enter_batch(seq).await?;
 
-        let seq = event.seq;
         match last {
             Last::Returned(events) => match check_returned(&events) {
                 Ok(()) => {
@@ -187,11 +174,52 @@ impl<H: Handler> Work<'_, '_, H> {
             },
             Last::Failed(message) => self.fail(seq, &message).await,
             Last::Interrupted => {
-                let checkpoint = self.checkpoint(self.progress.closed);
-                self.commit(Vec::new(), &checkpoint).await?;
+                self.show_progress().await?;
                 Ok(Flow::Stop)
             }
         }
+    }
+
+    /// Notes the atomic batch of the last handled event. Only here does its end matter, so a page need not state any.
+    async fn enter_batch(&mut self, seq: Seq) -> Result<(), Failure> {
+        if seq <= self.progress.open {
+            return Ok(());
+        }
+        assert!(self.progress.returned.is_empty(), "returned events are stored before the next batch begins");
+        let mut batch_end = self.page.batch_end(self.index - 1);
+        if batch_end.is_none() {
+            let found = event_at(self.store, seq, self.sight.end).await?;
+            batch_end = found.map(|(_, batch_end)| batch_end);
+        }
+        let trimmed = || self.stranded(Failure::new(Cause::MissingEvents, "a handled event is gone"));
+        self.progress.open = batch_end.ok_or_else(trimmed)?;
+        Ok(())
+    }
+
+    /// Returns the end of the last handled batch before the open one.
+    async fn before_open_batch(&mut self) -> Result<Seq, Failure> {
+        let through = self.stored.checkpoint.through;
+        let mut search = Search {
+            before: self.progress.last.map(|last| last.seq),
+            limit: Some(EVENTS_AT_ONCE),
+            is_backwards: true,
+            ..Search::between(self.search.query.clone(), through, self.sight.end)
+        };
+        loop {
+            let found = self.store.search(&search).await;
+            let page = found.map_err(|failure| self.stranded(failure))?;
+            if let Some(closed) = page.batch_ends.iter().find(|batch_end| **batch_end < self.progress.open) {
+                return Ok(*closed);
+            }
+            if !search.continues_after(&page) {
+                return Ok(through);
+            }
+            search.before = Some(last_of(&page)?);
+        }
+    }
+
+    fn stranded(&self, failure: Failure) -> Failure {
+        stranded(&self.store.settings.name, self.stored.checkpoint.through, failure)
     }
 
     /// Stores that all matches up to the end of an atomic batch are handled.
@@ -214,14 +242,16 @@ impl<H: Handler> Work<'_, '_, H> {
 
     /// Stores a checkpoint in the middle of an atomic batch. It passes only the earlier batches.
     async fn show_progress(&mut self) -> Result<Flow, Failure> {
-        let checkpoint = self.checkpoint(self.progress.closed);
+        let closed = self.before_open_batch().await?;
+        let checkpoint = self.checkpoint(closed);
         self.commit(Vec::new(), &checkpoint).await
     }
 
     /// Stores the progress before the open batch, and lets all instances wait for the patience.
     async fn fail(&mut self, seq: Seq, error: &str) -> Result<Flow, Failure> {
         let settings = self.store.settings;
-        let Progress { closed, open, .. } = self.progress;
+        let open = self.progress.open;
+        let closed = self.before_open_batch().await?;
         let mut checkpoint =
             Checkpoint { state: State::Failed, failed: Some(seq), ..self.checkpoint(closed) };
         if closed == self.stored.checkpoint.through {
