@@ -153,6 +153,16 @@ pub trait Backend: Clone + Send + Sync + 'static {
         is_dry_run: bool,
     ) -> impl Future<Output = Result<RetentionPlan, EventBusError>> + Send;
 
+    /// Drops only the events of a dry run with these limits. The default applies the limits again, so it can drop more.
+    #[doc(hidden)]
+    fn trim_as_planned(
+        &self,
+        limits: TrimLimits,
+        _plan: RetentionPlan,
+    ) -> impl Future<Output = Result<RetentionPlan, EventBusError>> + Send {
+        self.trim(limits, false)
+    }
+
     /// Deletes the durable subscription of this name.
     fn remove(&self, name: &str) -> impl Future<Output = Result<(), EventBusError>> + Send;
 
@@ -377,6 +387,19 @@ impl Backend for EventBus {
                 bus.trim_to(plan.to)?;
             }
             Ok(plan)
+        })
+        .await
+    }
+
+    async fn trim_as_planned(
+        &self,
+        _: TrimLimits,
+        plan: RetentionPlan,
+    ) -> Result<RetentionPlan, EventBusError> {
+        let bus = self.clone();
+        blocking(move || {
+            let losses = bus.with_core(|core, events| core.losses(plan.to, events));
+            bus.trim_to(plan.to).map(|()| RetentionPlan { losses, ..plan })
         })
         .await
     }

@@ -1,4 +1,4 @@
-//! Drops old events on request, and reports which subscriptions lose some: `POST /v1/compact`.
+//! Drops old events on request, and reports which subscriptions and followers lose some: `POST /v1/compact`.
 
 use axum::body::Body;
 use axum::extract::State;
@@ -10,6 +10,7 @@ use strandline_core::Seq;
 
 use crate::access::Caller;
 use crate::backend::Backend;
+use crate::followers::{FollowerEffect, served_trim};
 use crate::problem::Problem;
 use crate::server::SharedState;
 
@@ -64,6 +65,8 @@ pub(crate) struct CompactResponse {
     document: CompactDocument,
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    followers: Option<FollowerEffect>,
 }
 
 impl CompactRequest {
@@ -112,10 +115,11 @@ pub(crate) async fn compact<S: Backend>(
     let subscriptions = shared.backend.subscriptions();
     let has_tags = shared.backend.store_reads().is_some_and(|store| store.0.has_tags());
     let action = format!("compact with {}", serde_json::to_string(&request).unwrap_or_default());
-    let plan = caller.administers(&action, || shared.backend.trim(limits, dry_run)).await??;
+    let trim = || Box::pin(served_trim::trim(&shared.backend, limits, dry_run));
+    let (plan, followers) = caller.administers(&action, trim).await??;
     let document = CompactDocument::new(dry_run, &plan, shared.backend.last(), &subscriptions);
     let warning = (has_tags && document.dropped > 0).then_some(CompactDocument::TAGS_WARNING);
-    Ok(Json(CompactResponse { document, warning }))
+    Ok(Json(CompactResponse { document, warning, followers }))
 }
 
 #[cfg(test)]

@@ -60,6 +60,8 @@ mod deprecated;
 pub mod encoding;
 mod fetch;
 mod follow;
+#[doc(hidden)]
+pub mod followers;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;

@@ -150,6 +150,14 @@ impl Backend for ReplicatedBus {
         Backend::trim(self.local(), limits, is_dry_run).await
     }
 
+    async fn trim_as_planned(
+        &self,
+        limits: TrimLimits,
+        plan: RetentionPlan,
+    ) -> Result<RetentionPlan, EventBusError> {
+        self.local().trim_as_planned(limits, plan).await
+    }
+
     async fn remove(&self, name: &str) -> Result<(), EventBusError> {
         let change = SubscriptionChange::Removed { name: name.into() };
         self.change(Change::Force(change)).await.map(drop)

@@ -10,7 +10,6 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use axum::http::StatusCode;
 use sha2::{Digest as _, Sha256};
-use strandline::bus::EventBusError;
 use tokio::sync::Notify;
 
 use crate::problem::Problem;
@@ -157,11 +156,11 @@ impl Caller {
 
     /// Performs an action that needs the role `admin`, and logs it. The line comes first, because the action can take
     /// effect after its client has gone.
-    pub(crate) async fn administers<T, F: Future<Output = Result<T, EventBusError>>>(
+    pub(crate) async fn administers<T, E: std::fmt::Display, F: Future<Output = Result<T, E>>>(
         &self,
         action: &str,
         perform: impl FnOnce() -> F,
-    ) -> Result<Result<T, EventBusError>, Problem> {
+    ) -> Result<Result<T, E>, Problem> {
         let Grant { name, .. } = self.require(Role::Admin)?;
         tracing::info!(token = %name, "admin action: {action}");
         let result = perform().await;
