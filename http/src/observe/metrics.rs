@@ -19,6 +19,7 @@ use strandline::bus::{BusReport, GapReason, SubscriptionStatus, TrimReason};
 use strandline_core::Verdict;
 use strandline_core::bus::lifecycle::SubscriptionState;
 
+use super::follower_metrics::FollowerMetrics;
 use super::node_metrics::NodeMetrics;
 use super::store_metrics::StoreMetrics;
 use crate::backend::{Backend, JournalStatus};
@@ -58,6 +59,7 @@ pub(crate) struct Metrics {
     pub(crate) streams_evicted: Counter,
     pub(crate) connections: Gauge,
     pub(crate) store: StoreMetrics,
+    pub(crate) followers: FollowerMetrics,
     commits: CommitMetrics,
     node: NodeMetrics,
     current: Mutex<CurrentValues>,
@@ -99,6 +101,8 @@ impl Metrics {
 
         let commits = CommitMetrics::default();
         let node = NodeMetrics::default();
+        let followers = FollowerMetrics::default();
+        registry.register_collector(Box::new(followers.clone()));
         registry.register_collector(Box::new(node.clone()));
         registry.register_collector(Box::new(commits.clone()));
         if let Some(opened) = &settings.opened {
@@ -119,6 +123,7 @@ impl Metrics {
             streams_evicted,
             connections,
             store,
+            followers,
             commits,
             node,
             current,

@@ -1,5 +1,6 @@
 //! Reports the state of the server: `/v1/journal`, `/readyz` and `/metrics`.
 
+mod follower_metrics;
 mod measured_disk;
 mod metrics;
 mod node_metrics;
@@ -61,6 +62,7 @@ pub(crate) async fn metrics<S: Backend>(
     uri: Uri,
 ) -> Result<Response, Problem> {
     Parameters::parse(uri.query(), &[])?;
+    shared.streams.metrics.followers.refresh(&shared.backend).await;
     let text = shared.streams.metrics.to_text(&shared.backend);
     let mut response = text.into_response();
     let text_format = HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");

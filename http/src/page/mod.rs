@@ -21,7 +21,7 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the media type and the text of each file.
-const FILES: [(&str, &str, &str); 22] = [
+const FILES: [(&str, &str, &str); 23] = [
     // A program that merges these routes may have its own `/index.html`.
     ("/strandline.html", HTML, INDEX),
     ("/page/icon.svg", "image/svg+xml", include_str!("icon.svg")),
@@ -33,6 +33,7 @@ const FILES: [(&str, &str, &str); 22] = [
     ("/page/envelope.js", SCRIPT, include_str!("envelope.js")),
     ("/page/events.js", SCRIPT, include_str!("events.js")),
     ("/page/filtered.js", SCRIPT, include_str!("filtered.js")),
+    ("/page/followers.js", SCRIPT, include_str!("followers.js")),
     ("/page/history.js", SCRIPT, include_str!("history.js")),
     ("/page/journal.js", SCRIPT, include_str!("journal.js")),
     ("/page/json.js", SCRIPT, include_str!("json.js")),

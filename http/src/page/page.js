@@ -5,6 +5,7 @@ import { byId, setText } from './dom.js';
 import { EntitySource } from './entity.js';
 import { EventList } from './events.js';
 import { FilteredSource } from './filtered.js';
+import * as followers from './followers.js';
 import { JournalStrip } from './journal.js';
 import { fromFragment, toFragment } from './link.js';
 import * as publish from './publish.js';
@@ -175,6 +176,7 @@ async function refresh() {
     strip.show(journal, all);
     subscriptions.show(all);
     rates.show(journal, text);
+    if (text !== null) followers.show(text);
     setText(byId('look-problem'), '');
   } catch (error) {
     setText(byId('look-problem'), `The data below may be outdated: ${error.message}`);

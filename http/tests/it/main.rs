@@ -5,6 +5,7 @@ mod atomic; // Atomic batches and conditions.
 mod deprecated; // The names and requests of 249e39d.
 mod fetching; // Pages of past events.
 mod fetching_last; // Pages of the newest events.
+mod followers; // Named followers in the metrics and in a trim.
 mod following; // Streams of events, and the client that reads them.
 mod forms; // Rare forms of events, and encodings of bodies.
 mod guarding; // Access control and connection limits.

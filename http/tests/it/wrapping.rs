@@ -148,7 +148,7 @@ fn a_backend_without_tags_refuses_a_page_that_would_lose_the_attribute() {
 
 /// Forwards the required methods, and the two that a store needs.
 #[derive(Clone)]
-struct StoreWrapper(EventBus);
+pub(crate) struct StoreWrapper(pub(crate) EventBus);
 
 type Published = Pin<Box<dyn Future<Output = Result<Range<Seq>, BatchError>> + Send>>;
 

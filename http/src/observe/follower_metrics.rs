@@ -1,0 +1,179 @@
+//! The metrics of named followers. A store without followers has none of them.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
+use strandline_core::named::{self, Names, Status};
+use strandline_core::remote::Failure;
+use strandline_core::{Seq, Timestamp};
+use tokio::time::{Instant, timeout};
+
+use crate::backend::Backend;
+use crate::followers::lag_seconds;
+use crate::followers::own_store::OwnStore;
+
+/// A scrape waits this long for the names. Then it shows the previous values, and the reading continues for the next one.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+/// Any `write` token can add names, so only this many get series.
+const NAMES_MAX: usize = 1000;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FollowerMetrics {
+    /// Locked during a reading, so that only one runs.
+    reader: Arc<tokio::sync::Mutex<Reader>>,
+    /// `None` until the store has a follower.
+    shown: Arc<Mutex<Option<Shown>>>,
+}
+
+/// What spares a reading the work of the previous ones.
+#[derive(Debug, Default)]
+struct Reader {
+    /// No follower has an event up to this number.
+    unused_through: Option<Seq>,
+    names: Names,
+    is_failing: bool,
+}
+
+#[derive(Debug)]
+struct Shown {
+    followers: Vec<Follower>,
+    read_at: Instant,
+}
+
+#[derive(Debug)]
+struct Follower {
+    name: String,
+    needs_operator: bool,
+    is_failing: bool,
+    pending: usize,
+    pending_since: Option<Timestamp>,
+}
+
+impl FollowerMetrics {
+    /// Reads the names again. Waits at most [`WAIT_MAX`], and keeps the old values after a failure.
+    pub(crate) async fn refresh(&self, backend: &impl Backend) {
+        let refreshed = async {
+            let mut reader = Arc::clone(&self.reader).lock_owned().await;
+            let metrics = self.clone();
+            let backend = backend.clone();
+            let reading = tokio::spawn(async move {
+                let result = metrics.read(&mut reader, &backend).await;
+                reader.note(result);
+            });
+            _ = reading.await;
+        };
+        _ = timeout(WAIT_MAX, refreshed).await;
+    }
+
+    async fn read<S: Backend>(&self, reader: &mut Reader, backend: &S) -> Result<(), Failure> {
+        let mut store = match OwnStore::of(backend) {
+            Some(store) if self.shown().is_some() => store,
+            Some(store) if reader.finds_followers(&store, backend).await? => store,
+            _ => return Ok(()),
+        };
+        // From now on, the age shows a reading that fails or takes long.
+        self.shown().get_or_insert_with(|| Shown::new(Vec::new()));
+
+        let statuses = named::list(&mut store, &mut reader.names, backend.first()).await?;
+        *self.shown() = Some(Shown::new(statuses));
+        Ok(())
+    }
+
+    fn shown(&self) -> MutexGuard<'_, Option<Shown>> {
+        self.shown.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Reader {
+    async fn finds_followers<S: Backend>(
+        &mut self,
+        store: &OwnStore<S>,
+        backend: &S,
+    ) -> Result<bool, Failure> {
+        let last = Some(backend.last());
+        if self.unused_through == last {
+            return Ok(false);
+        }
+        let is_found = store.has_followers(self.unused_through).await?;
+        self.unused_through = last;
+        Ok(is_found)
+    }
+
+    /// Logs only the first of several failures.
+    fn note(&mut self, result: Result<(), Failure>) {
+        let was_failing = std::mem::replace(&mut self.is_failing, result.is_err());
+        if let Err(Failure { message, .. }) = result
+            && !was_failing
+        {
+            tracing::warn!(
+                "the metrics of followers keep their old values, because the names cannot be read: {message}"
+            );
+        }
+    }
+}
+
+impl Shown {
+    /// Keeps the names that need the most attention.
+    fn new(statuses: Vec<Status>) -> Self {
+        let mut followers: Vec<Follower> = statuses.into_iter().map(Follower::from).collect();
+        followers
+            .sort_by_key(|one| (!one.needs_operator, !one.is_failing, one.pending == 0, one.pending_since));
+        followers.truncate(NAMES_MAX);
+        followers.sort_by(|a, b| a.name.cmp(&b.name));
+        Self { followers, read_at: Instant::now() }
+    }
+}
+
+impl From<Status> for Follower {
+    fn from(Status { name, checkpoint, pending, problem }: Status) -> Self {
+        Self {
+            name: name.to_string(),
+            needs_operator: problem.is_some(),
+            is_failing: checkpoint.is_some_and(|checkpoint| checkpoint.failed.is_some()),
+            pending: pending.map_or(0, |pending| pending.count),
+            pending_since: pending.map(|pending| pending.since),
+        }
+    }
+}
+
+/// Returns the value of a gauge, or `None` if it is unknown.
+type Gauge = fn(&Follower) -> Option<i64>;
+
+const GAUGES: [(&str, &str, Gauge); 4] = [
+    ("follower_lag_seconds", "The age of the oldest event that a follower has not handled", |one| {
+        let lag = one.pending_since.map_or(0, |since| lag_seconds(since, strandline::timestamp()));
+        (!one.needs_operator).then_some(lag)
+    }),
+    ("follower_lag_events", "Events that a follower has not handled, up to 1000", |one| {
+        i64::try_from(one.pending).ok().filter(|_| !one.needs_operator)
+    }),
+    ("follower_handler_failing", "1 if the handler of a follower fails on an event", |one| {
+        Some(one.is_failing.into())
+    }),
+    ("follower_needs_operator", "1 if a follower cannot continue without an operator", |one| {
+        Some(one.needs_operator.into())
+    }),
+];
+
+impl Collector for FollowerMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let Some(Shown { followers, read_at }) = &*self.shown() else { return Ok(()) };
+        for (name, help, gauge) in GAUGES {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for follower in followers {
+                if let Some(value) = gauge(follower) {
+                    family.encode_family(&[("follower", follower.name.as_str())])?.encode_gauge(&value)?;
+                }
+            }
+        }
+        let help = "The age of the other metrics of followers";
+        let age = i64::try_from(read_at.elapsed().as_secs()).unwrap_or(i64::MAX);
+        encoder
+            .encode_descriptor("followers_read_age_seconds", help, None, MetricType::Gauge)?
+            .encode_gauge(&age)
+    }
+}
