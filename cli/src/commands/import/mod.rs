@@ -7,6 +7,7 @@ pub(crate) mod line;
 mod list_text;
 mod order;
 mod rejected;
+mod renumbered;
 mod tags;
 mod times;
 mod writer;
@@ -52,6 +53,9 @@ const UNTAGGED_BYTES_MAX: usize = 64 << 20;
 /// appended again. A CloudEvents 1.0 object sets the type, the source and the time. For other objects, name
 /// the members that contain the type, the source, the tags and the time. Times cannot be corrected later, so check them with
 /// --dry-run. Events keep the order of the input, and `import` warns if that seems to be newest first.
+///
+/// The checkpoint of a named follower contains event numbers. If it gets another number itself, `import` warns that
+/// the follower needs a new place.
 ///
 /// At the end, all events are durable, and one line reports them: {"first":..,"last":..,"count":..}.
 #[derive(Args)]
@@ -146,6 +150,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     let saved = import.rejected.as_ref().map_or(Ok(()), Rejected::finish);
     let printed = import.writer.print_summary();
     import.order.report(", and import it into a new journal");
+    import.writer.warn_of_followers();
 
     // Reports a failed write first, because its line precedes the one at which reading stopped.
     let result = written.and(read).and(saved);

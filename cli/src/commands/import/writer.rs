@@ -10,6 +10,7 @@ use strandline_core::directory::Accepts;
 use strandline_core::{Config, EventDraft, EventFraming, JournalName, OwnedDraft, Seq, Verify};
 
 use super::imported::Imported;
+use super::renumbered::RenumberedFollowers;
 use crate::input::lock_flags::LockFlags;
 use crate::input::membership::{Departure, leave_cluster};
 use crate::input::values::place::InputPlace;
@@ -46,6 +47,7 @@ pub(super) struct Writer {
     /// The number of input events that the journal already had.
     pub(super) repeated: u64,
     summary: Extent,
+    followers: RenumberedFollowers,
 }
 
 impl Writer {
@@ -72,6 +74,7 @@ impl Writer {
             existing: None,
             repeated: 0,
             summary: Extent::default(),
+            followers: RenumberedFollowers::default(),
         }
     }
 
@@ -151,6 +154,10 @@ impl Writer {
         journal.close().map_err(Failure::problem)
     }
 
+    pub(super) fn warn_of_followers(&self) {
+        self.followers.warn(&self.directory);
+    }
+
     pub(super) fn print_summary(&self) -> io::Result<()> {
         print_json(&self.summary)
     }
@@ -193,6 +200,9 @@ impl Writer {
             Err(error) => error.appended,
         };
         self.summary.add(Extent::of(first..Seq::new(first.get() + count)));
+        for (number, imported) in (first.get()..first.get() + count).zip(&waiting) {
+            self.followers.note(imported, number);
+        }
         appended.map(drop).map_err(|error| {
             let event = usize::try_from(count).ok().and_then(|count| waiting.get(count));
             let place = event.map_or(InputPlace::FIRST, |event| event.place);
