@@ -9,7 +9,7 @@ use crate::Cli;
 use crate::output::terminal::printable;
 
 /// An example of each command.
-const EXAMPLES: [(&str, &str); 29] = [
+const EXAMPLES: [(&str, &str); 30] = [
     ("demo", "strandline demo"),
     ("record", "strandline record ./orders --type order < orders.jsonl"),
     ("cat", "strandline cat ./orders --since 1h --type order"),
@@ -29,6 +29,7 @@ const EXAMPLES: [(&str, &str); 29] = [
     ("replay", "strandline replay ./bus --after 4782"),
     ("subscriptions", "strandline subscriptions ./bus"),
     ("ack", "strandline ack ./bus billing 4810"),
+    ("followers", "strandline followers ./store --move mailer --through 4810"),
     ("compact", "strandline compact ./bus --max-size 20MiB --dry-run"),
     ("compare", "strandline compare ./session --old ./v1 --new ./v2"),
     ("relay", "strandline relay ./bus --to nats://10.0.0.1:4222 --stream orders"),

@@ -29,7 +29,8 @@ use clap::{FromArgMatches as _, Parser, Subcommand};
 
 use commands::{
     accept_loss, ack, backup, cat, cluster, compact, companion, compare, demo, doctor, documentation, export,
-    import, publish, record, relay, replay, salvage, serve, stat, subscribe, subscriptions, tail, verify,
+    followers, import, publish, record, relay, replay, salvage, serve, stat, subscribe, subscriptions, tail,
+    verify,
 };
 
 #[doc(hidden)]
@@ -69,6 +70,7 @@ enum Command {
     Replay(replay::Flags),
     Subscriptions(subscriptions::Flags),
     Ack(ack::Flags),
+    Followers(followers::Flags),
     Compact(compact::Flags),
     Compare(compare::Flags),
     Relay(relay::Flags),
@@ -120,6 +122,7 @@ pub fn run() -> ExitCode {
         Command::Replay(flags) => replay::run(&flags),
         Command::Subscriptions(flags) => subscriptions::run(&flags),
         Command::Ack(flags) => ack::run(&flags),
+        Command::Followers(flags) => followers::run(&flags),
         Command::Compact(flags) => compact::run(&flags),
         Command::Compare(flags) => return compare::run(&flags),
         Command::Serve(flags) => serve::run(&flags),

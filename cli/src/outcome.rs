@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use strandline::bus::BusOpenError;
 use strandline::{DirectoryError, InspectError, ListingError, OpenError};
 use strandline_core::directory::Missing;
+use strandline_core::remote::{self, Cause};
 use strandline_core::{IoCause, RecoveryError, Refusal};
 
 use crate::output::log_queue;
@@ -107,6 +108,15 @@ impl From<io::Error> for Failure {
 impl From<serde_json::Error> for Failure {
     fn from(error: serde_json::Error) -> Self {
         io::Error::from(error).into()
+    }
+}
+
+impl From<remote::Failure> for Failure {
+    fn from(remote::Failure { cause, message, .. }: remote::Failure) -> Self {
+        match cause {
+            Cause::MissingEvents | Cause::Corrupt | Cause::Storage => Self::Problem(anyhow::anyhow!(message)),
+            _ => Self::CannotRun(anyhow::anyhow!(message)),
+        }
     }
 }
 

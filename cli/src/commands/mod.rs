@@ -12,6 +12,7 @@ pub(crate) mod demo;
 pub(crate) mod doctor;
 pub(crate) mod documentation;
 pub(crate) mod export;
+pub(crate) mod followers;
 pub(crate) mod import;
 pub(crate) mod publish;
 pub(crate) mod record;

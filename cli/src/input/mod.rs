@@ -13,6 +13,7 @@ pub(crate) mod membership;
 #[cfg(feature = "nats")]
 pub(crate) mod nats_server;
 pub(crate) mod offline_bus;
+pub(crate) mod offline_store;
 pub(crate) mod own_lines;
 pub(crate) mod running_server;
 pub(crate) mod secret_file;

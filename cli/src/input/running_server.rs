@@ -145,6 +145,11 @@ impl BusAccess {
     }
 }
 
+/// Whether a program has the directory open.
+pub(crate) fn is_locked(directory: &Path) -> bool {
+    StdDisk::open(directory).and_then(|disk| disk.is_locked()).unwrap_or(false)
+}
+
 /// Reads the file with the server's address. Returns `None` if there is no valid file. Ignores a file of
 /// another user, because it could make this command send a token to any address.
 fn read(directory: &Path) -> Option<Announcement> {
@@ -180,7 +185,7 @@ impl RunningServer {
         directory: &Path,
         request: impl AsyncFnOnce(Client) -> Result<T, ClientError>,
     ) -> Result<Option<T>, Failure> {
-        if !StdDisk::open(directory).and_then(|disk| disk.is_locked()).unwrap_or(false) {
+        if !is_locked(directory) {
             return Ok(None);
         }
         let locked = DirectoryError::Locked { path: directory.to_path_buf() };
@@ -212,6 +217,13 @@ impl RunningServer {
             None => client,
         };
         Ok(Self { client, address, locked })
+    }
+
+    /// Returns a client once the server has answered, and the oldest event that the server retains.
+    pub(crate) fn into_client(self) -> Result<(Client, u64), Failure> {
+        let client = self.client.clone();
+        let first = self.answer(async |client| client.first_retained().await)?;
+        Ok((client, first))
     }
 
     /// Waits for the answer to a request.

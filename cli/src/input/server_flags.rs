@@ -34,6 +34,10 @@ pub(crate) struct ServerFlags {
 }
 
 impl ServerFlags {
+    pub(crate) const fn new(url: String, token_file: Option<PathBuf>, ca_file: Option<PathBuf>) -> Self {
+        Self { url, token_file, ca_file }
+    }
+
     /// Creates a client of the server.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let mut client = Client::new(&self.url).map_err(Failure::cannot_run)?;

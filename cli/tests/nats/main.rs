@@ -7,6 +7,7 @@ mod cut_off;
 #[path = "../it/echo.rs"]
 mod echo;
 mod flags;
+mod followers;
 mod procedures;
 mod relaying;
 mod status;

@@ -1,27 +1,31 @@
-//! `compact`: drops old events now, and reports which subscriptions lose events.
+//! `compact`: drops old events now, and reports which subscriptions and followers lose events.
+
+mod followers;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use serde::Serialize;
-use strandline::bus::{BusSettings, EVENT_JOURNAL, EventBusError, Retention, TrimLimits};
+use serde::{Deserialize, Serialize};
+use strandline::bus::{BusSettings, EventBusError, Retention, TrimLimits};
 use strandline::tools::split_at;
-use strandline::{Config, Directory, EventJournal, OpenError, random_seed, timestamp};
-use strandline_core::directory::Accepts;
+use strandline::{Config, Directory, OpenError, random_seed, timestamp};
 use strandline_core::{DiskUsage, EventFraming, RecoveryError, Seq, View};
+use strandline_http::followers::FollowerEffect;
 use strandline_http::{CompactDocument, CompactRequest, LossDescription};
 
 use crate::input::offline_bus::{OfflineBus, open_to_maintain};
+use crate::input::offline_store::open_only_events;
 use crate::input::running_server::{BusAccess, RunningServer};
 use crate::input::units::{parse_duration, parse_size};
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::terminal::{print_report, print_table, shell_word};
+use followers::StoppedFollowers;
 
 /// The size of the pieces of a split segment, if no size limit suggests one.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// Drop old events of a bus or a journal, and report which subscriptions lose events.
+/// Drop old events of a bus or a journal, and report which subscriptions and followers lose events.
 ///
 /// The oldest events are dropped first, even if a durable subscription still needs them. The bus first
 /// records a gap for that subscription. The gap ends at the newest event, so it also covers events that the
@@ -29,6 +33,10 @@ const PIECE_BYTES: u64 = 1 << 20;
 ///
 /// Queries and decisions that cover dropped events fail, even for a new entity. If a program decides on this
 /// journal, follow docs/store-reference.md#archive-old-events first.
+///
+/// A named follower that still needs a dropped event is stranded: it fails until `followers --move` gives it a new
+/// place. The others first get a new checkpoint, so that they continue. If that cannot be stored, nothing is dropped,
+/// unless the disk is full. A node of a cluster can store it only while it runs.
 ///
 /// --max-size drops the oldest segment files until all files fit into SIZE, with space left for a new
 /// segment. The newest segment with events always stays, even if it is larger than SIZE.
@@ -147,6 +155,17 @@ struct EffectDocument {
     /// The cost for queries and decisions, if the journal has tags.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'static str>,
+    /// `None` if the store has no followers, or no event is dropped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    followers: Option<FollowerEffect>,
+}
+
+/// The answer of a running server.
+#[derive(Deserialize)]
+struct Answer {
+    #[serde(flatten)]
+    document: CompactDocument,
+    followers: Option<FollowerEffect>,
 }
 
 #[derive(Clone, Copy, Serialize)]
@@ -169,12 +188,15 @@ fn plan(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
     let request = flags.request();
     if flags.through.is_none()
         && let Some(answer) =
-            RunningServer::ask(&flags.directory, async |client| client.compact(&request).await)?
+            RunningServer::ask(&flags.directory, async |client| client.compact_as(&request).await)?
     {
         return Ok((before.of_faults, EffectDocument::from_server(flags, &before, answer)));
     }
     let outcome = before.outcome;
-    Ok((outcome, EffectDocument::new(flags, before)?))
+    let events = before.events.clone();
+    let mut document = EffectDocument::new(flags, before)?;
+    document.followers = followers::preview(&flags.directory, &events, Seq::new(document.first))?;
+    Ok((outcome, document))
 }
 
 fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
@@ -189,7 +211,7 @@ fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
         }
         BusAccess::Server(server) => {
             let before = OfflineBus::read_to_maintain(&flags.directory)?;
-            let answer = server.answer(async |client| client.compact(&flags.request()).await)?;
+            let answer = server.answer(async |client| client.compact_as(&flags.request()).await)?;
             return Ok((before.of_faults, EffectDocument::from_server(flags, &before, answer)));
         }
     };
@@ -200,6 +222,8 @@ fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
     let events = before.events.clone();
     let mut document = EffectDocument::new(flags, before)?;
     let first = Seq::new(document.first);
+
+    let followers = StoppedFollowers::renew(&directory, &flags.directory, has_subscriptions, &events, first)?;
 
     let segment_bytes = if flags.max_size.is_some() { flags.occupied()?.segment } else { PIECE_BYTES };
     let config = Config { segment_bytes, ..Config::new(random_seed(), timestamp()) };
@@ -221,6 +245,9 @@ fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
     {
         warn(format_args!("the events are dropped, but some of their space is not free yet: {failure}"));
     }
+
+    document.followers =
+        followers.map(|followers| followers.finish(&directory, &flags.directory)).transpose()?;
 
     let after = OfflineBus::read_unjudged(&flags.directory)?;
     if after.events.first() < first {
@@ -249,9 +276,7 @@ fn drop_events(directory: &Directory, has_subscriptions: bool, first: Seq) -> Re
         return Ok(());
     }
 
-    // Opens only the journal of events, because opening a bus would create the journal of subscriptions.
-    let config = Config { preallocate_bytes: 0, ..Config::default() };
-    let (journal, _) = EventJournal::open_as_stored(directory, EVENT_JOURNAL, config, Accepts::Lasting)?;
+    let journal = open_only_events(directory)?;
     let dropped = journal.trim_to(first);
     journal.close().map_err(Failure::problem)?;
     dropped.map_err(Failure::problem)
@@ -288,12 +313,13 @@ impl EffectDocument {
             losses: losses.collect(),
             newest_segment: flags.excess(&before.events, first),
             warning: warning(&before.events, dropped),
+            followers: None,
         })
     }
 
     /// Describes the effect that a running server has reported.
-    fn from_server(flags: &Flags, before: &OfflineBus, answer: CompactDocument) -> Self {
-        let CompactDocument { dry_run, first, dropped, retained, losses } = answer;
+    fn from_server(flags: &Flags, before: &OfflineBus, answer: Answer) -> Self {
+        let CompactDocument { dry_run, first, dropped, retained, losses } = answer.document;
         flags.warn_if_covered(&before.events, Seq::new(first));
         let mut segments = before.events.segments();
         let cut = segments.find(|segment| segment.id().0.get() < first && first < segment.end().get());
@@ -315,6 +341,7 @@ impl EffectDocument {
             losses,
             newest_segment: flags.excess(&before.events, Seq::new(first)),
             warning: warning(&before.events, dropped),
+            followers: answer.followers,
         }
     }
 
@@ -338,8 +365,11 @@ impl EffectDocument {
                 shell_word(directory)
             );
             rows.push(["gaps".to_string(), covers]);
-        } else if self.warning.is_none() {
+        } else if self.warning.is_none() && !self.followers.as_ref().is_some_and(followers::has_losses) {
             rows.push(["losses".to_string(), "none".to_string()]);
+        }
+        if let Some(effect) = &self.followers {
+            rows.extend(followers::rows(effect, self.dry_run, directory));
         }
         if let Some(warning) = self.warning {
             rows.push(["warning".to_string(), warning.to_string()]);
