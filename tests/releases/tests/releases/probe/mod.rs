@@ -5,6 +5,7 @@
 mod commands;
 mod server;
 mod since_batches;
+mod since_followers;
 mod since_roles;
 mod since_store;
 mod since_tags;
@@ -37,6 +38,9 @@ pub(crate) fn probe(place: &Place) -> Facts {
     }
     if facts.contains("flag strandline serve --access-file VALUE") {
         since_roles::probe(place, &mut facts);
+    }
+    if facts.contains("flag strandline followers --json") {
+        since_followers::probe(place, &mut facts);
     }
     facts
 }

@@ -207,7 +207,7 @@ fn note_messages(stream: Answer, facts: &mut Facts) {
     }
 }
 
-fn note_metrics(text: &str, facts: &mut Facts) {
+pub(super) fn note_metrics(text: &str, facts: &mut Facts) {
     for line in text.lines() {
         if let Some(kind) = line.strip_prefix("# TYPE ") {
             facts.insert(format!("metric {kind}"));
