@@ -83,12 +83,14 @@ impl TrimPlan {
             while let Some(Renewal { name, sight, checkpoint }) = self.due.last() {
                 let is_stored = sight.append(store, name, Vec::new(), checkpoint).await?;
                 let name = name.clone();
-                self.due.pop();
+                let index = self.due.len() - 1;
                 if is_stored {
                     self.renewed.push(name);
                 } else {
                     self.add(store, &name).await?;
                 }
+                // After a failure, the name must still be due when the caller repeats the call.
+                self.due.remove(index);
             }
 
             let Some((list, end)) = &self.list else { return Ok(()) };
