@@ -12,6 +12,7 @@ use progress::Progress;
 use crate::bus::{BusScenario, explore_bus};
 use crate::cluster::{ClusterScenario, ClusterStatistics, run_cluster};
 use crate::decisions::explore_decisions;
+use crate::followers::{Reach, run_followers};
 #[cfg(feature = "network")]
 use crate::network::store::{StoreStatistics, run_store};
 #[cfg(feature = "network")]
@@ -92,6 +93,10 @@ pub struct Workloads {
     #[arg(long, conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster", "operator"])]
     #[cfg_attr(feature = "network", arg(conflicts_with = "network"))]
     decisions: bool,
+    /// Simulate named followers with several instances, and their operator
+    #[arg(long, conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster", "operator", "decisions"])]
+    #[cfg_attr(feature = "network", arg(conflicts_with_all = ["network", "store"]))]
+    followers: bool,
     /// Simulate the clients of a store on a server or a cluster, on a simulated network
     #[cfg(feature = "network")]
     #[arg(long, conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster", "network", "operator", "decisions"])]
@@ -114,6 +119,13 @@ impl Workloads {
             return run_reported(flags, |flags, trace| {
                 run_all(flags, ("--decisions", BrokenPromise::check), Statistics::add, |seed| {
                     explore_decisions((seed, flags.smoke), flags.options(), trace)
+                })
+            });
+        }
+        if self.followers {
+            return run_reported(flags, |flags, trace| {
+                run_all(flags, ("--followers", BrokenPromise::check), Reach::add, |seed| {
+                    run_followers(seed, flags.smoke, trace)
                 })
             });
         }

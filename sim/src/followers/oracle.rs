@@ -1,0 +1,135 @@
+//! Checks each atomic batch against the events before it, at the moment when it is stored.
+//!
+//! A restore keeps a prefix of the batches, so the checks also hold for the history that survives.
+
+use strandline_core::named::{CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, State};
+use strandline_core::remote::Cause;
+use strandline_core::{Condition, OwnedDraft};
+
+use super::log::{Author, Entry, Log, count_of, is_own_type};
+use super::world::{Follower, World};
+
+/// What a handler does with an event. The event's source states it.
+#[derive(Default)]
+pub(super) struct Job {
+    pub(super) id: u64,
+    pub(super) duration_ms: u64,
+    /// The number of events that the handler returns.
+    pub(super) results: u64,
+}
+
+impl Job {
+    pub(super) fn source(&self) -> String {
+        format!("/job/{}/{}/{}", self.id, self.duration_ms, self.results)
+    }
+
+    pub(super) fn of(source: &str) -> Self {
+        let Some(numbers) = source.strip_prefix("/job/") else { return Self::default() };
+        let mut numbers = numbers.split('/').map(|number| number.parse().expect("a job has numbers"));
+        let mut next = || numbers.next().expect("a job has three numbers");
+        Self { id: next(), duration_ms: next(), results: next() }
+    }
+
+    pub(super) fn returned(&self, follower: &Follower) -> Vec<OwnedDraft> {
+        let result = |index| OwnedDraft::new("out", format!("/{}/{}/{index}", follower.name, self.id), "");
+        (0..self.results).map(result).collect()
+    }
+}
+
+impl World {
+    pub(super) fn batch(&self, author: Author, drafts: &[OwnedDraft]) -> Vec<Entry> {
+        let entry = |(index, draft): (usize, &OwnedDraft)| {
+            let event = draft.as_draft();
+            let is_owner = |follower: &&Follower| event.source.ends_with(&format!("/{}", follower.name));
+            let checkpoint = (event.event_type == CHECKPOINT_TYPE).then(|| {
+                let owner = self.followers.iter().find(is_owner).expect("a checkpoint has a known name");
+                (owner.name.clone(), Checkpoint::parse(event.payload).expect("a checkpoint is valid"))
+            });
+            Entry {
+                draft: draft.clone(),
+                author,
+                time: self.now(),
+                awake_ms: self.now() - self.frozen_ms.get(),
+                ends_batch: index + 1 == drafts.len(),
+                checkpoint,
+                is_renumbered: false,
+                follows_trimmed: false,
+            }
+        };
+        drafts.iter().enumerate().map(entry).collect()
+    }
+
+    /// Checks and appends an atomic batch.
+    pub(super) fn store(&self, author: Author, drafts: &[OwnedDraft], condition: Option<&Condition>) {
+        let batch = self.batch(author, drafts);
+        let log = &mut *self.log.borrow_mut();
+        for (index, entry) in batch.iter().enumerate() {
+            let event = entry.draft.as_draft();
+            let seq = log.entries.len() + index + 1;
+            let payload = String::from_utf8_lossy(event.payload);
+            self.say(format_args!(
+                "{author:?} stores {seq}: {} {} {payload}",
+                event.event_type, event.source
+            ));
+        }
+        let checkpoint = batch.last().and_then(|entry| entry.checkpoint.as_ref());
+        if let Some((name, checkpoint)) = checkpoint {
+            let follower = self.followers.iter().find(|follower| follower.name == *name);
+            self.check(log, follower.expect("a checkpoint has a known name"), checkpoint, &batch);
+        }
+        assert!(author != Author::Instance || checkpoint.is_some(), "W2: events come without a checkpoint");
+        log.append(batch, condition);
+        self.notify();
+    }
+
+    fn check(&self, log: &Log, follower: &Follower, checkpoint: &Checkpoint, batch: &[Entry]) {
+        let name = &follower.name;
+        let through = count_of(checkpoint.through);
+        self.count("checkpoints");
+        assert!(through <= log.entries.len(), "W1: {name} passes event {through}, which does not exist");
+        assert!(log.is_batch_end(through), "W3: {name} stops at event {through}, inside a batch");
+        if batch[0].author == Author::Operator {
+            return;
+        }
+
+        let previous = log.newest(name);
+        let registers =
+            batch[0].author == Author::Instance && batch[0].draft.as_draft().event_type == NAMES_TYPE;
+        assert!(!registers || previous.is_none(), "W11: {name} starts as a new name again");
+        assert!(log.problem(name) != Some(Cause::StalePosition), "W11: {name} continues after an import");
+        if let Some((index, previous)) = previous {
+            let may_continue = previous.state != State::Retired || batch[0].author == Author::Resumer;
+            assert!(may_continue, "W11: {name} continues although it is retired");
+            let is_takeover = previous.holder.is_some()
+                && checkpoint.holder.is_some()
+                && previous.holder != checkpoint.holder;
+            if is_takeover {
+                self.check_takeover(log, follower, index, previous.patience_ms);
+            }
+        }
+
+        let from = previous.map_or(0, |(_, previous)| count_of(previous.through));
+        assert!(from <= through, "W1: {name} moves back from {from} to {through}");
+        let mut expected = Vec::new();
+        for index in (from..through).filter(|index| log.entries[*index].is_work_of(follower)) {
+            let entry = &log.entries[index];
+            let source = entry.draft.as_draft().source;
+            let is_handled = self.handled.borrow().contains(&(name.clone(), entry.time, source.to_owned()));
+            assert!(is_handled, "W1: {name} passes event {}, which no handler has completed", index + 1);
+            expected.extend(Job::of(source).returned(follower));
+        }
+        let drafts = batch.iter().map(|entry| entry.draft.clone());
+        let returned = Vec::from_iter(drafts.filter(|draft| !is_own_type(draft.as_draft().event_type)));
+        assert!(returned == expected, "W2: {name} stores {returned:?} instead of {expected:?}");
+        returned.iter().for_each(|_| self.count("returned events"));
+    }
+
+    fn check_takeover(&self, log: &Log, follower: &Follower, previous: usize, patience_ms: u64) {
+        let name = &follower.name;
+        let pending =
+            log.pending(follower).unwrap_or_else(|| panic!("W8: the idle name {name} is taken over"));
+        let waited_ms = self.now() - self.frozen_ms.get() - log.entries[previous.max(pending)].awake_ms;
+        assert!(waited_ms >= patience_ms, "W8: {name} is taken over after {waited_ms} of {patience_ms} ms");
+        self.count("takeovers");
+    }
+}

@@ -1,0 +1,209 @@
+//! The programs that call the core: instances, observers, and the commands of an operator.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Poll;
+
+use strandline_core::named::{self, Name, Names, State, TrimPlan};
+use strandline_core::remote::{Cause, Failure};
+
+use super::host::{Process, SimHost};
+use super::log::{Author, Log, seq_of};
+use super::world::{Follower, NEVER, PATIENCE_MS, World};
+
+/// Starts an instance again whenever it has ended.
+pub(super) async fn supervise(world: Rc<World>, process: Rc<Process>) {
+    loop {
+        world.sleep(world.below(2 * PATIENCE_MS)).await;
+        process.is_killed.set(false);
+        process.is_closing.set(false);
+        run_instance(&world, &process, NEVER).await;
+        process.holder.take();
+        world.notify();
+    }
+}
+
+/// Runs an instance until it ends, or is killed at the deadline or earlier. Returns the cause of its failure.
+pub(super) async fn run_instance(world: &Rc<World>, process: &Rc<Process>, deadline: u64) -> Option<Cause> {
+    let follower = &world.followers[process.follower];
+    let holder = format!("{}-{}", follower.name, world.new_id());
+    process.holder.replace(holder.clone());
+    let mut host = SimHost::new(world, process.clone(), Author::Instance);
+    let killed = world.until(deadline, || process.is_killed.get());
+    let result = unless(killed, named::run(&mut host, &follower.settings, holder.clone())).await;
+    world.say(format_args!("{holder} ends with {result:?}"));
+
+    let Failure { cause, message, .. } = result?.err()?;
+    let could_not_release = process.is_closing.get() && cause == Cause::Temporary;
+    assert!(
+        could_not_release || host.problems.contains(&cause),
+        "W7: {holder} fails with {cause:?}: {message}"
+    );
+    world.count(match cause {
+        Cause::MissingEvents => "stranded runs",
+        Cause::StalePosition => "renumbered runs",
+        Cause::Refused => "retired runs",
+        _ => "failed releases",
+    });
+    Some(cause)
+}
+
+/// Returns the result of `work`, or `None` if `limit` ends first.
+async fn unless<T>(limit: impl Future, work: impl Future<Output = T>) -> Option<T> {
+    let mut limit = pin!(limit);
+    let mut work = pin!(work);
+    let first = poll_fn(|context| match limit.as_mut().poll(context) {
+        Poll::Ready(_) => Poll::Ready(None),
+        Poll::Pending => work.as_mut().poll(context).map(Some),
+    });
+    first.await
+}
+
+/// The state of the log when a command began.
+#[derive(Clone, Copy)]
+struct Start {
+    len: usize,
+    trimmed: usize,
+    replacements: u64,
+}
+
+impl Start {
+    fn of(world: &World) -> Self {
+        let log = world.log.borrow();
+        Self { len: log.entries.len(), trimmed: log.trimmed, replacements: log.replacements }
+    }
+
+    /// Whether neither a restore, an import nor an operator has changed the name since.
+    fn still_holds(self, log: &Log, name: &Name) -> bool {
+        log.replacements == self.replacements && !log.is_steered_since(name, self.len)
+    }
+}
+
+pub(super) async fn wait_caught_up(world: Rc<World>, index: usize) {
+    let follower = &world.followers[index];
+    let start = Start::of(&world);
+    let mut host = SimHost::of_command(&world, index, Author::Writer);
+    let result = named::wait_caught_up(&mut host, &follower.settings, world.below(3 * PATIENCE_MS)).await;
+    world.say(format_args!("the wait for {} ends with {result:?}", follower.name));
+    let log = world.log.borrow();
+    match result {
+        Ok(true) if start.still_holds(&log, &follower.name) => {
+            let is_early = log.pending(follower).is_some_and(|pending| pending < start.len);
+            assert!(!is_early, "W12: {} has not passed event {}", follower.name, start.len);
+            world.count("successful waits");
+        }
+        Ok(false) => world.count("expired waits"),
+        _ => {}
+    }
+}
+
+/// Lists the names again and again. Like a server, it usually remembers them.
+pub(super) async fn keep_listing(world: Rc<World>) {
+    let mut names = Names::default();
+    while world.has_faults.get() {
+        world.sleep(world.below(4 * PATIENCE_MS)).await;
+        if world.below(3) == 0 {
+            names = Names::default();
+        }
+        list(&world, &mut names).await;
+    }
+}
+
+/// Returns whether the store has answered.
+pub(super) async fn list(world: &Rc<World>, names: &mut Names) -> bool {
+    let start = Start::of(world);
+    let first = world.log.borrow().first();
+    let mut host = SimHost::of_command(world, 0, Author::Writer);
+    let Ok(statuses) = named::list(&mut host, names, first).await else { return false };
+    let log = world.log.borrow();
+    for Follower { name, .. } in
+        world.followers.iter().filter(|follower| start.still_holds(&log, &follower.name))
+    {
+        let Some((index, checkpoint)) = log.newest(name) else { continue };
+        let existed = log.entries[start.trimmed..start.len].iter().any(|entry| entry.is_checkpoint_of(name));
+        let is_expected = existed && index >= log.trimmed && checkpoint.state != State::Retired;
+        let is_listed = statuses.iter().any(|status| status.name == *name);
+        assert!(is_listed || !is_expected || log.has_lost_its_list(name), "W13: the list lacks {name}");
+    }
+    world.count("lists");
+    true
+}
+
+/// Moves a name behind so many events, or else to its place. Returns whether that is certainly done.
+pub(super) async fn move_name(world: &Rc<World>, index: usize, through: Option<usize>) -> bool {
+    let author = if through.is_some() { Author::Operator } else { Author::Resumer };
+    let mut host = SimHost::of_command(world, index, author);
+    let is_moved =
+        named::move_name(&mut host, &world.followers[index].name, through.map(seq_of)).await.is_ok();
+    if is_moved {
+        world.count("moves");
+    }
+    is_moved
+}
+
+pub(super) async fn retire(world: Rc<World>, index: usize) {
+    let mut host = SimHost::of_command(&world, index, Author::Operator);
+    if named::retire(&mut host, &world.followers[index].name).await.is_ok() {
+        world.count("retirements");
+    }
+}
+
+/// Trims some events with a plan, while the instances work. Only one such command runs at a time.
+pub(super) async fn compact(world: Rc<World>) {
+    if !world.is_compacting.replace(true) {
+        plan_and_trim(world.clone()).await;
+        world.is_compacting.set(false);
+    }
+}
+
+async fn plan_and_trim(world: Rc<World>) {
+    let start = Start::of(&world);
+    let Some(count) = trim_point(&world) else { return };
+    let oldest = world.log.borrow().first();
+    let mut host = SimHost::of_command(&world, 0, Author::Compactor);
+    let Ok(mut plan) = TrimPlan::new(&mut host, oldest, seq_of(count + 1)).await else { return };
+    world.sleep(world.below(200)).await;
+    while let Err(failure) = plan.renew(&mut host).await {
+        if failure.cause != Cause::Temporary {
+            return;
+        }
+        world.sleep(200).await;
+    }
+    plan.renewed().iter().for_each(|_| world.count("renewals"));
+    plan.stranded().iter().for_each(|_| world.count("reported names"));
+    world.sleep(world.below(200)).await;
+
+    let log = &mut *world.log.borrow_mut();
+    if log.replacements != start.replacements || (!plan.stranded().is_empty() && world.below(3) > 0) {
+        return;
+    }
+    // No plan can know a name that begins after its list of names.
+    let own_list = (start.len..log.entries.len()).find(|index| {
+        log.entries[*index].author == Author::Compactor && log.entries[*index].checkpoint.is_none()
+    });
+    let known = &log.entries[..own_list.unwrap_or(start.len)];
+    let is_safe = |name: &&Name| {
+        let is_known = known.iter().any(|entry| entry.is_checkpoint_of(name));
+        let is_reported = plan.stranded().iter().any(|stranded| stranded.name == **name);
+        is_known && !is_reported && log.problem(name).is_none() && start.still_holds(log, name)
+    };
+    let safe = Vec::from_iter(world.followers.iter().map(|follower| &follower.name).filter(is_safe));
+    world.say(format_args!("a plan trims {count} events, and reports {:?}", plan.stranded()));
+    log.trim(count);
+    world.count("planned trims");
+    for name in safe {
+        assert!(log.problem(name).is_none(), "W10: the trim of {count} events strands {name}");
+    }
+}
+
+/// Returns a number of events to trim, which ends with an atomic batch.
+pub(super) fn trim_point(world: &World) -> Option<usize> {
+    let log = world.log.borrow();
+    // A trim can remove the landmarks that show the renumbering.
+    if world.followers.iter().any(|follower| log.problem(&follower.name) == Some(Cause::StalePosition)) {
+        return None;
+    }
+    let wish = log.trimmed + world.index_below(log.entries.len() - log.trimmed + 1);
+    (log.trimmed + 1..=wish).rev().find(|count| log.is_batch_end(*count))
+}

@@ -1,0 +1,218 @@
+//! The virtual time, the tasks, and the state that they share.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker};
+
+use rand::seq::SliceRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use strandline_core::named::{Name, Settings};
+use strandline_core::remote::{After, Place};
+use strandline_core::{Filter, Query, Seq};
+
+use super::Reach;
+use super::log::Log;
+
+pub(super) const PATIENCE_MS: u64 = 1000;
+/// The pause of a standby with that patience.
+pub(super) const TICK_MS: u64 = 100;
+pub(super) const NEVER: u64 = u64::MAX;
+
+/// The parameters that a seed decides.
+#[derive(Debug)]
+pub(super) struct Scenario {
+    pub(super) place: Place,
+    pub(super) names: usize,
+    /// The instances of each name.
+    pub(super) instances: usize,
+    pub(super) page_events_max: usize,
+    /// The share of the events that take longer than the patience. Like all shares, it is in percent.
+    pub(super) slow_events: u64,
+    pub(super) failed_handlers: u64,
+    pub(super) failed_calls: u64,
+}
+
+/// A name and its query.
+pub(super) struct Follower {
+    pub(super) name: Name,
+    pub(super) query: Query,
+    pub(super) settings: Settings,
+}
+
+pub(super) struct World {
+    pub(super) scenario: Scenario,
+    pub(super) followers: Vec<Follower>,
+    pub(super) log: RefCell<Log>,
+    /// The name, the time and the source of each event for which a handler has succeeded.
+    pub(super) handled: RefCell<BTreeSet<(Name, u64, String)>>,
+    pub(super) has_faults: Cell<bool>,
+    pub(super) is_compacting: Cell<bool>,
+    pub(super) frozen_until: Cell<u64>,
+    /// The time of all freezes that no standby may count.
+    pub(super) frozen_ms: Cell<u64>,
+    pub(super) full_until: Cell<u64>,
+    pub(super) lines: RefCell<Vec<String>>,
+    pub(super) reach: RefCell<Reach>,
+    random: RefCell<ChaCha8Rng>,
+    now: Cell<u64>,
+    last_id: Cell<u64>,
+    spawned: RefCell<Vec<Task>>,
+    /// The earliest deadline of the task that is running.
+    deadline: Cell<u64>,
+    has_changed: Cell<bool>,
+}
+
+struct Task {
+    future: Pin<Box<dyn Future<Output = ()>>>,
+    deadline: u64,
+}
+
+impl World {
+    pub(super) fn new(seed: u64) -> Self {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let scenario = Scenario {
+            place: pick(&mut random, &[Place::Directory, Place::Server]),
+            names: random.random_range(1..=3),
+            instances: random.random_range(2..=3),
+            page_events_max: pick(&mut random, &[1, 3, 8, 1000]),
+            slow_events: pick(&mut random, &[0, 0, 4, 20]),
+            failed_handlers: pick(&mut random, &[0, 2, 10]),
+            failed_calls: pick(&mut random, &[0, 3, 15]),
+        };
+        let of_type = |event_type| Query::of(Filter::all().event_type(event_type));
+        let all = Query::of(Filter::all());
+        let mut queries =
+            [of_type("a"), Query::tagged("rare"), of_type("b").or(of_type("out")), all.clone(), all];
+        queries.shuffle(&mut random);
+        Self {
+            followers: queries.into_iter().take(scenario.names).enumerate().map(Follower::new).collect(),
+            log: RefCell::new(Log::new(scenario.place)),
+            scenario,
+            handled: RefCell::default(),
+            has_faults: Cell::new(true),
+            is_compacting: Cell::new(false),
+            frozen_until: Cell::new(0),
+            frozen_ms: Cell::new(0),
+            full_until: Cell::new(0),
+            lines: RefCell::default(),
+            reach: RefCell::default(),
+            random: RefCell::new(random),
+            now: Cell::new(1),
+            last_id: Cell::new(0),
+            spawned: RefCell::default(),
+            deadline: Cell::new(NEVER),
+            has_changed: Cell::new(false),
+        }
+    }
+
+    /// Runs all tasks until `main` ends.
+    pub(super) fn run(&self, main: impl Future<Output = ()>) {
+        let mut main = pin!(main);
+        let mut tasks: Vec<Task> = Vec::new();
+        let mut context = Context::from_waker(Waker::noop());
+        loop {
+            let has_changed = self.has_changed.take();
+            self.deadline.set(NEVER);
+            if main.as_mut().poll(&mut context).is_ready() {
+                return self.spawned.borrow_mut().clear();
+            }
+            let main_deadline = self.deadline.get();
+            tasks.append(&mut self.spawned.borrow_mut());
+            tasks.retain_mut(|task| {
+                if !has_changed && task.deadline > self.now() {
+                    return true;
+                }
+                self.deadline.set(NEVER);
+                let is_pending = task.future.as_mut().poll(&mut context).is_pending();
+                task.deadline = self.deadline.get();
+                is_pending
+            });
+            if !self.has_changed.get() && self.spawned.borrow().is_empty() {
+                self.now.set(tasks.iter().map(|task| task.deadline).fold(main_deadline, u64::min));
+            }
+        }
+    }
+
+    pub(super) fn spawn(&self, future: impl Future<Output = ()> + 'static) {
+        self.spawned.borrow_mut().push(Task { future: Box::pin(future), deadline: 0 });
+    }
+
+    /// Lets all tasks check their conditions again.
+    pub(super) fn notify(&self) {
+        self.has_changed.set(true);
+    }
+
+    /// Waits for a condition, at most until a deadline. Returns whether it holds.
+    pub(super) async fn until(&self, deadline: u64, holds: impl Fn() -> bool) -> bool {
+        let waiting = poll_fn(|_| {
+            if holds() || self.now() >= deadline {
+                return Poll::Ready(holds());
+            }
+            self.deadline.set(self.deadline.get().min(deadline));
+            Poll::Pending
+        });
+        waiting.await
+    }
+
+    /// Waits until a time that can move.
+    pub(super) async fn outlast(&self, end: &Cell<u64>) {
+        while self.now() < end.get() {
+            self.sleep(end.get() - self.now()).await;
+        }
+    }
+
+    pub(super) async fn sleep(&self, ms: u64) {
+        self.until(self.now() + ms, || false).await;
+    }
+
+    pub(super) fn now(&self) -> u64 {
+        self.now.get()
+    }
+
+    pub(super) fn new_id(&self) -> u64 {
+        self.last_id.set(self.last_id.get() + 1);
+        self.last_id.get()
+    }
+
+    pub(super) fn below(&self, end: u64) -> u64 {
+        self.random.borrow_mut().random_range(0..end)
+    }
+
+    pub(super) fn index_below(&self, end: usize) -> usize {
+        self.random.borrow_mut().random_range(0..end)
+    }
+
+    pub(super) fn pick<T: Copy>(&self, choices: &[T]) -> T {
+        pick(&mut self.random.borrow_mut(), choices)
+    }
+
+    /// Decides whether a fault with this share happens.
+    pub(super) fn strikes(&self, percent: u64) -> bool {
+        self.has_faults.get() && self.below(100) < percent
+    }
+
+    pub(super) fn say(&self, line: impl Display) {
+        self.lines.borrow_mut().push(format!("{:>7} {line}", self.now()));
+    }
+
+    pub(super) fn count(&self, situation: &'static str) {
+        *self.reach.borrow_mut().0.entry(situation).or_default() += 1;
+    }
+}
+
+impl Follower {
+    fn new((index, query): (usize, Query)) -> Self {
+        let name = format!("f{index}");
+        let settings = Settings::new(&name, query.clone(), After::Number(Seq::ZERO), PATIENCE_MS);
+        let settings = settings.expect("the settings are valid");
+        Self { name: Name::new(&name).expect("the name is valid"), query, settings }
+    }
+}
+
+fn pick<T: Copy>(random: &mut ChaCha8Rng, choices: &[T]) -> T {
+    choices[random.random_range(0..choices.len())]
+}
