@@ -46,6 +46,7 @@ fn main() -> Outcome {
     lines(&root.join("lines"))?;
     operations(&root.join("operations"))?;
     parsers::access(&root.join("access"))?;
+    parsers::checkpoints(&root.join("checkpoints"))?;
     parsers::forms(&root.join("forms"))?;
     parsers::http(&root.join("http"))?;
     parsers::import(&root.join("import"))?;

@@ -17,6 +17,26 @@ pub(super) fn access(folder: &Path) -> Outcome {
     inputs.iter().try_for_each(|(name, input)| write(folder, name, &[input.as_bytes()]))
 }
 
+pub(super) fn checkpoints(folder: &Path) -> Outcome {
+    let inputs = [
+        (
+            "held",
+            r#"{"version":1,"state":"held","through":8,"holder":"c42b344a7317a2ed","patience_ms":30000,"landmarks":[[5,1],[8,4294967295]],"query":[{"types":["invoice.issued"]}]}"#,
+        ),
+        (
+            "failed",
+            r#"{"version":1,"state":"failed","through":8,"holder":"\"\u0000ä","patience_ms":500,"failed":9,"landmarks":[],"query":[{"tags":["b","a"],"domains":[2,1]},{"sources":["/s"]},{}]}"#,
+        ),
+        (
+            "moved",
+            r#"{"version":1,"state":"moved","through":0,"patience_ms":0,"landmarks":[],"unknown":{"a":[null]}}"#,
+        ),
+        ("later-version", r#"{"version":2}"#),
+        ("names", r#"{"version":1,"names":["mailer","a.b-c_9"],"complete":true}"#),
+    ];
+    inputs.iter().try_for_each(|(name, input)| write(folder, name, &[input.as_bytes()]))
+}
+
 pub(super) fn content(folder: &Path) -> Outcome {
     let inputs = [
         ("event", r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","data":{"a":1}}"#),

@@ -5,6 +5,7 @@
 
 mod access;
 mod agreement;
+mod checkpoints;
 mod content;
 mod exchange_messages;
 mod forms;
@@ -46,8 +47,9 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 16] = [
+pub const TARGETS: [Target; 17] = [
     Target { name: "access", run: access::run },
+    Target { name: "checkpoints", run: checkpoints::run },
     Target { name: "content", run: content::run },
     Target { name: "exchange_messages", run: exchange_messages::run },
     Target { name: "forms", run: forms::run },
