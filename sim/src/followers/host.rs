@@ -176,7 +176,7 @@ impl Store for SimHost {
         let mut page = Matches::from(answer?);
         let len = 1 + self.world.index_below(self.world.scenario.page_events_max);
         if len < page.frames.len() {
-            if page.batch_ends[len - 1] == page.batch_ends[len] {
+            if EventFraming::continues(&page.frames[len - 1]) {
                 self.world.count("split pages");
             }
             page.frames.truncate(len);
