@@ -152,7 +152,10 @@ pub(super) async fn retire(world: Rc<World>, index: usize) {
 /// Trims some events with a plan, while the instances work. Only one such command runs at a time.
 pub(super) async fn compact(world: Rc<World>) {
     if !world.is_compacting.replace(true) {
-        plan_and_trim(world.clone()).await;
+        // The command has the directory open, so it cannot outlive a restore or an import.
+        let replacements = world.log.borrow().replacements;
+        let replaced = world.until(NEVER, || world.log.borrow().replacements != replacements);
+        unless(replaced, plan_and_trim(world.clone())).await;
         world.is_compacting.set(false);
     }
 }
@@ -175,7 +178,7 @@ async fn plan_and_trim(world: Rc<World>) {
     world.sleep(world.below(200)).await;
 
     let log = &mut *world.log.borrow_mut();
-    if log.replacements != start.replacements || (!plan.stranded().is_empty() && world.below(3) > 0) {
+    if !plan.stranded().is_empty() && world.below(3) > 0 {
         return;
     }
     // No plan can know a name that begins after its list of names.
