@@ -70,8 +70,6 @@ pub enum Verify {
     Quick,
 }
 
-impl Verify {}
-
 /// The settings of a journal. Start with the default and change individual settings. If you use this crate
 /// without the crate `strandline`, start with [`Config::new`] and pass a random seed.
 ///

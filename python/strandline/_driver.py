@@ -153,11 +153,11 @@ class Driver:
         self._outage = None
         try:
             return self._task.next_step(self._is_closing)
-        except Unavailable:
+        except Unavailable as error:
             if not outage:
                 raise
-        # The core has only one cause for all errors that may pass.
-        raise outage
+            # The core has only one cause for all errors that may pass.
+            raise type(outage)(str(error)) from None
 
     def _write_log(self) -> None:
         for is_error, message in self._task.take_log():
@@ -193,8 +193,8 @@ class Driver:
             # The core reads payloads only from searches that go backwards.
             self._task.note_page(page.rows, page.ends or [], page.has_more, page.cursor or page.position, backwards)
 
-    async def _append(self, events: Sequence[Draft], condition: PlainScope) -> None:
-        append = partial(self._store.append, events, Scope(*condition))
+    async def _append(self, events: Sequence[Draft], condition: PlainScope, previous: int | None) -> None:
+        append = partial(self._store.append_checkpoint, events, Scope(*condition), previous)
         with self._noting_failures():
             try:
                 await self._waits.call(self._store, append)

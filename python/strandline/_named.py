@@ -79,6 +79,7 @@ class NamedFollower:
         check.function("handler", handler)
         self._store.check_open()
         self._store.check_writable()
+        await waits.call(self._store, self._store.check_current)
         holder = f"{socket.gethostname()}:{os.getpid()}:{os.urandom(8).hex()}"
         driver = Driver(self._store, self._settings.run(holder), waits, handler)
         try:
@@ -91,5 +92,6 @@ class NamedFollower:
 
     async def _wait_caught_up(self, timeout: float, waits: Waits) -> bool:
         seconds = check.seconds("timeout", timeout)
+        await waits.call(self._store, self._store.check_current)
         task = self._settings.wait_caught_up(round(seconds * 1000))
         return await Driver(self._store, task, waits).drive()

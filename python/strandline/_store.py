@@ -179,6 +179,10 @@ class Store(ABC):
     @abstractmethod
     def append(self, events: Sequence[Draft], condition: Scope | None) -> range: ...
 
+    def append_checkpoint(self, events: Sequence[Draft], condition: Scope, previous: int | None) -> range:
+        """On a server, also fails if the previous checkpoint is trimmed. `core/src/named/store.rs` has the reason."""
+        return self.append(events, condition)
+
     @abstractmethod
     def page(
         self, scope: Scope, limit: int = PAGE, before: int | None = None, backwards: bool = False, links: bool = False

@@ -180,6 +180,8 @@ def test_a_directory_that_may_belong_to_a_node_gives_no_state_and_no_refusal(tmp
             lambda: journal.decide(strandline.Query(), lambda _: []),
             lambda: journal.decide_on(counter(), lambda _: []),
             lambda: journal.read_state(counter()),
+            lambda: journal.named_follower("mailer").run(print),
+            lambda: journal.named_follower("mailer").wait_caught_up(0),
         ]:
             with pytest.raises(strandline.Locked, match="cluster-membership"):
                 call()

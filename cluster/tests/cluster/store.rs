@@ -58,6 +58,7 @@ everywhere! {
     named::another_query_needs_an_operator,
     named::a_trimmed_name_never_starts_as_a_new_one,
     named::a_renewed_holder_outlasts_a_trim,
+    named::a_trim_up_to_its_digest_stops_a_working_holder,
     named::a_malformed_checkpoint_stops_the_name_until_it_is_moved,
     named::a_run_ends_with_its_store_and_checks_its_settings,
 }

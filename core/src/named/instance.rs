@@ -9,14 +9,14 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::checkpoint::{Checkpoint, State};
-use super::look::{Sight, Stored, check_start, first_pending, may_be_outdated, stranded};
+use super::look::{Sight, Stored, check_after, first_pending, may_be_outdated, stranded};
 use super::names::NameList;
 use super::patient::Patient;
 use super::settings::Settings;
-use super::store::{Handler, Notice, Search, Store as _};
+use super::store::{Handler, Notice};
 use super::work;
 use crate::Seq;
-use crate::remote::{After, Failure};
+use crate::remote::{Cause, Failure};
 
 /// The most failures in a row after which an instance looks again. The text of a lasting one can change with each event.
 const DOUBTS_MAX: usize = 16;
@@ -38,6 +38,10 @@ pub async fn run(host: &mut impl Handler, settings: &Settings, holder: String) -
             }
             Err(_) if instance.is_over() => {}
             Err(failure) if deserves_another_look(&failure, &doubted) => doubted.push(failure),
+            Err(failure) if failure.cause == Cause::Temporary => {
+                let context = "it is closed, but could not release its name, so another instance waits for the patience";
+                return Err(settings.name.blame(failure.at(&context)));
+            }
             Err(failure) => return Err(settings.name.blame(failure)),
         }
     }
@@ -164,14 +168,13 @@ impl<H: Handler> Instance<'_, H> {
 
     async fn register(&mut self, sight: &Sight) -> Result<(), Failure> {
         let Settings { name, after, patience_ms, .. } = self.settings;
-        if let After::Position(position) = *after {
-            self.store.search(&Search { anchor: Some(position), ..Search::end() }).await?;
-        }
-        let landmark = check_start(&mut self.store, after.seq(), sight.end).await?;
+        let landmark = check_after(&mut self.store, *after, sight.end).await?;
         let first =
             Checkpoint { landmarks: Vec::from_iter(landmark), ..self.held(after.seq(), *patience_ms) };
         self.may_hold = true;
-        sight.append(&mut self.store, name, vec![NameList::one(name)], &first).await?;
+        if sight.append(&mut self.store, name, vec![NameList::one(name)], &first).await? {
+            sight.confirm(&mut self.store, name, &first).await?;
+        }
         Ok(())
     }
 

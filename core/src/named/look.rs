@@ -1,13 +1,14 @@
 //! Reads the newest checkpoint of a name, and the matches that it has not passed.
 
 use alloc::format;
+use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
 use super::checkpoint::{Checkpoint, Landmark, Malformed, Name, is_work};
 use super::status::Pending;
 use super::store::{Matches, Search, Store};
-use crate::remote::{Cause, Failure};
+use crate::remote::{After, Cause, Failure};
 use crate::{Event, OwnedDraft, Position, Query, Seq};
 
 /// The events of followers can come before the first pending one, so a search for it reads this many at once.
@@ -80,7 +81,9 @@ impl Sight {
         let after = self.newest.as_ref().map_or(self.end.seq(), |stored| stored.landmark.seq.previous());
         let search = Search { anchor: Some(self.end), ..Search::newest(name.checkpoints(), after) };
         let page = store.search(&search).await?;
-        assert!(page.end.seq() >= self.end.seq(), "a store that has a position ends at it or later");
+        if page.end.seq() < self.end.seq() {
+            return Err(Failure::new(Cause::StalePosition, "the store has become shorter; check its server"));
+        }
         if let Some(newer) = newest_of(name, &page)? {
             self.newest = Some(newer);
         }
@@ -98,7 +101,35 @@ impl Sight {
     ) -> Result<bool, Failure> {
         assert!(checkpoint.through <= self.end.seq(), "the condition covers all events that are passed");
         events.push(checkpoint.draft(name));
-        store.append_if(&name.checkpoints(), self.end, &events).await
+        let unmatched = name.checkpoints();
+        match &self.newest {
+            Some(previous) => {
+                store.append_successor(&unmatched, self.end, previous.landmark.seq, &events).await
+            }
+            None => store.append_if(&unmatched, self.end, &events).await,
+        }
+    }
+
+    /// Repeats a checkpoint that was just appended, unless one of its landmarks is a checkpoint after its place. Other
+    /// landmarks can look like their neighbours, and so hide a renumbering.
+    pub(super) async fn confirm(
+        &self,
+        store: &mut impl Store,
+        name: &Name,
+        appended: &Checkpoint,
+    ) -> Result<(), Failure> {
+        let previous = self.newest.as_ref().map_or(Seq::ZERO, |stored| stored.landmark.seq);
+        if appended.through <= previous {
+            return Ok(());
+        }
+        let mut later = self.clone();
+        later.renew(store, name).await?;
+        if let Some(stored) =
+            later.newest.as_ref().filter(|stored| stored.checkpoint.encode() == appended.encode())
+        {
+            later.append(store, name, Vec::new(), &stored.successor()).await?;
+        }
+        Ok(())
     }
 }
 
@@ -147,9 +178,22 @@ pub(super) async fn check_start(
         return Err(Failure::new(Cause::Invalid, message));
     }
     if through < last {
-        store.search(&Search::event(through.next(), end)).await?;
+        let next = store.search(&Search::event(through.next(), end)).await;
+        next.map_err(|failure| too_early(through, failure))?;
     }
     Ok(found.map(|(landmark, _)| landmark))
+}
+
+/// Fails unless a new name can start where its program says.
+pub(super) async fn check_after(
+    store: &mut impl Store,
+    after: After,
+    end: Position,
+) -> Result<Option<Landmark>, Failure> {
+    if let After::Position(position) = after {
+        store.search(&Search { anchor: Some(position), ..Search::end() }).await?;
+    }
+    check_start(store, after.seq(), end).await
 }
 
 /// Returns the work after a number, and counts at least `count_max` of its events. `None` if there is none.
@@ -212,10 +256,20 @@ fn malformed(name: &Name, seq: Seq, fault: Malformed) -> Failure {
 
 fn renumbered(name: &Name, seq: Seq) -> Failure {
     let message = format_args!(
-        "its checkpoint, event {seq}, names other events than the store has, so an import has renumbered them; find the new number of the last handled event, and run `{} --through NUMBER`",
+        "its checkpoint, event {seq}, names other events than the store has, so an import has renumbered them, or another program has written it; find the new number of the last handled event, and run `{} --through NUMBER`",
         name.move_command()
     );
     Failure::new(Cause::StalePosition, message)
+}
+
+fn too_early(through: Seq, failure: Failure) -> Failure {
+    if failure.cause != Cause::MissingEvents {
+        return failure;
+    }
+    let missing = missing_in(&failure);
+    let message =
+        format_args!("the events after {through} were trimmed or lost; start after a later one. {missing}");
+    Failure::new(Cause::MissingEvents, message)
 }
 
 fn without_checkpoint(name: &Name, failure: Failure) -> Failure {
@@ -223,8 +277,9 @@ fn without_checkpoint(name: &Name, failure: Failure) -> Failure {
         return failure;
     }
     let message = format_args!(
-        "its newest checkpoint may be among the trimmed or lost events, so it does not start as a new name; choose the event after which it starts, and run `{} --through NUMBER`",
-        name.move_command()
+        "its newest checkpoint may be among the trimmed or lost events, so it does not start as a new name; choose the event after which it starts, and run `{} --through NUMBER`. {}",
+        name.move_command(),
+        missing_in(&failure)
     );
     Failure::new(Cause::MissingEvents, message)
 }
@@ -235,8 +290,18 @@ pub(super) fn stranded(name: &Name, through: Seq, failure: Failure) -> Failure {
         return failure;
     }
     let message = format_args!(
-        "some events after its checkpoint at {through} were trimmed or lost, and any of them may have matched; restore a backup, or give them up with `{} --through NUMBER`",
-        name.move_command()
+        "some events after its checkpoint at {through} were trimmed or lost, and any of them may have matched; restore a backup, or give them up with `{} --through NUMBER`. {}",
+        name.move_command(),
+        missing_in(&failure)
     );
     Failure::new(Cause::MissingEvents, message)
+}
+
+/// Returns the store's words for the missing events, without its advice for a selection.
+fn missing_in(failure: &Failure) -> String {
+    let trimmed = failure.message.split_once(" were trimmed, and").map(|(events, _)| events);
+    match trimmed {
+        Some(events) => format!("The store lacks {}", events.rsplit(": ").next().unwrap_or(events)),
+        None => format!("The store reports: {}", failure.message),
+    }
 }

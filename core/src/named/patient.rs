@@ -5,7 +5,7 @@ use alloc::format;
 use super::settings::Settings;
 use super::store::{Host, Matches, Notice, Search, Store};
 use crate::remote::{Cause, Failure};
-use crate::{Monotonic, OwnedDraft, Position, Query};
+use crate::{Monotonic, OwnedDraft, Position, Query, Seq};
 
 /// The time between two warnings of the same outage.
 const WARNING_MS: u64 = 60_000;
@@ -74,6 +74,21 @@ impl<H: Host> Store for Patient<'_, H> {
     ) -> Result<bool, Failure> {
         loop {
             match self.host.append_if(unmatched, after, events).await {
+                Ok(is_stored) => return Ok(is_stored),
+                Err(failure) => self.outlast(failure).await?,
+            }
+        }
+    }
+
+    async fn append_successor(
+        &mut self,
+        unmatched: &Query,
+        after: Position,
+        previous: Seq,
+        events: &[OwnedDraft],
+    ) -> Result<bool, Failure> {
+        loop {
+            match self.host.append_successor(unmatched, after, previous, events).await {
                 Ok(is_stored) => return Ok(is_stored),
                 Err(failure) => self.outlast(failure).await?,
             }

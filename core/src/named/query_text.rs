@@ -7,7 +7,11 @@ use alloc::vec::Vec;
 use core::fmt::Write as _;
 
 use crate::content::json::{Members, Value};
+use crate::remote::Request;
 use crate::{Filter, Query};
+
+/// A server accepts a query of this many items, and the query of a follower is too short to have more.
+const ITEMS_MAX: usize = Request::ITEMS_MAX / 2;
 
 pub(super) fn encode(query: &Query) -> String {
     let mut items = BTreeSet::new();
@@ -29,7 +33,8 @@ pub(super) fn encode(query: &Query) -> String {
 
 /// Returns `None` for an unknown member too, because the query would otherwise match other events than its writer meant.
 pub(super) fn parse(json: Value<'_>) -> Option<Query> {
-    let items: Option<Vec<Query>> = json.items()?.into_iter().map(parse_item).collect();
+    let items = json.items().filter(|items| items.len() <= ITEMS_MAX)?;
+    let items: Option<Vec<Query>> = items.into_iter().map(parse_item).collect();
     items?.into_iter().reduce(Query::or)
 }
 

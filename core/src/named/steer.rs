@@ -73,6 +73,8 @@ async fn steer(
 
         let registration = Vec::from_iter((state == State::Moved).then(|| NameList::one(name)));
         if sight.append(store, name, registration, &after).await? {
+            // The change has taken effect, even if this fails.
+            _ = sight.confirm(store, name, &after).await;
             return Ok(Steered { before: sight.newest.map(|stored| stored.checkpoint), after });
         }
     }

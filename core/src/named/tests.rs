@@ -75,6 +75,7 @@ fn a_malformed_checkpoint_names_its_fault() {
         ("[5,", "[5,5,", "landmarks"),
         ("types", "subjects", "query"),
         (r#"[{"types":["invoice.issued"]}]"#, "[]", "query"),
+        (r#"[{"types""#, &format!(r#"[{}{{"types""#, "{},".repeat(4096)), "query"),
     ];
     for (old, new, member) in faults {
         assert_eq!(edited(old, new), Err(Malformed::Member(member)), "{new}");

@@ -1,6 +1,6 @@
 //! Waits until a name has caught up, without writing.
 
-use super::look::{Sight, first_pending, may_be_outdated, stranded};
+use super::look::{Sight, check_after, first_pending, may_be_outdated, stranded};
 use super::settings::Settings;
 use super::store::Host;
 use crate::Monotonic;
@@ -27,6 +27,9 @@ async fn watch(host: &mut impl Host, settings: &Settings, deadline: Monotonic) -
     let Settings { name, query, after, .. } = settings;
     let mut sight = Sight::take(host, name).await?;
     let goal = sight.end;
+    if sight.newest.is_none() {
+        check_after(host, *after, goal).await?;
+    }
     loop {
         let mut through = after.seq();
         if let Some(stored) = &sight.newest {

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::checkpoint::{Checkpoint, Landmark, State, is_work, may_match_own_events};
-use super::look::{Sight, Stored, event_at, last_of, stranded};
+use super::look::{Sight, Stored, event_at, last_of, pending, stranded};
 use super::patient::Patient;
 use super::store::{Handled, Handler, Last, Matches, Notice, Search, Store as _};
 use crate::remote::{Cause, Failure, InvalidRequest, check_own_tags};
@@ -82,7 +82,15 @@ impl Progress {
 
 impl<H: Handler> Work<'_, '_, H> {
     async fn step(&mut self) -> Result<Flow, Failure> {
-        let Some(next) = self.next_event().await? else {
+        let next = match self.next_event().await {
+            Ok(next) => next,
+            Err(failure) if failure.cause == Cause::MissingEvents => {
+                self.keep_progress().await?;
+                return Err(failure);
+            }
+            Err(failure) => return Err(failure),
+        };
+        let Some(next) = next else {
             let end = self.search.before.map_or(self.progress.open, Seq::previous);
             if self.progress.first.is_some() {
                 self.complete(end).await?;
@@ -134,7 +142,7 @@ impl<H: Handler> Work<'_, '_, H> {
             return Err(Failure::new(Cause::Refused, message));
         }
         if self.page.has_more {
-            self.search.after = last_of(&self.page)?;
+            self.search.after = last_of(&self.page).map_err(|failure| self.stranded(failure))?;
         }
         Ok(())
     }
@@ -192,7 +200,7 @@ impl<H: Handler> Work<'_, '_, H> {
             batch_end = found.map(|(_, batch_end)| batch_end);
         }
         let trimmed = || self.stranded(Failure::new(Cause::MissingEvents, "a handled event is gone"));
-        self.progress.open = batch_end.ok_or_else(trimmed)?;
+        self.progress.open = batch_end.filter(|end| *end <= self.sight.end.seq()).ok_or_else(trimmed)?;
         Ok(())
     }
 
@@ -240,6 +248,18 @@ impl<H: Handler> Work<'_, '_, H> {
         }
     }
 
+    /// Stores the work before some missing events, because an operator who skips those would skip its returned events too.
+    async fn keep_progress(&mut self) -> Result<(), Failure> {
+        let Some(last) = self.progress.last else { return Ok(()) };
+        let open = self.progress.open;
+        let unread = Search::between(self.search.query.clone(), last.seq, self.sight.end);
+        let rest_of_batch = pending(self.store, Search { before: Some(open.next()), ..unread }, 1).await;
+        match rest_of_batch {
+            Ok(None) => self.complete(open).await.map(drop),
+            _ => self.show_progress().await.map(drop),
+        }
+    }
+
     /// Stores a checkpoint in the middle of an atomic batch. It passes only the earlier batches.
     async fn show_progress(&mut self) -> Result<Flow, Failure> {
         let closed = self.before_open_batch().await?;
@@ -258,7 +278,7 @@ impl<H: Handler> Work<'_, '_, H> {
             checkpoint.patience_ms = settings.patience_near(self.stored.checkpoint.patience_ms);
         }
         let message = format!(
-            "the handler has failed on event {seq}: {error}; nothing is skipped, and an instance tries again in {} ms. If the event cannot be handled, skip it with `{} --through {open}`",
+            "the handler has failed on event {seq}: {error}; nothing is skipped, and an instance tries again in {} ms. If the event cannot be handled, let the handler ignore it. `{} --through {open}` would skip it too, but with every other match of its atomic batch",
             checkpoint.patience_ms,
             settings.name.move_command()
         );

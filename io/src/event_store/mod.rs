@@ -154,7 +154,7 @@ impl EventStore {
         match &self.backend {
             Backend::Local(local) => local.append(Some(unmatched.into()), events),
             Backend::Remote(remote) => {
-                block_on(remote.append_if(read_of(unmatched), events, Waits::AsThread))
+                block_on(remote.append_if(read_of(unmatched), None, events, Waits::AsThread))
             }
         }
     }
@@ -170,7 +170,9 @@ impl EventStore {
     ) -> Result<Range<Seq>, StoreError> {
         match &self.backend {
             Backend::Local(local) => local.append_async(Some(unmatched.into()), events).await,
-            Backend::Remote(remote) => remote.append_if(read_of(unmatched), events, Waits::AsTask).await,
+            Backend::Remote(remote) => {
+                remote.append_if(read_of(unmatched), None, events, Waits::AsTask).await
+            }
         }
     }
 

@@ -20,7 +20,7 @@ use crate::request::{Draft, Scope, items_of};
 pub enum Step {
     /// The scope, the limit, the exclusive end, and whether the newest event comes first.
     Search(&'static str, Scope, Option<usize>, Option<u64>, bool),
-    Append(&'static str, Vec<Draft>, Scope),
+    Append(&'static str, Vec<Draft>, Scope, Option<u64>),
     Wait(&'static str, Scope, f64),
     Sleep(&'static str, f64),
     /// A range of the last page that went forwards, and the time for it.
@@ -55,6 +55,19 @@ pub struct MailboxHost {
 }
 
 impl MailboxHost {
+    async fn append(
+        &mut self,
+        condition: Scope,
+        kept: Option<u64>,
+        events: &[OwnedDraft],
+    ) -> Result<bool, Failure> {
+        let drafts = events.iter().map(Draft::of).collect();
+        match self.ask(Step::Append("append", drafts, condition, kept)).await {
+            Some(Reply::Done(is_stored)) => Ok(is_stored),
+            other => Err(failure_in(other)),
+        }
+    }
+
     pub fn new(mailbox: Arc<Mutex<Mailbox>>) -> Self {
         Self { mailbox, start: Instant::now() }
     }
@@ -89,11 +102,17 @@ impl Store for MailboxHost {
         after: Position,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
-        let drafts = events.iter().map(Draft::of).collect();
-        match self.ask(Step::Append("append", drafts, scope_of(unmatched, after))).await {
-            Some(Reply::Done(is_stored)) => Ok(is_stored),
-            other => Err(failure_in(other)),
-        }
+        self.append(scope_of(unmatched, after), None, events).await
+    }
+
+    async fn append_successor(
+        &mut self,
+        unmatched: &Query,
+        after: Position,
+        previous: Seq,
+        events: &[OwnedDraft],
+    ) -> Result<bool, Failure> {
+        self.append(scope_of(unmatched, after), Some(previous.get()), events).await
     }
 }
 

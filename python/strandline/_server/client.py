@@ -43,7 +43,7 @@ class Request(NamedTuple):
     reads: Sequence[Read] = ()
     events: Sequence[Draft] | None = None
     # The cursor after which the server searches an earlier attempt, if no read implies it.
-    searched_after: str | None = None
+    searched_after: str | int | None = None
     turn: int | None = None
     # Whether a node must have the events of all other nodes.
     is_fresh: bool = True

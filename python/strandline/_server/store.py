@@ -97,6 +97,11 @@ class ServerStore(Store):
             cursor = None
         return self._append_after(None, events)
 
+    def append_checkpoint(self, events: Sequence[Draft], condition: Scope, previous: int | None) -> range:
+        searched_after = None if previous is None else previous - 1
+        answer = self.send(Request([unmatched(condition)], events, searched_after))
+        return numbers_of(answer, events)
+
     def _append_after(self, cursor: str | None, events: Sequence[Draft]) -> range:
         if not cursor:
             cursor = self.send(Request(is_fresh=False)).cursor

@@ -6,7 +6,9 @@ use std::rc::Rc;
 
 use strandline_core::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
 use strandline_core::remote::{Cause, Failure};
-use strandline_core::{Condition, Event, EventFraming, Framing as _, Monotonic, OwnedDraft, Position, Query};
+use strandline_core::{
+    Condition, Event, EventFraming, Framing as _, Monotonic, OwnedDraft, Position, Query, ReadError, Seq,
+};
 
 use super::log::{Author, count_of, is_own_type};
 use super::oracle::Job;
@@ -79,6 +81,7 @@ impl SimHost {
         delay_ms: u64,
         query: Query,
         after: Position,
+        previous: Option<Seq>,
         events: Vec<OwnedDraft>,
     ) -> Rc<RefCell<Option<Result<bool, Failure>>>> {
         let outcome = Rc::new(RefCell::new(None));
@@ -88,7 +91,8 @@ impl SimHost {
         self.world.spawn(async move {
             world.sleep(delay_ms).await;
             world.outlast(&world.frozen_until).await;
-            let result = append(&world, author, query, after, &events);
+            let result =
+                check_kept(&world, previous).and_then(|()| append(&world, author, query, after, &events));
             if result == Ok(true) && Rc::strong_count(&answer) == 1 {
                 world.count("late appends");
             }
@@ -96,6 +100,35 @@ impl SimHost {
             world.notify();
         });
         outcome
+    }
+
+    async fn append(
+        &self,
+        unmatched: &Query,
+        after: Position,
+        previous: Option<Seq>,
+        events: &[OwnedDraft],
+    ) -> Result<bool, Failure> {
+        self.travel().await?;
+        let world = &self.world;
+        if world.strikes(world.scenario.failed_calls) {
+            self.send(
+                world.below(2 * PATIENCE_MS) >> world.below(6),
+                unmatched.clone(),
+                after,
+                previous,
+                events.to_vec(),
+            );
+            return Err(Failure::uncertain("the request has timed out"));
+        }
+        let outcome = self.send(1, unmatched.clone(), after, previous, events.to_vec());
+        world.until(NEVER, || outcome.borrow().is_some()).await;
+        self.travel().await?;
+        if world.strikes(world.scenario.failed_calls) {
+            world.count("lost answers");
+            return Err(Failure::uncertain("the answer is lost"));
+        }
+        outcome.take().expect("the append has ended")
     }
 
     async fn call_handler(&self, event: &Event<'_>) -> Last {
@@ -139,6 +172,11 @@ impl SimHost {
         self.world.count(situation);
         last
     }
+}
+
+fn check_kept(world: &World, event: Option<Seq>) -> Result<(), Failure> {
+    let first = world.log.borrow().first();
+    if event.is_some_and(|event| event < first) { Err(ReadError::Trimmed { first }.into()) } else { Ok(()) }
 }
 
 fn append(
@@ -192,25 +230,17 @@ impl Store for SimHost {
         after: Position,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
-        self.travel().await?;
-        let world = &self.world;
-        if world.strikes(world.scenario.failed_calls) {
-            self.send(
-                world.below(2 * PATIENCE_MS) >> world.below(6),
-                unmatched.clone(),
-                after,
-                events.to_vec(),
-            );
-            return Err(Failure::uncertain("the request has timed out"));
-        }
-        let outcome = self.send(1, unmatched.clone(), after, events.to_vec());
-        world.until(NEVER, || outcome.borrow().is_some()).await;
-        self.travel().await?;
-        if world.strikes(world.scenario.failed_calls) {
-            world.count("lost answers");
-            return Err(Failure::uncertain("the answer is lost"));
-        }
-        outcome.take().expect("the append has ended")
+        self.append(unmatched, after, None, events).await
+    }
+
+    async fn append_successor(
+        &mut self,
+        unmatched: &Query,
+        after: Position,
+        previous: Seq,
+        events: &[OwnedDraft],
+    ) -> Result<bool, Failure> {
+        self.append(unmatched, after, Some(previous), events).await
     }
 }
 

@@ -212,6 +212,8 @@ pub(super) fn only_a_new_name_starts_after_its_position(place: &Place) {
     if place.kind == super::places::Kind::Directory {
         let error = store.named_follower("new", of_type("invoice").after(foreign)).run(mail).unwrap_err();
         assert!(matches!(error, StoreError::StalePosition { .. }), "{error}");
+        let waited = store.named_follower("new", of_type("invoice").after(foreign)).wait_caught_up(PATIENCE);
+        assert!(matches!(waited, Err(StoreError::StalePosition { .. })), "{waited:?}");
     }
 }
 
@@ -245,6 +247,7 @@ pub(super) fn a_trimmed_name_never_starts_as_a_new_one(place: &Place) {
     for error in [follower.run(mail).unwrap_err(), follower.wait_caught_up(PATIENCE).unwrap_err()] {
         assert!(matches!(error, StoreError::MissingEvents { .. }), "{error}");
         assert!(error.to_string().contains("--move mailer --through NUMBER"), "{error}");
+        assert!(error.to_string().ends_with(&format!("lacks the events before {}", cut.next())), "{error}");
     }
     assert!(move_mailer(place, Some(cut.previous())).unwrap_err().contains("were trimmed"));
     move_mailer(place, Some(cut)).unwrap();
@@ -269,6 +272,21 @@ pub(super) fn a_renewed_holder_outlasts_a_trim(place: &Place) {
         assert!(follower.wait_caught_up(PATIENCE).unwrap());
         assert_eq!(mails(&store, first.previous()), [2]);
     });
+}
+
+pub(super) fn a_trim_up_to_its_digest_stops_a_working_holder(place: &Place) {
+    let store = place.handle();
+    store.append(&[invoice(1)]).unwrap();
+    let follower = mailer(&store, ENDLESS);
+    let result = follower.run(|event| {
+        place.trim_to(last(&store).next());
+        follower.close();
+        mail(event)
+    });
+    // A directory has a history, with which it can still check the position.
+    let is_checked = place.kind == super::places::Kind::Directory;
+    assert_eq!(matches!(result, Err(StoreError::MissingEvents { .. })), !is_checked, "{result:?}");
+    assert_eq!(mails(&store, Seq::new(3)).len(), usize::from(is_checked));
 }
 
 pub(super) fn a_malformed_checkpoint_stops_the_name_until_it_is_moved(place: &Place) {
@@ -316,6 +334,39 @@ fn imported(store: &EventStore, keeps: impl Fn(&OwnedEvent) -> bool, before: &[O
         copy.append(&[draft]).unwrap();
     }
     copy
+}
+
+#[test]
+fn the_work_before_lost_events_is_stored() {
+    let store = EventStore::open_with(&strandline::Directory::in_memory(), Default::default()).unwrap();
+    store.append(&[invoice(1), other()]).unwrap();
+    store.journal().unwrap().append(strandline::EventDraft::lost()).unwrap();
+    store.append(&[invoice(2)]).unwrap();
+    let moved = r#"{"version":1,"state":"moved","through":0,"patience_ms":0,"landmarks":[]}"#;
+    store.append(&[OwnedDraft::new(CHECKPOINT_TYPE, "/strandline/follower/mailer", moved)]).unwrap();
+
+    let error = mailer(&store, ENDLESS).run(mail).unwrap_err();
+    assert!(matches!(error, StoreError::MissingEvents { .. }), "{error}");
+    assert!(error.to_string().contains("after its checkpoint at 2"), "{error}");
+    assert_eq!(mails(&store, Seq::new(3)), [1]);
+}
+
+#[test]
+fn a_moved_name_notices_a_shift_among_equal_events() {
+    let place = Place::new(super::places::Kind::Directory);
+    let store = place.handle();
+    let equal = || invoice(1).at(strandline::Timestamp::from_millis(7));
+    for _ in 0..6 {
+        store.append(&[equal()]).unwrap();
+    }
+    move_mailer(&place, Some(Seq::new(3))).unwrap();
+
+    let shifted =
+        [imported(&store, |event| event.seq().get() != 1, &[]), imported(&store, |_| true, &[equal()])];
+    for copy in shifted {
+        let waited = mailer(&copy, ENDLESS).wait_caught_up(Duration::ZERO);
+        assert!(matches!(waited, Err(StoreError::StalePosition { .. })), "{waited:?}");
+    }
 }
 
 #[test]

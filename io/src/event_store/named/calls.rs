@@ -2,10 +2,10 @@
 
 use strandline_core::named::{Matches, Search, Store};
 use strandline_core::remote::{Cause, Failure};
-use strandline_core::{OwnedDraft, Position, Query};
+use strandline_core::{OwnedDraft, Position, Query, Seq};
 
-use crate::event_store::EventStore;
 use crate::event_store::error::StoreError;
+use crate::event_store::{Backend, EventStore, read_of};
 use crate::journal::decide::running::Waits;
 
 /// Gives the functions of [`strandline_core::named`] a store.
@@ -29,12 +29,16 @@ impl<'a> StoreCalls<'a> {
         &self,
         unmatched: &Query,
         after: Position,
+        previous: Option<Seq>,
         events: &[OwnedDraft],
     ) -> Result<bool, StoreError> {
         let unmatched = unmatched.clone().after(after);
-        let appended = match self.waits {
-            Waits::AsThread => self.store.append_if(unmatched, events),
-            Waits::AsTask => self.store.append_if_async(unmatched, events).await,
+        let appended = match (&self.store.backend, self.waits) {
+            (Backend::Local(local), Waits::AsThread) => local.append(Some(unmatched), events),
+            (Backend::Local(local), Waits::AsTask) => local.append_async(Some(unmatched), events).await,
+            (Backend::Remote(remote), waits) => {
+                remote.append_if(read_of(unmatched), previous, events, waits).await
+            }
         };
         match appended {
             Err(StoreError::Conflict { .. }) => Ok(false),
@@ -54,7 +58,7 @@ impl Store for StoreCalls<'_> {
         after: Position,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
-        self.append(unmatched, after, events).await.map_err(|error| failure_of(&error))
+        self.append(unmatched, after, None, events).await.map_err(|error| failure_of(&error))
     }
 }
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use strandline_core::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
 use strandline_core::remote::{Cause, Failure};
-use strandline_core::{Monotonic, OwnedDraft, Position, Query};
+use strandline_core::{Monotonic, OwnedDraft, Position, Query, Seq};
 
 use super::calls::{StoreCalls, failure_of};
 use super::closing::{Closing, unless};
@@ -71,7 +71,18 @@ impl<H> Store for FollowerHost<'_, H> {
         after: Position,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
-        let result = self.calls.append(unmatched, after, events).await;
+        let result = self.calls.append(unmatched, after, None, events).await;
+        self.sorted(Call::Append, result)
+    }
+
+    async fn append_successor(
+        &mut self,
+        unmatched: &Query,
+        after: Position,
+        previous: Seq,
+        events: &[OwnedDraft],
+    ) -> Result<bool, Failure> {
+        let result = self.calls.append(unmatched, after, Some(previous), events).await;
         self.sorted(Call::Append, result)
     }
 }

@@ -153,14 +153,19 @@ impl Remote {
         }
     }
 
+    /// With `kept`, the append also fails if the server has trimmed that event.
     pub(super) async fn append_if(
         &self,
         unmatched: Read,
+        kept: Option<Seq>,
         events: &[OwnedDraft],
         waits: Waits,
     ) -> Result<Range<Seq>, StoreError> {
         self.check_open()?;
-        let append = Append::new(self.new_id(), events.to_vec()).map_err(StoreError::invalid)?;
+        let mut append = Append::new(self.new_id(), events.to_vec()).map_err(StoreError::invalid)?;
+        if let Some(kept) = kept {
+            append = append.searched_after(After::Number(kept.previous()));
+        }
         let reads = vec![Read { limit: Some(0), ..unmatched }];
         let answer = self.send(Request { append: Some(append), ..Request::reading(reads) }, waits).await?;
         numbers(&answer, events.len())
