@@ -74,12 +74,18 @@ pub struct Names {
     pub(super) end: Option<Position>,
     /// Whether some lists are gone. A name that has lost all its events can then return with a checkpoint alone.
     lacks_lists: bool,
+    /// The oldest event that the store had then.
+    first: Seq,
 }
 
 impl Names {
     /// Reads the names that are new. `first` is the oldest event that the store has.
     pub(super) async fn update(&mut self, store: &mut impl Store, first: Seq) -> Result<(), Failure> {
         let end = store.search(&Search::end()).await?.end;
+        if first < self.first {
+            // A restore has brought trimmed events back.
+            *self = Self::default();
+        }
         let mut has_all = self.add_lists(store, end).await?;
         if !has_all && self.end.is_some() {
             *self = Self::default();
@@ -91,6 +97,7 @@ impl Names {
             self.add_checkpoints(store, unread, end).await?;
         }
         self.end = Some(end);
+        self.first = first;
         Ok(())
     }
 
