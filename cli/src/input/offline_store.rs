@@ -102,7 +102,7 @@ impl OpenStore {
         self.journal.first()
     }
 
-    /// A full disk is no failure, because each append was durable when it returned.
+    /// A full disk is not a failure, because each append was durable when it returned.
     pub(crate) fn close(self) -> Result<(), Failure> {
         match self.bus.map(|bus| bus.close()) {
             Some(Ok(()) | Err(EventBusError::NoSpace)) => Ok(()),

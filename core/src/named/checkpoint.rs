@@ -48,7 +48,7 @@ impl Name {
     #[must_use]
     pub fn of_checkpoint(event: &Event<'_>) -> Option<Self> {
         let text = event.source.strip_prefix(SOURCE_PREFIX)?;
-        Self::new(text).ok().filter(|_| event.event_type == CHECKPOINT_TYPE)
+        if event.event_type == CHECKPOINT_TYPE { Self::new(text).ok() } else { None }
     }
 
     /// Returns the query for the checkpoints of this name.
@@ -84,14 +84,14 @@ pub(super) fn is_work(event: &Event<'_>) -> bool {
     !is_checkpoint && !is_name_list(event)
 }
 
-/// Whether a query can match an event that is no [work](is_work).
+/// Whether a query can match an event that is not [work](is_work).
 pub(super) fn may_match_own_events(query: &Query) -> bool {
     query.items().any(|(filter, _)| {
         filter.selects_type(CHECKPOINT_TYPE) || filter.selects_type(super::names::NAMES_TYPE)
     })
 }
 
-/// What a checkpoint says about its name.
+/// The state of a name, which determines the instance that may work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// The holder works.
@@ -149,7 +149,7 @@ impl Landmark {
 /// The payload of a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Who may work.
+    /// The state of the name.
     pub state: State,
     /// All matches up to this number are handled. It is never inside an atomic batch.
     pub through: Seq,

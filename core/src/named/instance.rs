@@ -109,7 +109,7 @@ impl<H: Handler> Instance<'_, H> {
         self.settings.admit(checkpoint)?;
         let any_news = || name.checkpoints().or(query);
         if checkpoint.state == State::Moved || !self.settings.has_query_of(checkpoint) {
-            // The claim settles the query. Without it, nobody could tell the lag of the name, or renew it.
+            // The claim settles the query. Without it, no command could compute the lag, or renew the name.
             return self.claim(sight, stored, *patience_ms).await;
         }
         if checkpoint.state == State::Held && self.may_hold {

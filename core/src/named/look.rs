@@ -75,7 +75,7 @@ impl Sight {
         Ok(Self { newest, end: page.end })
     }
 
-    /// Reads what has happened since. Fails if an event up to the old end was replaced, or if the newest
+    /// Reads the newest checkpoint again. Fails if an event up to the old end was replaced, or if the newest
     /// checkpoint was trimmed.
     pub(super) async fn renew(&mut self, store: &mut impl Store, name: &Name) -> Result<(), Failure> {
         let after = self.newest.as_ref().map_or(self.end.seq(), |stored| stored.landmark.seq.previous());
@@ -284,7 +284,7 @@ fn without_checkpoint(name: &Name, failure: Failure) -> Failure {
     Failure::new(Cause::MissingEvents, message)
 }
 
-/// Gives a failure to read the work of a name its next step.
+/// Adds the next step to a failure to read the work of a name.
 pub(super) fn stranded(name: &Name, through: Seq, failure: Failure) -> Failure {
     if failure.cause != Cause::MissingEvents {
         return failure;

@@ -1,4 +1,4 @@
-//! What a program states about its follower, and the times that follow from it.
+//! The settings of a follower, and the times that follow from them.
 
 use alloc::format;
 
@@ -49,7 +49,7 @@ impl Settings {
         Ok(Self { name, query, after, patience_ms })
     }
 
-    /// Returns the pause of an instance that waits for another one, or for the store.
+    /// Returns the pause of an instance that waits for the holder, or for the store.
     pub(super) fn tick_ms(&self) -> u64 {
         (self.patience_ms / 10).min(TICK_MS_MAX)
     }

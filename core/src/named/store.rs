@@ -1,4 +1,4 @@
-//! What a follower needs from a store, and from the program that runs it.
+//! The traits through which a follower uses its store and its program.
 
 use alloc::string::String;
 use alloc::vec;

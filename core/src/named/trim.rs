@@ -21,7 +21,7 @@ pub struct Stranded {
     pub event: Option<Seq>,
 }
 
-/// What a trim means for the names of a store.
+/// The effect of a trim on the names of a store.
 #[derive(Debug)]
 pub struct TrimPlan {
     /// The oldest event that the store has.
@@ -111,16 +111,18 @@ impl TrimPlan {
                 listed.push(name.clone());
             }
         }
-        let list = NameList { names: listed, is_complete: true };
-        self.list = names.end.filter(|_| !names.all.is_empty()).map(|end| (list, end));
+        if !names.all.is_empty() {
+            let list = NameList { names: listed, is_complete: true };
+            self.list = names.end.map(|end| (list, end));
+        }
         Ok(())
     }
 
     /// Decides what the trim means for one name. Returns false if it is retired.
     async fn add(&mut self, store: &mut impl Store, name: &Name) -> Result<bool, Failure> {
         let Some(Inspected { status, sight }) = inspect(store, name, 1).await? else { return Ok(false) };
-        let usable = sight.filter(|_| status.problem.is_none());
-        let Some((stored, sight)) = usable.and_then(|sight| Some((sight.newest.clone()?, sight))) else {
+        let stored = sight.as_ref().and_then(|sight| sight.newest.clone());
+        let (Some(sight), Some(stored), None) = (sight, stored, &status.problem) else {
             self.stranded.push(Stranded { name: name.clone(), event: None });
             return Ok(true);
         };

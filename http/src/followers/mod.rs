@@ -1,4 +1,4 @@
-//! What the server and the command line do for named followers. [`strandline_core::named`] makes the decisions.
+//! The work of the server and the command line for named followers. [`strandline_core::named`] makes the decisions.
 
 pub(crate) mod own_store;
 pub(crate) mod served_trim;

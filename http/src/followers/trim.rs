@@ -28,7 +28,7 @@ pub struct StrandedFollower {
     pub name: String,
     /// The first match that it loses, if that is known.
     pub event: Option<u64>,
-    /// What the operator can do.
+    /// The next step for the operator.
     pub next_step: String,
 }
 

@@ -29,7 +29,7 @@ pub(crate) struct FollowerMetrics {
     shown: Arc<Mutex<Option<Shown>>>,
 }
 
-/// What spares a reading the work of the previous ones.
+/// The results that a reading reuses from the previous ones.
 #[derive(Debug, Default)]
 struct Reader {
     /// No follower has an event up to this number.
@@ -149,7 +149,7 @@ const GAUGES: [(&str, &str, Gauge); 4] = [
         (!one.needs_operator).then_some(lag)
     }),
     ("follower_lag_events", "Events that a follower has not handled, up to 1000", |one| {
-        i64::try_from(one.pending).ok().filter(|_| !one.needs_operator)
+        if one.needs_operator { None } else { i64::try_from(one.pending).ok() }
     }),
     ("follower_handler_failing", "1 if the handler of a follower fails on an event", |one| {
         Some(one.is_failing.into())

@@ -17,7 +17,7 @@ use super::world::{Follower, NEVER, PATIENCE_MS, World};
 /// The store refuses a longer payload.
 const PAYLOAD_BYTES_MAX: usize = 2000;
 
-/// What the script does to a process.
+/// The faults that the script sets for a process.
 #[derive(Default)]
 pub(super) struct Process {
     /// The index of its follower.

@@ -9,7 +9,7 @@ use strandline_core::{Condition, OwnedDraft};
 use super::log::{Author, Entry, Log, count_of, is_own_type};
 use super::world::{Follower, World};
 
-/// What a handler does with an event. The event's source states it.
+/// The behaviour of a handler for one event. The event's source states it.
 #[derive(Default)]
 pub(super) struct Job {
     pub(super) id: u64,

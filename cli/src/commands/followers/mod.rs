@@ -48,7 +48,7 @@ pub(crate) struct Flags {
     /// Follower to move; its next instance may have another query
     #[arg(long = "move", value_name = "NAME", value_parser = parse_name)]
     moved: Option<Name>,
-    /// Event after which the moved follower continues, instead of its own place
+    /// Event after which the moved follower continues, instead of its stored position
     ///
     /// A later event skips matches, and an earlier one repeats them. This also starts a new name, and repairs one whose
     /// checkpoint is trimmed or malformed.
@@ -77,7 +77,7 @@ pub(crate) fn with_store(message: &str, store: &str) -> String {
     message.replace("strandline followers STORE", &format!("strandline followers {store}"))
 }
 
-/// What the command does, wherever the store is.
+/// The work of the command, wherever the store is.
 struct Task {
     order: Option<Order>,
     is_json: bool,
@@ -102,7 +102,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     }
     if flags.token_file.is_some() || flags.ca_file.is_some() {
         return Err(Failure::cannot_run(anyhow::anyhow!(
-            "{} is no address, so it needs neither --token-file nor --ca-file; leave them out, or name a server as http://HOST:PORT",
+            "{} is not an address, so it needs neither --token-file nor --ca-file; leave them out, or name a server as http://HOST:PORT",
             path.display()
         )));
     }

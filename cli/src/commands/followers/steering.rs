@@ -1,4 +1,4 @@
-//! Moves or retires a name, and says what has changed.
+//! Moves or retires a name, and reports the change.
 
 use std::cmp::Ordering;
 use std::io::Write as _;

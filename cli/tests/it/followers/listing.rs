@@ -73,7 +73,7 @@ fn a_read_token_lists_and_a_write_token_moves() {
     followers_at(&address, &["--token-file", &read, "--retire", "late"]).fails(2, &["write"]);
     followers_at(&address, &["--token-file", &write, "--retire", "late"]).succeeds();
     assert_eq!(names(&listed(&place)), ["idle"]);
-    place.run("followers", &["--token-file", &read]).fails(2, &["is no address"]);
+    place.run("followers", &["--token-file", &read]).fails(2, &["is not an address"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What operators do with named followers. Real instances run in the process of the test.
+//! The commands for named followers. Real instances run in the process of the test.
 
 mod copying;
 mod listing;

@@ -8,7 +8,7 @@ use crate::event_store::error::StoreError;
 use crate::event_store::{Backend, EventStore, read_of};
 use crate::journal::decide::running::Waits;
 
-/// Gives the functions of [`strandline_core::named`] a store.
+/// A store for the functions of [`strandline_core::named`].
 pub struct StoreCalls<'a> {
     pub(super) store: &'a EventStore,
     pub(super) waits: Waits,
