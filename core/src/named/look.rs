@@ -78,6 +78,11 @@ impl Sight {
     /// Reads the newest checkpoint again. Fails if an event up to the old end was replaced, or if the newest
     /// checkpoint was trimmed.
     pub(super) async fn renew(&mut self, store: &mut impl Store, name: &Name) -> Result<(), Failure> {
+        if self.end.seq() == Seq::ZERO {
+            // The position of an empty store fits every store, so it proves nothing.
+            *self = Self::take(store, name).await?;
+            return Ok(());
+        }
         let after = self.newest.as_ref().map_or(self.end.seq(), |stored| stored.landmark.seq.previous());
         let search = Search { anchor: Some(self.end), ..Search::newest(name.checkpoints(), after) };
         let page = store.search(&search).await?;
