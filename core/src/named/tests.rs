@@ -1,11 +1,15 @@
-//! Tests of the formats. The simulator tests the decisions.
+//! Tests of the formats, and of the cost of a list. The simulator tests the decisions.
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec;
+use alloc::vec::Vec;
+use core::pin::pin;
+use core::task::{Context, Poll, Waker};
 
-use super::{Checkpoint, Landmark, Malformed, Name, NameList, State};
-use crate::{Event, Filter, Query, Seq, Timestamp};
+use super::{Checkpoint, Landmark, Malformed, Matches, Name, NameList, Names, Search, State, Store};
+use crate::remote::Failure;
+use crate::{Event, Filter, OwnedDraft, Position, Query, ReadError, Seq, Timestamp};
 
 /// Returns the JSON example of `FORMAT.md` that has this member.
 fn example(member: &str) -> &'static str {
@@ -92,4 +96,40 @@ fn a_name_needs_no_quotes_and_is_no_flag() {
     {
         assert!(Name::new(&name).is_err(), "{name}");
     }
+}
+
+/// A store without matches, whose events before 10 are trimmed.
+struct Trimmed {
+    last: Seq,
+    /// The start of each search for all checkpoints.
+    scans: Vec<Seq>,
+}
+
+impl Store for Trimmed {
+    async fn search(&mut self, search: &Search) -> Result<Matches, Failure> {
+        if search.after < Seq::new(9) && search.limit != Some(0) {
+            return Err(ReadError::Trimmed { first: Seq::new(10) }.into());
+        }
+        if search.limit.is_none() {
+            self.scans.push(search.after);
+        }
+        let end = Position::new(self.last, None);
+        Ok(Matches { frames: Vec::new(), batch_ends: Vec::new(), has_more: false, end })
+    }
+
+    async fn append_if(&mut self, _: &Query, _: Position, _: &[OwnedDraft]) -> Result<bool, Failure> {
+        unreachable!("a list only reads")
+    }
+}
+
+#[test]
+fn a_kept_list_reads_each_checkpoint_of_a_trimmed_store_once() {
+    let mut store = Trimmed { last: Seq::ZERO, scans: Vec::new() };
+    let mut names = Names::default();
+    for last in [20, 30, 40] {
+        store.last = Seq::new(last);
+        let updated = pin!(names.update(&mut store, Seq::new(10)));
+        assert_eq!(updated.poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(())));
+    }
+    assert_eq!(store.scans, [9, 20, 30].map(Seq::new));
 }

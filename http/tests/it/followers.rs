@@ -86,14 +86,17 @@ fn the_metrics_show_each_name_as_soon_as_it_exists() {
 }
 
 #[test]
-fn only_the_first_scrape_after_a_trim_reads_all_checkpoints() {
+fn a_scrape_searches_the_checkpoints_for_names_only_after_a_trim() {
     with_server(|running| async move {
         start(&running.bus, "old", &held("old"));
-        running.bus.trim_to(Seq::new(2)).unwrap();
-        assert_eq!(gauge(&running, "needs_operator", "old").await, Some(1));
         // No list has this name.
         append(&running.bus, checkpoint("ghost", &held("ghost")));
         assert_eq!(gauge(&running, "needs_operator", "ghost").await, None);
+
+        running.bus.trim_to(Seq::new(2)).unwrap();
+        let running = running.restart().await;
+        assert_eq!(gauge(&running, "needs_operator", "old").await, Some(1));
+        assert_eq!(gauge(&running, "needs_operator", "ghost").await, Some(1));
     });
 }
 
