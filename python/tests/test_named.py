@@ -222,7 +222,7 @@ def test_idle_followers_neither_read_nor_append_and_end_with_their_journal(journ
         assert first.wait_caught_up(LONG)
         assert second.wait_caught_up(LONG)
         calls = []
-        for name in "page", "append":
+        for name in "page", "append_checkpoint":
             call = getattr(journal._store, name)
             monkeypatch.setattr(journal._store, name, lambda *a, call=call, **k: calls.append(1) or call(*a, **k))
 
@@ -239,18 +239,18 @@ def test_idle_followers_neither_read_nor_append_and_end_with_their_journal(journ
 @pytest.mark.parametrize("is_stored", [False, True])
 def test_an_unconfirmed_append_is_repeated_without_the_handler(journal, monkeypatch, caplog, is_stored):
     journal.append(INVOICE)
-    append = journal._store.append
+    append = journal._store.append_checkpoint
     calls = []
 
-    def fail_once(events, condition):
+    def fail_once(*arguments):
         monkeypatch.undo()
         if is_stored:
-            append(events, condition)
+            append(*arguments)
         raise strandline.Unconfirmed("no answer")
 
     def handler(invoice):
         calls.append(invoice.seq)
-        monkeypatch.setattr(journal._store, "append", fail_once)
+        monkeypatch.setattr(journal._store, "append_checkpoint", fail_once)
         return send(invoice)
 
     catch_up(mailer_of(journal), handler)
@@ -265,7 +265,7 @@ def test_an_error_that_ends_a_call_keeps_its_class(journal, monkeypatch):
         mailer.close()
         raise strandline.StorageError("the disk is full")
 
-    monkeypatch.setattr(journal._store, "append", fail)
+    monkeypatch.setattr(journal._store, "append_checkpoint", fail)
     with pytest.raises(strandline.StorageError):
         mailer.run(send)
     monkeypatch.setattr(journal._store, "page", fail)
@@ -300,7 +300,7 @@ def test_an_interrupt_in_any_call_of_the_store_releases_the_name(journal, monkey
             (last,) = journal.append(INVOICE)
             left = step
             with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-                for name in "page", "append":
+                for name in "page", "append_checkpoint":
                     call = getattr(journal._store, name)
                     patch.setattr(journal._store, name, functools.partial(interrupted, call, is_late))
                 mailer_of(journal).run(send_and_end)
@@ -325,7 +325,7 @@ def test_an_async_run_takes_both_kinds_of_handlers_and_calls_the_store_in_thread
             await run
 
     threads = set()
-    for name in "page", "append", "news":
+    for name in "page", "append_checkpoint", "news":
         call = getattr(journal._store, name)
         note = lambda *a, call=call, **k: threads.add(threading.current_thread()) or call(*a, **k)
         monkeypatch.setattr(journal._store, name, note)

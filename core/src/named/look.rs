@@ -260,7 +260,7 @@ fn malformed(name: &Name, seq: Seq, fault: Malformed) -> Failure {
 }
 
 fn renumbered(name: &Name, seq: Seq) -> Failure {
-    let message = format_args!(
+    let message = format!(
         "its checkpoint, event {seq}, names other events than the store has, so an import has renumbered them, or another program has written it; find the new number of the last handled event, and run `{} --through NUMBER`",
         name.move_command()
     );
@@ -281,7 +281,7 @@ fn without_checkpoint(name: &Name, failure: Failure) -> Failure {
     if failure.cause != Cause::MissingEvents {
         return failure;
     }
-    let message = format_args!(
+    let message = format!(
         "its newest checkpoint may be among the trimmed or lost events, so it does not start as a new name; choose the event after which it starts, and run `{} --through NUMBER`. {}",
         name.move_command(),
         missing_in(&failure)
@@ -294,7 +294,7 @@ pub(super) fn stranded(name: &Name, through: Seq, failure: Failure) -> Failure {
     if failure.cause != Cause::MissingEvents {
         return failure;
     }
-    let message = format_args!(
+    let message = format!(
         "some events after its checkpoint at {through} were trimmed or lost, and any of them may have matched; restore a backup, or give them up with `{} --through NUMBER`. {}",
         name.move_command(),
         missing_in(&failure)

@@ -1,5 +1,6 @@
 //! Moves or retires a name for an operator. An instance notices the new checkpoint like that of any other writer.
 
+use alloc::format;
 use alloc::vec::Vec;
 
 use super::checkpoint::{Checkpoint, Name, State};
@@ -101,7 +102,7 @@ fn unknown() -> Failure {
 }
 
 fn no_place(name: &Name) -> Failure {
-    let message = format_args!(
+    let message = format!(
         "no instance has stored a place for it; choose the event after which it starts, and run `{} --through NUMBER`",
         name.move_command()
     );

@@ -135,7 +135,7 @@ impl<H: Handler> Work<'_, '_, H> {
         self.page = found.map_err(|failure| self.stranded(failure))?;
         self.index = 0;
         if self.page.events().next().is_some_and(|event| event.seq == Seq::ZERO) {
-            let message = format_args!(
+            let message = format!(
                 "the journal begins with event 0, which no checkpoint can name; start after a later event with `{} --through NUMBER`",
                 name.move_command()
             );
