@@ -129,14 +129,17 @@ impl State {
 pub struct Landmark {
     /// The number of the event.
     pub seq: Seq,
-    /// The checksum of its time, its type and its source. It leaves out the payload, which it could help to guess.
+    /// The checksum of its time, its type and its source. It covers only the payload of a checkpoint, because it could
+    /// help to guess any other.
     pub checksum: u32,
 }
 
 impl Landmark {
     pub(super) fn of(event: &Event<'_>) -> Self {
         let time = event.timestamp.as_millis().to_le_bytes();
-        let parts = [&time, event.event_type.as_bytes(), &[0], event.source.as_bytes()];
+        // Two checkpoints in one millisecond differ only in their payloads.
+        let payload = if is_work(event) { &[] } else { event.payload };
+        let parts = [&time, event.event_type.as_bytes(), &[0], event.source.as_bytes(), payload];
         Self { seq: event.seq, checksum: parts.into_iter().fold(0, crc32c::crc32c_append) }
     }
 

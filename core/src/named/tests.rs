@@ -7,7 +7,9 @@ use alloc::vec::Vec;
 use core::pin::pin;
 use core::task::{Context, Poll, Waker};
 
-use super::{Checkpoint, Landmark, Malformed, Matches, Name, NameList, Names, Search, State, Store};
+use super::{
+    CHECKPOINT_TYPE, Checkpoint, Landmark, Malformed, Matches, Name, NameList, Names, Search, State, Store,
+};
 use crate::remote::Failure;
 use crate::{Event, Filter, OwnedDraft, Position, Query, ReadError, Seq, Timestamp};
 
@@ -46,6 +48,17 @@ fn the_examples_of_the_format_are_what_a_follower_writes() {
     let list = NameList { names: vec![Name::new("mailer").unwrap()], is_complete: false };
     assert_eq!(list.draft().as_draft().payload, example("\"names\"").as_bytes());
     assert_eq!(NameList::parse(example("\"names\"").as_bytes()), Some(list));
+}
+
+#[test]
+fn only_the_payload_of_a_checkpoint_changes_its_landmark() {
+    let landmark = |event_type, payload| {
+        let source = "/strandline/follower/mailer";
+        let timestamp = Timestamp::from_millis(7);
+        Landmark::of(&Event { seq: Seq::new(8), timestamp, domain: 1, event_type, source, payload })
+    };
+    assert_ne!(landmark(CHECKPOINT_TYPE, b"1"), landmark(CHECKPOINT_TYPE, b"2"));
+    assert_eq!(landmark("pin.set", b"1"), landmark("pin.set", b"2"));
 }
 
 #[test]

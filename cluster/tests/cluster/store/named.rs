@@ -386,7 +386,7 @@ fn a_follower_notices_each_shift_of_the_numbers() {
         },
     );
     let end = crashed_at.into_inner() as u64;
-    let check = |copy: EventStore| mailer(&copy, ENDLESS).wait_caught_up(PATIENCE);
+    let check = |copy: EventStore| mailer(&copy, ENDLESS).wait_caught_up(Duration::ZERO);
 
     assert!(check(imported(&store, |event| event.seq().get() <= end, &[])).unwrap());
     let mut shifted = vec![imported(&store, |event| event.seq().get() <= end, &[other()])];
