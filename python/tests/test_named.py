@@ -258,6 +258,28 @@ def test_an_unconfirmed_append_is_repeated_without_the_handler(journal, monkeypa
     assert "it waits for the store, and tries again: no answer" in caplog.text
 
 
+@pytest.mark.parametrize("is_stored", [False, True])
+def test_a_close_during_an_unconfirmed_append_stores_the_work_and_releases_the_name(journal, monkeypatch, is_stored):
+    journal.append(INVOICE)
+    mailer = mailer_of(journal)
+    append = journal._store.append_checkpoint
+
+    def close_and_fail(*arguments):
+        monkeypatch.undo()
+        if is_stored:
+            append(*arguments)
+        mailer.close()
+        raise strandline.Unconfirmed("no answer")
+
+    def handler(invoice):
+        monkeypatch.setattr(journal._store, "append_checkpoint", close_and_fail)
+        return send(invoice)
+
+    mailer.run(handler)
+    assert mailed(journal) == [1]
+    assert place_of(journal)[0] == "released"
+
+
 def test_an_error_that_ends_a_call_keeps_its_class(journal, monkeypatch):
     mailer = mailer_of(journal)
 

@@ -37,7 +37,11 @@ impl<'a, H: Host> Patient<'a, H> {
 
     /// Pauses after a failure that may pass, and returns any other.
     async fn outlast(&mut self, failure: Failure) -> Result<(), Failure> {
-        if failure.cause != Cause::Temporary || self.host.is_closing() {
+        self.outlast_unless(self.host.is_closing(), failure).await
+    }
+
+    async fn outlast_unless(&mut self, gives_up: bool, failure: Failure) -> Result<(), Failure> {
+        if failure.cause != Cause::Temporary || gives_up {
             return Err(failure);
         }
         let now = self.host.now();
@@ -65,7 +69,8 @@ impl<H: Host> Store for Patient<'_, H> {
     }
 
     /// Each append has a checkpoint, which breaks its own condition. So an attempt with an unknown outcome can be
-    /// repeated, without calling the handler again.
+    /// repeated, without calling the handler again. A close during an attempt allows one more, because another instance
+    /// would otherwise wait for the patience and repeat the work.
     async fn append_if(
         &mut self,
         unmatched: &Query,
@@ -73,9 +78,10 @@ impl<H: Host> Store for Patient<'_, H> {
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
         loop {
+            let is_last_attempt = self.host.is_closing();
             match self.host.append_if(unmatched, after, events).await {
                 Ok(is_stored) => return Ok(is_stored),
-                Err(failure) => self.outlast(failure).await?,
+                Err(failure) => self.outlast_unless(is_last_attempt, failure).await?,
             }
         }
     }
@@ -88,9 +94,10 @@ impl<H: Host> Store for Patient<'_, H> {
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
         loop {
+            let is_last_attempt = self.host.is_closing();
             match self.host.append_successor(unmatched, after, previous, events).await {
                 Ok(is_stored) => return Ok(is_stored),
-                Err(failure) => self.outlast(failure).await?,
+                Err(failure) => self.outlast_unless(is_last_attempt, failure).await?,
             }
         }
     }
