@@ -9,7 +9,7 @@ use crate::Cli;
 use crate::output::terminal::printable;
 
 /// An example of each command.
-const EXAMPLES: [(&str, &str); 30] = [
+const EXAMPLES: [(&str, &str); 31] = [
     ("demo", "strandline demo"),
     ("record", "strandline record ./orders --type order < orders.jsonl"),
     ("cat", "strandline cat ./orders --since 1h --type order"),
@@ -31,6 +31,7 @@ const EXAMPLES: [(&str, &str); 30] = [
     ("ack", "strandline ack ./bus billing 4810"),
     ("followers", "strandline followers ./store --move mailer --through 4810"),
     ("compact", "strandline compact ./bus --max-size 20MiB --dry-run"),
+    ("erase", "strandline erase ./store --tag guest:7 --type guest.registered --dry-run"),
     ("compare", "strandline compare ./session --old ./v1 --new ./v2"),
     ("relay", "strandline relay ./bus --to nats://10.0.0.1:4222 --stream orders"),
     ("cluster", "strandline cluster status orders --servers nats://10.0.0.1:4222"),

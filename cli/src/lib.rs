@@ -28,9 +28,9 @@ use std::process::ExitCode;
 use clap::{FromArgMatches as _, Parser, Subcommand};
 
 use commands::{
-    accept_loss, ack, backup, cat, cluster, compact, companion, compare, demo, doctor, documentation, export,
-    followers, import, publish, record, relay, replay, salvage, serve, stat, subscribe, subscriptions, tail,
-    verify,
+    accept_loss, ack, backup, cat, cluster, compact, companion, compare, demo, doctor, documentation, erase,
+    export, followers, import, publish, record, relay, replay, salvage, serve, stat, subscribe,
+    subscriptions, tail, verify,
 };
 
 #[doc(hidden)]
@@ -72,6 +72,7 @@ enum Command {
     Ack(ack::Flags),
     Followers(followers::Flags),
     Compact(compact::Flags),
+    Erase(erase::Flags),
     Compare(compare::Flags),
     Relay(relay::Flags),
     Cluster(cluster::Flags),
@@ -124,6 +125,7 @@ pub fn run() -> ExitCode {
         Command::Ack(flags) => ack::run(&flags),
         Command::Followers(flags) => followers::run(&flags),
         Command::Compact(flags) => compact::run(&flags),
+        Command::Erase(flags) => erase::run(&flags),
         Command::Compare(flags) => return compare::run(&flags),
         Command::Serve(flags) => serve::run(&flags),
         Command::Relay(flags) => relay::run(&flags),

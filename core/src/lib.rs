@@ -79,6 +79,8 @@ mod deprecated;
 #[doc(hidden)]
 pub mod directory;
 mod effect;
+#[doc(hidden)]
+pub mod erase;
 mod failure;
 #[doc(hidden)]
 pub mod feed;

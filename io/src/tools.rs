@@ -13,6 +13,7 @@ pub use crate::directory::copy::backup::{CopyKind, CopyOutcome, CopyRequest};
 pub use crate::directory::copy::destination::Destination;
 pub use crate::directory::copy::salvage::{SalvageNote, SalvageSource};
 pub use crate::directory::copy::split::split_at;
+pub use crate::directory::erase::{EraseError, ErasePreview};
 pub use crate::directory::files::manifest::manifest_of;
 pub use crate::directory::files::membership::{
     check_no_node, read_membership, store_id_of, write_membership,

@@ -127,6 +127,8 @@ struct StoredEvent<'a> {
     text: Option<String>,
     #[serde(borrow)]
     base64: Option<Cow<'a, str>>,
+    #[serde(default)]
+    erased: bool,
     continues: bool,
     #[serde(borrow)]
     position: Option<Cow<'a, str>>,
@@ -165,7 +167,9 @@ fn parse_page(received: ReceivedPage<'_>) -> Result<Page, String> {
             event;
         let fields =
             ReceivedEvent { time: Some(time), domain: Some(domain), event_type, source, tags, text, base64 };
-        page.push(Seq::new(sequence), &fields.into_draft()?, continues).map_err(|error| error.to_string())?;
+        let draft = fields.into_draft()?;
+        let draft = if event.erased { draft.erased(None) } else { draft };
+        page.push(Seq::new(sequence), &draft, continues).map_err(|error| error.to_string())?;
     }
 
     if !page.positions.is_empty() && page.positions.len() != page.frames.len() {

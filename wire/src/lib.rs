@@ -32,6 +32,8 @@ struct SentEvent<'a> {
     text: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     base64: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    erased: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     continues: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -52,6 +54,7 @@ impl<'a> SentEvent<'a> {
             tags: tags.without_call(),
             text,
             base64: text.is_none().then(|| BASE64_STANDARD.encode(event.payload)),
+            erased: tags.is_erased(),
             continues: None,
             position: None,
             batch_end: None,

@@ -25,6 +25,9 @@ use crate::output::terminal::print_json;
 /// original has provably trimmed. For a journal with tags, a warning names the dropped events. If the original
 /// has lost files, the backup keeps them, and the exit code is 1.
 ///
+/// After `erase`, each update erases the same payloads in the backup. The exit code is 1 while files that only
+/// the backup has may still have them.
+///
 /// By default, an update also verifies all other records in both directories. With `--verify quick` or `tail`,
 /// it compares only the ends of the older segments that the backup already has. It then neither notices nor
 /// repairs corruption inside them, so also run the command without this flag regularly.
@@ -116,7 +119,7 @@ pub(crate) fn restore(flags: &RestoreFlags) -> Result<Outcome, Failure> {
 
 fn copy(request: &CopyRequest, from: &Path, to: &Path) -> Result<Outcome, Failure> {
     // The original is verified and copied, and the copy is read back.
-    let progress = CopyProgress::new(from, 3);
+    let progress = CopyProgress::new("copying", from, 3);
     let copied = request.run_between(from, to, &|disk| progress.watch(disk)).map_err(failure)?;
     drop(progress);
 
@@ -195,6 +198,8 @@ fn failure(error: BackupError) -> Failure {
         BackupError::Corrupt { .. }
         | BackupError::Incomplete(_)
         | BackupError::LastCopy { .. }
+        | BackupError::Erased { .. }
+        | BackupError::NotErased { .. }
         | BackupError::Unsound { .. }
         | BackupError::Copy { .. } => Failure::problem(error),
         _ => Failure::cannot_run(error),

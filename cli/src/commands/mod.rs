@@ -11,6 +11,7 @@ pub(crate) mod compare;
 pub(crate) mod demo;
 pub(crate) mod doctor;
 pub(crate) mod documentation;
+pub(crate) mod erase;
 pub(crate) mod export;
 pub(crate) mod followers;
 pub(crate) mod import;

@@ -82,7 +82,7 @@ impl<'a> JournalSummary<'a> {
 
 /// Copies the journals and prints the losses.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    let progress = CopyProgress::new(&flags.directory, 1);
+    let progress = CopyProgress::new("copying", &flags.directory, 1);
     let disk = progress.watch(open_disk(&flags.directory)?);
     let names = match &flags.journal {
         Some(name) => vec![JournalName::parse(name).map_err(Failure::cannot_run)?],

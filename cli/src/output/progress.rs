@@ -111,11 +111,17 @@ impl DiskLayer for WatchedDisk {
 pub(crate) struct CopyProgress(Arc<Progress>);
 
 impl CopyProgress {
-    /// Starts the progress of a copy that reads about `passes` times the bytes of a directory.
-    pub(crate) fn new(directory: &Path, passes: u64) -> Self {
-        let progress = Progress::new("{msg} {bar:30} {percent}% ({elapsed})", "copying");
+    /// Starts the progress of a task that reads about `passes` times the bytes of a directory.
+    pub(crate) fn new(task: &'static str, directory: &Path, passes: u64) -> Self {
         let entries = StdDisk::open(directory).and_then(|disk| disk.list()).unwrap_or_default();
-        progress.set(0, entries.iter().map(|entry| entry.len).sum::<u64>().saturating_mul(passes));
+        let bytes: u64 = entries.iter().map(|entry| entry.len).sum();
+        Self::of_bytes(task, bytes.saturating_mul(passes))
+    }
+
+    /// Starts the progress of a task that reads this many bytes.
+    pub(crate) fn of_bytes(task: &'static str, bytes: u64) -> Self {
+        let progress = Progress::new("{msg} {bar:30} {percent}% ({elapsed})", task);
+        progress.set(0, bytes);
         Self(Arc::new(progress))
     }
 

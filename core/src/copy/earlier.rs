@@ -1,10 +1,10 @@
 //! Decides whether a copy may update an earlier backup, and what happens to each of its files. A record
-//! leaves a backup only if the same journal has provably trimmed it.
+//! leaves a backup only if the same journal has provably trimmed it, and a payload only if that journal has erased it.
 
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::CopyPlan;
+use super::{CopyPlan, RecordHash};
 use crate::directory::{Manifest, Survey};
 use crate::framing::{Frame, Front, front};
 use crate::{Framing, SegmentId, Seq};
@@ -39,6 +39,44 @@ pub struct EarlierFile {
     pub has_different: bool,
     /// Whether some of its bytes were not compared, because they are unreadable or no valid frames.
     pub has_unknown: bool,
+    /// Whether it has a payload that the journal has erased. Such a record counts as equal.
+    pub lacks_erasure: bool,
+    /// Its first erased event whose payload the journal has. Such a record counts as different.
+    pub only_erased_here: Option<Seq>,
+}
+
+impl EarlierFile {
+    /// Describes a file of which no record was compared yet.
+    #[must_use]
+    pub const fn new(id: SegmentId, salt: Option<u64>) -> Self {
+        Self {
+            id,
+            salt,
+            end: id.0,
+            is_current: false,
+            has_equal: false,
+            has_different: false,
+            has_unknown: false,
+            lacks_erasure: false,
+            only_erased_here: None,
+        }
+    }
+
+    /// Compares one of its records with the journal's record of that number.
+    pub fn compare(&mut self, seq: Seq, own: RecordHash, original: RecordHash) {
+        let has_equal_fields = own.fields == original.fields;
+        if own == original {
+            self.has_equal = true;
+        } else if has_equal_fields && original.payload.is_none() {
+            self.has_equal = true;
+            self.lacks_erasure = true;
+        } else {
+            self.has_different = true;
+            if has_equal_fields && own.payload.is_none() {
+                self.only_erased_here.get_or_insert(seq);
+            }
+        }
+    }
 }
 
 impl Earlier {
@@ -90,6 +128,8 @@ pub enum Conflict {
     InUse,
     /// The backup has the last copy of these records, and the new copy cannot continue them.
     LastCopy(Range<Seq>),
+    /// This event is erased in the backup, and the copy would bring its payload back.
+    Erased(Seq),
 }
 
 impl CopyPlan {
@@ -98,6 +138,9 @@ impl CopyPlan {
     /// # Errors
     /// Returns a [`Conflict`] if the backup would lose a record that was not trimmed.
     pub fn update(&mut self, source: &Survey, earlier: &Earlier) -> Result<Update, Conflict> {
+        if let Some(seq) = earlier.files.iter().find_map(|file| file.only_erased_here) {
+            return Err(Conflict::Erased(seq));
+        }
         let files = earlier.files_at_most();
         let Some(end) = files.iter().map(|file| file.end).max() else { return Ok(Update::default()) };
         let end = earlier.manifest.as_ref().map_or(end, |manifest| manifest.end.max(end));
@@ -120,6 +163,10 @@ impl CopyPlan {
             !is_salvaged_since && self.is_copy_of(source, earlier, file.end)
         };
         if covered.iter().any(|file| file.has_unknown && !is_proven(file)) {
+            return Err(Conflict::OtherHistory);
+        }
+        // Events of another journal can differ in nothing but their payloads.
+        if files.iter().any(|file| file.lacks_erasure && !self.is_copy_of(source, earlier, file.end)) {
             return Err(Conflict::OtherHistory);
         }
 

@@ -20,7 +20,7 @@ pub use moment::{Clocks, Cut, Moment};
 pub(crate) use plan::closing_mark;
 pub use plan::{CopyPlan, NotRetained, blocking_fault, end_of, source_faults};
 pub use salvage::{Salvage, SalvageSummary, Take, TooManyLost, salvage_order};
-pub use salvaged_record::Copied;
+pub use salvaged_record::{Copied, RecordHash};
 pub use split::{Split, SplitWriter};
 pub use switch::Switch;
 pub use unchanged::ComparedFile;

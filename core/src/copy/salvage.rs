@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::Copied;
+use super::{Copied, RecordHash};
 use crate::Tags;
 use crate::directory::{EVENTS, INPUT, Manifest, Missing, STATE, Survey, confirmed_trim};
 use crate::{Config, Framing, JournalName, RecordFraming, SalvagedSegment, SegmentId, Seq, SyncPolicy};
@@ -42,7 +42,7 @@ pub struct Salvage {
     starts: Vec<Seq>,
     newest: Option<SegmentId>,
     /// The copied records that a later file may have too.
-    fingerprints: BTreeMap<Seq, u64>,
+    fingerprints: BTreeMap<Seq, RecordHash>,
     summary: SalvageSummary,
 }
 
@@ -322,6 +322,7 @@ impl Salvage {
             limits: old.limits,
             unaccepted: old.unaccepted,
             accepted: old.accepted,
+            erasure: old.erasure,
             history,
             lost,
             ..written.clone()

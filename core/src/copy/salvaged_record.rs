@@ -11,6 +11,15 @@ use crate::{
     RecordFraming, Tags, Timestamp,
 };
 
+/// The hashes by which two records are compared. They are never stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordHash {
+    /// The hash of the fields that an erasure keeps.
+    pub(super) fields: u64,
+    /// `None` if the payload is erased.
+    pub(super) payload: Option<u64>,
+}
+
 /// A framing whose records can be copied and compared.
 pub trait Copied: Framing {
     /// Calls `append` with the copy of a record. If its fields are no longer allowed, changes them and
@@ -28,8 +37,8 @@ pub trait Copied: Framing {
     /// of the last copied event.
     fn lost(time: Option<Timestamp>) -> Self::Draft<'static>;
 
-    /// Returns a hash of all fields of a record. It is never stored.
-    fn fingerprint(record: Self::Record<'_>, tags: Tags<'_>) -> u64;
+    /// Returns the hashes of a record.
+    fn fingerprint(record: Self::Record<'_>, tags: Tags<'_>) -> RecordHash;
 }
 
 impl Copied for RecordFraming {
@@ -49,8 +58,8 @@ impl Copied for RecordFraming {
         &[]
     }
 
-    fn fingerprint(record: OpaqueRecord<'_>, _: Tags<'_>) -> u64 {
-        SipHasher13::new().hash(record.payload)
+    fn fingerprint(record: OpaqueRecord<'_>, _: Tags<'_>) -> RecordHash {
+        RecordHash { fields: 0, payload: Some(SipHasher13::new().hash(record.payload)) }
     }
 }
 
@@ -89,11 +98,11 @@ impl Copied for EventFraming {
         EventDraft { timestamp: time, ..EventDraft::lost() }
     }
 
-    fn fingerprint(event: Event<'_>, tags: Tags<'_>) -> u64 {
+    fn fingerprint(event: Event<'_>, tags: Tags<'_>) -> RecordHash {
         let mut hasher = SipHasher13::new();
-        (event.timestamp.as_millis(), event.domain, event.event_type, event.source, tags, event.payload)
-            .hash(&mut hasher);
-        hasher.finish()
+        (event.timestamp.as_millis(), event.domain, event.event_type, event.source, tags).hash(&mut hasher);
+        let payload = (!tags.is_erased()).then(|| SipHasher13::new().hash(event.payload));
+        RecordHash { fields: hasher.finish(), payload }
     }
 }
 

@@ -52,9 +52,8 @@ impl CopyPlan {
             mark.durable_end
         };
 
-        let id = file.id;
         let has_equal = end > file.id.0;
-        Some(EarlierFile { id, salt, end, is_current, has_equal, has_different: false, has_unknown: false })
+        Some(EarlierFile { end, is_current, has_equal, ..EarlierFile::new(file.id, salt) })
     }
 
     /// Returns the oldest files of the written copy that need not be read back. `listed` is the copy without a

@@ -13,7 +13,7 @@ use crate::{History, HistoryId, JournalName, ReadError, SegmentId, Seq, Timestam
 
 const MAGIC: [u8; 4] = *b"SLMF";
 /// The newest version. A manifest has the lowest version that can store it.
-const VERSION: u16 = 4;
+const VERSION: u16 = 5;
 /// The stored value of a number that is absent.
 const NULL: u64 = u64::MAX;
 
@@ -71,6 +71,18 @@ pub struct Manifest {
     pub accepted: Vec<Range<Seq>>,
     /// The tie to the other journals of a backup, until a writer opens this one.
     pub part: Option<super::Part>,
+    /// The newest erasure.
+    pub erasure: Option<Erasure>,
+}
+
+/// The statement that payloads of a journal were [erased](crate::erase).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Erasure {
+    /// A random number that each erasure renews.
+    pub id: u64,
+    /// In a backup, the files that the original lacks may still have erased payloads if they begin before this number.
+    pub unreached_end: Seq,
 }
 
 /// The reason why a manifest cannot be used.
@@ -130,6 +142,12 @@ impl Manifest {
         crate::index::missing::covers(&self.accepted, events)
     }
 
+    /// The id of the newest erasure.
+    #[must_use]
+    pub fn erasure_id(&self) -> Option<u64> {
+        self.erasure.map(|erasure| erasure.id)
+    }
+
     /// Returns the facts whose older values could make the journal drop records, or refuse its own files.
     pub(super) fn choices(&self) -> impl Eq + use<> {
         (self.limits, self.keeps_old, self.tagged_from, self.origin, self.undone, self.unaccepted.clone())
@@ -143,7 +161,9 @@ impl Manifest {
 
     /// Returns the lowest version that can store the manifest.
     const fn version(&self) -> u16 {
-        if self.part.is_some() {
+        if self.erasure.is_some() {
+            5
+        } else if self.part.is_some() {
             4
         } else if !self.accepted.is_empty() {
             3
@@ -196,6 +216,10 @@ impl Manifest {
         for list in [&self.lost, &self.unaccepted, &self.accepted].into_iter().take(version.into()) {
             put_pairs(list.iter().map(|lost| (lost.start.get(), lost.end.get())), &mut out);
         }
+        if let Some(erasure) = self.erasure {
+            out.put_u64_le(erasure.id);
+            out.put_u64_le(erasure.unreached_end.get());
+        }
         if let Some(part) = &self.part {
             out.put_u64_le(part.backup);
             crate::sbe::put_data(part.next.as_str().as_bytes(), &mut out);
@@ -216,7 +240,7 @@ impl Manifest {
             Ok(version @ 1..=VERSION) => {
                 let (generation, mut manifest) =
                     Self::decode_fields(&mut fields, version).map_err(|_| ManifestError::Corrupt)?;
-                if version > 3 {
+                if version == 4 || (version > 4 && !fields.rest.is_empty()) {
                     manifest.part = Some(part(&mut fields).ok_or(ManifestError::Corrupt)?);
                 }
                 Ok((generation, manifest))
@@ -269,10 +293,16 @@ impl Manifest {
             lost: pairs(fields, range)?,
             unaccepted: if version > 1 { pairs(fields, range)? } else { Vec::new() },
             accepted: if version > 2 { pairs(fields, range)? } else { Vec::new() },
+            erasure: if version > 4 { Some(erasure(fields)?) } else { None },
             part: None,
         };
         Ok((generation, manifest))
     }
+}
+
+fn erasure(fields: &mut Fields<'_>) -> Result<Erasure, SbeError> {
+    let [id, unreached_end] = numbers(fields)?;
+    Ok(Erasure { id, unreached_end: Seq::new(unreached_end) })
 }
 
 fn part(fields: &mut Fields<'_>) -> Option<super::Part> {

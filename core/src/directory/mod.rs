@@ -16,7 +16,7 @@ pub use budget::{Budget, SizeRules};
 pub use bus::{BusLimits, BusRefusal, LimitsFrom, check_bus, keeps_all};
 pub use judge::{Fault, FaultKind, judge};
 pub use keeper::{Keeper, ManifestWrite};
-pub use manifest::{Manifest, ManifestError, ManifestFile};
+pub use manifest::{Erasure, Manifest, ManifestError, ManifestFile};
 pub use missing::{Missing, describe_records};
 pub use opening::{Accepts, Intent, Opening};
 pub use parts::{Part, judge_parts, tie};

@@ -340,6 +340,7 @@ impl Opening {
         view.set_origin(configured.min(stored));
         view.unaccepted = self.manifest.reused().collect();
         view.accepted = self.manifest.accepted.as_slice().into();
+        view.erasure = self.manifest.erasure_id();
         report.first = view.first();
 
         let config = Config { keeps_old: self.manifest.keeps_old, ..config };

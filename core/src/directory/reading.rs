@@ -29,7 +29,9 @@ impl EarlierScan {
     #[must_use]
     pub fn of(view: &View<EventFraming>, report: &Report, then: &Survey, now: &Survey) -> Option<Self> {
         let has_same_events = match (then.manifest(), now.manifest()) {
-            (Some(then), Some(now)) => then.history == now.history && then.accepted == now.accepted,
+            (Some(then), Some(now)) => {
+                then.history == now.history && then.accepted == now.accepted && then.erasure == now.erasure
+            }
             (then, now) => then == now,
         };
         let last = view.last()?;
@@ -85,9 +87,16 @@ impl View<EventFraming> {
     pub fn add_manifest(&mut self, manifest: &Manifest) {
         self.unaccepted = manifest.reused().collect();
         self.accepted = manifest.accepted.as_slice().into();
+        self.erasure = manifest.erasure_id();
         if (self.durable_end()..=self.written_end()).contains(&manifest.end) {
             self.set_durable_end(manifest.end);
         }
+    }
+
+    /// The id of the newest erasure. A cached state is valid only under the id with which it was folded.
+    #[must_use]
+    pub const fn erasure_id(&self) -> Option<u64> {
+        self.erasure
     }
 
     /// Returns the view, prepared for the plan of a selection.

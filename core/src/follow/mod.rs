@@ -8,21 +8,22 @@
 //!    the follower searches its position again by number.
 //! 3. After that search, an *audit* compares the last returned records with the files. Records that were
 //!    returned without a proof are audited again when their proof appears.
-//! 4. The history in the manifest must share all records before the position.
+//! 4. The history in the manifest must share all records before the position. After an erasure, the follower
+//!    searches its position again.
 //! 5. Only a scan declares corruption. An error counts only if a second attempt from scratch has it too.
 //! 6. An idle follower does not list the directory, which can have many other journals. It waits until the
 //!    manifest changes, the scout finds something, or the next segment appears.
 
 mod locate;
+mod returned;
 mod walk;
 
-use core::hash::Hasher as _;
 use core::marker::PhantomData;
 
 use bytes::Bytes;
 use locate::{ListedFiles, WrittenUpTo};
-use siphasher::sip::SipHasher13;
-use walk::{Chunk, ChunkEnd, WalkPlace, add_frame};
+use returned::Returned;
+use walk::{Chunk, ChunkEnd, WalkPlace};
 
 use crate::directory::Manifest;
 use crate::{
@@ -101,6 +102,8 @@ pub struct Follow<F: Framing> {
     trusts_unmarked: bool,
     passes_losses: bool,
     history: Option<HistoryId>,
+    /// The id of the newest erasure that the follower has seen.
+    erasure: Option<u64>,
     /// Whether the history is from a saved position, and no manifest has confirmed it yet.
     is_unconfirmed: bool,
     returned: Option<Returned>,
@@ -114,17 +117,6 @@ pub struct Follow<F: Framing> {
     /// The manifest, if the last attempt found nothing to return and nothing to doubt.
     idle_with: Option<Manifest>,
     framing: PhantomData<fn() -> F>,
-}
-
-/// The last returned records, from `first` to the position.
-#[derive(Clone, Copy, Debug)]
-struct Returned {
-    first: Seq,
-    /// A place at or before `first`.
-    place: WalkPlace,
-    digest: SipHasher13,
-    /// Whether they were read after their proof. Otherwise, the next records join them.
-    is_proven: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -163,6 +155,7 @@ impl<F: Framing> Follow<F> {
             trusts_unmarked: false,
             passes_losses: false,
             history: manifest.and_then(|manifest| manifest.history.current()),
+            erasure: manifest.and_then(Manifest::erasure_id),
             is_unconfirmed: false,
             returned: None,
             has_returned: false,
@@ -258,6 +251,7 @@ impl<F: Framing> Follow<F> {
         }
 
         self.check_history(manifest.as_ref())?;
+        self.check_erasure(manifest.as_ref())?;
         if !self.passes_losses
             && let Some(manifest) = &manifest
             && let Err(lost) = manifest.check_files(&(self.next..crate::OPEN_END))
@@ -304,6 +298,19 @@ impl<F: Framing> Follow<F> {
         let is_new = self.history != followed;
         // The proofs that the scout has collected belong to the old history.
         if is_new && followed.is_some() { Err(Setback::Stale) } else { Ok(()) }
+    }
+
+    /// Adopts the newest erasure, which has moved the frames and changed the salts.
+    fn check_erasure(&mut self, manifest: Option<&Manifest>) -> Result<(), Setback> {
+        let newest = manifest.map_or(self.erasure, Manifest::erasure_id);
+        if newest == self.erasure {
+            return Ok(());
+        }
+        self.erasure = newest;
+        if let Some(returned) = &mut self.returned {
+            returned.may_be_erased = true;
+        }
+        Err(Setback::Stale)
     }
 
     /// Searches the position by number. Returns `None` if its segment has no complete beginning yet.
@@ -433,9 +440,9 @@ impl<F: Framing> Follow<F> {
         let before = core::mem::replace(&mut position.place, chunk.after_records);
         if let Some(audit) = &mut position.audit {
             debug_assert!(position.place.seq <= self.next, "an audit reads only returned records");
-            audit.add(chunk.records.clone().since(audit.first), proven);
+            audit.add(&chunk.records.clone().since(audit.first), proven);
             if position.place.seq == self.next {
-                if self.returned.is_some_and(|returned| returned.digest.finish() != audit.digest.finish()) {
+                if self.returned.is_some_and(|returned| !returned.is_confirmed_by(audit)) {
                     return Err(Setback::Obstacle(Obstacle::Replaced(None)));
                 }
                 self.returned = position.audit.take();
@@ -457,7 +464,7 @@ impl<F: Framing> Follow<F> {
         self.check_history(files.manifest().as_ref())?;
         let unproven = self.returned.filter(|returned| !returned.is_proven);
         let mut returned = unproven.unwrap_or(Returned::new(records.first(), before));
-        returned.add(records.clone(), proven);
+        returned.add(&records, proven);
         self.next = records.end();
         self.returned = Some(returned);
         self.has_returned = true;
@@ -548,19 +555,6 @@ impl Bookmark {
             if !matches!(chunk.stop, ChunkEnd::More(_)) {
                 return Ok(chunk.stop);
             }
-        }
-    }
-}
-
-impl Returned {
-    fn new(first: Seq, place: WalkPlace) -> Self {
-        Self { first, place, digest: SipHasher13::new(), is_proven: true }
-    }
-
-    fn add<F: Framing>(&mut self, mut records: Batch<F>, proven: Seq) {
-        self.is_proven &= records.end() <= proven;
-        while let Some(frame) = records.pop_frame() {
-            add_frame(&mut self.digest, &frame);
         }
     }
 }

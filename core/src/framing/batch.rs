@@ -89,6 +89,15 @@ impl Batch<EventFraming> {
     pub fn tagged(&self) -> impl Iterator<Item = (Event<'_>, Tags<'_>)> + Clone {
         self.records().tagged().map(|(event, tags)| (event, tags.without_call()))
     }
+
+    /// Iterates over the numbers and frames of the events, without decoding them.
+    pub(crate) fn frames(&self) -> impl Iterator<Item = (Seq, &[u8])> {
+        super::frames_in::<EventFraming>(&self.frames).filter_map(|(_, frame)| {
+            let seq = EventFraming::stated_seq(frame)?;
+            let is_own = !EventFraming::is_mark(frame) && (self.first..self.end).contains(&seq);
+            is_own.then_some((seq, frame))
+        })
+    }
 }
 
 impl Batch<RecordFraming> {

@@ -2,15 +2,18 @@
 //!
 //! A frame has a header of 34 bytes, followed by type, source and payload. Files have no header. From version
 //! 2 on, a file begins with a mark, which is a frame with domain 0. From version 3 on, the length of the
-//! payload also has the [`Links`]. In version 4, the field of the source also has the [`Tags`].
+//! payload also has the [`Links`]. In version 4, the field of the source also has the [`Tags`]. An event of
+//! version 5 or 6 is erased, and has at most an identity in place of its payload.
 
 use bytes::{BufMut, BytesMut};
 
 use super::flipped_bit::{CASTAGNOLI, FlippedBit, ISO_HDLC, find_flipped_bit};
 use super::tags::{contains_tag, starts_tag};
-use super::{BATCH_VERSION, Links, TAGS_VERSION, Tags, i64_at, u16_at, u32_at, u64_at};
+use super::{BATCH_VERSION, ERASURE_VERSION, TAGGED_ERASURE_VERSION, TAGS_VERSION};
 use super::{Bounds, Checksum, DraftError, Frame, Framing, LOST_TYPE, Layout, Mark, RESERVED_TYPES};
+use super::{Links, Tags, i64_at, u16_at, u32_at, u64_at};
 use crate::config::{LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use crate::query::Wanted;
 use crate::{Seq, Timestamp};
 
 const HEADER: usize = 34;
@@ -80,8 +83,15 @@ pub struct Event<'a> {
     pub event_type: &'a str,
     /// The source of the event.
     pub source: &'a str,
-    /// The payload, exactly as it was appended.
+    /// The payload, exactly as it was appended. Empty if the event [is erased](Tags::is_erased).
     pub payload: &'a [u8],
+}
+
+impl EventFraming {
+    /// Whether a frame is a mark. Does not verify the frame.
+    pub(crate) fn is_mark(frame: &[u8]) -> bool {
+        frame.get(DOMAIN_AT) == Some(&DOMAIN_MARK) && frame.get(VERSION_AT) != Some(&1)
+    }
 }
 
 impl Framing for EventFraming {
@@ -97,7 +107,7 @@ impl Framing for EventFraming {
     const MARK_START: [u8; 4] = Self::MAGIC;
     const FRAME_LEN_MIN: usize = HEADER;
     const PREFIX_LEN: usize = SEQ_AT;
-    const VERSION_MAX: u8 = TAGS_VERSION;
+    const VERSION_MAX: u8 = TAGGED_ERASURE_VERSION;
 
     fn layout(version: u8) -> Layout {
         let checksum = if version == 1 { Checksum::Undecided } else { Checksum::Castagnoli };
@@ -137,6 +147,7 @@ impl Framing for EventFraming {
     }
 
     fn measure_tagged((draft, tags): (EventDraft<'_>, Tags<'_>), max: usize) -> Result<usize, DraftError> {
+        let draft = as_stored(draft, tags);
         let frame = Self::measure(draft, max)?;
         if tags.is_empty() {
             return Ok(frame);
@@ -165,18 +176,17 @@ impl Framing for EventFraming {
     }
 
     fn tags(frame: &[u8]) -> Tags<'_> {
-        if !has_tags(frame) {
-            return Tags::NONE;
-        }
-        let Some(labels) = RawLabels::of(frame) else { return Tags::NONE };
-        core::str::from_utf8(labels.tags).map_or(Tags::NONE, Tags)
+        let remains = if is_erased(frame) { stored_payload(frame) } else { None };
+        let labels = if has_tags(frame) { RawLabels::of(frame) } else { None };
+        let stored = labels.and_then(|labels| core::str::from_utf8(labels.tags).ok());
+        Tags { stored: stored.unwrap_or_default(), remains }
     }
 
     fn encode_linked(
         (layout, links): (Layout, Links),
         seq: Seq,
         now: Timestamp,
-        (draft, Tags(tags)): (EventDraft<'_>, Tags<'_>),
+        (draft, tags): (EventDraft<'_>, Tags<'_>),
         out: &mut BytesMut,
     ) {
         debug_assert!(
@@ -184,9 +194,14 @@ impl Framing for EventFraming {
             "an older version would take tags for the source"
         );
 
+        assert!(!tags.is_erased() || layout.has_erasures(), "an older version cannot show an erasure");
+        let version = if tags.is_erased() { layout.version } else { layout.plain_version() };
+        let draft = as_stored(draft, tags);
+        let tags = tags.as_stored();
+
         let start = out.len();
         out.put_slice(&Self::MAGIC);
-        out.put_u8(layout.version);
+        out.put_u8(version);
         out.put_u8(draft.domain);
         // `measure` has checked that every length fits its field.
         out.put_u16_le(u16::try_from(draft.event_type.len()).unwrap_or(u16::MAX));
@@ -270,10 +285,12 @@ impl Framing for EventFraming {
             return Frame::Corrupt;
         }
         // A mark is recognised even in a version 1 file, because it shows that the version number
-        // is corrupt. Any other frame must have the version of its segment.
+        // is corrupt. Any other frame must have a version of its segment.
         match (Self::parse_mark(frame), Self::decode(frame)) {
             (Some(mark), _) => Frame::Mark(mark),
-            (None, Some(event)) if version == Some(layout.version) => Frame::Record(event, layout),
+            (None, Some(event)) if version.is_some_and(|own| layout.admits(own)) => {
+                Frame::Record(event, layout)
+            }
             _ => Frame::Foreign,
         }
     }
@@ -281,7 +298,7 @@ impl Framing for EventFraming {
     fn decode(frame: &[u8]) -> Option<Event<'_>> {
         let lengths = lengths(frame)?;
         let domain = *frame.get(DOMAIN_AT)?;
-        if domain == DOMAIN_MARK && frame.get(VERSION_AT) != Some(&1) {
+        if Self::is_mark(frame) {
             return None;
         }
         let body = frame.get(HEADER..)?;
@@ -295,7 +312,7 @@ impl Framing for EventFraming {
             domain,
             event_type,
             source,
-            payload,
+            payload: if is_erased(frame) { &[] } else { payload },
         })
     }
 
@@ -337,7 +354,7 @@ impl Framing for EventFraming {
         let is_mark = *bytes.get(DOMAIN_AT)? == DOMAIN_MARK
             && lengths(bytes)? == Lengths { event_type: 0, source: 0, payload: MARK_PAYLOAD }
             && Self::links(bytes) == Links::NONE
-            && (2..=TAGS_VERSION).contains(bytes.get(VERSION_AT)?);
+            && (2..=Self::VERSION_MAX).contains(bytes.get(VERSION_AT)?);
         if !is_mark {
             return None;
         }
@@ -383,12 +400,27 @@ fn lengths(frame: &[u8]) -> Option<Lengths> {
 /// Returns the links and the length of the payload.
 fn payload_field(frame: &[u8]) -> Option<(Links, u32)> {
     let word = u32_at(frame, PAYLOAD_LEN_AT)?;
-    let has_links = matches!(frame.get(VERSION_AT), Some(BATCH_VERSION..=TAGS_VERSION));
+    let has_links = matches!(frame.get(VERSION_AT), Some(BATCH_VERSION..=TAGGED_ERASURE_VERSION));
     Some(if has_links { Links::split(word) } else { (Links::NONE, word) })
 }
 
 fn has_tags(frame: &[u8]) -> bool {
-    frame.get(VERSION_AT) == Some(&TAGS_VERSION)
+    matches!(frame.get(VERSION_AT), Some(&(TAGS_VERSION | TAGGED_ERASURE_VERSION)))
+}
+
+fn is_erased(frame: &[u8]) -> bool {
+    matches!(frame.get(VERSION_AT), Some(&(ERASURE_VERSION | TAGGED_ERASURE_VERSION)))
+}
+
+/// Returns the bytes in the field of the payload. Other frames may follow this one.
+fn stored_payload(frame: &[u8]) -> Option<&[u8]> {
+    let lengths = lengths(frame)?;
+    frame.get(HEADER + lengths.event_type + lengths.source..)?.get(..lengths.payload)
+}
+
+/// Puts the remains of an erased event in place of its payload.
+fn as_stored<'a>(draft: EventDraft<'a>, tags: Tags<'a>) -> EventDraft<'a> {
+    EventDraft { payload: tags.remains.unwrap_or(draft.payload), ..draft }
 }
 
 /// The type and the tags of an event, not yet checked as UTF-8. Comparing them is much faster than decoding the event.
@@ -406,8 +438,9 @@ impl<'a> RawLabels<'a> {
         Some(Self { event_type, tags })
     }
 
-    pub(crate) fn has_tag(&self, tag: &str) -> bool {
-        contains_tag(self.tags, tag)
+    /// Whether the event has all tags of some item of a query.
+    pub(crate) fn has_tags_of(&self, wanted: Wanted<'_>) -> bool {
+        wanted.items().any(|(_, tags)| tags.iter().all(|tag| contains_tag(self.tags, tag)))
     }
 }
 

@@ -199,7 +199,7 @@ impl FramingKind {
 /// The layout of all frames in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// The format version, 1 to 4.
+    /// The format version, 1 to 6.
     pub version: u8,
     /// The checksum algorithm of the frames. Only version 1 events support more than one.
     pub checksum: Checksum,
@@ -221,7 +221,34 @@ impl Layout {
     #[doc(hidden)]
     #[must_use]
     pub const fn has_tags(self) -> bool {
-        self.version >= TAGS_VERSION
+        matches!(self.version, TAGS_VERSION | TAGGED_ERASURE_VERSION)
+    }
+
+    /// Whether segments with this layout can contain erased events.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_erasures(self) -> bool {
+        self.version >= ERASURE_VERSION
+    }
+
+    /// Returns the layout that adds erased events to this one.
+    pub(crate) const fn with_erasures(self) -> Self {
+        let version = if self.has_tags() { TAGGED_ERASURE_VERSION } else { ERASURE_VERSION };
+        Self { version, checksum: Checksum::Castagnoli }
+    }
+
+    /// The version of the events that are not erased.
+    pub(crate) const fn plain_version(self) -> u8 {
+        match self.version {
+            ERASURE_VERSION => BATCH_VERSION,
+            TAGGED_ERASURE_VERSION => TAGS_VERSION,
+            version => version,
+        }
+    }
+
+    /// Whether a segment with this layout can have an event of this version. An erasure leaves the other events as they are.
+    const fn admits(self, version: u8) -> bool {
+        version == self.version || (self.has_erasures() && version >= 2 && version <= self.plain_version())
     }
 
     /// Whether a journal that is set to `version` continues with this layout. It keeps a later version that a
@@ -235,6 +262,11 @@ impl Layout {
 pub(crate) const BATCH_VERSION: u8 = 3;
 /// The format version that adds the tags of events.
 pub(crate) const TAGS_VERSION: u8 = 4;
+/// The format version that adds erased events to [`BATCH_VERSION`].
+const ERASURE_VERSION: u8 = 5;
+/// The format version that adds erased events to [`TAGS_VERSION`]. With only one version, an erased bus would look like a
+/// store, and get the warnings of one at each trim.
+const TAGGED_ERASURE_VERSION: u8 = 6;
 
 /// The neighbours of a record in its atomic batch. Recovery needs only `next`. With `previous`, a salvage
 /// recognises the rest of a batch whose beginning is corrupt.
@@ -418,6 +450,9 @@ pub enum DraftError {
     /// The journal is set to format version 1, which has no tags.
     #[error("format version 1 cannot store tags; open the journal with the default version")]
     TagsInVersion1,
+    /// The journal is set to format version 1, which has no erased events.
+    #[error("format version 1 cannot store erased events; open the journal with the default version")]
+    ErasedInVersion1,
     /// The receiver of the event cannot store tags.
     #[error("the event has tags, which this bus cannot store yet; upgrade all its parts, or remove the tags")]
     TagsUnsupported,

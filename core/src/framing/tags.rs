@@ -1,14 +1,17 @@
 //! The tags of an event, and the draft that carries them.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
+use core::hash::{Hash, Hasher};
 use core::iter::Skip;
 use core::str::Split;
 
 use super::event::check_label;
 use super::{DraftError, EventDraft, EventFraming, Framing};
 use crate::remote::CallId;
+use crate::side::{Identify, Identity};
 use crate::{PAYLOAD_BYTES_MAX, Timestamp};
 
 /// The most tags of one event: 128.
@@ -31,12 +34,18 @@ pub(super) fn contains_tag(stored: &[u8], tag: &str) -> bool {
 
 /// The tags of an event, in the order in which they were added. A tag names something that the event
 /// concerns, such as `course:c1`.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct Tags<'a>(pub(crate) &'a str);
+///
+/// This value also shows whether its event [is erased](Self::is_erased). Comparisons ignore that.
+#[derive(Clone, Copy, Default)]
+pub struct Tags<'a> {
+    pub(super) stored: &'a str,
+    /// For an erased event, its identity or no bytes.
+    pub(super) remains: Option<&'a [u8]>,
+}
 
 impl<'a> Tags<'a> {
     /// The tags of an event that has none.
-    pub const NONE: Self = Self("");
+    pub const NONE: Self = Self { stored: "", remains: None };
 
     /// Iterates over the tags.
     pub fn iter(self) -> impl Iterator<Item = &'a str> + Clone {
@@ -46,25 +55,50 @@ impl<'a> Tags<'a> {
     /// Whether one of the tags equals `tag`.
     #[must_use]
     pub fn contains(self, tag: &str) -> bool {
-        contains_tag(self.0.as_bytes(), tag)
+        contains_tag(self.stored.as_bytes(), tag)
     }
 
     /// Whether there are no tags.
     #[must_use]
     pub const fn is_empty(self) -> bool {
-        self.0.is_empty()
+        self.stored.is_empty()
+    }
+
+    /// Whether `strandline erase` has removed the payload of the event. The tags themselves are never erased.
+    #[must_use]
+    pub const fn is_erased(self) -> bool {
+        self.remains.is_some()
+    }
+
+    /// Returns the identity of the event with these tags and this payload. An erased event has kept it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn identity(self, payload: &[u8], identify: Identify) -> Option<Identity> {
+        if self.is_erased() { self.kept_identity() } else { identify(payload) }
+    }
+
+    /// Returns the identity of an erased CloudEvent.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn kept_identity(self) -> Option<Identity> {
+        self.remains?.try_into().ok()
+    }
+
+    /// Returns the same tags for the event after its erasure.
+    pub(crate) fn erased(self, identity: Option<&'a Identity>) -> Self {
+        Self { remains: Some(identity.map_or(&[], Identity::as_slice)), ..self }
     }
 
     /// Returns the tags as they are stored: each one follows the byte `0x1f`.
     #[doc(hidden)]
     #[must_use]
     pub const fn as_stored(self) -> &'a str {
-        self.0
+        self.stored
     }
 
     /// Reads the result of [`as_stored`](Self::as_stored). Returns `None` if it has text before the first tag.
     pub(crate) fn from_stored(stored: &'a str) -> Option<Self> {
-        (stored.is_empty() || stored.starts_with(TAG_START)).then_some(Self(stored))
+        (stored.is_empty() || stored.starts_with(TAG_START)).then_some(Self { stored, remains: None })
     }
 
     /// Returns the tags that a program has appended. That leaves out a last tag with the id of a request, which a
@@ -73,16 +107,16 @@ impl<'a> Tags<'a> {
     #[must_use]
     pub fn without_call(self) -> Self {
         let split = || {
-            let start = self.0.len().checked_sub(CallId::TAG_LEN + TAG_START.len_utf8())?;
-            let (own, last) = self.0.split_at_checked(start)?;
+            let start = self.stored.len().checked_sub(CallId::TAG_LEN + TAG_START.len_utf8())?;
+            let (own, last) = self.stored.split_at_checked(start)?;
             CallId::of_tag(last.strip_prefix(TAG_START)?)?;
-            Some(Self(own))
+            Some(Self { stored: own, ..self })
         };
         split().unwrap_or(self)
     }
 
     pub(super) fn check(self) -> Result<(), DraftError> {
-        let count = self.0.bytes().filter(|byte| starts_tag(*byte)).count();
+        let count = self.stored.bytes().filter(|byte| starts_tag(*byte)).count();
         if count > TAGS_MAX {
             return Err(DraftError::TooManyTags { count, max: TAGS_MAX });
         }
@@ -95,7 +129,21 @@ impl<'a> IntoIterator for Tags<'a> {
     type IntoIter = Skip<Split<'a, char>>;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.0.split(TAG_START).skip(1)
+        self.stored.split(TAG_START).skip(1)
+    }
+}
+
+impl PartialEq for Tags<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.stored == other.stored
+    }
+}
+
+impl Eq for Tags<'_> {}
+
+impl Hash for Tags<'_> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.stored.hash(state);
     }
 }
 
@@ -133,6 +181,7 @@ pub struct OwnedDraft {
     tags: String,
     payload: Vec<u8>,
     timestamp: Option<Timestamp>,
+    remains: Option<Box<[u8]>>,
 }
 
 impl OwnedDraft {
@@ -150,6 +199,7 @@ impl OwnedDraft {
             tags: String::new(),
             payload: payload.into(),
             timestamp: None,
+            remains: None,
         }
     }
 
@@ -187,6 +237,14 @@ impl OwnedDraft {
         Self { domain, ..self }
     }
 
+    /// Makes this the copy of an erased event, for an import or for the page of a client.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn erased(self, identity: Option<Identity>) -> Self {
+        let remains = identity.map(Box::from).unwrap_or_default();
+        Self { payload: Vec::new(), remains: Some(remains), ..self }
+    }
+
     /// Returns all fields except the tags, borrowed.
     #[must_use]
     pub fn as_draft(&self) -> EventDraft<'_> {
@@ -197,7 +255,7 @@ impl OwnedDraft {
     /// Returns the tags.
     #[must_use]
     pub fn tags(&self) -> Tags<'_> {
-        Tags(&self.tags)
+        Tags { stored: &self.tags, remains: self.remains.as_deref() }
     }
 
     /// Returns an item of [`Drafts`].

@@ -329,7 +329,9 @@ impl IdentityBuilder {
             && let Ok(position) = u32::try_from(self.events.first.until(event.seq))
         {
             self.digest = self.digest.wrapping_add(digest_of(bytes, offset));
-            let Some(identity) = (self.identify)(event.payload) else { return };
+            let Some(identity) = EventFraming::tags(bytes).identity(event.payload, self.identify) else {
+                return;
+            };
             let mut entry = [0; ENTRY_LEN];
             let mut fields = &mut entry[..];
             fields.put_slice(&identity);

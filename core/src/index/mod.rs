@@ -71,6 +71,8 @@ pub struct View<F: Framing> {
     pub(crate) unaccepted: Vec<Seq>,
     /// The events that a salvage has lost, as far as an operator has accepted that.
     pub(crate) accepted: Arc<[Range<Seq>]>,
+    /// The id of the newest erasure.
+    pub(crate) erasure: Option<u64>,
     /// The size of the side files of all segments, in bytes.
     side_bytes: u64,
     /// The size of all segments except the last, in bytes.
@@ -101,6 +103,7 @@ impl<F: Framing> View<F> {
             origin: F::FIRST_SEQ,
             unaccepted: Vec::new(),
             accepted: Arc::default(),
+            erasure: None,
             side_bytes: 0,
             sealed_bytes: 0,
             lossy: Vec::new(),

@@ -130,6 +130,9 @@ impl<F: Framing> Journal<F> {
             return Err(DraftError::EmptyBatch);
         }
         let is_version_1 = self.config.version == 1;
+        if is_version_1 && has_erased::<F>(drafts.clone()) {
+            return Err(DraftError::ErasedInVersion1);
+        }
         if is_version_1 && needed_version::<F>(drafts) == TAGS_VERSION {
             return Err(DraftError::TagsInVersion1);
         }
@@ -163,8 +166,12 @@ impl<F: Framing> Journal<F> {
         }
 
         let version = needed_version::<F>(drafts.clone());
-        if version > self.layout.version {
+        let has_erasures = self.layout.has_erasures() || has_erased::<F>(drafts.clone());
+        if version > self.layout.plain_version() {
             self.layout = F::layout(version);
+        }
+        if has_erasures {
+            self.layout = self.layout.with_erasures();
         }
         let commit = self.queue.push::<F>(self.layout, self.next, now, drafts, len, self.commit_bytes_max());
         self.next = Seq::new(end);
@@ -177,6 +184,11 @@ impl<F: Framing> Journal<F> {
 fn needed_version<'a, F: Framing>(mut drafts: impl Drafts<'a, F>) -> u8 {
     let for_len = if drafts.len() > 1 { BATCH_VERSION } else { 1 };
     if drafts.any(|(_, tags)| !tags.is_empty()) { TAGS_VERSION } else { for_len }
+}
+
+/// Whether a batch has the copy of an erased event.
+fn has_erased<'a, F: Framing>(mut drafts: impl Drafts<'a, F>) -> bool {
+    drafts.any(|(_, tags)| tags.is_erased())
 }
 
 impl Journal<EventFraming> {

@@ -200,8 +200,7 @@ fn judge<'a>(wanted: Wanted<'_>, frame: &'a [u8]) -> Option<Match<'a>> {
         return EventFraming::stated_seq(frame).map(Err);
     }
     // Most events belong to other entities, and need not be decoded.
-    let has_wanted_tags = wanted.items().any(|(_, tags)| tags.iter().all(|tag| labels.has_tag(tag)));
-    if !has_wanted_tags {
+    if !labels.has_tags_of(wanted) {
         return None;
     }
 

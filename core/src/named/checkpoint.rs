@@ -79,7 +79,7 @@ impl fmt::Display for Name {
 }
 
 /// Whether a match is for the handler. If the events of followers were, two followers of all events would never rest.
-pub(super) fn is_work(event: &Event<'_>) -> bool {
+pub(crate) fn is_work(event: &Event<'_>) -> bool {
     let is_checkpoint = event.event_type == CHECKPOINT_TYPE && event.source.starts_with(SOURCE_PREFIX);
     !is_checkpoint && !is_name_list(event)
 }

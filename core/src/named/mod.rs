@@ -31,6 +31,7 @@ mod trim;
 mod watch;
 mod work;
 
+pub(crate) use checkpoint::is_work;
 pub use checkpoint::{CHECKPOINT_TYPE, Checkpoint, Landmark, Malformed, Name, State};
 pub use instance::run;
 pub use names::{NAMES_TYPE, NameList, Names};

@@ -5,11 +5,10 @@
 
 use alloc::collections::BTreeMap;
 use core::hash::Hasher as _;
-use core::ops::Range;
 
 use siphasher::sip::SipHasher13;
 
-use crate::{EventFraming, Framing as _, HistoryId, Position, Seq};
+use crate::{EventFraming, Framing as _, HistoryId, Position, Seq, View};
 
 /// The highest 16 bits of each digest. They distinguish it from almost all histories.
 const MARK: u64 = 0xc0de << 48;
@@ -66,16 +65,27 @@ pub(super) const fn blank_cursor(seq: Seq) -> Position {
     Position::new(seq, Some(HistoryId(MARK)))
 }
 
-/// Ties a cursor to the events that a journal has lost, or unties it again. Without a loss, the cursor stays the same.
-pub(super) fn toggle_losses(cursor: Position, lost: &[Range<Seq>]) -> Position {
-    if lost.is_empty() || !is_cursor(cursor) {
-        return cursor;
+/// Returns a hash of all that has changed stored events: the losses, and the newest erasure. It is 0 if nothing has.
+pub(super) fn hash_of_changes(view: &View<EventFraming>) -> u64 {
+    let lost = view.all_lost();
+    if lost.is_empty() && view.erasure_id().is_none() {
+        return 0;
     }
     let mut hasher = SipHasher13::new();
     for range in lost {
         hasher.write(&range.start.get().to_le_bytes());
         hasher.write(&range.end.get().to_le_bytes());
     }
-    let digest = HistoryId(cursor.history().0 ^ (hasher.finish() & HASH_BITS));
-    Position::new(cursor.seq(), Some(digest))
+    if let Some(id) = view.erasure_id() {
+        hasher.write(&id.to_le_bytes());
+    }
+    hasher.finish() & HASH_BITS
+}
+
+/// Ties a cursor to the [changes](hash_of_changes) of a journal, or unties it again.
+pub(super) const fn toggle_changes(cursor: Position, changes: u64) -> Position {
+    if !is_cursor(cursor) {
+        return cursor;
+    }
+    Position::new(cursor.seq(), Some(HistoryId(cursor.history().0 ^ changes)))
 }

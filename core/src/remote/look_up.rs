@@ -6,7 +6,7 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::cursor::{blank_cursor, cursor_of, is_cursor, toggle_losses};
+use super::cursor::{blank_cursor, cursor_of, hash_of_changes, is_cursor, toggle_changes};
 use super::{After, Append, EventPositions, Page, Read, Request, Source, Stop, StoreAnswer, StoreId};
 use crate::feed::Part;
 use crate::{
@@ -49,12 +49,12 @@ pub fn look_up(
     stored: Option<Seq>,
 ) -> Result<LookedUp, Stop> {
     let has_states = request.reads.iter().any(|read| read.start.is_some());
-    let (origin, end, lost) = source.with_view(|view| {
-        let lost = if has_states { view.all_lost() } else { Vec::new() };
-        (view.origin(), view.durable_end(), lost)
+    let (origin, end, changes) = source.with_view(|view| {
+        let changes = if has_states { hash_of_changes(view) } else { 0 };
+        (view.origin(), view.durable_end(), changes)
     });
     let mut lookup =
-        Lookup { source, place, origin, end, lost, bytes_left: PAGES_BYTES, cursors: BTreeMap::new() };
+        Lookup { source, place, origin, end, changes, bytes_left: PAGES_BYTES, cursors: BTreeMap::new() };
 
     let Some(append) = &request.append else {
         let pages = lookup.pages(request)?;
@@ -90,8 +90,8 @@ struct Lookup<'a, S> {
     origin: Seq,
     /// The exclusive end of all reads.
     end: Seq,
-    /// The retained events that are lost, if a read continues a cached state.
-    lost: Vec<Range<Seq>>,
+    /// The hash of the losses and erasures, if a read continues a cached state.
+    changes: u64,
     bytes_left: usize,
     /// The cursors that were computed or accepted so far. Most reads of a request have the same ones.
     cursors: BTreeMap<Seq, Position>,
@@ -167,9 +167,10 @@ impl<S: Source> Lookup<'_, S> {
             self.whole_batches(read, range)?
         };
         let cursor = self.cursor_before(end)?;
+        let cursor = if read.start.is_some() { self.toggle_changes(cursor) } else { cursor };
         let position = self.saved_position_before(end)?;
         let positions = if read.has_positions { self.positions_of(read, &frames)? } else { Vec::new() };
-        let page = Page { frames, position, cursor: self.toggle_losses(read, cursor), has_more, positions };
+        let page = Page { frames, position, cursor, has_more, positions };
         self.assert_page(read, &page);
         Ok(page)
     }
@@ -209,20 +210,34 @@ impl<S: Source> Lookup<'_, S> {
         if self.place == Place::Node { self.cursor_before(end) } else { Ok(self.position_before(end)) }
     }
 
-    /// A cached state may contain an event that a salvage has lost since, and a new state would not. So the cursor of
-    /// a state is valid only while the journal has the same losses. A saved value may contain such events.
-    fn toggle_losses(&self, read: &Read, cursor: Position) -> Position {
-        let is_folded = read.start.is_some_and(|start| cursor.seq() > start);
-        if is_folded { toggle_losses(cursor, &self.lost) } else { cursor }
+    /// A cached state may contain an event that was lost or erased since, and a new state would not. So the cursor of a
+    /// state is valid only while the journal has the same changes. All states at one event get the same cursor, because a
+    /// client compares them. The digest of a trimmed event cannot be checked, and stays as it is.
+    fn toggle_changes(&mut self, cursor: Position) -> Position {
+        if self.changes == 0 || cursor.seq() < self.source.with_view(View::first) {
+            return cursor;
+        }
+        toggle_changes(cursor, self.changes)
+    }
+
+    /// Checks the cursor of a state, and returns the first number that it does not cover.
+    fn first_after_state(&mut self, cursor: Position, start: Seq) -> Result<Seq, Stop> {
+        let untied = self.toggle_changes(cursor);
+        match self.first_after_exactly(untied) {
+            // This is the position of a saved value, which may contain lost or erased events.
+            Err(Stop::Refused(ReadError::OtherHistory { .. })) if cursor.seq() <= start => {
+                self.first_after(After::Position(cursor))
+            }
+            checked => checked,
+        }
     }
 
     /// Checks a read for everything that a search would not notice, and returns the numbers that it covers.
     fn range_of(&mut self, read: &Read) -> Result<Range<Seq>, Stop> {
-        let after = match read.after {
-            After::Position(cursor) => After::Position(self.toggle_losses(read, cursor)),
-            After::Number(_) => read.after,
+        let from = match (read.after, read.start) {
+            (After::Position(cursor), Some(start)) => self.first_after_state(cursor, start)?,
+            (after, _) => self.first_after(after)?,
         };
-        let from = self.first_after(after)?;
         let before = read.before.unwrap_or(OPEN_END);
         self.source.with_view(|view| {
             let Some(start) = read.start else { return view.check_files(from..before, Trims::Reported) };
@@ -242,7 +257,27 @@ impl<S: Source> Lookup<'_, S> {
             After::Number(after) => return Ok(first_after_number(after)),
             After::Position(position) => position,
         };
-        match self.source.history().first_after(position, last) {
+        match self.first_after_exactly(position) {
+            Err(Stop::Refused(ReadError::OtherHistory { .. })) if self.names_erased(position)? => {
+                Ok(position.end())
+            }
+            checked => checked,
+        }
+    }
+
+    /// Whether a position has the digest of an event that is erased now. Any digest counts, because keeping the old one
+    /// would help to guess the payload.
+    fn names_erased(&mut self, position: Position) -> Result<bool, Stop> {
+        if !is_cursor(position) || position.seq() >= self.end {
+            return Ok(false);
+        }
+        let frame = self.frame_at(position.seq())?;
+        Ok(frame.is_some_and(|frame| EventFraming::tags(&frame).is_erased()))
+    }
+
+    /// Works like [`first_after`](Self::first_after), but accepts only the digest that the event has now.
+    fn first_after_exactly(&mut self, position: Position) -> Result<Seq, Stop> {
+        match self.source.history().first_after(position, self.end.previous()) {
             Err(ReadError::OtherHistory { .. }) if self.has_event_of(position)? => Ok(position.end()),
             checked => Ok(checked?),
         }
@@ -258,7 +293,8 @@ impl<S: Source> Lookup<'_, S> {
         let is_newest_trimmed =
             self.source.with_view(|view| seq.next() == view.first() && seq >= view.origin());
         if is_newest_trimmed {
-            self.cursors.insert(seq, cursor);
+            self.cursors.entry(seq).or_insert(cursor);
+            return Ok(true);
         }
         Ok(self.cursor_at(seq)? == Some(cursor))
     }
@@ -295,16 +331,18 @@ impl<S: Source> Lookup<'_, S> {
             return Ok(Some(known));
         }
 
-        let mut selection = self.select(Filter::all().into(), seq.max(self.origin)..seq.next());
-        let Some(frame) = self.source.next_frame(&mut selection, SelectionEnd::Oldest)? else {
-            return Ok(None);
-        };
+        let Some(frame) = self.frame_at(seq)? else { return Ok(None) };
         let cursor = cursor_of(&frame);
         if let Some(cursor) = cursor {
             self.source.with_cursors(|cursors| cursors.offer(cursor, frame.len()));
             self.cursors.insert(seq, cursor);
         }
         Ok(cursor)
+    }
+
+    fn frame_at(&mut self, seq: Seq) -> Result<Option<Bytes>, Stop> {
+        let mut selection = self.select(Filter::all().into(), seq.max(self.origin)..seq.next());
+        self.source.next_frame(&mut selection, SelectionEnd::Oldest)
     }
 
     fn first_match(&mut self, query: Query, range: Range<Seq>) -> Result<Option<Seq>, Stop> {

@@ -280,8 +280,9 @@ impl Identities {
         let end = loop {
             match ask(journal, |core| Some(cursor.poll(core.view()))) {
                 Some(CursorStep::Records(batch)) => {
-                    for event in batch.records() {
-                        found.extend((self.identify)(event.payload).map(|identity| (identity, event.seq)));
+                    for (event, tags) in batch.records().tagged() {
+                        let identity = tags.identity(event.payload, self.identify);
+                        found.extend(identity.map(|identity| (identity, event.seq)));
                     }
                     break batch.end();
                 }

@@ -4,6 +4,7 @@
 //! simulator and the command line can run it without the handles and threads of an open journal.
 
 pub(crate) mod copy;
+pub(crate) mod erase;
 pub(crate) mod files;
 pub(crate) mod inspect;
 pub(crate) mod open;

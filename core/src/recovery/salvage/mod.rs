@@ -292,7 +292,7 @@ impl<F: Framing> SegmentSalvage<F> {
             }
             FoundFrame::Mark { len, mark } => {
                 let frame = self.window(bytes, offset, len)?;
-                self.layout = self.layout.or(Some(stated_layout::<F>(frame)));
+                self.layout = Some(self.layout_of(frame));
                 self.position += len as u64;
                 self.salt = Some(mark.salt);
                 // A mark after invalid bytes can prove that these bytes contained records. The next record
@@ -447,7 +447,7 @@ impl<F: Framing> SegmentSalvage<F> {
         let mut need = F::FRAME_LEN_MIN;
         loop {
             let rest = self.window(bytes, at, need)?;
-            let layout = self.layout.unwrap_or_else(|| stated_layout::<F>(rest));
+            let layout = self.layout_of(rest);
             return Ok(match front::<F>(layout, rest) {
                 Front::Incomplete { need: more } if more as u64 <= self.file.len.saturating_sub(at) => {
                     need = more;
@@ -478,6 +478,16 @@ impl<F: Framing> SegmentSalvage<F> {
         }
         let len = need.max(ReadRequest::LEN_MAX).min(left);
         Err(ReadRequest { segment: self.file.id, offset: at, len })
+    }
+
+    /// Returns the layout with which a frame is checked. If the first mark is corrupt, only a later mark or an erased event
+    /// shows that the file has erasures.
+    fn layout_of(&self, frame: &[u8]) -> Layout {
+        let stated = stated_layout::<F>(frame);
+        match self.layout {
+            Some(known) if !known.has_marks() || known.with_erasures() != stated => known,
+            _ => stated,
+        }
     }
 }
 

@@ -38,6 +38,8 @@ pub(super) struct StagedCopy {
     /// The renames and removals that put the copy in place.
     pub(super) switch: Switch,
     pub(super) outcome: CopyOutcome,
+    /// The files of the backup that may still have erased payloads.
+    pub(super) unreached: Vec<String>,
 }
 
 impl CopyAttempt<'_> {
@@ -83,12 +85,13 @@ impl CopyAttempt<'_> {
             skipped,
             switch: Switch::default(),
             notes,
+            unreached: Vec::new(),
         };
         self.tie_or_untie(&original.surveys, &mut plans, &stage)?;
         let journals = self.write_and_verify(original, plans, &mut stage)?;
 
         let outcome = CopyOutcome { journals, faults, notes: stage.notes };
-        Ok(StagedCopy { switch: stage.switch, outcome })
+        Ok(StagedCopy { switch: stage.switch, outcome, unreached: stage.unreached })
     }
 
     /// Returns the requested journals. A copy of a whole directory fails if the destination has any other.

@@ -73,7 +73,7 @@ pub struct JournalBackup {
 /// # Errors
 /// Returns a [`BackupError`] if a journal is corrupt, or a file cannot be read or copied. These errors do not
 /// change an earlier backup in the destination. After [`BackupError::Name`], the destination has either the
-/// earlier backup or the new one.
+/// earlier backup or the new one. After [`BackupError::NotErased`], it has the new one.
 pub fn backup_directory(
     from: impl AsRef<Path>,
     to: impl AsRef<Path>,
@@ -205,7 +205,7 @@ impl CopyRequest {
     /// # Errors
     /// Returns a [`BackupError`] if the copy would lose records or not open. An earlier backup is then
     /// unchanged. After [`BackupError::Name`], the switch may be stored, so the destination has either the
-    /// earlier copy or the new one.
+    /// earlier copy or the new one. After [`BackupError::NotErased`], it has the new one.
     pub fn run(&self, from: &Arc<dyn Disk>, to: &Destination) -> Result<CopyOutcome, BackupError> {
         let prepared = to.begin()?;
         // A restore replaces only the journals that an interrupted copy has left.
@@ -219,7 +219,12 @@ impl CopyRequest {
             let after = if self.is_backup() { AfterFailure::Unmark } else { AfterFailure::StayRefused };
             to.abandon(&prepared, after);
         }
-        copied
+        let StagedCopy { outcome, unreached, .. } = copied?;
+        if unreached.is_empty() {
+            return Ok(outcome);
+        }
+        outcome.logged();
+        Err(BackupError::NotErased { path: to.path.clone(), files: unreached })
     }
 
     /// Takes steps 2 to 6. `earlier` are the journals that the destination already has.
@@ -228,11 +233,11 @@ impl CopyRequest {
         from: &Arc<dyn Disk>,
         to: &Destination,
         earlier: &[JournalName],
-    ) -> Result<CopyOutcome, BackupError> {
+    ) -> Result<StagedCopy, BackupError> {
         let attempt = CopyAttempt { request: self, to, earlier };
         let staged = self.stage_with_retries(from, &attempt)?;
         to.staging().commit(&staged.switch).map_err(BackupError::Name)?;
-        Ok(staged.outcome)
+        Ok(staged)
     }
 
     /// Repeats the attempt while a writer of the original may be the cause of its failure. For example:

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use strandline_core::copy::{ComparedFile, Copied, CopyPlan, EarlierFile, head_salt};
+use strandline_core::copy::{ComparedFile, Copied, CopyPlan, EarlierFile, RecordHash, head_salt};
 use strandline_core::{Framing, IoFailure, IoOperation, ReadError, ReadUpTo, SegmentFile, Seq};
 
 use crate::directory::copy::error::BackupError;
@@ -60,11 +60,9 @@ pub(super) fn compare_records<F: Copied>(
     let reader = source.reader(file.id.0.max(source.view.first()), ReadUpTo::Written);
     let mut ours = Fingerprints { reader, known: VecDeque::new() };
 
-    let mut has_equal = false;
-    let mut has_different = false;
-    let mut has_unknown = false;
+    let mut compared = EarlierFile::new(file.id, None);
     let (found, search) = read_segment::<F, BackupError>(to, name, file, next, |found, frame| {
-        has_unknown |= match &found {
+        compared.has_unknown |= match &found {
             Salvaged::Unreadable { .. } => true,
             Salvaged::Invalid(range) => !range.is_zero,
             Salvaged::Record(_) | Salvaged::Corrected(_) => false,
@@ -75,35 +73,26 @@ pub(super) fn compare_records<F: Copied>(
                 ReadError::Corrupt { segment, offset, .. } => BackupError::Corrupt { segment, offset },
                 _ => BackupError::Corrupt { segment: file.id, offset: 0 },
             })?;
-            let is_equal = known.map(|known| known == F::fingerprint(record, F::tags(frame)));
-            has_equal |= is_equal == Some(true);
-            has_different |= is_equal == Some(false);
+            if let Some(original) = known {
+                compared.compare(F::seq(record), F::fingerprint(record, F::tags(frame)), original);
+            }
         }
         Ok(())
     })?;
 
-    let salt = salt_of::<F>(to, name);
-    has_unknown |= search.left_out() > 0;
-    Ok(EarlierFile {
-        id: file.id,
-        salt,
-        end: found.end,
-        is_current: false,
-        has_equal,
-        has_different,
-        has_unknown,
-    })
+    compared.has_unknown |= search.left_out() > 0;
+    Ok(EarlierFile { end: found.end, salt: salt_of::<F>(to, name), ..compared })
 }
 
 /// The fingerprints of a journal's records, in order.
 struct Fingerprints<F: Copied> {
     reader: OfflineReader<F>,
-    known: VecDeque<(Seq, u64)>,
+    known: VecDeque<(Seq, RecordHash)>,
 }
 
 impl<F: Copied> Fingerprints<F> {
     /// Returns the fingerprint of a record. `None` if the journal does not have the record.
-    fn of(&mut self, seq: Seq) -> Result<Option<u64>, ReadError> {
+    fn of(&mut self, seq: Seq) -> Result<Option<RecordHash>, ReadError> {
         loop {
             match self.known.front() {
                 Some((known, _)) if *known < seq => _ = self.known.pop_front(),

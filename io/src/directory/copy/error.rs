@@ -188,6 +188,30 @@ pub enum BackupError {
         /// The directory.
         path: PathBuf,
     },
+    /// An event is erased in the earlier backup, but not in the original.
+    #[error(
+        "{path} was not changed, because event {seq} of the journal {journal} is erased there, and the original has its payload, as after the restore of an older backup; repeat `strandline erase` in the original"
+    )]
+    #[non_exhaustive]
+    Erased {
+        /// The directory.
+        path: PathBuf,
+        /// The journal.
+        journal: JournalName,
+        /// The event.
+        seq: Seq,
+    },
+    /// The backup is updated and complete, but some of its files may still have erased payloads.
+    #[error(
+        "{path} is updated, but these files may still have erased payloads, because the original lacks them: {}; delete them. To keep a segment, copy it to the original instead, repeat `strandline erase`, and back up again", files.join(", ")
+    )]
+    #[non_exhaustive]
+    NotErased {
+        /// The directory.
+        path: PathBuf,
+        /// The names of the files.
+        files: Vec<String>,
+    },
 }
 
 impl BackupError {

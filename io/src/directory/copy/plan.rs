@@ -2,6 +2,7 @@
 
 use strandline_core::copy::{CopyPlan, NotRetained, end_of};
 use strandline_core::directory::{SUBSCRIPTIONS, Survey};
+use strandline_core::erase::notices;
 use strandline_core::{Framing, Refusal, Seq, Verdict, newer_version};
 
 use crate::directory::copy::backup::{CopyKind, CopyRequest};
@@ -82,6 +83,16 @@ impl CopyPlanner<'_> {
             let first = plan.parts.end;
             self.notes.push(format!(
                 "event {last} is inside an atomic batch, so the copy ends before event {first}"
+            ));
+        }
+
+        let left_out = plan.parts.end..source.view.written_end();
+        if !self.request.is_backup()
+            && !left_out.is_empty()
+            && let Some(notice) = source.view.matching(&notices(), left_out.start, left_out.end).next()
+        {
+            self.notes.push(format!(
+                "the journal {name} ends before event {notice}, which is the notice of an erasure; the payloads stay erased, but read models do not learn that until you repeat `strandline erase`"
             ));
         }
         Ok(plan)

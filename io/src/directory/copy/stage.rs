@@ -1,13 +1,13 @@
 //! Writes the new files of one journal's copy, and adds the other changes of its backup to the switch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
 
 use strandline_core::copy::{Conflict, Copied, CopyPlan, Earlier, Fate, KeptFile, Switch, Update};
 use strandline_core::directory::{Manifest, Survey, describe_records};
 use strandline_core::names::{self, FileName};
-use strandline_core::{IoFailure, IoOperation, JournalName, ScanOptions, SegmentFile, SegmentId};
+use strandline_core::{IoFailure, IoOperation, JournalName, ScanOptions, SegmentFile, SegmentId, Seq};
 
 use crate::directory::copy::alongside::Alongside;
 use crate::directory::copy::backup::BackupReport;
@@ -40,6 +40,16 @@ pub(super) struct Stage<'a> {
     pub(super) switch: Switch,
     /// Changes of the earlier backup that the user should know.
     pub(super) notes: Vec<String>,
+    /// The files of the backup that may still have erased payloads.
+    pub(super) unreached: Vec<String>,
+}
+
+/// The result of [`Stage::add_kept`].
+#[derive(Default)]
+struct StagedKept {
+    copied_bytes: u64,
+    /// The files that the backup will have as the original has them.
+    equal: BTreeSet<String>,
 }
 
 /// The result of [`Stage::add`].
@@ -100,6 +110,7 @@ impl Stage<'_> {
             Conflict::OtherHistory => BackupError::Occupied { path, journal },
             Conflict::InUse => BackupError::Original { path },
             Conflict::LastCopy(records) => BackupError::LastCopy { path, journal, records },
+            Conflict::Erased(seq) => BackupError::Erased { path, journal, seq },
         })?;
 
         let parts = &plan.parts;
@@ -129,13 +140,40 @@ impl Stage<'_> {
                 report.copied_bytes += copied.map_err(|failure| BackupError::Copy { segment, failure })?;
             }
         }
-        self.write(&Manifest::file_name(name), &plan.manifest.encode_file())?;
 
         let mut leaving = update.leaving.iter().copied().collect();
-        report.copied_bytes += self.add_kept::<F>(&source.disk, name, &mut leaving)?;
+        let kept = self.add_kept::<F>(&source.disk, name, &mut leaving)?;
+        report.copied_bytes += kept.copied_bytes;
         self.add_leaving(name, leaving);
+        self.add_unreached(name, &earlier, kept.equal, plan)?;
+        self.write(&Manifest::file_name(name), &plan.manifest.encode_file())?;
         self.add_notes(name, source, &update);
         Ok(StagedJournal { report, unchanged_segments })
+    }
+
+    /// Finds the files of the earlier backup that an erasure of the original does not reach.
+    fn add_unreached(
+        &mut self,
+        name: &JournalName,
+        earlier: &Earlier,
+        mut equal: BTreeSet<String>,
+        plan: &mut CopyPlan,
+    ) -> Result<(), BackupError> {
+        let Some(erasure) = &mut plan.manifest.erasure else { return Ok(()) };
+        if erasure.unreached_end > Seq::ZERO {
+            self.notes.push(format!(
+                "journal `{name}`: an erasure has not reached all files of the backup, so repeat `strandline erase` in this copy"
+            ));
+        }
+
+        equal.extend(plan.parts.segments.iter().map(|(id, _)| name.segment_file(*id)));
+        let before = entries(&*self.earlier).map_err(ListingError::from)?;
+        let after = before.iter().filter_map(|entry| self.switch.name_after(&entry.name));
+        let is_own =
+            |file: &&str| !equal.contains(*file) && !matches!(FileName::of(file), FileName::Staged(_));
+        let earlier = earlier.manifest.as_ref().and_then(|manifest| manifest.erasure);
+        self.unreached.extend(erasure.reach_backup(earlier, name, after.filter(is_own)));
+        Ok(())
     }
 
     fn add_notes<F: Copied>(&mut self, name: &JournalName, source: &Inspection<F>, update: &Update) {
@@ -208,15 +246,15 @@ impl Stage<'_> {
         Ok(Earlier { manifest, files, has_same_path: self.has_same_path(), has_kept })
     }
 
-    /// Copies the trimmed segments that the journal has kept. Returns the number of written bytes.
+    /// Copies the trimmed segments that the journal has kept.
     fn add_kept<F: Copied>(
         &mut self,
         from: &Arc<dyn Disk>,
         name: &JournalName,
         leaving: &mut BTreeMap<SegmentId, Fate>,
-    ) -> Result<u64, BackupError> {
+    ) -> Result<StagedKept, BackupError> {
         let to = &*self.to.disk;
-        let mut bytes = 0;
+        let mut staged = StagedKept::default();
         for (id, len) in kept_files(&**from, name)? {
             let segment = name.segment_file(id);
             let not_copied = |failure| BackupError::Copy { segment: id, failure };
@@ -224,6 +262,7 @@ impl Stage<'_> {
             if !leaving.contains_key(&id) {
                 let is_skipped = self.is_quick && counts_as_equal(&**from, to, name, &kept);
                 if is_skipped || is_equal(&**from, &kept, len, to).map_err(not_copied)? {
+                    staged.equal.insert(kept);
                     continue;
                 }
             }
@@ -245,10 +284,16 @@ impl Stage<'_> {
                 }
             }
 
+            if let Some(seq) = copies.iter().find_map(|copy| copy.only_erased_here) {
+                return Err(BackupError::Erased { path: self.to.path.clone(), journal: name.clone(), seq });
+            }
+
             // This is the fate of the backup's copies, if any. `Remove` lets the original's file replace them.
             let fate = ours.fate_of(&copies);
             if fate == Fate::Remove {
-                bytes += copy_file(&**from, &kept, len, &[], &self.to.staging()).map_err(not_copied)?;
+                staged.copied_bytes +=
+                    copy_file(&**from, &kept, len, &[], &self.to.staging()).map_err(not_copied)?;
+                staged.equal.insert(kept.clone());
             }
             leaving.entry(id).and_modify(|planned| *planned = fate);
             if fate != Fate::Remove {
@@ -259,7 +304,7 @@ impl Stage<'_> {
                 self.notes.push(format!("{kept} is corrupt, and was copied as it is"));
             }
         }
-        Ok(bytes)
+        Ok(staged)
     }
 
     fn add_leaving(&mut self, name: &JournalName, leaving: BTreeMap<SegmentId, Fate>) {

@@ -15,6 +15,7 @@ use strandline_core::{
 
 use crate::directory::files::listing::ListingError;
 use crate::directory::files::manifest::manifest_of;
+use crate::directory::files::switch::{Switched, pending_switch};
 use crate::directory::inspect::as_opened::as_opened;
 use crate::directory::inspect::segment_reader::{SegmentReader, Target};
 use crate::directory::inspect::step::ReadStep;
@@ -244,7 +245,11 @@ impl Files for FollowedFiles {
 
     fn manifest(&mut self) -> Option<Manifest> {
         let Target::Journal(name) = &self.target else { return None };
-        manifest_of(&*self.disk, name)
+        // During a switch, the listing already has the new segments.
+        match pending_switch(&*self.disk) {
+            Ok(Some(switch)) => manifest_of(&Switched::new(Arc::clone(&self.disk), switch), name),
+            _ => manifest_of(&*self.disk, name),
+        }
     }
 
     fn read(&mut self, request: ReadRequest) -> Result<Bytes, IoFailure> {

@@ -17,7 +17,7 @@ use crate::journal::read::open_journal::OpenJournalFiles;
 
 /// An event that does not borrow from the journal. Its bytes are reference-counted, so a clone is cheap.
 ///
-/// Two events are equal if their fields, their [tags](Self::tags) and
+/// Two events are equal if their fields, their [tags](Self::tags), [`is_erased`](Self::is_erased) and
 /// [`continues_batch`](Self::continues_batch) are equal.
 #[derive(Clone)]
 pub struct OwnedEvent {
@@ -128,6 +128,13 @@ impl OwnedEvent {
         self.as_event().payload
     }
 
+    /// Returns whether `strandline erase` has removed the payload. The payload and the content are then empty, and all other
+    /// fields are as before.
+    #[must_use]
+    pub fn is_erased(&self) -> bool {
+        self.stored_tags().is_erased()
+    }
+
     /// Returns whether the next event of the journal belongs to the same atomic batch. That event need not
     /// match the filter that selected this one.
     #[must_use]
@@ -140,6 +147,7 @@ impl PartialEq for OwnedEvent {
     fn eq(&self, other: &Self) -> bool {
         self.as_event() == other.as_event()
             && self.tags() == other.tags()
+            && self.is_erased() == other.is_erased()
             && self.continues_batch() == other.continues_batch()
     }
 }
@@ -149,6 +157,9 @@ impl Eq for OwnedEvent {}
 impl fmt::Debug for OwnedEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.as_event().fmt(f)?;
+        if self.is_erased() {
+            f.write_str(" (erased)")?;
+        }
         if self.tags().is_empty() { Ok(()) } else { write!(f, " with the tags {:?}", self.tags()) }
     }
 }
