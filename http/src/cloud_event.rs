@@ -318,6 +318,8 @@ pub struct Envelope<'a> {
     data: Option<&'a RawValue>,
     #[serde(skip_serializing_if = "Option::is_none")]
     data_base64: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    strandlineerased: bool,
 }
 
 impl<'a> Envelope<'a> {
@@ -334,7 +336,13 @@ impl<'a> Envelope<'a> {
             datacontenttype: json.map(|_: &RawValue| "application/json"),
             data: json,
             data_base64: json.is_none().then(|| BASE64_STANDARD.encode(payload)),
+            strandlineerased: false,
         }
+    }
+
+    /// Replaces the empty data with the attribute of an erased event.
+    pub(crate) fn erased(self) -> Self {
+        Self { data_base64: None, strandlineerased: true, ..self }
     }
 
     /// Sets the attribute `time`, an RFC 3339 timestamp.

@@ -16,7 +16,7 @@ use crate::output::records::Format;
 /// Every line is one event: {"sequence","time","domain","type","source"} and one more member with the
 /// payload. This member is "data" if the payload is JSON, "text" if it is other text, and "data_base64"
 /// otherwise. An event with tags also has "tags". `import` gives back the same events with their numbers,
-/// times and tags.
+/// times and tags. An erased event has "erased" in place of its payload, and stays erased.
 ///
 /// The events of an atomic batch also have a member such as `"batch":[1,2]`, for the first of two. --limit ends
 /// only after a whole batch.

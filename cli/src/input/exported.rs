@@ -11,7 +11,8 @@ use strandline_http::time::TimeParser;
 
 use crate::output::records::rfc3339;
 
-/// An event with its number and time. Exactly one of `data`, `text` and `data_base64` contains the payload.
+/// An event with its number and time. Exactly one of `data`, `text` and `data_base64` contains the payload,
+/// unless the event is erased.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ExportedEvent<'a> {
@@ -45,6 +46,12 @@ pub(crate) struct ExportedEvent<'a> {
     /// Any other payload.
     #[serde(default, borrow, skip_serializing_if = "Option::is_none")]
     data_base64: Option<Cow<'a, str>>,
+    /// Whether the payload is erased.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    erased: bool,
+    /// The identity of an erased CloudEvent, in Base64.
+    #[serde(default, borrow, skip_serializing_if = "Option::is_none")]
+    identity: Option<Cow<'a, str>>,
 }
 
 /// Returns `Some` even for `null`, because `null` is a valid payload. Only a missing member is `None`.
@@ -75,7 +82,9 @@ impl<'a> ExportedEvent<'a> {
             batch: None,
             batch_start: None,
             data,
-            text: text.map(Into::into),
+            erased: tags.is_erased(),
+            identity: tags.kept_identity().map(|identity| BASE64_STANDARD.encode(identity).into()),
+            text: if tags.is_erased() { None } else { text.map(Into::into) },
             data_base64: is_binary.then(|| BASE64_STANDARD.encode(event.payload).into()),
         }
     }
@@ -83,6 +92,8 @@ impl<'a> ExportedEvent<'a> {
     /// Returns the payload, or `None` if it is missing or not valid.
     fn payload(&self) -> Option<Cow<'_, [u8]>> {
         match (self.data, &self.text, &self.data_base64) {
+            (None, None, None) if self.erased => Some(Cow::default()),
+            _ if self.erased || self.identity.is_some() => None,
             (Some(data), None, None) => Some(data.get().as_bytes().into()),
             (None, Some(text), None) => Some(text.as_bytes().into()),
             (None, None, Some(base64)) => BASE64_STANDARD.decode(&**base64).ok().map(Into::into),
@@ -102,7 +113,12 @@ impl<'a> ExportedEvent<'a> {
     /// Returns the event to append, or `None` if its time or its payload is not valid.
     pub(crate) fn draft(&self) -> Option<OwnedDraft> {
         let draft = OwnedDraft::new(&*self.event_type, &*self.source, self.payload()?);
-        Some(draft.at(self.timestamp()?).domain(self.domain).tagged(&self.tags))
+        let draft = draft.at(self.timestamp()?).domain(self.domain).tagged(&self.tags);
+        let identity = match &self.identity {
+            Some(encoded) => Some(BASE64_STANDARD.decode(&**encoded).ok()?.try_into().ok()?),
+            None => None,
+        };
+        Some(if self.erased { draft.erased(identity) } else { draft })
     }
 }
 

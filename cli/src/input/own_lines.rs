@@ -14,7 +14,7 @@ static SIGNS: LazyLock<[Finder<'static>; 3]> =
     LazyLock::new(|| ["\"domain\"", "tags\"", "\"specversion\""].map(Finder::new));
 
 /// The members that `export` and `cat` can print.
-const MEMBERS: [&str; 13] = [
+const MEMBERS: [&str; 15] = [
     "sequence",
     "time",
     "time_ms",
@@ -28,6 +28,8 @@ const MEMBERS: [&str; 13] = [
     "text",
     "data_base64",
     "attributes",
+    "erased",
+    "identity",
 ];
 
 /// The command that has printed a line.

@@ -135,6 +135,9 @@ enum Body<'a> {
     Opaque {
         data_base64: String,
     },
+    Erased {
+        erased: bool,
+    },
 }
 
 impl Printable for EventFraming {
@@ -142,6 +145,7 @@ impl Printable for EventFraming {
         let text = std::str::from_utf8(event.payload).ok().map(on_one_line);
         let cloud_event = text.as_deref().and_then(CloudEvent::read);
         let body = match (&cloud_event, &text) {
+            _ if tags.is_erased() => Body::Erased { erased: true },
             (Some(cloud_event), _) => {
                 Body::CloudEvent { data: cloud_event.data(), attributes: cloud_event.attributes() }
             }

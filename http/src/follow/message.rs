@@ -14,6 +14,8 @@ use crate::tags::{self, TAGS};
 
 /// The id of the position before the first event. A plain 0 would ask for all retained events, and hide a gap.
 pub(crate) const BEFORE_FIRST: &str = "00";
+/// The attribute of an erased event.
+const ERASED: &str = "strandlineerased";
 
 fn write_id(out: &mut String, id: Seq) {
     let _ = if id == Seq::ZERO { writeln!(out, "id: {BEFORE_FIRST}") } else { writeln!(out, "id: {id}") };
@@ -47,15 +49,19 @@ pub(crate) fn message_type(event_type: &str) -> &str {
 }
 
 /// Returns an event as a CloudEvent in JSON, whose attribute has the stored tags. The text of a stored
-/// CloudEvent changes only if it names other tags, by which no query would find it.
+/// CloudEvent changes only if it names other tags, by which no query would find it, or claims to be erased.
 #[must_use]
 pub fn to_json<'a>(event: &Event<'a>, stored: Tags<'_>) -> Cow<'a, str> {
     let text = std::str::from_utf8(event.payload).ok();
     let json = match text.and_then(|text| Some((text, CloudEvent::read(text)?))) {
+        Some((_, read)) if read.member(ERASED).is_some() => {
+            let cleaned = read.without(ERASED);
+            return to_json(&Event { payload: cleaned.as_bytes(), ..*event }, stored).into_owned().into();
+        }
         Some((text, read)) if read.tags().is_ok_and(|named| named.iter().eq(stored)) => return text.into(),
         Some((text, read)) if read.member(TAGS).is_none() => Cow::from(text),
         Some((_, read)) => read.without(TAGS).into(),
-        None => wrapped(event).into(),
+        None => wrapped(event, stored).into(),
     };
     if stored.is_empty() {
         return json;
@@ -64,9 +70,10 @@ pub fn to_json<'a>(event: &Event<'a>, stored: Tags<'_>) -> Cow<'a, str> {
     with_member(&json, TAGS, &attribute).into()
 }
 
-fn wrapped(event: &Event<'_>) -> String {
+fn wrapped(event: &Event<'_>, stored: Tags<'_>) -> String {
     let time = jiff::Timestamp::from_millisecond(event.timestamp.as_millis()).ok();
     let envelope = Envelope::new(event.seq.to_string(), event.event_type, event.source, event.payload);
+    let envelope = if stored.is_erased() { envelope.erased() } else { envelope };
     envelope.at(time.map(|time| time.to_string())).to_json()
 }
 

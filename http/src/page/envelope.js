@@ -3,6 +3,7 @@
 import { members, string } from './json.js';
 
 const TAGS = 'strandlinetags';
+export const ERASED = 'strandlineerased';
 
 const encodeTag = (tag) => tag.replaceAll('~', '~7E').replaceAll(' ', '~20').replaceAll('%', '~25');
 export const decodeTag = (tag) => tag.replaceAll('~20', ' ').replaceAll('~25', '%').replaceAll('~7E', '~');
@@ -12,6 +13,8 @@ export function toCloudEvent(event) {
   const json = isJson(event.text) ? event.text : null;
   const published = members(json ?? '');
   const all = isCloudEvent(published) ? published : wrapped(event, json);
+  if (event.erased) all.set(ERASED, 'true');
+  else all.delete(ERASED);
   // A payload can name other tags than the stored ones, by which queries find the event.
   if (event.tags.length > 0) all.set(TAGS, JSON.stringify(event.tags.map(encodeTag).join(' ')));
   else all.delete(TAGS);
@@ -44,6 +47,7 @@ function wrapped(event, json) {
   const time = new Date(event.time);
   // The server writes no zeros at the end of a fraction.
   if (!Number.isNaN(time.getTime())) setString('time', time.toISOString().replace(/\.?0*Z$/, 'Z'));
+  if (event.erased) return all;
   if (json === null) {
     setString('data_base64', event.base64 ?? toBase64(event.text ?? ''));
   } else {

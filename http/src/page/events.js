@@ -1,7 +1,7 @@
 // Shows the events and the notices of the stream, newest first.
 
 import { byId, count, element, plural, setText } from './dom.js';
-import { decodeTag } from './envelope.js';
+import { ERASED, decodeTag } from './envelope.js';
 import { indented, members, string } from './json.js';
 import { isNotice } from './sse.js';
 import { eventTime, time } from './times.js';
@@ -157,6 +157,7 @@ function tagButton(encoded) {
 }
 
 function preview(event) {
+  if (event.has(ERASED)) return 'erased';
   const data = event.get('data');
   if (data !== undefined) return data.slice(0, 160).replace(/\s+/g, ' ');
   const bytes = string(event.get('data_base64'));

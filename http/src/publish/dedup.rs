@@ -9,13 +9,14 @@ use futures_util::future::FutureExt as _;
 use sha2::{Digest as _, Sha256};
 use strandline::random_seed;
 use strandline_core::side::{Identity, RecentIds, Repetition};
-use strandline_core::{Condition, Event, OwnedDraft, ReadError, Seq};
+use strandline_core::{Condition, OwnedDraft, ReadError, Seq};
 use tokio::sync::oneshot;
 
 use super::atomic::{self, BatchError, StoredBatch};
 use super::older::{OlderIds, RENEWAL, Sought};
 use super::parse::Incoming;
 use super::progress::{EventState, Progress, Stored};
+use super::retained::read_retained;
 use crate::backend::Backend;
 use crate::cloud_event;
 use crate::transport::BoxFuture;
@@ -96,12 +97,6 @@ const fn numbers_from(first: Seq, sought: &Sought) -> Range<Seq> {
     first..Seq::new(first.get() + sought.identities.len() as u64)
 }
 
-fn add_event(recent: &mut RecentIds, event: &Event<'_>) {
-    if let Some(identity) = event_identity(event.payload) {
-        recent.add(event.seq, identity);
-    }
-}
-
 /// Returns a digest of the source and the `id` of a CloudEvent, as the server stores it. Two events with the
 /// same digest are the same event. Returns `None` if the payload is not a CloudEvent.
 #[must_use]
@@ -124,9 +119,7 @@ impl Published {
             }
             recent.move_to_files(Seq::ZERO..older.current().end());
         } else {
-            let end = backend.last().next();
-            recent = backend.read_back(recent, add_event).await?;
-            recent.note_read(Seq::ZERO..end);
+            recent = read_retained(backend, recent).await?;
         }
 
         let known = Mutex::new(KnownIds { pending: HashMap::new(), recent });

@@ -5,6 +5,7 @@ mod dedup;
 mod older;
 pub(crate) mod parse;
 mod progress;
+mod retained;
 pub(crate) mod validate;
 
 use std::ops::Range;

@@ -1,9 +1,10 @@
-//! Warns about followers whose checkpoints have got other numbers.
+//! Warns about checkpoints and notices that have got other numbers, because their payloads still have the old ones.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use strandline_core::named::{CHECKPOINT_TYPE, Name};
+use strandline_core::erase::NOTICE_TYPE;
+use strandline_core::named::Name;
 use strandline_core::{Event, Seq, Timestamp};
 
 use super::imported::Imported;
@@ -14,16 +15,20 @@ use crate::output::terminal::shell_word;
 const SHOWN_MAX: usize = 10;
 
 #[derive(Default)]
-pub(super) struct RenumberedFollowers(BTreeSet<Name>);
+pub(super) struct Renumbered {
+    followers: BTreeSet<Name>,
+    has_notice: bool,
+}
 
-impl RenumberedFollowers {
+impl Renumbered {
     /// Notes an event that is stored with this number.
     pub(super) fn note(&mut self, imported: &Imported, number: u64) {
         let draft = imported.event.as_draft();
-        if draft.event_type != CHECKPOINT_TYPE || imported.sequence == Some(number) {
+        if imported.sequence == Some(number) {
             return;
         }
-        self.0.extend(Name::of_checkpoint(&Event {
+        self.has_notice |= draft.event_type == NOTICE_TYPE;
+        self.followers.extend(Name::of_checkpoint(&Event {
             seq: Seq::new(number),
             timestamp: Timestamp::from_millis(0),
             domain: draft.domain,
@@ -34,12 +39,17 @@ impl RenumberedFollowers {
     }
 
     pub(super) fn warn(&self, directory: &Path) {
-        if self.0.is_empty() {
+        if self.has_notice {
+            warn(format_args!(
+                "the notices of erasures still name the old numbers, so a read model could remove the wrong data; import without the lines of the type {NOTICE_TYPE}, or let it check that each named event is erased"
+            ));
+        }
+        if self.followers.is_empty() {
             return;
         }
-        let mut names: Vec<String> = self.0.iter().take(SHOWN_MAX).map(Name::to_string).collect();
-        if self.0.len() > SHOWN_MAX {
-            names.push(format!("and {} more", self.0.len() - SHOWN_MAX));
+        let mut names: Vec<String> = self.followers.iter().take(SHOWN_MAX).map(Name::to_string).collect();
+        if self.followers.len() > SHOWN_MAX {
+            names.push(format!("and {} more", self.followers.len() - SHOWN_MAX));
         }
         warn(format_args!(
             "the checkpoints of these followers have new numbers, so their places may be wrong: {}; before you start one, find the new number of its last handled event, and run `strandline followers {} --move NAME --through NUMBER`",

@@ -10,7 +10,7 @@ use strandline_core::directory::Accepts;
 use strandline_core::{Config, EventDraft, EventFraming, JournalName, OwnedDraft, Seq, Verify};
 
 use super::imported::Imported;
-use super::renumbered::RenumberedFollowers;
+use super::renumbered::Renumbered;
 use crate::input::lock_flags::LockFlags;
 use crate::input::membership::{Departure, leave_cluster};
 use crate::input::values::place::InputPlace;
@@ -47,7 +47,7 @@ pub(super) struct Writer {
     /// The number of input events that the journal already had.
     pub(super) repeated: u64,
     summary: Extent,
-    followers: RenumberedFollowers,
+    renumbered: Renumbered,
 }
 
 impl Writer {
@@ -74,7 +74,7 @@ impl Writer {
             existing: None,
             repeated: 0,
             summary: Extent::default(),
-            followers: RenumberedFollowers::default(),
+            renumbered: Renumbered::default(),
         }
     }
 
@@ -155,7 +155,7 @@ impl Writer {
     }
 
     pub(super) fn warn_of_followers(&self) {
-        self.followers.warn(&self.directory);
+        self.renumbered.warn(&self.directory);
     }
 
     pub(super) fn print_summary(&self) -> io::Result<()> {
@@ -201,7 +201,7 @@ impl Writer {
         };
         self.summary.add(Extent::of(first..Seq::new(first.get() + count)));
         for (number, imported) in (first.get()..first.get() + count).zip(&waiting) {
-            self.followers.note(imported, number);
+            self.renumbered.note(imported, number);
         }
         appended.map(drop).map_err(|error| {
             let event = usize::try_from(count).ok().and_then(|count| waiting.get(count));
@@ -221,12 +221,10 @@ impl Writer {
         let found = next.transpose().map_err(Failure::problem)?;
 
         let is_same = found.is_some_and(|found| {
-            let has_same_tags = found.stored_tags() == event.event.tags();
-            let found = found.as_event();
-            let draft = EventDraft::new(found.event_type, found.source, found.payload).at(found.timestamp);
-            found.seq == number
-                && has_same_tags
-                && event.event.as_draft() == EventDraft { domain: found.domain, ..draft }
+            let (line, tags) = event.event.parts();
+            // An export from before an erasure still has the payload, which must not come back as a new event.
+            let line = if found.is_erased() { EventDraft { payload: &[], ..line } } else { line };
+            found.seq() == number && found.stored_tags() == tags && line == found.as_event().into()
         });
         self.repeated += u64::from(is_same);
         Ok(is_same)

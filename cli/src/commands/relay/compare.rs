@@ -6,7 +6,7 @@ use strandline_cluster::nats::RelayedEvent;
 use strandline_core::cluster::relay::Comparison;
 use strandline_core::{History, Seq};
 
-use super::copy::{Copier, HISTORY, TAGS};
+use super::copy::{Copier, ERASED, HISTORY, TAGS};
 use crate::outcome::Failure;
 use crate::output::records::Printable;
 
@@ -75,8 +75,10 @@ impl<F: Printable> Copier<'_, F> {
 /// events without their type and source.
 fn is_copy_of(copy: &RelayedEvent, event: &RelayedEvent, stored: &[u8]) -> bool {
     let is_equal = |name| copy.headers.get(name).is_none_or(|value| event.headers.get(name) == Some(value));
+    // The stream keeps a payload that the journal has erased since.
+    let is_erased = event.headers.get(ERASED).is_some();
     // 0.3.0 added no tags to the payload of a CloudEvent.
-    (copy.payload == event.payload || copy.payload == stored)
+    (is_erased || copy.payload == event.payload || copy.payload == stored)
         && copy.headers.get(TAGS) == event.headers.get(TAGS)
         && is_equal("ce-type")
         && is_equal("ce-source")

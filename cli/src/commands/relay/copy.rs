@@ -27,6 +27,8 @@ const BATCH_BYTES: usize = 8 << 20;
 pub(super) const HISTORY: &str = "Strandline-History";
 /// The header with the tags of an event.
 pub(super) const TAGS: &str = "ce-strandlinetags";
+/// The header of an erased event.
+pub(super) const ERASED: &str = "ce-strandlineerased";
 /// The wait for records with `--once`. It only distinguishes a torn tail from a running write.
 const ONCE_WAIT: Duration = Duration::from_millis(20);
 const REPLACED: &str = "the journal was replaced; start again";
@@ -192,6 +194,9 @@ impl<'a, F: Printable> Copier<'a, F> {
             let place = |error| Failure::problem(error).context(format!("event {}", F::seq(record)));
             let encoded_tags = encode_tags(&Vec::from_iter(tags)).map_err(place)?;
             headers.insert(TAGS, encode(&encoded_tags));
+        }
+        if tags.is_erased() {
+            headers.insert(ERASED, "true");
         }
         if let Some(history) = self.history {
             headers.insert(HISTORY, history.to_string());
