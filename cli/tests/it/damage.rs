@@ -142,13 +142,13 @@ fn the_strict_policy_refuses_an_unproven_tail() {
 fn corrupt_and_foreign_files_are_refused_and_not_changed() {
     let (sound, bytes) = three_events();
     let mut newer = bytes.clone();
-    newer[4] = 5;
+    newer[4] = 7;
     let mut proven = bytes.clone();
     proven[MARK + 40] ^= 1; // in the first event, which later marks prove durable
     drop(sound);
     let foreign = b"These are my notes, and nobody shall touch them.".repeat(5);
     let cases: [(&[u8], &str); 4] = [
-        (&newer, "format version 5 is not supported"),
+        (&newer, "format version 7 is not supported"),
         (&foreign, "does not begin with PCPJ"),
         (&proven, "a later mark proves"),
         (b"no", "does not begin with PCPJ"),

@@ -18,6 +18,7 @@ mod dropping; // What `compact` counts as dropped, and the advice of refusals.
 mod dumped_tags; // The notations of tags that `import` reads.
 mod echo; // An engine for tests that need a session.
 mod entities; // The command `sub --tag`.
+mod erasure; // The command `erase`.
 mod followers; // Named followers: the command `followers`, and `compact` and `import` for them.
 mod forms; // The forms of input, files as arguments, and the advice to continue.
 mod hostile; // A server under attack: its memory stays small, and other clients are served.

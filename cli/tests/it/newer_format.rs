@@ -51,6 +51,7 @@ const COMMANDS: &[&str] = &[
     "compact --through 3",
     "compact --max-size 1MiB --dry-run",
     "accept-loss",
+    "erase --event 1 --yes",
     "subscriptions",
     "ack name 1",
     "record",
@@ -67,7 +68,7 @@ fn names_the_version(ran: &Ran, version: u8) -> bool {
 #[test]
 fn every_command_refuses_a_newer_segment_by_its_version() {
     let mut wrong = Vec::new();
-    for (version, index) in [(5, 2), (200, 2), (5, 1), (200, 0)] {
+    for (version, index) in [(7, 2), (200, 2), (7, 1), (200, 0)] {
         let place = bus_with(version, index);
         let (before, new) = (place.files(), place.sibling("new"));
         for line in COMMANDS {

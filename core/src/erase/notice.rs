@@ -34,6 +34,7 @@ pub fn numbers_in_notice(event: &Event<'_>) -> Option<Vec<Seq>> {
     let text = str::from_utf8(event.payload).ok()?;
     let list = text.strip_prefix(BEFORE_NUMBERS)?.strip_suffix(AFTER_NUMBERS)?;
     // The last part of a longer list still has commas, and so is not a number.
-    let numbers = list.splitn(NUMBERS_MAX, ',');
-    numbers.map(|number| number.parse().ok().map(Seq::new)).collect()
+    let parts = list.splitn(NUMBERS_MAX, ',');
+    let numbers: Vec<_> = parts.map(|number| number.parse().ok().map(Seq::new)).collect::<Option<_>>()?;
+    (notice_of(&numbers).as_draft().payload == event.payload).then_some(numbers)
 }

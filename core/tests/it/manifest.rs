@@ -34,6 +34,7 @@ fn slot(version: u8) -> Vec<u8> {
         &numbers(&[14, 15]),
         &[&one[..], &numbers(&[18, 19])].concat().repeat((version > 1).into()),
         &[&one[..], &numbers(&[20, 21])].concat().repeat((version > 2).into()),
+        &numbers(&[23, 24]).repeat((version > 4).into()),
         &[&numbers(&[22])[..], b"\x01\0b"].concat().repeat((version > 3).into()),
     ]
     .concat();
@@ -48,7 +49,7 @@ fn decode(file: &[u8]) -> Result<Manifest, ManifestError> {
 fn a_manifest_has_the_documented_bytes() {
     assert_eq!(sample().encode_file(), slot(1).repeat(2));
     assert_eq!(decode(&slot(1).repeat(2)), Ok(sample()));
-    assert_eq!(decode(&[slot(4), slot(5)].concat()), Err(ManifestError::Version(5)));
+    assert_eq!(decode(&[slot(4), slot(6)].concat()), Err(ManifestError::Version(6)));
     assert_eq!(decode(&[]), Err(ManifestError::Corrupt));
 
     let mut with_loss = sample();
@@ -63,7 +64,14 @@ fn a_manifest_has_the_documented_bytes() {
     let next = strandline_core::JournalName::parse("b").unwrap();
     with_loss.part = Some(strandline_core::directory::Part { backup: 22, next });
     assert_eq!(with_loss.encode_file(), slot(4).repeat(2));
-    assert_eq!(decode(&slot(4).repeat(2)), Ok(with_loss));
+    assert_eq!(decode(&slot(4).repeat(2)), Ok(with_loss.clone()));
+
+    let mut erased = decode(&slot(5).repeat(2)).unwrap();
+    assert_eq!(erased.erasure.map(|erasure| [erasure.id, erasure.unreached_end.get()]), Some([23, 24]));
+    with_loss.erasure = erased.erasure;
+    assert_eq!(with_loss.encode_file(), slot(5).repeat(2));
+    erased.part = None;
+    assert_eq!(decode(&erased.encode_file()), Ok(erased));
 }
 
 #[test]

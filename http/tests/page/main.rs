@@ -5,6 +5,7 @@ mod browser; // Helpers: controls Chromium over a pipe.
 mod dates; // The times in the rows.
 mod elsewhere;
 mod entity; // The events with a tag.
+mod erased; // The rows of erased events.
 mod files; // The served files and their security policy.
 mod links; // The selection in the address.
 mod live; // The page of a running bus.

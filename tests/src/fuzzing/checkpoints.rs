@@ -1,6 +1,8 @@
-//! Parses the payloads of named followers, which any writer can append.
+//! Parses the payloads of named followers and the notices of erasures, which any writer can append.
 
+use strandline::core::erase::{NOTICE_TYPE, numbers_in_notice};
 use strandline::core::named::{Checkpoint, NameList};
+use strandline::core::{Event, Seq, Timestamp};
 
 pub(super) fn run(bytes: &[u8]) {
     if let Ok(checkpoint) = Checkpoint::parse(bytes) {
@@ -9,6 +11,22 @@ pub(super) fn run(bytes: &[u8]) {
     if let Some(list) = NameList::parse(bytes) {
         assert_eq!(NameList::parse(list.draft().as_draft().payload), Some(list), "a list keeps its names");
     }
+    check_notice(bytes);
+}
+
+fn check_notice(payload: &[u8]) {
+    let timestamp = Timestamp::default();
+    let event = Event {
+        seq: Seq::LAST,
+        timestamp,
+        domain: 1,
+        event_type: NOTICE_TYPE,
+        source: "strandline",
+        payload,
+    };
+    let Some(numbers) = numbers_in_notice(&event) else { return };
+    let expected = serde_json::json!({"events": Vec::from_iter(numbers.into_iter().map(Seq::get))});
+    assert_eq!(expected.to_string().as_bytes(), payload, "a notice has nothing but its numbers");
 }
 
 fn encodes_again(checkpoint: Checkpoint) {

@@ -15,11 +15,10 @@ pub(super) fn run(bytes: &[u8]) {
     let version = if control & 2 == 0 { 1 } else { 2 + (control >> 3 & 1) };
     match control & 1 {
         0 => decode::<RecordFraming>(version, control & 4 != 0, bytes),
-        _ => decode::<EventFraming>(
-            version + u8::from(version == 3 && control & 16 != 0),
-            control & 4 != 0,
-            bytes,
-        ),
+        _ => {
+            let later = if version == 3 { control >> 4 & 3 } else { 0 };
+            decode::<EventFraming>(version + later, control & 4 != 0, bytes);
+        }
     }
 }
 
@@ -85,14 +84,22 @@ fn decode<F: Writable>(version: u8, sealed: bool, bytes: &[u8]) {
 fn call_all<F: Known>(bytes: &[u8]) {
     let _ = (F::decode(bytes), F::parse_mark(bytes), FramingKind::detect(bytes));
     let _ = (F::stated_version(bytes), F::stated_first(bytes), F::tags(bytes).iter().count());
-    for version in 1..=4 {
+    for version in 1..=6 {
         let _ = F::check(F::layout(version), bytes);
     }
 }
 
 fn check_encoding<F: Writable>(layout: Layout, record: &Owned, held: &[u8]) {
     let mut again = BytesMut::new();
-    if F::write((layout, F::links(held)), record, &mut again) {
+    // A segment with erasures has events of several versions.
+    let layout = if layout.has_erasures() { F::layout(held[4]) } else { layout };
+    assert_eq!(F::tags(held).is_erased(), layout.has_erasures());
+    if layout.has_erasures() {
+        let event = EventFraming::decode(held).expect("only events are erased");
+        let parts = (event.into(), F::tags(held));
+        EventFraming::encode_linked((layout, F::links(held)), event.seq, event.timestamp, parts, &mut again);
+        assert_eq!(again, held, "the erased event encodes to different bytes");
+    } else if F::write((layout, F::links(held)), record, &mut again) {
         assert_eq!(again, held, "the record encodes to different bytes");
     }
 }

@@ -93,11 +93,11 @@ fn size(value: u64) -> usize {
     usize::try_from(value).unwrap_or(usize::MAX)
 }
 
-/// Returns the bits [`NEXT`] and [`PREVIOUS`] of the first frame. An event has them only if it states version 3 or 4.
+/// Returns the bits [`NEXT`] and [`PREVIOUS`] of the first frame. An event has them only if it states version 3 to 6.
 pub(super) fn links(kind: FramingKind, bytes: &[u8]) -> u32 {
     let length = match kind {
         FramingKind::Record if bytes.len() >= 4 => word(bytes, 0),
-        FramingKind::Event if bytes.len() >= 14 && matches!(bytes[4], 3 | 4) => word(bytes, 10),
+        FramingKind::Event if bytes.len() >= 14 && matches!(bytes[4], 3..=6) => word(bytes, 10),
         _ => 0,
     };
     length & (NEXT | PREVIOUS)
@@ -166,12 +166,13 @@ fn pcpj(version: u8, sum: &mut Sum, frame: &[u8]) -> Plain {
     if crc32c::crc32c(&covered) != word(frame, 30) {
         return Plain::Corrupt(len);
     }
-    if matches!(frame[4], 2..=4) && frame[5] == 0 && frame[6..14] == [0, 0, 0, 0, 24, 0, 0, 0] {
+    if matches!(frame[4], 2..=6) && frame[5] == 0 && frame[6..14] == [0, 0, 0, 0, 24, 0, 0, 0] {
         let (salt, offset, first) = (number::<8>(frame, 34), number::<8>(frame, 42), number::<8>(frame, 50));
         return Plain::Mark(len, PlainMark { durable_end: number::<8>(frame, 14), salt, offset, first });
     }
+    let is_admitted = frame[4] == version || matches!((version, frame[4]), (5, 2 | 3) | (6, 2..=4));
     match event(frame) {
-        Some(event) if frame[4] == version && event.domain != 0 => Plain::Record(len, event),
+        Some(event) if is_admitted && event.domain != 0 => Plain::Record(len, event),
         _ => Plain::Foreign(len),
     }
 }
@@ -180,7 +181,7 @@ fn event(frame: &[u8]) -> Option<Owned> {
     let source_at = 34 + size(number::<2>(frame, 6));
     let payload_at = source_at + size(number::<2>(frame, 8));
     let field = str::from_utf8(&frame[source_at..payload_at]).ok()?;
-    let mut labels = field.split(|c| c == '\x1f' && frame[4] == 4).map(String::from);
+    let mut labels = field.split(|c| c == '\x1f' && matches!(frame[4], 4 | 6)).map(String::from);
     Some(Owned {
         seq: number::<8>(frame, 14),
         timestamp: number::<8>(frame, 22).cast_signed(),
@@ -188,7 +189,7 @@ fn event(frame: &[u8]) -> Option<Owned> {
         event_type: String::from_utf8(frame[34..source_at].to_vec()).ok()?,
         source: labels.next()?,
         tags: labels.collect(),
-        payload: frame[payload_at..].to_vec(),
+        payload: if frame[4] >= 5 { Vec::new() } else { frame[payload_at..].to_vec() },
     })
 }
 

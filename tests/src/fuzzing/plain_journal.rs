@@ -172,6 +172,8 @@ fn head(judged: Judged<'_>, id: u64, before: Option<u8>, bytes: &[u8]) -> Head {
         2 => 2,
         3 => 3,
         4 if kind == FramingKind::Event => 4,
+        5 if kind == FramingKind::Event => 5,
+        6 if kind == FramingKind::Event => 6,
         _ => return Head::Refused("version", 0),
     };
     let seq_at = if kind == FramingKind::Record { 8 } else { 14 };

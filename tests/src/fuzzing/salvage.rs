@@ -224,7 +224,7 @@ fn check_copy<F: Known>(written: &WrittenJournal, found: &Found, disk: &Arc<Watc
 fn is_newer(bytes: &[u8]) -> bool {
     match bytes {
         [b'P', b'R', b'Y', b'J', a, b, c, d, ..] => (a, b) == (c, d) && u16::from_le_bytes([*a, *b]) > 3,
-        [b'P', b'C', b'P', b'J', 5..=u8::MAX, ..] if bytes.len() >= 58 => {
+        [b'P', b'C', b'P', b'J', 7..=u8::MAX, ..] if bytes.len() >= 58 => {
             crc32c::crc32c(&[&bytes[..30], &bytes[34..58]].concat()) == word(bytes, 30)
         }
         _ => false,

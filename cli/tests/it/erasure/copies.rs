@@ -1,0 +1,120 @@
+//! No copy brings an erased payload back, or forgets that it is erased.
+
+use std::fs;
+
+use strandline::{OwnedEvent, Timestamp};
+
+use super::{FIRST_KEPT, FIRST_SEGMENT};
+use super::{
+    append, assert_clean, change_file, copy, erase, events, files_with_secret, hotel, registered, trim_to,
+};
+use crate::program::Place;
+
+fn backup_of(place: &Place) -> Place {
+    let backup = Place::new();
+    copy("backup", place, &backup, &[]).succeeds();
+    backup
+}
+
+#[test]
+fn every_update_erases_the_backup_and_never_takes_a_payload_back() {
+    for verify in ["all", "quick"] {
+        for (first, file) in [(1, FIRST_SEGMENT), (4, FIRST_KEPT)] {
+            let place = hotel();
+            let backup = backup_of(&place);
+            trim_to(&place, first);
+            let unerased = fs::read(place.path(file)).unwrap();
+            let update = || copy("backup", &place, &backup, &["--verify", verify]);
+            erase(&place, "ann").succeeds();
+            update().succeeds();
+            assert_clean(&backup);
+
+            fs::write(place.path(file), unerased).unwrap();
+            update().fails(1, &["event 1", "repeat `strandline erase`"]);
+            assert_clean(&backup);
+            erase(&place, "ann").succeeds();
+            update().succeeds();
+            assert_eq!(backup.run("export", &[]).out, place.run("export", &[]).out);
+        }
+    }
+}
+
+#[test]
+fn updates_fail_while_only_the_backup_has_a_file_from_before_the_erasure() {
+    let place = hotel();
+    append(&place, &[&[registered("ann")]]);
+    trim_to(&place, 4);
+    let backup = backup_of(&place);
+    fs::remove_file(place.path(FIRST_KEPT)).unwrap();
+    erase(&place, "ann").succeeds();
+    for _ in 0..2 {
+        copy("backup", &place, &backup, &[]).fails(1, &["is updated", FIRST_KEPT]);
+        assert_eq!(files_with_secret(&backup), [FIRST_KEPT]);
+    }
+    copy("restore", &backup, &Place::new(), &[]).fails(0, &["repeat `strandline erase`"]);
+
+    fs::copy(backup.path(FIRST_KEPT), place.path(FIRST_KEPT)).unwrap();
+    erase(&place, "ann").succeeds();
+    copy("backup", &place, &backup, &[]).succeeds();
+    assert_clean(&backup);
+    fs::remove_file(place.path(FIRST_KEPT)).unwrap();
+    copy("backup", &place, &backup, &[]).succeeds();
+}
+
+#[test]
+fn an_erased_event_does_not_replace_that_of_another_store() {
+    let stores = [Place::new(), Place::new()];
+    for store in &stores {
+        append(store, &[&[registered("ann").at(Timestamp::from_millis(7))]]);
+    }
+    let backup = backup_of(&stores[0]);
+    erase(&stores[1], "ann").succeeds();
+    copy("backup", &stores[1], &backup, &[]).fails(2, &["different history"]);
+    assert_eq!(files_with_secret(&backup), [FIRST_SEGMENT]);
+}
+
+#[test]
+fn a_restore_warns_of_a_lost_notice_and_the_command_appends_it_again() {
+    let place = hotel();
+    erase(&place, "ann").succeeds();
+    append(&place, &[&[registered("eve")]]);
+    let backup = backup_of(&place);
+    copy("restore", &backup, &Place::new(), &["--until", "6"]).succeeds();
+
+    let restored = Place::new();
+    copy("restore", &backup, &restored, &["--until", "4"]).fails(0, &["event 6", "notice"]);
+    assert_clean(&restored);
+    erase(&restored, "ann").succeeds();
+    assert_eq!(events(&restored)[4].payload(), br#"{"events":[1,3]}"#);
+}
+
+#[test]
+fn a_salvage_keeps_erased_events_even_without_the_first_mark() {
+    let place = hotel();
+    erase(&place, "bob").succeeds();
+    let expected = events(&place);
+    change_file(&place, FIRST_SEGMENT, |bytes| bytes[..58].fill(7));
+    let salvaged = Place::new();
+    assert_eq!(copy("salvage", &place, &salvaged, &[]).code, 0);
+    assert_eq!(events(&salvaged), expected);
+}
+
+#[test]
+fn an_import_keeps_an_erasure_and_an_older_export_does_not_undo_it() {
+    let place = hotel();
+    let older = place.run("export", &[]).out;
+    erase(&place, "ann").succeeds();
+    assert_eq!(place.feed("import", &[], &older).code, 0);
+    assert_clean(&place);
+
+    let exported = place.run("export", &[]);
+    let imported = Place::new();
+    imported.feed("import", &[], &exported.out).succeeds();
+    assert_eq!(events(&imported), events(&place));
+    assert!(events(&imported).iter().any(OwnedEvent::is_erased));
+    let renumbered = imported.feed("import", &["--renumber"], &exported.out);
+    assert!(renumbered.err.contains("notices of erasures still name the old numbers"), "{renumbered:?}");
+
+    let with_payload = exported.text().replace(r#""erased":true"#, r#""erased":true,"data":1"#);
+    assert_ne!(Place::new().feed("import", &[], with_payload.as_bytes()).code, 0);
+}
