@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde::Serialize;
 use strandline::bus::EVENT_JOURNAL;
-use strandline::tools::{CopyKind, CopyRequest, manifest_of, read_membership, served_at};
+use strandline::tools::{CopyKind, CopyOutcome, CopyRequest, manifest_of, read_membership, served_at};
 use strandline::{BackupError, JournalBackup, open_to_read};
 use strandline_core::{EventFraming, FramingKind, IoCause, Seq, Timestamp, Verdict};
 
@@ -120,10 +120,17 @@ pub(crate) fn restore(flags: &RestoreFlags) -> Result<Outcome, Failure> {
 fn copy(request: &CopyRequest, from: &Path, to: &Path) -> Result<Outcome, Failure> {
     // The original is verified and copied, and the copy is read back.
     let progress = CopyProgress::new("copying", from, 3);
-    let copied = request.run_between(from, to, &|disk| progress.watch(disk)).map_err(failure)?;
+    let copied = request.run_between(from, to, &|disk| progress.watch(disk));
     drop(progress);
 
-    let outcome = Outcome::lacking(Some(from), copied.faults);
+    if let Err(BackupError::NotErased { outcome, .. }) = &copied {
+        report(outcome, from, to)?;
+    }
+    report(&copied.map_err(failure)?, from, to)
+}
+
+fn report(copied: &CopyOutcome, from: &Path, to: &Path) -> Result<Outcome, Failure> {
+    let outcome = Outcome::lacking(Some(from), copied.faults.iter().cloned());
     for note in &copied.notes {
         warn(format_args!("{}: {note}", to.display()));
     }

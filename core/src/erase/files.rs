@@ -110,8 +110,7 @@ impl Erasure {
     pub fn reach_backup<'a>(
         &mut self,
         earlier: Option<Self>,
-        journal: &JournalName,
-        own_files: impl Iterator<Item = &'a str>,
+        own_files: impl Iterator<Item = (&'a str, Contents)>,
     ) -> Vec<String> {
         // A file that leaves the original after an update has copied it is as clean as the original.
         let doubted_end = match earlier {
@@ -121,8 +120,8 @@ impl Erasure {
 
         let mut unreached = Vec::new();
         self.unreached_end = Seq::ZERO;
-        for name in own_files {
-            let first = match Contents::of(name, journal) {
+        for (name, contents) in own_files {
+            let first = match contents {
                 Contents::Events(segment) => segment.0,
                 Contents::Remnant | Contents::Stray => Seq::ZERO,
                 _ => continue,

@@ -35,6 +35,9 @@ pub(super) fn print_plan(preview: &ErasePreview, out: &mut impl Write) -> io::Re
     if plan.already_erased > 0 {
         writeln!(out, "already erased: {}", counted(plan.already_erased, "event"))?;
     }
+    if preview.is_switching {
+        writeln!(out, "to finish: an interrupted command, whose old files may still have the payloads")?;
+    }
     for (name, count) in &plan.pending {
         writeln!(out, "follower {name}: has not passed {count} of these events, and will get them erased")?;
     }

@@ -150,7 +150,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     let saved = import.rejected.as_ref().map_or(Ok(()), Rejected::finish);
     let printed = import.writer.print_summary();
     import.order.report(", and import it into a new journal");
-    import.writer.warn_of_followers();
+    import.writer.warn_of_new_numbers();
 
     // Reports a failed write first, because its line precedes the one at which reading stopped.
     let result = written.and(read).and(saved);

@@ -125,6 +125,9 @@ impl Writer {
         let next = Seq::new(self.next.get().saturating_add(earlier as u64));
         match number {
             Some(number) if number < next && self.has(event, number)? => Ok(false),
+            Some(number) if number < next && event.event.tags().is_erased() => Err(refused(format!(
+                "event {number} is erased in the input, but the journal has another event or a payload there; import everything into a new directory"
+            ))),
             Some(number) if number < next => Err(refused(format!(
                 "the journal has another event with the number {number}, or begins after event {number}; import everything into a new directory, or add --renumber"
             ))),
@@ -154,7 +157,7 @@ impl Writer {
         journal.close().map_err(Failure::problem)
     }
 
-    pub(super) fn warn_of_followers(&self) {
+    pub(super) fn warn_of_new_numbers(&self) {
         self.renumbered.warn(&self.directory);
     }
 

@@ -62,6 +62,23 @@ fn updates_fail_while_only_the_backup_has_a_file_from_before_the_erasure() {
 }
 
 #[test]
+fn an_update_reports_a_loss_a_link_and_a_stray_copy_beside_its_result() {
+    let place = hotel();
+    let backup = backup_of(&place);
+    let (newest, bytes) = backup.segments().pop_last().unwrap();
+    fs::write(backup.path(".transferred"), bytes).unwrap();
+    fs::hard_link(backup.path(&newest), backup.sibling("link")).unwrap();
+    place.run("erase", &["--event", "5", "--yes"]).succeeds();
+    fs::remove_file(place.segment()).unwrap();
+
+    let ran = copy("backup", &place, &backup, &[]);
+    assert_eq!((ran.code, &ran.json()[0]["last"]), (1, &6.into()));
+    for words in ["records 1 to 3 are missing", "hard link", ".transferred", "copy each segment"] {
+        assert!(ran.err.contains(words), "{ran:?}");
+    }
+}
+
+#[test]
 fn an_erased_event_does_not_replace_that_of_another_store() {
     let stores = [Place::new(), Place::new()];
     for store in &stores {

@@ -26,7 +26,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use strandline_core::copy::Clocks;
-use strandline_core::directory::Fault;
 use strandline_core::{JournalName, Seq, Timestamp, Verify};
 
 use crate::directory::copy::attempt::{CopyAttempt, StagedCopy};
@@ -34,37 +33,12 @@ use crate::directory::copy::destination::{AfterFailure, Destination};
 use crate::directory::copy::error::BackupError;
 use crate::directory::copy::held::HeldSegments;
 use crate::directory::copy::moment;
+pub use crate::directory::copy::outcome::{BackupReport, CopyOutcome, JournalBackup};
 use crate::directory::inspect::as_opened::as_opened;
 use crate::directory::inspect::reread::{ATTEMPTS_MAX, reread};
 use crate::directory::inspect::survey::known_journals;
 use crate::directory::inspect::{PAUSE, TRIES, open_directory};
 use crate::disk::Disk;
-
-/// The result of a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BackupReport {
-    /// The number of segment files in the copy.
-    pub segments: usize,
-    /// The size of the copy in bytes.
-    pub bytes: u64,
-    /// The number of bytes that this backup wrote. Segments that the destination already has are not copied
-    /// again.
-    pub copied_bytes: u64,
-    /// The number of segments that this backup removed from the destination, because the journal no longer
-    /// has them.
-    pub removed: usize,
-    /// The end of the copied records (exclusive).
-    pub end: Seq,
-}
-
-/// The result of [`backup_directory`] for one journal.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JournalBackup {
-    /// The name of the journal.
-    pub journal: JournalName,
-    /// The result for this journal.
-    pub report: BackupReport,
-}
 
 /// Copies all journals of a directory to another one, even while another process writes them. The copy can be
 /// opened like the original: as a journal, a bus or a session. A second backup to the same directory copies
@@ -136,31 +110,6 @@ pub struct CopyRequest {
     pub(crate) open_journals: Option<Vec<JournalName>>,
 }
 
-/// The result of a complete and durable copy.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct CopyOutcome {
-    /// The copied journals.
-    pub journals: Vec<JournalBackup>,
-    /// The faults of the original that do not prevent a copy, such as oldest files that are gone without a trim.
-    pub faults: Vec<Fault>,
-    /// Warnings for the user, such as changes of the earlier backup, or a restore that ends early.
-    pub notes: Vec<String>,
-}
-
-impl CopyOutcome {
-    /// Logs the faults and the notes, and returns the copied journals.
-    pub(crate) fn logged(self) -> Vec<JournalBackup> {
-        for fault in &self.faults {
-            tracing::error!("{fault}");
-        }
-        for note in &self.notes {
-            tracing::warn!("{note}");
-        }
-        self.journals
-    }
-}
-
 impl CopyRequest {
     /// Creates a request for all journals of a directory.
     #[must_use]
@@ -223,8 +172,8 @@ impl CopyRequest {
         if unreached.is_empty() {
             return Ok(outcome);
         }
-        outcome.logged();
-        Err(BackupError::NotErased { path: to.path.clone(), files: unreached })
+        outcome.log();
+        Err(BackupError::NotErased { path: to.path.clone(), files: unreached, outcome: Box::new(outcome) })
     }
 
     /// Takes steps 2 to 6. `earlier` are the journals that the destination already has.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use strandline_core::directory::Fault;
 use strandline_core::{IoCause, IoFailure, JournalName, SegmentId, Seq};
 
+use crate::directory::copy::outcome::CopyOutcome;
 use crate::directory::files::listing::{ListingError, journals};
 use crate::directory::inspect::InspectError;
 use crate::disk::std_disk::StdDisk;
@@ -190,7 +191,7 @@ pub enum BackupError {
     },
     /// An event is erased in the earlier backup, but not in the original.
     #[error(
-        "{path} was not changed, because event {seq} of the journal {journal} is erased there, and the original has its payload, as after the restore of an older backup; repeat `strandline erase` in the original"
+        "{path} was not changed, because event {seq} of the journal {journal} is erased there, and the original has its payload, as after the restore of an older backup; repeat `strandline erase` in the original. After a restore, then choose a new directory for the next backup"
     )]
     #[non_exhaustive]
     Erased {
@@ -203,7 +204,7 @@ pub enum BackupError {
     },
     /// The backup is updated and complete, but some of its files may still have erased payloads.
     #[error(
-        "{path} is updated, but these files may still have erased payloads, because the original lacks them: {}; delete them. To keep a segment, copy it to the original instead, repeat `strandline erase`, and back up again", files.join(", ")
+        "{path} is updated, but these files may still have erased payloads, because the original has no equal ones: {}; copy each segment (.seg or .old) to the original, repeat `strandline erase`, and back up again. You can delete the other files, and any .old file whose events you no longer need", files.join(", ")
     )]
     #[non_exhaustive]
     NotErased {
@@ -211,6 +212,9 @@ pub enum BackupError {
         path: PathBuf,
         /// The names of the files.
         files: Vec<String>,
+        /// The result of the update.
+        #[doc(hidden)]
+        outcome: Box<CopyOutcome>,
     },
 }
 

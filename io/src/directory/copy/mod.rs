@@ -14,6 +14,7 @@ mod held;
 mod membership;
 mod moment;
 mod opaque;
+mod outcome;
 mod plan;
 mod quick;
 mod read_back;

@@ -3,7 +3,7 @@
 use strandline_core::copy::{CopyPlan, NotRetained, end_of};
 use strandline_core::directory::{SUBSCRIPTIONS, Survey};
 use strandline_core::erase::notices;
-use strandline_core::{Framing, Refusal, Seq, Verdict, newer_version};
+use strandline_core::{EventFraming, Framing, JournalName, Refusal, Seq, Verdict, View, newer_version};
 
 use crate::directory::copy::backup::{CopyKind, CopyRequest};
 use crate::directory::copy::error::BackupError;
@@ -86,16 +86,28 @@ impl CopyPlanner<'_> {
             ));
         }
 
-        let left_out = plan.parts.end..source.view.written_end();
-        if !self.request.is_backup()
-            && !left_out.is_empty()
-            && let Some(notice) = source.view.matching(&notices(), left_out.start, left_out.end).next()
+        if !self.request.is_backup() {
+            self.note_erasures(name, &source.view, &plan);
+        }
+        Ok(plan)
+    }
+
+    /// Adds a note if a restored journal needs its erasure again.
+    fn note_erasures(&mut self, name: &JournalName, view: &View<EventFraming>, plan: &CopyPlan) {
+        if plan.manifest.erasure.is_some_and(|erasure| erasure.unreached_end > Seq::ZERO) {
+            self.notes.push(format!(
+                "an erasure has not reached all files of the backup, so repeat `strandline erase` in the restored journal {name}"
+            ));
+        }
+
+        let left_out = plan.parts.end..view.written_end();
+        if !left_out.is_empty()
+            && let Some(notice) = view.matching(&notices(), left_out.start, left_out.end).next()
         {
             self.notes.push(format!(
                 "the journal {name} ends before event {notice}, which is the notice of an erasure; the payloads stay erased, but read models do not learn that until you repeat `strandline erase`"
             ));
         }
-        Ok(plan)
     }
 
     fn plan<F: Framing>(

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use strandline_core::copy::{Conflict, Copied, CopyPlan, Earlier, Fate, KeptFile, Switch, Update};
+use strandline_core::copy::{
+    Conflict, Copied, CopyPlan, Earlier, EarlierFile, Fate, KeptFile, Switch, Update,
+};
 use strandline_core::directory::{Manifest, Survey, describe_records};
 use strandline_core::names::{self, FileName};
-use strandline_core::{IoFailure, IoOperation, JournalName, ScanOptions, SegmentFile, SegmentId, Seq};
+use strandline_core::{IoFailure, IoOperation, JournalName, ScanOptions, SegmentFile, SegmentId};
 
 use crate::directory::copy::alongside::Alongside;
 use crate::directory::copy::backup::BackupReport;
@@ -15,6 +17,7 @@ use crate::directory::copy::compare::{compare_records, is_equal, recognise};
 use crate::directory::copy::destination::Destination;
 use crate::directory::copy::error::BackupError;
 use crate::directory::copy::quick::counts_as_equal;
+use crate::directory::files::contents::{contents_of, is_linked};
 use crate::directory::files::listing::{ListingError, entries, files_of_backup};
 use crate::directory::files::manifest::read_manifest;
 use crate::directory::inspect::segment_reader::Target;
@@ -160,20 +163,27 @@ impl Stage<'_> {
         plan: &mut CopyPlan,
     ) -> Result<(), BackupError> {
         let Some(erasure) = &mut plan.manifest.erasure else { return Ok(()) };
-        if erasure.unreached_end > Seq::ZERO {
-            self.notes.push(format!(
-                "journal `{name}`: an erasure has not reached all files of the backup, so repeat `strandline erase` in this copy"
-            ));
-        }
-
         equal.extend(plan.parts.segments.iter().map(|(id, _)| name.segment_file(*id)));
         let before = entries(&*self.earlier).map_err(ListingError::from)?;
-        let after = before.iter().filter_map(|entry| self.switch.name_after(&entry.name));
+        let after = before
+            .iter()
+            .filter(|entry| entry.is_file)
+            .filter_map(|entry| self.switch.name_after(&entry.name));
         let is_own =
             |file: &&str| !equal.contains(*file) && !matches!(FileName::of(file), FileName::Staged(_));
         let earlier = earlier.manifest.as_ref().and_then(|manifest| manifest.erasure);
-        self.unreached.extend(erasure.reach_backup(earlier, name, after.filter(is_own)));
+        let own = after.filter(is_own).map(|file| (file, contents_of(&*self.to.disk, file, name)));
+        self.unreached.extend(erasure.reach_backup(earlier, own));
         Ok(())
+    }
+
+    /// Warns if replacing a file of the backup leaves its erased payloads under another name.
+    fn note_link(&mut self, name: &str, file: &EarlierFile) {
+        if file.lacks_erasure && is_linked(&*self.to.disk, name) == Ok(true) {
+            self.notes.push(format!(
+                "{name} was a symbolic or hard link, so the erased payloads remain under its other name; delete that file"
+            ));
+        }
     }
 
     fn add_notes<F: Copied>(&mut self, name: &JournalName, source: &Inspection<F>, update: &Update) {
@@ -221,12 +231,12 @@ impl Stage<'_> {
     }
 
     fn read_earlier<F: Copied>(
-        &self,
+        &mut self,
         name: &JournalName,
         source: &Inspection<F>,
         plan: &CopyPlan,
     ) -> Result<Earlier, BackupError> {
-        let to = &*self.earlier;
+        let to = &*Arc::clone(&self.earlier);
         let listed = Survey::new(name.clone(), files_of_backup(to, name)?.listing, None).files;
         let mut files = Vec::new();
         for (index, file) in listed.iter().copied().enumerate() {
@@ -238,6 +248,7 @@ impl Stage<'_> {
                 Some(known) => known,
                 None => compare_records(source, to, &file_name, file, next)?,
             };
+            self.note_link(&file_name, &compared);
             files.push(compared);
         }
 
@@ -277,7 +288,9 @@ impl Stage<'_> {
             for copy in [&kept].into_iter().chain(leaving_name) {
                 match to.open(copy, Access::Read).and_then(|file| to.len(&file)) {
                     Ok(len) => {
-                        copies.push(compare_records(&source, to, copy, SegmentFile { id, len }, None)?);
+                        let compared = compare_records(&source, to, copy, SegmentFile { id, len }, None)?;
+                        self.note_link(copy, &compared);
+                        copies.push(compared);
                     }
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
                     Err(error) => return Err(self.to.failed()(failed(IoOperation::Open)(error))),

@@ -24,7 +24,7 @@ pub enum EraseError {
     #[error("{0}; {remedy}", remedy = .0.remedy())]
     Disk(IoFailure),
     /// The switch may be stored, so the journal has either all old payloads or none of them.
-    #[error("the erasure is unfinished, so files may still have the payloads: {0}; {remedy}, and repeat the command", remedy = .0.remedy())]
+    #[error("the erasure is unfinished, so files may still have the payloads until you repeat the command: {0}; {remedy}", remedy = .0.remedy())]
     Unfinished(IoFailure),
 }
 

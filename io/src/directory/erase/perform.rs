@@ -11,8 +11,9 @@ use strandline_core::side::Identify;
 use strandline_core::{Config, EventFraming, IoOperation, SegmentId, Seq, Verify, View};
 
 use super::error::EraseError;
-use super::search::{ErasePreview, ScannedFile, is_linked, scan};
+use super::search::{ErasePreview, ScannedFile, scan};
 use crate::directory::copy::stage::kept_files;
+use crate::directory::files::contents::is_linked;
 use crate::directory::files::listing::entries;
 use crate::directory::files::switch::{Staging, finish_switch};
 use crate::directory::inspect::segment_reader::{SegmentReader, Target};

@@ -7,22 +7,22 @@ use strandline_core::directory::SUBSCRIPTIONS;
 use strandline_core::erase::{Choice, Contents, OldSegment, Plan, Planner, Unerasable};
 use strandline_core::names::FileName;
 use strandline_core::{
-    Batch, EventFraming, FramingKind, IoOperation, JournalName, RecoveryError, Refusal, Report, Scan,
-    ScanOptions, ScanStep, Seq, Verdict,
+    Batch, EventFraming, FramingKind, JournalName, RecoveryError, Refusal, Report, Scan, ScanOptions,
+    ScanStep, Seq, Verdict,
 };
 
 use super::error::EraseError;
 use crate::directory::copy::stage::kept_files;
+use crate::directory::files::contents::{contents_of, is_linked};
 use crate::directory::files::listing::entries;
 use crate::directory::files::manifest::manifest_of;
+use crate::directory::files::switch::pending_switch;
 use crate::directory::inspect::as_opened::as_opened;
 use crate::directory::inspect::list;
 use crate::directory::inspect::segment_reader::{SegmentReader, Target};
 use crate::directory::inspect::survey::{faults_of, is_backup, kind_of};
 use crate::directory::open::error::OpenError;
-use crate::disk::failure::failed;
-use crate::disk::whole_file::read_whole;
-use crate::disk::{Access, Disk};
+use crate::disk::Disk;
 
 /// An erasure that is planned, and has changed nothing yet.
 #[derive(Debug)]
@@ -44,6 +44,8 @@ pub struct ErasePreview {
     pub unknown: BTreeSet<String>,
     /// Whether a backup has written the directory.
     pub is_backup: bool,
+    /// Whether a switch is unfinished, so that old files may still have payloads that readers no longer get.
+    pub is_switching: bool,
     pub(super) journal: JournalName,
     /// The segments, including the trimmed ones that were kept, oldest first.
     pub(super) scanned: Vec<OldSegment>,
@@ -64,6 +66,7 @@ impl ErasePreview {
     /// # Errors
     /// Returns an [`EraseError`] if the events cannot be erased from all of its files.
     pub fn search(disk: &Arc<dyn Disk>, journal: &JournalName, choice: Choice) -> Result<Self, EraseError> {
+        let is_switching = pending_switch(&**disk)?.is_some();
         let disk = as_opened(Arc::clone(disk))?;
         check_erasable(&disk, journal)?;
         let mut preview = Self {
@@ -75,6 +78,7 @@ impl ErasePreview {
             other_journals: BTreeSet::new(),
             unknown: BTreeSet::new(),
             is_backup: is_backup(&*disk),
+            is_switching,
             journal: journal.clone(),
             scanned: Vec::new(),
             end: Seq::ZERO,
@@ -111,11 +115,13 @@ impl ErasePreview {
     fn add_other_files(&mut self, disk: &dyn Disk) -> Result<(), EraseError> {
         for entry in entries(disk)? {
             let name = entry.name;
-            match Contents::of(&name, &self.journal) {
+            let contents = if entry.is_file {
+                contents_of(disk, &name, &self.journal)
+            } else {
+                Contents::of(&name, &self.journal)
+            };
+            match contents {
                 Contents::Stray => return Err(Unerasable::Stray(name).into()),
-                Contents::Unknown if entry.is_file && has_events(disk, &name) => {
-                    return Err(Unerasable::Stray(name).into());
-                }
                 Contents::Unknown => _ = self.unknown.insert(name),
                 Contents::Remnant => _ = self.remnants.insert(name),
                 Contents::OtherJournal(other) if other.as_str() != SUBSCRIPTIONS => {
@@ -162,18 +168,6 @@ fn check_erasable(disk: &Arc<dyn Disk>, journal: &JournalName) -> Result<(), Era
         Some(fault) => Err(OpenError::from(fault).into()),
         None => Ok(()),
     }
-}
-
-/// Whether a file begins like a segment of events.
-fn has_events(disk: &dyn Disk, name: &str) -> bool {
-    let Ok(Some(head)) = read_whole(disk, name, 4) else { return false };
-    FramingKind::detect(&head) == Some(FramingKind::Event)
-}
-
-pub(super) fn is_linked(disk: &dyn Disk, name: &str) -> Result<bool, EraseError> {
-    let file = disk.open(name, Access::Read).map_err(failed(IoOperation::Open))?;
-    let named = disk.look_up(name, &file).map_err(failed(IoOperation::Open))?;
-    Ok(named.is_some_and(|named| named.is_linked))
 }
 
 fn scan_kept(

@@ -1,5 +1,6 @@
 //! Lists, writes and removes each kind of file that a directory can have.
 
+pub(crate) mod contents;
 pub(crate) mod directory;
 pub(crate) mod extra_files;
 pub(crate) mod listing;
