@@ -6,8 +6,9 @@
 #   tests/releases/write/run.sh COMMIT PROGRAM      only the directories of write/PROGRAM.rs
 #   tests/releases/write/run.sh COMMIT --commands   only directories that need no program in Rust and no NATS
 #   tests/releases/write/run.sh COMMIT --store      those, and the stores of a server and a cluster; needs NATS_SERVER
+#   tests/releases/write/run.sh COMMIT --erased     only erased directories
 #
-# With the last two, BUILT can name a folder that has the release's programs in bin/, and its module in python/.
+# With the last three, BUILT can name a folder that has the release's programs in bin/, and its module in python/.
 set -euo pipefail
 release=$1
 program=${2:-}
@@ -249,6 +250,23 @@ with_store() {
   write_with store
 }
 
+# Writes segments of versions 5 and 6, and manifests of version 5. A torn copy in the backup is not reached.
+erased() {
+  events 1 4 | strandline record version-5
+  start strandline serve version-6-bus --max-size none
+  events 1 4 | tag | strandline pub "$address"
+  subscribe billing 2
+  stop -TERM
+  strandline backup version-6-bus --to version-6-bus-backup
+  echo torn >version-6-bus-backup/event-journal-00000000000000000001.seg.torn-58
+  for directory in version-5 version-6-bus; do
+    echo 5 | strandline record "$directory"
+    strandline erase "$directory" --event 3,5 --yes
+    events 6 6 | strandline record "$directory"
+  done
+  strandline backup version-6-bus --to version-6-bus-backup || [ $? = 1 ]
+}
+
 # Removes the end of the last record of both journals.
 tear() {
   for journal in event-journal records; do
@@ -259,7 +277,11 @@ tear() {
 [ -n "${BUILT:-}" ] || build
 mkdir "$work/data"
 cd "$work/data"
-if [[ $program == --* ]]; then with_commands >/dev/null; else write-release; fi
+case $program in
+  --erased) erased >/dev/null ;;
+  --*) with_commands >/dev/null ;;
+  *) write-release ;;
+esac
 [ "$program" != --store ] || with_store >/dev/null
 [ -n "$program" ] || others >/dev/null
 if [ -z "$program" ] && has_batches; then since_batches >/dev/null; fi

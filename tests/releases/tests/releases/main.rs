@@ -4,6 +4,7 @@
 mod batches; // The stored atomic batches.
 mod clients; // The released `pub` and `sub` with this server.
 mod cluster; // The stored records of clusters.
+mod erasure; // Erasures in the data of releases.
 mod guides; // The programs of the released guides.
 mod interface; // Commands, flags, routes, JSON members, SSE messages and metrics.
 mod manifests; // The stored manifests.

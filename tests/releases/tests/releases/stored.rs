@@ -24,6 +24,8 @@ pub(crate) const WRITER_OF_TIES: &str = "6e3c7d69";
 pub(crate) const WRITER_OF_DISORDER: &str = "994045b2";
 /// The release that wrote the same, and the stores of a server and of a cluster.
 pub(crate) const WRITER_OF_CALLS: &str = "504553d9";
+/// The commit that wrote only erased directories.
+pub(crate) const WRITER_OF_ERASURES: &str = "36b2672a";
 
 /// Returns whether `found` is `expected`, perhaps with more members.
 pub(crate) fn extends(found: &Value, expected: &Value) -> bool {
@@ -75,6 +77,7 @@ fn no_byte_that_a_release_wrote_has_changed() {
         WRITER_OF_DISORDER,
         WRITER_OF_BLOCKS,
         WRITER_OF_CALLS,
+        WRITER_OF_ERASURES,
     ];
     for release in WRITERS.into_iter().chain(others) {
         let data = source("data").join(release);
@@ -96,6 +99,7 @@ fn every_directory_has_the_contents_that_its_release_read() {
         (WRITER_OF_DISORDER, 8),
         (WRITER_OF_BLOCKS, 1),
         (WRITER_OF_CALLS, 15),
+        (WRITER_OF_ERASURES, 3),
     ];
     for (release, count) in WRITERS.into_iter().zip([7, 11, 12, 17, 20]).chain(others) {
         let (place, directories) = (Place::with_data(release), directories(release));

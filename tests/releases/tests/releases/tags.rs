@@ -22,7 +22,7 @@ fn append(place: &Place, count: usize, tags: &[&str]) {
     journal.close().unwrap();
 }
 
-fn contents(place: &Place) -> Vec<(Vec<u8>, String)> {
+pub(crate) fn contents(place: &Place) -> Vec<(Vec<u8>, String)> {
     let names = files(&place.path("bus")).into_iter().filter(|file| file != ".lock");
     names.map(|file| (fs::read(place.path("bus").join(&file)).unwrap(), file)).collect()
 }

@@ -5,6 +5,7 @@
 mod commands;
 mod server;
 mod since_batches;
+mod since_erasure;
 mod since_followers;
 mod since_roles;
 mod since_store;
@@ -41,6 +42,9 @@ pub(crate) fn probe(place: &Place) -> Facts {
     }
     if facts.contains("flag strandline followers --json") {
         since_followers::probe(place, &mut facts);
+    }
+    if facts.contains("flag strandline erase --yes") {
+        since_erasure::probe(place, &mut facts);
     }
     facts
 }
