@@ -3,6 +3,7 @@
 //! Each entity has ten events, shuffled over the store. One more entity has 10,000 events. In the rows by tag,
 //! each event also names one of 1,000 groups. Tephra has no sources, so it always names an entity by a tag.
 
+pub mod erasure;
 pub mod small_tasks;
 mod stores;
 

@@ -4,7 +4,8 @@
 //! whose names contain the word, or one of several with `|` between them, in the current directory.
 //! It needs a C compiler, `openssl`, `redis-server`,
 //! Debian's `postgresql` and `nats-server`.
-//! `--growth`, `--starts MILLIONS`, `--sharing`, `--small-tasks` and `--index-memory` measure instead how costs grow with use.
+//! `--growth`, `--starts MILLIONS`, `--sharing`, `--small-tasks`, `--erasure` and `--index-memory` measure instead how costs
+//! grow with use.
 
 mod accounts;
 mod appends;
@@ -34,6 +35,7 @@ fn main() -> Result<()> {
         &["--starts", millions] => return ages::print_starts(millions.parse()?),
         &["--sharing"] => return ages::print_sharing(),
         &["--small-tasks"] => return small_tasks::print(),
+        &["--erasure"] => return entities::erasure::print(),
         &["--index-memory"] => return small_tasks::print_memory(),
         &[small_tasks::DECIDER_FLAG, path, cache] => return small_tasks::decide(path, cache),
         &["--chart", file] => (Some(file), ""),
@@ -41,7 +43,7 @@ fn main() -> Result<()> {
         &[word] if !word.starts_with('-') => (None, word),
         [] => (None, ""),
         _ => bail!(
-            "the arguments are [--chart FILE] [WORD], --growth, --starts MILLIONS, --sharing, --small-tasks or --index-memory"
+            "the arguments are [--chart FILE] [WORD], --growth, --starts MILLIONS, --sharing, --small-tasks, --erasure or --index-memory"
         ),
     };
     let mut rows = [

@@ -18,7 +18,7 @@ use crate::stores::record;
 pub const DECIDER_FLAG: &str = "--decider";
 
 /// The events of 1 GB.
-const EVENTS: usize = 3_000_000;
+pub(super) const EVENTS: usize = 3_000_000;
 const ROUNDS: usize = 5;
 /// The entities of the store with request tags.
 const ENTITIES: u32 = 1_000_000;
