@@ -4,9 +4,10 @@
 //! the journal itself is the evidence: other events can get the same numbers after a crash or a rollback, and they
 //! can have the same contents, but a [pause](crate::Journal::take_reuse_pause) gives them a later time.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::{Seq, Timestamp};
+use crate::{OwnedDraft, Seq, Timestamp};
 
 /// The pause before numbers are used again. Times have whole milliseconds. After 2 ms the time differs, even if the
 /// clock stepped back 0.5 ms.
@@ -32,7 +33,7 @@ pub enum Fate {
     Stored,
     /// It is not stored and never will be, so it can be repeated.
     NotStored,
-    /// Its events are gone, or the clock was set back.
+    /// Its events are gone or erased, or the clock was set back.
     Unknown,
 }
 
@@ -42,7 +43,30 @@ impl Receipt {
     ///
     /// `clock_step_us` is how far the wall clock has moved against the monotonic clock since before the append.
     #[must_use]
-    pub fn judge<T: PartialEq>(
+    pub fn judge(
+        self,
+        appended: &[OwnedDraft],
+        (found, last): (&[(Timestamp, OwnedDraft)], Seq),
+        clock_step_us: i64,
+    ) -> Fate {
+        if !found.iter().any(|(_, event)| event.tags().is_erased()) {
+            return self.compare(appended, (found, last), clock_step_us);
+        }
+
+        let mut expected = Vec::from(appended);
+        for (own, (_, event)) in expected.iter_mut().zip(found) {
+            if event.tags().is_erased() {
+                *own = own.clone().erased(event.tags().kept_identity());
+            }
+        }
+        // The other fields can still rule the append out, but an erased payload may have been another one.
+        match self.compare(&expected, (found, last), clock_step_us) {
+            Fate::NotStored => Fate::NotStored,
+            Fate::Stored | Fate::Unknown => Fate::Unknown,
+        }
+    }
+
+    fn compare<T: PartialEq>(
         self,
         appended: &[T],
         (found, last): (&[(Timestamp, T)], Seq),
@@ -65,6 +89,7 @@ impl Receipt {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::side::Identity;
 
     #[test]
     fn only_equal_events_with_the_same_time_and_a_steady_clock_count_as_stored() {
@@ -79,7 +104,26 @@ mod tests {
             (&[], 0, 0, Fate::NotStored),
         ] {
             let receipt = Receipt { first: Seq::new(3), time };
-            assert_eq!(receipt.judge(&['a', 'b'], (found, Seq::new(last)), step), fate, "{found:?}");
+            assert_eq!(receipt.compare(&['a', 'b'], (found, Seq::new(last)), step), fate, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn an_erased_event_is_unknown_unless_another_field_or_event_differs() {
+        let [time, later] = [5, 6].map(Timestamp::from_millis);
+        let event = |payload| OwnedDraft::new("t", "/s", payload);
+        let erased = || event("").erased(None);
+        for (found, fate) in [
+            ([(time, event("a")), (time, event("b"))], Fate::Stored),
+            ([(time, event("a")), (time, event(""))], Fate::NotStored),
+            ([(time, event("a")), (time, erased())], Fate::Unknown),
+            ([(time, erased()), (time, event("").erased(Some(Identity::default())))], Fate::Unknown),
+            ([(time, erased()), (time, event("c"))], Fate::NotStored),
+            ([(time, event("a")), (time, erased().tagged(["other"]))], Fate::NotStored),
+            ([(later, erased()), (later, erased())], Fate::NotStored),
+        ] {
+            let receipt = Receipt { first: Seq::new(3), time };
+            assert_eq!(receipt.judge(&[event("a"), event("b")], (&found, Seq::new(9)), 0), fate, "{found:?}");
         }
     }
 }

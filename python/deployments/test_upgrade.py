@@ -34,6 +34,33 @@ while not select.select([0], [], [], 0.02)[0]:
 print(count)
 """
 
+OLDER_GUEST = """
+import sys, strandline
+from strandline import Event, Query
+journal = strandline.open(sys.argv[1], timeout=120)
+event = Event("other", "/hotel")
+calls = [
+    journal.select,
+    lambda: next(journal.follow(timeout=0)),
+    lambda: journal.append(event),
+    lambda: journal.decide(Query(), lambda _: event),
+    lambda: strandline.open(sys.argv[1], timeout=120),
+]
+if hasattr(strandline, "States"):
+    state = strandline.States(b"", lambda _, event: event.data).of(Query(type="named"))
+    for _ in range(3):
+        journal.decide_on(state, lambda _: event)
+    calls += [lambda: journal.decide_on(state, lambda _: event), lambda: journal.read_state(state)]
+print(journal.select()[0].data.decode())
+sys.stdin.read()
+for call in calls:
+    try:
+        print(call())
+    except strandline.StorageError as error:
+        print(error)
+print(strandline.open(sys.argv[1], name="other", timeout=120).append(event))
+"""
+
 
 def orders():
     """Yields the releases of the workers, in the order of their starts. The first worker is the first owner."""
@@ -78,3 +105,24 @@ def test_a_rolling_upgrade_stores_each_decision_once(tmp_path, releases):
                 stop_oldest()
             assert [int(event.data) for event in journal.select()] == list(range(sum(counts.values())))
             assert {worker: len(journal.select(source=str(worker))) for worker in counts} == counts
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_an_older_guest_is_refused_only_in_an_erased_journal(tmp_path, release):
+    with strandline.open(tmp_path) as journal:
+        journal.append(strandline.Event("named", "/hotel", "Ada"))
+        settings = os.environ | {"PYTHONPATH": str(folder_of(release))}
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+        with subprocess.Popen([sys.executable, "-uc", OLDER_GUEST, tmp_path], env=settings, **pipes) as guest:
+            assert guest.stdout.readline() == "Ada\n"
+            journal.close()
+            subprocess.run(["strandline", "erase", tmp_path, "--event", "1", "--yes"], check=True)
+            with strandline.open(tmp_path):
+                output, _ = guest.communicate()
+
+    *refusals, other = output.splitlines()
+    assert len(refusals) >= 5
+    for refusal in refusals:
+        assert "has erased events" in refusal
+        assert "upgrade strandline" in refusal
+    assert other == "range(1, 2)"

@@ -11,7 +11,9 @@ use crate::failure::{Failure, Kind};
 use crate::journals::{IfAbsent, Journals, Lookup, Settings};
 use crate::notices::{Notices, Permission, Ticket, WAIT_MS};
 use crate::pages::{parse_position, read, read_absent};
-use crate::request::{Call, Draft, Item, OwnerAnswer, Read, Request, Revision, Scope, checked, query_of};
+use crate::request::{
+    Call, Draft, Item, NEVER_ERASED, OwnerAnswer, Read, Request, Revision, Scope, checked, query_of,
+};
 
 pub struct Calls {
     journals: Journals,
@@ -95,15 +97,18 @@ impl Calls {
             None => true,
         };
 
-        let (opening, end) = match self.find(request, IfAbsent::Report)? {
+        let (opening, end, erasure) = match self.find(request, IfAbsent::Report)? {
             Lookup::Open(open) => {
                 let last = open.journal.durable_end().previous();
-                (open.id, open.journal.position(last))
+                (open.id, open.journal.position(last), open.erasure)
             }
-            Lookup::Absent(_) => (0, Position::START),
+            Lookup::Absent(_) => (0, Position::START, NEVER_ERASED),
         };
         if !has_turn {
             return Ok(OwnerAnswer::Begun(None));
+        }
+        if erasure != NEVER_ERASED {
+            return Ok(OwnerAnswer::BegunAfterErasure(opening, end.seq().get(), end.to_string(), erasure));
         }
         Ok(OwnerAnswer::Begun(Some((opening, end.seq().get(), end.to_string()))))
     }
@@ -136,7 +141,11 @@ impl Calls {
     }
 
     fn find(&self, request: &Request, if_absent: IfAbsent) -> Result<Lookup, Failure> {
-        self.journals.get(&request.journal, request.options.process, if_absent)
+        let found = self.journals.get(&request.journal, request.options.process, if_absent)?;
+        if let Lookup::Open(open) = &found {
+            request.check_erasure(open.erasure)?;
+        }
+        Ok(found)
     }
 
     fn check_no_node(&self) -> Result<(), Failure> {

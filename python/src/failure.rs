@@ -22,6 +22,7 @@ pub enum Kind {
     ValueError,
     Refused,
     Unavailable,
+    ErasedMeanwhile,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

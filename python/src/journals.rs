@@ -9,6 +9,7 @@ use strandline::tools::others_if_absent;
 use strandline::{Config, Directory, EventJournal, Seq, Verify};
 
 use crate::failure::{Failure, Kind};
+use crate::request::NEVER_ERASED;
 
 /// Killed processes never close a journal, so it remembers only this many of its processes.
 const PROCESSES_MAX: usize = 64;
@@ -29,6 +30,8 @@ pub struct Settings {
 pub struct Open {
     pub journal: EventJournal,
     pub id: u64,
+    /// The id of the newest erasure. It cannot change while the directory is locked.
+    pub erasure: u64,
 }
 
 struct JournalEntry {
@@ -135,7 +138,8 @@ impl Journals {
         if let Some(bytes) = self.settings.index_cache_bytes {
             journal.set_index_cache_bytes(bytes);
         }
-        let open = Arc::new(Open { journal, id: strandline::random_seed() });
+        let erasure = journal.view().erasure_id().unwrap_or(NEVER_ERASED);
+        let open = Arc::new(Open { journal, id: strandline::random_seed(), erasure });
         let entry =
             JournalEntry { open: Arc::clone(&open), processes: [process].into(), used: Instant::now() };
         journals.insert(name.into(), entry);

@@ -79,7 +79,7 @@ impl Interests {
     /// Returns the tickets whose query matches one of the events. No query of a follower names a domain.
     fn matching(&self, rows: Vec<Row>) -> BTreeSet<u64> {
         let mut tickets = BTreeSet::new();
-        for Row(_, name, source, _, tags, _) in rows {
+        for Row(_, name, source, _, tags, ..) in rows {
             let event = OwnedDraft::new(name, source, "").tagged(tags);
             let (fields, tags) = event.parts();
             tickets.append(&mut self.0.matching(fields.domain, fields.source, fields.event_type, tags));

@@ -106,9 +106,19 @@ pub fn rows_of(page: &Page) -> Vec<Row> {
 
 fn row_of(frame: &[u8]) -> Row {
     let event = EventFraming::decode(frame).expect("a page has only valid frames");
-    let tags = EventFraming::tags(frame).without_call().iter().map(String::from).collect();
+    let tags = EventFraming::tags(frame).without_call();
+    let is_erased = tags.is_erased();
+    let tags = tags.iter().map(String::from).collect();
     let time = event.timestamp.as_millis();
-    Row(event.seq.get(), event.event_type.into(), event.source.into(), event.payload.into(), tags, time)
+    Row(
+        event.seq.get(),
+        event.event_type.into(),
+        event.source.into(),
+        event.payload.into(),
+        tags,
+        time,
+        is_erased,
+    )
 }
 
 /// Returns the last number of the atomic batch of each event.

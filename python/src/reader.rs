@@ -15,7 +15,7 @@ use strandline::{
 use crate::failure::{Failure, Kind};
 use crate::journals::{check_first, locked, verify_of};
 use crate::pages::{read, read_absent};
-use crate::request::{Call, OwnerAnswer, Request};
+use crate::request::{Call, NEVER_ERASED, OwnerAnswer, Request};
 
 #[pyclass(frozen)]
 pub struct Reader {
@@ -40,6 +40,7 @@ struct Ends {
     proven: u64,
     written: u64,
     position: String,
+    erasure: u64,
 }
 
 #[pymethods]
@@ -64,6 +65,7 @@ impl Reader {
                 proven: last.get(),
                 written: scanned.indexed.inspection.view.written_end().previous().get(),
                 position: scanned.history.position(last, last).to_string(),
+                erasure: scanned.erasure(),
             })
         })
     }
@@ -75,7 +77,10 @@ impl Reader {
         };
         py.detach(|| {
             let mut scanned = locked(&self.scanned);
-            let attempt = |scanned: &mut Scanned| read(request, call, &mut |reads| scanned.look_up(reads));
+            let attempt = |scanned: &mut Scanned| {
+                request.check_erasure(scanned.erasure())?;
+                read(request, call, &mut |reads| scanned.look_up(reads))
+            };
             if let Some(scanned) = scanned.as_mut()
                 && let Ok(answer) = attempt(scanned)
             {
@@ -157,6 +162,10 @@ impl Reader {
 }
 
 impl Scanned {
+    fn erasure(&self) -> u64 {
+        self.indexed.inspection.view.erasure_id().unwrap_or(NEVER_ERASED)
+    }
+
     fn look_up(&mut self, request: &remote::Request) -> Result<LookedUp, remote::Failure> {
         let trimmed = self.indexed.inspection.view.trimmed();
         self.indexed.look_up(&self.history, request).map_err(|error| match error {

@@ -57,7 +57,8 @@ fn as_read(event: Draft) -> OwnedDraft {
 }
 
 fn time_and_contents(row: Row) -> (Timestamp, OwnedDraft) {
-    let Row(_, name, source, payload, tags, millis) = row;
+    let Row(_, name, source, payload, tags, millis, is_erased) = row;
     let contents = OwnedDraft::new(&name, &source, payload).tagged(tags);
+    let contents = if is_erased { contents.erased(None) } else { contents };
     (Timestamp::from_millis(millis), contents)
 }

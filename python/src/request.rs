@@ -2,7 +2,7 @@
 //!
 //! Processes of different releases share a directory during an upgrade. So add variants and members only at the
 //! end. An owner of 0.3.0 ignores the [`Options`] after a request, and knows only the first two calls. An owner
-//! of 0.4.0 ignores the [`Revision`] after those.
+//! of 0.4.0 ignores the [`Revision`] after those, and one of 0.5.0 the erasure id after that.
 
 use std::sync::LazyLock;
 
@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use strandline::{Filter, OwnedDraft, Query};
 
 use crate::failure::{Failure, Kind};
+
+/// Stands for the erasure id of a journal that was never erased.
+pub const NEVER_ERASED: u64 = 0;
 
 /// An alternative of a query: sources, types, tags, and a domain.
 pub type Item = (Vec<String>, Vec<String>, Vec<String>, Option<u8>);
@@ -22,7 +25,7 @@ pub type Scope = (Vec<Item>, u64, Option<String>);
 #[derive(FromPyObject, IntoPyObject, Serialize, Deserialize)]
 pub struct Draft(pub String, pub String, #[serde(with = "serde_bytes")] pub Vec<u8>, pub Vec<String>, pub u8);
 
-/// Number, type, source, payload, tags and milliseconds.
+/// Number, type, source, payload, tags, milliseconds, and whether the event is erased.
 #[derive(FromPyObject, IntoPyObject, Serialize, Deserialize)]
 pub struct Row(
     pub u64,
@@ -31,6 +34,9 @@ pub struct Row(
     #[serde(with = "serde_bytes")] pub Vec<u8>,
     pub Vec<String>,
     pub i64,
+    /// Older releases lack this field, so [`encode`] puts it after the answer.
+    #[serde(skip)]
+    pub bool,
 );
 
 #[derive(Default, Serialize, Deserialize)]
@@ -79,6 +85,8 @@ pub enum Revision {
     Unstated,
     /// Also [`OwnerAnswer::BatchedPage`], and an append that must wait for a turn.
     BatchEnds,
+    /// Also erased events, and [`OwnerAnswer::BegunAfterErasure`].
+    Erasures,
 }
 
 #[pyclass(frozen)]
@@ -90,6 +98,9 @@ pub struct Request {
     pub options: Options,
     #[serde(skip)]
     pub revision: Revision,
+    /// The erasure id under which the caller has folded its states. `None` if the call depends on no cached state.
+    #[serde(skip)]
+    erasure: Option<u64>,
 }
 
 #[derive(IntoPyObject, Serialize, Deserialize)]
@@ -110,6 +121,17 @@ pub enum OwnerAnswer {
     Done(bool),
     /// A linked page, and for each of its events the last number of its atomic batch.
     BatchedPage(Vec<Row>, bool, u64, String, Vec<u64>, Vec<u64>),
+    /// The fields of `Begun`, and the id of the newest erasure.
+    BegunAfterErasure(u64, u64, String, u64),
+}
+
+impl OwnerAnswer {
+    fn rows_mut(&mut self) -> &mut [Row] {
+        match self {
+            Self::Page(rows, ..) | Self::LinkedPage(rows, ..) | Self::BatchedPage(rows, ..) => rows,
+            _ => &mut [],
+        }
+    }
 }
 
 impl Request {
@@ -118,7 +140,23 @@ impl Request {
         static SEED: LazyLock<u64> = LazyLock::new(strandline::random_seed);
         let process = *SEED << 32 | u64::from(std::process::id());
         let options = Options { process, ticket, ..Options::default() };
-        Self { journal, call, options, revision: Revision::BatchEnds }
+        Self { journal, call, options, revision: Revision::Erasures, erasure: None }
+    }
+
+    /// Fails if the caller would overlook the newest erasure of the journal.
+    pub fn check_erasure(&self, newest: u64) -> Result<(), Failure> {
+        let name = &self.journal;
+        // Even a call without erased events is refused, because the caller may have cached their payloads.
+        if newest != NEVER_ERASED && self.revision < Revision::Erasures {
+            // Unlike `Refused`, this exception exists in every release.
+            return Err(Kind::StorageError.with(format!(
+                "the journal {name} has erased events, which the release of this process cannot recognise; upgrade strandline, and restart the process"
+            )));
+        }
+        if self.erasure.is_some_and(|known| known != newest) {
+            return Err(Kind::ErasedMeanwhile.with(format!("the journal {name} has newly erased events")));
+        }
+        Ok(())
     }
 
     #[cfg(unix)]
@@ -127,9 +165,12 @@ impl Request {
         if !rest.is_empty() {
             (request.options, rest) = postcard::take_from_bytes(rest)?;
         }
-        if !rest.is_empty() {
+        if let Some((revision, rest)) = rest.split_at_checked(1) {
             // A later revision includes this one.
-            request.revision = postcard::from_bytes(rest).unwrap_or(Revision::BatchEnds);
+            request.revision = postcard::from_bytes(revision).unwrap_or(Revision::Erasures);
+            if request.revision >= Revision::Erasures {
+                request.erasure = postcard::from_bytes(rest)?;
+            }
         }
         Ok(request)
     }
@@ -146,6 +187,7 @@ impl Request {
     }
 
     #[staticmethod]
+    #[allow(clippy::too_many_arguments)]
     fn read(
         journal: String,
         scope: Scope,
@@ -154,16 +196,24 @@ impl Request {
         backwards: bool,
         links: bool,
         ticket: Option<u64>,
+        erasure: Option<u64>,
     ) -> Self {
         let read = Read { scope, before, limit, backwards, waits: false };
         let mut request = Self::new(journal, Call::Read(read), ticket);
         request.options.links = links;
+        request.erasure = erasure;
         request
     }
 
     #[staticmethod]
-    fn append(journal: String, events: Vec<Draft>, condition: Option<Scope>, ticket: Option<u64>) -> Self {
-        Self::new(journal, Call::Append(events, condition), ticket)
+    fn append(
+        journal: String,
+        events: Vec<Draft>,
+        condition: Option<Scope>,
+        ticket: Option<u64>,
+        erasure: Option<u64>,
+    ) -> Self {
+        Self { erasure, ..Self::new(journal, Call::Append(events, condition), ticket) }
     }
 
     #[staticmethod]
@@ -202,7 +252,7 @@ impl Request {
     }
 
     fn encode(&self) -> Vec<u8> {
-        frame(&(self, self.options, self.revision))
+        frame(&(self, self.options, self.revision, self.erasure))
     }
 }
 
@@ -273,10 +323,27 @@ pub fn frame(message: &impl Serialize) -> Vec<u8> {
     frame
 }
 
+/// Encodes an answer. If it has erased events, a flag for each of its rows follows it.
+#[cfg(unix)]
+pub fn encode(mut answer: Result<OwnerAnswer, Failure>) -> Vec<u8> {
+    let rows = answer.as_mut().map(OwnerAnswer::rows_mut).unwrap_or_default();
+    let flags: Vec<bool> = rows.iter().map(|Row(.., is_erased)| *is_erased).collect();
+    if flags.contains(&true) { frame(&(answer, flags)) } else { frame(&answer) }
+}
+
 /// Returns the answer of another process, or raises its failure.
 #[pyfunction]
 pub fn decode(answer: &[u8]) -> Result<OwnerAnswer, Failure> {
-    postcard::from_bytes(answer).map_err(|error| {
-        Kind::Unconfirmed.with(format!("the owner's answer is invalid: {error}; restart it"))
-    })?
+    let invalid =
+        |error| Kind::Unconfirmed.with(format!("the owner's answer is invalid: {error}; restart it"));
+    let (answer, rest): (Result<OwnerAnswer, Failure>, _) =
+        postcard::take_from_bytes(answer).map_err(invalid)?;
+    let mut answer = answer?;
+    if !rest.is_empty() {
+        let flags: Vec<bool> = postcard::from_bytes(rest).map_err(invalid)?;
+        for (Row(.., is_erased), flag) in answer.rows_mut().iter_mut().zip(flags) {
+            *is_erased = flag;
+        }
+    }
+    Ok(answer)
 }

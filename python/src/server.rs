@@ -21,7 +21,7 @@ use strandline::core::receipt::Receipt;
 use crate::calls::Calls;
 use crate::failure::Kind;
 use crate::journals::descriptors_max;
-use crate::request::{OwnerAnswer, Request, frame};
+use crate::request::{Request, encode, frame};
 
 /// How long a stopped guest can delay the end of its connection. Only a page fills a socket, and it can be read again.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -157,10 +157,10 @@ fn answer(guest: &UnixStream, calls: &Calls, greeting: &[u8]) -> io::Result<()> 
             }
         };
         let answer = calls.call(&request, announce);
-        send(guest, &frame(&answer))?;
+        send(guest, &encode(answer))?;
     }
     // This answers a request that is on its way, so that the guest can repeat it.
-    send(guest, &frame(&Err::<OwnerAnswer, _>(Kind::OwnerLeft.with(""))))
+    send(guest, &encode(Err(Kind::OwnerLeft.with(""))))
 }
 
 /// Works like `write_all`. With Rust 1.89, that raises SIGPIPE if the guest has left, which can end the owner.

@@ -51,6 +51,10 @@ class OwnerLeft(Exception):
     """The request had no effect, and can go to the next owner. No user sees this."""
 
 
+class ErasedMeanwhile(Exception):
+    """The request had no effect, because an erasure has outdated its cached states. No user sees this."""
+
+
 class OlderOwner(Exception):
     """The owner is of 0.3.0, and does not know this request. No user sees this."""
 

@@ -17,10 +17,19 @@ class Request:
     def hello() -> Request: ...
     @staticmethod
     def read(
-        journal: str, scope: Scope, before: int | None, limit: int, backwards: bool, links: bool, ticket: int | None
+        journal: str,
+        scope: Scope,
+        before: int | None,
+        limit: int,
+        backwards: bool,
+        links: bool,
+        ticket: int | None,
+        erasure: int | None,
     ) -> Request: ...
     @staticmethod
-    def append(journal: str, events: Sequence[Draft], condition: Scope | None, ticket: int | None) -> Request: ...
+    def append(
+        journal: str, events: Sequence[Draft], condition: Scope | None, ticket: int | None, erasure: int | None
+    ) -> Request: ...
     @staticmethod
     def begin(journal: str, query: Sequence[Item], ms: int, ticket: int | None) -> Request: ...
     @staticmethod

@@ -18,12 +18,13 @@ from ._notices import Notices, Ticket, Tickets
 Item = tuple[Sequence[str], Sequence[str], Sequence[str], int | None]
 # Type, source, payload, tags, domain.
 Draft = tuple[str, str, bytes, Sequence[str], int]
-# Number, type, source, payload, tags, milliseconds.
-Row = tuple[int, str, str, bytes, list[str], int]
+# Number, type, source, payload, tags, milliseconds, whether it is erased.
+Row = tuple[int, str, str, bytes, list[str], int, bool]
 # Indexes into a row. It is a plain tuple, because a named one would slow down every read.
 SEQ: Final = 0
 TYPE: Final = 1
 PAYLOAD: Final = 3
+IS_ERASED: Final = 6
 
 T = TypeVar("T")
 
@@ -96,6 +97,8 @@ class Moment(NamedTuple):
     opening: object
     end: int
     position: str
+    # In a directory, the id of the newest erasure, or 0.
+    erasure: int = 0
     has_turns: bool = True
     # On a server, the form of `position` for the next request on one state.
     cursor: str = ""

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from . import _arguments as check
@@ -87,6 +88,23 @@ class StoredEvent(Event):
         return bool(self.__dict__.get("_continues"))
 
     @property
+    def is_erased(self) -> bool:
+        """Whether `strandline erase` has removed the data. `data` and `content` are then empty."""
+        # This is not an estimate, so it does not reveal a provisional event.
+        return "_is_erased" in _fields(self)
+
+    # As a field of the dataclass, `is_erased` would change the results of `astuple` and `asdict`.
+    def __eq__(self, other: object) -> bool:
+        if other.__class__ is not self.__class__:
+            return NotImplemented
+        return _compared(self) == _compared(other)
+
+    def __repr__(self) -> str:
+        names = [*_FIELD_NAMES, "is_erased"] if self.is_erased else _FIELD_NAMES
+        arguments = ", ".join(f"{name}={getattr(self, name)!r}" for name in names)
+        return f"{self.__class__.__qualname__}({arguments})"
+
+    @property
     def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
         """Reveals the fields that a `provisional` event hides. Every access to them uses this property."""
         fields = _fields(self)
@@ -105,6 +123,10 @@ class StoredEvent(Event):
             if name in ("seq", "position", "_time", "_continues") and name in self.__dict__:
                 return self.__dict__[name]
             raise AttributeError(f"'StoredEvent' object has no attribute {name!r}", name=name, obj=self)
+
+
+_FIELD_NAMES = tuple(StoredEvent.__dataclass_fields__)
+_compared: Callable[[object], object] = attrgetter(*_FIELD_NAMES, "is_erased")
 
 
 def provisional(new: Event, seq: int, position: str, continues: bool) -> StoredEvent:
@@ -139,7 +161,7 @@ def stored_events(page: Page) -> list[StoredEvent]:
     events = []
     history = page.position.partition("@")[2]
     linked = page.links()
-    for seq, type, source, data, tags, milliseconds in page.rows:
+    for seq, type, source, data, tags, milliseconds, is_erased in page.rows:
         fields = {
             "type": type,
             "source": source,
@@ -154,6 +176,8 @@ def stored_events(page: Page) -> list[StoredEvent]:
         _set_fields(event, fields)
         if page.irregular and seq in page.irregular:
             fields["position"] = page.irregular[seq]
+        if is_erased:
+            fields["_is_erased"] = True
         events.append(event)
     return events
 

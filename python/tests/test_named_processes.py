@@ -23,9 +23,14 @@ import strandline
 
 # It prints the number of each invoice, and then waits for a line.
 HALTING = """
+    import select
+
     def send(invoice):
         print(invoice.seq)
-        sys.stdin.readline()
+        # Python would miss a signal that arrives just before a wait without a timeout.
+        while not select.select([0], [], [], 0.1)[0]:
+            pass
+        os.read(0, 1)
         return Event("mail.sent", "/halting", str(invoice.seq))
 
     mailer = journal.named_follower("mailer", type="invoice.issued", patience={patience})

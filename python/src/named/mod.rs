@@ -22,7 +22,7 @@ use host::{Mailbox, MailboxHost, Reply, Step};
 
 type Work = Pin<Box<dyn Future<Output = Result<bool, remote::Failure>> + Send>>;
 
-/// A [`Row`](crate::request::Row) that stays in Python.
+/// A [`Row`](crate::request::Row) that stays in Python. Only the handler needs the tags, and whether it is erased.
 #[derive(FromPyObject)]
 struct BorrowedRow<'py>(
     u64,
@@ -31,6 +31,7 @@ struct BorrowedRow<'py>(
     PyBackedBytes,
     #[allow(dead_code)] Bound<'py, PyAny>,
     i64,
+    #[allow(dead_code)] Bound<'py, PyAny>,
 );
 
 /// The checked arguments of a named follower.
@@ -117,7 +118,7 @@ impl FollowerTask {
         let layout = EventFraming::layout(EventFraming::VERSION_MAX);
         let mut buffer = BytesMut::new();
         let mut frames = Vec::with_capacity(rows.len());
-        for BorrowedRow(seq, name, source, payload, _, ms) in &rows {
+        for BorrowedRow(seq, name, source, payload, _, ms, _) in &rows {
             let payload: &[u8] = if needs_payloads { payload } else { &[] };
             let draft = EventDraft::new(name, source, payload);
             EventFraming::encode(layout, Seq::new(*seq), Timestamp::from_millis(*ms), draft, &mut buffer);

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from .._errors import Conflict
+from .._errors import Conflict, ErasedMeanwhile
 from .._group import Call, Group
 from .._loading import Caught
 from .._states import Folded
@@ -49,8 +49,8 @@ class DirectoryGroup(Group[DirectoryStore]):
     def _append(self, moment: Moment) -> bool | None:
         condition = Scope(self._query, moment.end, moment.position)
         try:
-            numbers = self.turn.append(self._handle(), self._drafts, condition)
-        except Conflict:
+            numbers = self.turn.append(self._handle(), self._drafts, condition, moment.erasure)
+        except (Conflict, ErasedMeanwhile):
             for call in self._pending:
                 call.slowest_seconds = max(call.slowest_seconds, self.turn.seconds)
             # An owner of 0.3.0 has no turns, so conflicts are normal there.

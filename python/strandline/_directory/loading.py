@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import pairwise
 
-from .._errors import Corrupt, MissingEvents, StalePosition
+from .._errors import Corrupt, ErasedMeanwhile, MissingEvents, StalePosition
 from .._loading import Catchup, Caught, Loader, Slot
 from .._native import Matcher
 from .._store import NOTHING, SEQ, Moment, Page, Scope, position_of
@@ -29,6 +29,8 @@ class _DirectoryLoader(Loader):
         """Whether the journal still has all events of a state from before it was opened again, as after a fork."""
         if earlier.opening == self.moment.opening:
             return True
+        if earlier.erasure != self.moment.erasure:
+            return False
         # Once the process has closed the directory, other tools may have replaced the files, which nothing detects.
         if earlier.epoch is not self.moment.epoch:
             return False
@@ -39,10 +41,26 @@ class _DirectoryLoader(Loader):
         return True
 
     def _catch_up(self) -> None:
-        """Values that start at the same event share their reads."""
         # Another caller may have folded later events, which cannot be taken out again.
         if any(catchup.moment and catchup.moment.end > self.moment.end for catchup in self._taken):
-            self.moment = self._store.now()
+            self._renew_moment()
+        while True:
+            try:
+                self._read_all()
+                return
+            except ErasedMeanwhile:
+                self._renew_moment()
+
+    def _renew_moment(self) -> None:
+        """Moves to the end of the journal. After an erasure, all values start again."""
+        earlier = self.moment
+        self.moment = self._store.now()
+        if earlier.erasure != self.moment.erasure:
+            for catchup in self._taken:
+                catchup.restart()
+
+    def _read_all(self) -> None:
+        """Values that start at the same event share their reads."""
         starts: dict[tuple[int, str | None], list[Catchup]] = {}
         for catchup in self._taken:
             if catchup.moment and catchup.moment.end == self.moment.end:
@@ -55,6 +73,8 @@ class _DirectoryLoader(Loader):
     def _read(self, together: list[Catchup]) -> None:
         try:
             self._fold_pages(together)
+        except ErasedMeanwhile:
+            raise
         except self._caught as error:
             for catchup in together:
                 if catchup.slot.has_failed:
@@ -73,7 +93,7 @@ class _DirectoryLoader(Loader):
         scope = Scope(items, after, position)
 
         while not all(catchup.slot.has_failed for catchup in together):
-            page = self._store.batches(scope, self.moment.end + 1)
+            page = self._store.batches(scope, self.moment.end + 1, erasure=self.moment.erasure)
             reached = self.moment
             if page.has_more:
                 last = page.rows[-1][SEQ]
@@ -89,7 +109,7 @@ class _DirectoryLoader(Loader):
 def _divide(page: Page, matcher: Matcher, count: int) -> list[Page]:
     """Returns the page that each query would have got alone."""
     indexes: list[list[int]] = [[] for _ in range(count)]
-    for index, (_, type, source, _, tags, _) in enumerate(page.rows):
+    for index, (_, type, source, _, tags, _, _) in enumerate(page.rows):
         for query in matcher.of_stored(type, source, tags):
             indexes[query].append(index)
 

@@ -22,13 +22,15 @@ FOLLOWER_PAUSE = 0.05
 
 
 class _Ends(NamedTuple):
-    # Differs after a trim or a restore.
+    # Differs after a trim, a restore or an erasure.
     opening: int
     # The last event that the files prove durable, and its position.
     proven: int
     position: str
     # The last event in the files.
     written: int
+    # The id of the newest erasure, or 0.
+    erasure: int
 
 
 class _Polling(Notices):
@@ -75,7 +77,7 @@ class ReadOnlyStore(LocalStore):
     def now(self) -> Moment:
         ends = self._await_proof(wanted=None, required=None)
         # With a new epoch, no cached state survives another opening.
-        return Moment(object(), ends.opening, ends.proven, ends.position)
+        return Moment(object(), ends.opening, ends.proven, ends.position, ends.erasure)
 
     def _await_events(self, after: int, before: int | None, may_end_early: bool) -> None:
         wanted = None if before is None else max(before - 1, after)

@@ -61,19 +61,23 @@ class LocalStore(Store):
         backwards: bool = False,
         links: bool = False,
         ticket: int | None = None,
+        erasure: int | None = None,
     ) -> Page:
+        """With the `erasure` of a moment, raises `ErasedMeanwhile` if there was another one since."""
         # A waiting follower gets the other events later, and a read with a limit of 0 needs no events.
         self._await_events(scope.after, before, may_end_early=ticket is not None or limit == 0)
-        request = Request.read(self.name, scope, before, min(limit, PAGE), backwards, links, ticket)
+        request = Request.read(self.name, scope, before, min(limit, PAGE), backwards, links, ticket, erasure)
         return Page(*self._call(request))
 
     def news(self, scope: Scope, ticket: int | None, since: float) -> tuple[Page, Scope]:
         page = self.batches(scope, ticket=ticket)
         return page, scope_after(scope, page)
 
-    def batches(self, scope: Scope, before: int | None = None, ticket: int | None = None) -> Page:
+    def batches(
+        self, scope: Scope, before: int | None = None, ticket: int | None = None, erasure: int | None = None
+    ) -> Page:
         """Returns a page that does not end inside an atomic batch, unless the owner is of 0.3.0."""
-        page = self.page(scope, PAGE, before, links=True, ticket=ticket)
+        page = self.page(scope, PAGE, before, links=True, ticket=ticket, erasure=erasure)
         if not page.linked or page.linked[-1] != page.rows[-1][SEQ]:
             return page
 
@@ -93,7 +97,7 @@ class LocalStore(Store):
             if count or not page.rows:
                 return whole._replace(has_more=page.has_more or count < len(page.rows))
             rest = Scope(scope.query, page.rows[-1][SEQ], whole.position)
-            page = self.page(rest, PAGE, whole.end + 1, links=True)
+            page = self.page(rest, PAGE, whole.end + 1, links=True, erasure=erasure)
 
     def last(self) -> int:
         """Returns the number of the last event."""
@@ -145,12 +149,14 @@ class DirectoryStore(LocalStore):
         self.check_open()
         return self.link.call(request, self.timeout)
 
-    def append(self, events: Sequence[Draft], condition: Scope | None, ticket: int | None = None) -> range:
+    def append(
+        self, events: Sequence[Draft], condition: Scope | None, ticket: int | None = None, erasure: int | None = None
+    ) -> range:
         """Returns the new numbers. There are none if the ticket must wait for the turn of an entity of the events."""
         while True:
             offset = clock_offset()
             try:
-                first, end = self._call(Request.append(self.name, events, condition, ticket))
+                first, end = self._call(Request.append(self.name, events, condition, ticket, erasure))
                 return range(first, end)
             except Interrupted as interrupted:
                 first, time = interrupted.args
@@ -171,7 +177,8 @@ class DirectoryStore(LocalStore):
             raise unconfirmed(f"the owner ended during an append, and then: {error}") from error
         verdict = is_stored((first, time), events, found, last, offset)
         if verdict is None:
-            raise unconfirmed(f"{self.link.path}: the owner ended during an append, and the clock was set back")
+            cause = "the events were erased since, or the clock was set back"
+            raise unconfirmed(f"{self.link.path}: the owner ended during an append, and {cause}")
         return verdict
 
     def begin(self, query: Sequence[Item] = (), seconds: float = 0, ticket: int | None = None) -> Moment | None:
@@ -184,8 +191,7 @@ class DirectoryStore(LocalStore):
             return Moment(self.link.epoch, opening, page.end, page.position, has_turns=False)
         if not begun:
             return None
-        opening, end, position = begun
-        return Moment(self.link.epoch, opening, end, position)
+        return Moment(self.link.epoch, *begun)
 
     def now(self) -> Moment:
         moment = self.begin()
@@ -214,11 +220,13 @@ class DirectoryTurn(Turn[DirectoryStore]):
         self._since = time.monotonic()
         return moment
 
-    def append(self, store: DirectoryStore, drafts: Sequence[Draft], condition: Scope) -> range | None:
+    def append(
+        self, store: DirectoryStore, drafts: Sequence[Draft], condition: Scope, erasure: int | None = None
+    ) -> range | None:
         """Also raises `Conflict` if another caller has the turn of the condition."""
         self._is_held = False
         self.seconds = time.monotonic() - self._since
-        numbers = store.append(drafts, condition, self.ticket.arm())
+        numbers = store.append(drafts, condition, self.ticket.arm(), erasure)
         self._is_held = not numbers
         return numbers or None
 

@@ -43,10 +43,12 @@ class Response(NamedTuple):
 class Connection(io.RawIOBase):
     """Carries one request at a time. `http.client` reads long and unusual responses from this stream."""
 
+    # `__del__` also runs after an interrupt at the start of `__init__`.
+    _socket: socket.socket | None = None
+
     def __init__(self, address: Address, rotation: Rotation) -> None:
         self._address = address
         self._rotation = rotation
-        self._socket: socket.socket | None = None
         # False from a request until the end of its response, because a late response must not reach another request.
         self.is_idle = False
         # Whether the server may have got the request.

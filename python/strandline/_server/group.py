@@ -17,7 +17,7 @@ from .._loading import Caught, Slot
 from .._native import Standing
 from .._notices import SLICE
 from .._states import Folded, News
-from .._store import PAYLOAD, SEQ, Draft, Moment, Page
+from .._store import IS_ERASED, PAYLOAD, SEQ, Draft, Moment, Page
 from .client import Answer
 from .loading import STALE, ServerLoader, moment_of, read_after, seen_of
 from .store import ServerStore, ServerTurn, end_own_turn
@@ -156,7 +156,9 @@ class ServerGroup(Group[ServerStore]):
         rows = news.page.rows
         # Another writer may have appended before the server read this page.
         has_later_events = news.page.has_more or (rows and rows[-1][SEQ] > numbers[-1])
-        if not has_later_events and slot not in self._spoiled:
+        # An erasure can come between an append and its retry. The value then has data that the events have lost.
+        has_erased_events = any(row[IS_ERASED] for row in rows)
+        if not has_later_events and not has_erased_events and slot not in self._spoiled:
             slot.keep(news.moment)
             if slot.is_immutable:
                 return

@@ -248,7 +248,7 @@ class AggregateRecorder(_Versioned, es.AggregateRecorder):
     def _end(self, key: Key, newest: Page, floor: float, top: float, count: int | None) -> int | None:
         """Returns where to start reading backwards, unless the wanted versions are near the newest event."""
         scope = Scope([_item(key)])
-        seq, _, _, payload, _, _ = newest.rows[0]
+        seq, _, _, payload, _, _, _ = newest.rows[0]
         _, _, highest, _, disorder = unpack(seq, payload)
         last_by_count = max(floor, 0) + (count or math.inf)
         last_wanted = min(top, last_by_count)
@@ -332,6 +332,6 @@ def _of_topics(topics: Sequence[str]) -> Item:
 
 
 def _notification(row: Row) -> es.Notification:
-    seq, topic, source, payload, _, _ = row
+    seq, topic, source, payload, _, _, _ = row
     state, version, _, is_uuid, _ = unpack(seq, payload)
     return es.Notification(UUID(source) if is_uuid else source, version, topic, state, seq)

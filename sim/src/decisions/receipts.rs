@@ -59,20 +59,39 @@ pub(super) fn check_receipts(seed: u64, config: &Config) {
 fn judge_all(owner: &Driven<EventFraming>, appends: &[Append], offset_us: i64) {
     let (mut events, last) = (Vec::new(), owner.journal.view().durable_end().previous());
     let read = owner.each(Seq::new(1), |event| {
-        events.push((event.seq, event.source.to_owned(), (event.timestamp, event.payload.to_vec())));
+        events.push((event.seq, event.source.to_owned(), (event.timestamp, contents(event.payload))));
         Ok(())
     });
     read.expect("F5: the events cannot be read");
     for (id, Append { receipt, payloads, offset_us: before }) in appends.iter().enumerate() {
         let from = events.iter().skip_while(|(seq, ..)| *seq < receipt.first);
-        let found: Vec<_> = from.take(payloads.len()).map(|(.., event)| event.clone()).collect();
+        let mut found: Vec<_> = from.take(payloads.len()).map(|(.., event)| event.clone()).collect();
         let stored = events.iter().find(|(_, source, _)| source.parse() == Ok(id)).map(|(seq, ..)| *seq);
-        let fate = receipt.judge(payloads, (&found, last), offset_us - before);
+        let appended: Vec<_> = payloads.iter().map(|payload| contents(payload)).collect();
+        let fate = receipt.judge(&appended, (&found, last), offset_us - before);
         let is_right = match fate {
             Fate::Stored => stored == Some(receipt.first),
             Fate::NotStored => stored.is_none(),
             Fate::Unknown => offset_us < *before,
         };
         assert!(is_right, "F5: {receipt:?} is judged {fate:?}, but its events are at {stored:?}");
+
+        let Some((_, event)) = found.get_mut(id % appended.len()) else { continue };
+        *event = event.clone().erased(None);
+        let fate = receipt.judge(&appended, (&found, last), offset_us - before);
+        let is_right = match fate {
+            Fate::Stored => false,
+            Fate::NotStored => stored.is_none(),
+            Fate::Unknown => stored.is_some() || offset_us < *before,
+        };
+        assert!(
+            is_right,
+            "F5: {receipt:?} is judged {fate:?} after an erasure, but its events are at {stored:?}"
+        );
     }
+}
+
+/// Returns an event without the source that identifies its append.
+fn contents(payload: &[u8]) -> OwnedDraft {
+    OwnedDraft::new("t", "", payload)
 }
