@@ -18,7 +18,9 @@ pub use crate::directory::files::manifest::manifest_of;
 pub use crate::directory::files::membership::{
     check_no_node, read_membership, store_id_of, write_membership,
 };
-pub use crate::directory::files::monitors::{check_not_renamed, connected_nodes, other_logs};
+pub use crate::directory::files::monitors::{
+    check_cluster_gone, check_not_renamed, connected_nodes, other_logs,
+};
 pub use crate::directory::files::side_files::side_files;
 pub use crate::directory::files::wrong_index::{WrongIndex, remove_wrong_indexes};
 pub use crate::directory::inspect::as_opened::as_opened;

@@ -6,6 +6,7 @@ mod connecting;
 mod cut_off;
 #[path = "../it/echo.rs"]
 mod echo;
+mod erasing;
 mod flags;
 mod followers;
 mod procedures;

@@ -12,8 +12,9 @@ use tempfile::TempDir;
 
 use crate::connecting::{publish, start, wait_for_copies, wait_for_log};
 use crate::flags::{directory, expect};
+use crate::messages_with;
 
-async fn api(servers: &Servers, subject: &str, body: Value) -> Value {
+pub(crate) async fn api(servers: &Servers, subject: &str, body: Value) -> Value {
     let options = async_nats::ConnectOptions::new().request_timeout(Some(PATIENCE));
     let client = options.connect(servers.addresses()).await.unwrap();
     let answer = client.request(format!("$JS.API.STREAM.{subject}"), body.to_string().into()).await;
@@ -117,6 +118,22 @@ fn an_equal_payload_with_another_type_source_or_tag_is_another_event() {
             .append_tagged(None, &[event(words)])
             .unwrap();
         relay(&servers, &root, (name, "s"), code, part);
+    }
+}
+
+#[test]
+fn a_relay_continues_after_its_last_message_was_erased_in_the_journal() {
+    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), TempDir::new().unwrap());
+    record(&root, "bus", "AB");
+    relay(&servers, &root, ("bus", "old"), 0, "from event 1 on");
+    expect(&root, "erase bus --event 2 --yes", 0, "erased: 1 event");
+    relay(&servers, &root, ("bus", "old"), 0, "from event 3 on");
+    relay(&servers, &root, ("bus", "new"), 0, "from event 1 on");
+
+    for (stream, payload, header) in [("old", "B", None), ("new", "", Some("true".into()))] {
+        let expected =
+            [(1, "A".into(), None), (2, payload.into(), header), (3, r#"{"events":[2]}"#.into(), None)];
+        assert_eq!(messages_with(&servers, stream, "ce-strandlineerased"), expected);
     }
 }
 

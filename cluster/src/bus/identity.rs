@@ -49,7 +49,7 @@ pub(super) async fn admit(
 
 /// Returns the error of a bus that does not fit its log. The advice for other events would mix two stores.
 pub(super) async fn explain(network: &impl Network, bus: &EventBus, error: JoinError) -> ClusterOpenError {
-    if matches!(error, JoinError::Differs(_))
+    if matches!(error, JoinError::Differs(_) | JoinError::Position(PositionError::OtherErasure { .. }))
         && let Some(labels) = network.labels()
         && let Ok(label) = labels.read().await
         && let Some(identity) = label.identity

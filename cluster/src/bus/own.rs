@@ -7,6 +7,7 @@ use strandline::bus::EventBus;
 use strandline::tools::{history_of, read_membership};
 use strandline::{ReadError, Seq, random_seed};
 use strandline_core::cluster::{Lineage, LogPlace, OwnBus, encode_in_batch};
+use strandline_core::erase::numbers_in_notice;
 
 use crate::session::instance;
 
@@ -47,6 +48,24 @@ impl OwnBus for LocalBus<'_> {
 
     fn first_lost(&self, range: Range<Seq>) -> Option<Range<Seq>> {
         self.0.with_core(|_, events| events.first_lost(range.start, range.end))
+    }
+
+    fn erasure(&self) -> Option<u64> {
+        self.0.with_core(|_, events| {
+            // New segments keep such a layout, so a trim does not change the answer.
+            let has_erasures = events.segments().any(|segment| segment.layout().has_erasures());
+            events.erasure_id().or(has_erasures.then_some(0))
+        })
+    }
+
+    fn first_of_erasure(&self, range: Range<Seq>) -> Result<Option<Seq>, ReadError> {
+        for event in self.0.events().events(range).surviving() {
+            let event = event?;
+            if event.is_erased() || numbers_in_notice(&event.as_event()).is_some() {
+                return Ok(Some(event.seq()));
+            }
+        }
+        Ok(None)
     }
 
     fn place(&self) -> (Option<LogPlace>, Seq) {

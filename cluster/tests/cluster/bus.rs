@@ -1,6 +1,7 @@
 //! An event bus on several nodes in one process, with a log in memory.
 
 mod atomic;
+mod erasure;
 mod fresh;
 mod large;
 mod local_writes;

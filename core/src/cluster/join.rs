@@ -50,6 +50,19 @@ pub trait OwnBus {
     fn first_lost(&self, _: Range<Seq>) -> Option<Range<Seq>> {
         None
     }
+
+    /// Returns the id of the newest erasure, or 0 if the bus has only imported erased events.
+    fn erasure(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns the first event of a retained range that is erased, or is the notice of an erasure.
+    ///
+    /// # Errors
+    /// Returns a [`ReadError`] if an event cannot be read.
+    fn first_of_erasure(&self, _: Range<Seq>) -> Result<Option<Seq>, ReadError> {
+        Ok(None)
+    }
 }
 
 /// The reason why a bus cannot follow a log.
@@ -270,7 +283,11 @@ async fn find_place<L: SharedLog>(
 /// Returns the first record of a log that begins with `first`, or else after the journal.
 fn start_record(own: &impl OwnBus, first: Seq) -> Bytes {
     let next_command = if check_appendable(own, first).is_ok() { first } else { own.retained().end };
-    let setup = Setup { engine: ID, setup: &checksum_before(own, next_command) }.encode();
+    let mut past = checksum_before(own, next_command);
+    if let Some(erasure) = own.erasure() {
+        past.extend(erasure.to_le_bytes());
+    }
+    let setup = Setup { engine: ID, setup: &past }.encode();
     let mut record = BytesMut::from(LogRecord::Start { next_command, setup: &setup }.encode());
     own.lineage_of_new_log().encode(&mut record);
     record.freeze()
@@ -302,9 +319,17 @@ fn check_oldest(oldest: &Bytes, own: &impl OwnBus) -> Result<OldestRecord, JoinE
         }
         _ => return Err(JoinError::NoBus),
     };
-    let Setup { engine, setup: last } = Setup::decode(setup).map_err(JoinError::Start)?;
+    let Setup { engine, setup: past } = Setup::decode(setup).map_err(JoinError::Start)?;
     if engine != ID {
         return Err(JoinError::NoBus);
+    }
+    let (last, erasure) = match past.split_last_chunk() {
+        Some((last, erasure)) => (last, Some(u64::from_le_bytes(*erasure))),
+        None => (past, None),
+    };
+    // The last event cannot show this, because a restore or an import can leave out the notice.
+    if erasure != own.erasure() {
+        return Err(PositionError::OtherErasure { last: own.retained().end.previous() }.into());
     }
     let ours = checksum_before(own, next);
     if !last.is_empty() && !ours.is_empty() && last != ours {
@@ -319,9 +344,22 @@ fn check_oldest(oldest: &Bytes, own: &impl OwnBus) -> Result<OldestRecord, JoinE
 fn check_appendable(own: &impl OwnBus, mut from: Seq) -> Result<(), JoinError> {
     while from < own.retained().end {
         let count = recall(own, from..own.retained().end)?.len();
-        from = Seq::new(from.get() + count as u64);
+        let end = Seq::new(from.get() + count as u64);
+        check_no_erasure(own, from..end)?;
+        from = end;
     }
     Ok(())
+}
+
+/// Keeps an erasure out of the log. A record cannot show that an event is erased, and a node that got only the
+/// notice would keep the payloads.
+fn check_no_erasure(own: &impl OwnBus, range: Range<Seq>) -> Result<(), JoinError> {
+    if own.erasure().is_none() {
+        return Ok(());
+    }
+    let Some(number) = own.first_of_erasure(range).map_err(JoinError::Read)? else { return Ok(()) };
+    let why = "it is an erased event or the notice of an erasure, so the erased node must start first";
+    Err(JoinError::CannotAppend(number, why.into()))
 }
 
 /// Reads events that the log lacks: at least one, and as many as fit into a record. Never splits a batch.

@@ -1,6 +1,7 @@
 //! The cluster to which a directory belongs, and whether a writer may use the directory without it.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,6 +16,8 @@ use crate::sbe::{Template, put_data};
 use crate::{JournalName, Seq};
 
 pub(super) const MEMBERSHIP: Template = Template { id: 13, block_len: 8 };
+
+const ERASURE_STEPS: &str = "stop the clients, wait until `strandline cluster status` shows that no node is behind, and stop all nodes. Then delete the stream (`nats stream rm`), erase in the node with the most events (`strandline stat`), start that node first, and give the others copies of its directory";
 
 /// The address of a cluster. It is stored, so it must contain no secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -149,6 +152,50 @@ impl Membership {
         ))
     }
 
+    /// Decides whether events of the directory may be erased, and returns the warning. `running` has the nodes that
+    /// are seen, or the reason why they are unknown. `streams` has the [streams](Self::streams_in) at each monitor, or
+    /// `None` if that monitor has not answered.
+    ///
+    /// # Errors
+    /// Returns the refusal if a node or a stream is seen. The directory of a node also needs all answers.
+    pub fn check_erasable(
+        &self,
+        running: &Result<Vec<Box<str>>, String>,
+        streams: &[Option<Vec<String>>],
+    ) -> Result<String, String> {
+        let name = self.address.name.escape_debug();
+        let is_node = self.left_at.is_none();
+        if let Some(seen) = describe_holders(running.as_deref().unwrap_or_default(), streams) {
+            return Err(match is_node {
+                true => format!(
+                    "the directory belongs to a node of the cluster `{name}`, and {seen}; {ERASURE_STEPS}"
+                ),
+                false => format!(
+                    "the directory comes from the cluster `{name}`, and {seen}; to erase only in a copy, make it with `strandline restore --separate`. To erase in the cluster, {ERASURE_STEPS}"
+                ),
+            });
+        }
+
+        let have_all_answered = running.is_ok() && !streams.is_empty() && streams.iter().all(Option::is_some);
+        if have_all_answered {
+            return Ok(format!(
+                "the other directories of the cluster `{name}` keep the payloads, and cannot join this one afterwards; check with `strandline stat` that none has later events. After the erasure, start this node first, and give the others copies of its directory"
+            ));
+        }
+        let unknown = format!(
+            "the stream of the cluster `{name}` may still have the payloads, because not all monitors of its NATS servers answer ({})",
+            self.address.monitors.join(", ").escape_debug()
+        );
+        if is_node {
+            return Err(format!(
+                "{unknown}; start all NATS servers, {ERASURE_STEPS}. If the servers are gone for good, first leave the cluster by running `strandline serve` once without `--servers`"
+            ));
+        }
+        Ok(format!(
+            "{unknown}; delete that stream and the other directories of the cluster, if they still exist"
+        ))
+    }
+
     /// Returns the bytes of the file.
     #[must_use]
     pub fn encode(&self) -> Bytes {
@@ -183,4 +230,16 @@ impl Membership {
         let lineage = Lineage::decode(rest.rest).ok()?;
         Some(Self { address: ClusterAddress { name, servers, monitors }, left_at, lineage })
     }
+}
+
+/// Names the nodes and streams that would keep erased payloads, if there are any.
+fn describe_holders(running: &[Box<str>], streams: &[Option<Vec<String>>]) -> Option<String> {
+    let mut holders = Vec::new();
+    if !running.is_empty() {
+        holders.push(format!("its running nodes ({})", running.join(", ").escape_debug()));
+    }
+    for name in BTreeSet::from_iter(streams.iter().flatten().flatten()) {
+        holders.push(format!("the stream `{}`", name.escape_debug()));
+    }
+    (!holders.is_empty()).then(|| format!("{} would keep the payloads", holders.join(" and ")))
 }

@@ -55,6 +55,15 @@ pub enum PositionError {
         /// The first command that the node needs.
         needed: Seq,
     },
+    /// The directory has had other erasures than the one that began the log.
+    #[error(
+        "the directory has had other erasures than the one that began the log, so the nodes could serve different payloads; start the erased node first, on a new stream, and give the others copies of its directory (`strandline backup`). This directory ends with event {last}. Before you delete a directory or the stream, check that the erased node has all its events, and otherwise erase again in the directory that has them"
+    )]
+    #[non_exhaustive]
+    OtherErasure {
+        /// The last event of the directory.
+        last: Seq,
+    },
 }
 
 /// Finds the last record of the log whose commands, and all earlier ones, are in a journal that ends at

@@ -2,9 +2,10 @@
 
 use alloc::boxed::Box;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{ClusterAddress, LogLabel, OtherLog};
+use super::{ClusterAddress, LogLabel, Membership, OtherLog};
 use crate::content::json::{Members, Value};
 
 impl ClusterAddress {
@@ -37,13 +38,34 @@ impl ClusterAddress {
     }
 }
 
+impl Membership {
+    /// Returns the names of this store's streams in an answer to `/jsz?streams=true&config=true`. `None` if the text
+    /// is not such an answer, or if the server has not opened its streams.
+    #[must_use]
+    pub fn streams_in(&self, answer: &str) -> Option<Vec<String>> {
+        member(answer, "streams")?;
+        if member(answer, "disabled").is_some_and(|disabled| disabled.json() == "true") {
+            return None;
+        }
+        Some(streams(answer).filter_map(|stream| self.name_if_own(stream.json())).collect())
+    }
+
+    fn name_if_own(&self, stream: &str) -> Option<String> {
+        let name = member(stream, "name")?.text()?;
+        let is_own = match (self.lineage.identity, OtherLog::of_stream(stream)) {
+            (Some(own), Some(log)) => own.store == log.identity.store,
+            // Earlier releases have stored no identity.
+            _ => *name == *self.address.name,
+        };
+        is_own.then(|| name.into())
+    }
+}
+
 impl OtherLog {
     /// Returns the labelled logs in an answer to `/jsz?streams=true&config=true`, without their nodes and their ends.
     #[must_use]
     pub fn all_in(answer: &str) -> Vec<Self> {
-        let accounts = items(answer, "account_details");
-        let streams = accounts.iter().flat_map(|account| items(account.json(), "stream_detail"));
-        streams.filter_map(|stream| Self::of_stream(stream.json())).collect()
+        streams(answer).filter_map(|stream| Self::of_stream(stream.json())).collect()
     }
 
     fn of_stream(stream: &str) -> Option<Self> {
@@ -58,6 +80,11 @@ impl OtherLog {
             running: Vec::new(),
         })
     }
+}
+
+fn streams(answer: &str) -> impl Iterator<Item = Value<'_>> {
+    let accounts = items(answer, "account_details");
+    accounts.into_iter().flat_map(|account| items(account.json(), "stream_detail"))
 }
 
 fn items<'a>(object: &'a str, name: &str) -> Vec<Value<'a>> {

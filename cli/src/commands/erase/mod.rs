@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use strandline::tools::{EraseError, ErasePreview, manifest_of};
+use strandline::tools::{EraseError, ErasePreview, check_cluster_gone, manifest_of, read_membership};
 use strandline::{Config, Directory, DirectoryError, Disk, random_seed, timestamp};
-use strandline_core::directory::INPUT;
+use strandline_core::directory::{EVENT_JOURNAL, INPUT};
 use strandline_core::erase::{Choice, Unerasable};
 use strandline_core::{JournalName, Seq};
 use strandline_http::event_identity;
@@ -30,6 +30,9 @@ use crate::output::terminal::stdout;
 ///
 /// Numbers, times, types, sources and tags stay, and so do subscriptions and saved positions. Folds and handlers
 /// get the events with an empty payload, so let them check `is_erased` first. Update your backups afterwards.
+///
+/// In a cluster, stop all nodes and delete the stream. Then erase in the node with the most events, start it, and
+/// give the other nodes copies of its directory.
 ///
 /// If the command is interrupted, run it again.
 #[derive(Args)]
@@ -66,6 +69,8 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         report::print_unreached(&preview, &mut stdout())?;
         return Ok(Outcome::Sound);
     }
+    // The refusal for a running node is more useful than that of the lock.
+    check_cluster(path, &*unlocked, &journal)?;
     drop(unlocked);
 
     let directory = lock(path)?;
@@ -102,6 +107,17 @@ fn journal_of(flags: &Flags, disk: &dyn Disk) -> Result<JournalName, Failure> {
     }
     let source = Source::one(&flags.directory, flags.journal.as_deref())?;
     JournalName::parse(source.name()).map_err(Failure::cannot_run)
+}
+
+fn check_cluster(path: &Path, disk: &dyn Disk, journal: &JournalName) -> Result<(), Failure> {
+    if journal.as_str() != EVENT_JOURNAL {
+        return Ok(());
+    }
+    let refused = |why| Failure::cannot_run(anyhow::anyhow!("{}: nothing was erased: {why}", path.display()));
+    let Some(membership) = read_membership(disk).map_err(refused)? else { return Ok(()) };
+    let warning = check_cluster_gone(&membership).map_err(refused)?;
+    warn(format_args!("{}: {warning}", path.display()));
+    Ok(())
 }
 
 fn lock(path: &Path) -> Result<Directory, Failure> {

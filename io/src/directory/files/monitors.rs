@@ -12,6 +12,8 @@ use strandline_core::cluster::{ClusterAddress, Membership, OtherLog};
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The length of the longest list of connections.
 const ANSWER_BYTES_MAX: u64 = 32 << 20;
+/// The request for all streams of a server.
+const STREAMS: &str = "/jsz?streams=true&config=true";
 
 /// Returns the nodes that are connected to the servers.
 ///
@@ -31,7 +33,7 @@ pub fn connected_nodes(cluster: &ClusterAddress) -> Result<Vec<Box<str>>, String
 /// Returns the logs that a store has under other names on the same servers, with their nodes.
 #[must_use]
 pub fn other_logs(cluster: &ClusterAddress, store: HistoryId) -> Vec<OtherLog> {
-    let answers = cluster.monitors.iter().filter_map(|monitor| get(monitor, "/jsz?streams=true&config=true"));
+    let answers = cluster.monitors.iter().filter_map(|monitor| get(monitor, STREAMS));
     let mut copies: Vec<_> = answers.flat_map(|answer| OtherLog::all_in(&answer)).collect();
     copies.retain(|log| log.identity.store == store && log.name != cluster.name);
     // Each server reports its own copy of a stream, and the longest one counts.
@@ -58,6 +60,17 @@ pub fn check_not_renamed(membership: &Membership) -> Result<(), String> {
         renamed.check_stopped(&other.running)?;
     }
     Ok(())
+}
+
+/// Checks that no node and no stream would keep the payloads that a directory erases. Returns the warning.
+///
+/// # Errors
+/// Returns the refusal, which names the steps for a cluster.
+pub fn check_cluster_gone(membership: &Membership) -> Result<String, String> {
+    let running = connected_nodes(&membership.address);
+    let answers = membership.address.monitors.iter().map(|monitor| get(monitor, STREAMS));
+    let streams: Vec<_> = answers.map(|answer| membership.streams_in(&answer?)).collect();
+    membership.check_erasable(&running, &streams)
 }
 
 fn get(monitor: &str, path: &str) -> Option<String> {
