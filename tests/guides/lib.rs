@@ -15,6 +15,9 @@ struct EventSourcing;
 #[doc = include_str!("../../docs/followers.md")]
 struct Followers;
 
+#[doc = include_str!("../../docs/erasure.md")]
+struct Erasure;
+
 #[doc = include_str!("../../docs/recipes.md")]
 struct Recipes;
 

@@ -1,0 +1,82 @@
+"""Follows docs/erasure.md on three nodes and three NATS servers, and searches all their files.
+
+Needs a `strandline` with the feature `nats`, and a NATS server in NATS_SERVER.
+"""
+
+import json
+import re
+import shlex
+import socket
+
+import pytest
+from mailers import until
+from servers import Nats, Served, fetch
+from test_erasure_guide import KEPT, block, holders, running_clients, shell
+
+NODES = {"node-0", "node-1", "node-2"}
+NATS_SERVERS = {"0", "1", "2"}
+
+
+@pytest.fixture
+def nats(tmp_path):
+    with Nats(tmp_path) as nats:
+        yield nats
+
+
+@pytest.fixture
+def served(nats, tmp_path, monkeypatch):
+    monkeypatch.setenv("SERVERS", ",".join(nats.clients))
+    monkeypatch.setenv("COPY", str(tmp_path / "copy"))
+    served = Served(tmp_path, nats)
+    served.flags[served.flags.index("--cluster") + 1] = "bus"
+    with served:
+        yield served
+
+
+def delete_stream(nats):
+    """Sends the request of the guide's command, so that the test does not need the program `nats`."""
+    (stream,) = re.findall(r"stream rm (\S+)", block("Delete the stream"))
+    with socket.create_connection(tuple(nats.clients[0].split(":"))) as link, link.makefile() as lines:
+        link.sendall(f"CONNECT {{}}\r\nSUB answer 1\r\nPUB $JS.API.STREAM.DELETE.{stream} answer 0\r\n\r\n".encode())
+        assert json.loads(next(line for line in lines if line.startswith("{")))["success"]
+    until(lambda: not any(json.loads(fetch(f"http://{monitor}/jsz"))["streams"] for monitor in nats.monitors))
+
+
+def wait_until_ready(count):
+    until(lambda: len(re.findall(r" 0 +ready", shell(block("Status"), code=None))) == count)
+
+
+def test_the_secret_leaves_all_nodes_and_nats_servers(nats, served, tmp_path):
+    first, *others = served.directories
+    with running_clients(served):
+        assert "to erase: 2 events" in shell(block("Preview"), DATA=first)
+        assert "its running nodes" in shell(block("Erase"), 2, DATA=first)
+        wait_until_ready(3)
+        shell(block("Back up"), DATA=first)
+        until(lambda: holders(tmp_path) == NODES | NATS_SERVERS | {"copy"})
+
+        for process in served.processes.values():
+            process.terminate()
+            process.wait()
+        for directory in served.directories:
+            assert shell(block("Compare"), DATA=directory).split() == ["next", "6"]
+        assert "the stream `bus` would keep" in shell(block("Erase"), 2, DATA=first)
+        delete_stream(nats)
+        shell(block("Erase"), DATA=first)
+        served.start(0)
+        wait_until_ready(1)
+
+        forgotten = f'strandline serve "$DATA" --listen 127.0.0.1:0 --node node-1 {shlex.join(served.flags)}'
+        assert "start the erased node first" in shell(forgotten, code=None, DATA=others[0])
+
+        shell(block("Back up"), DATA=first)
+        for directory in others:
+            shell(block("Replace"), DATA=directory)
+        served.start(1, 2)
+        wait_until_ready(3)
+        for directory in others:
+            shell(block("Clean up"), DATA=directory)
+
+    # NATS removes the files of a stream in the background.
+    until(lambda: not holders(tmp_path))
+    assert holders(tmp_path, KEPT) == NODES | {"copy"}

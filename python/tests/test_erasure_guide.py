@@ -1,0 +1,186 @@
+"""Follows docs/erasure.md in a directory and on a server. python/deployments follows its other parts."""
+
+import contextlib
+import json
+import os
+import re
+import subprocess
+import sys
+import textwrap
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+from reader import page
+from servers import Served
+
+import strandline
+from strandline import Event, Query
+
+SECRET = "ann@example.org"
+KEPT = "bob@example.org"
+ANN = Query(tags="guest:7")
+CLOUD_EVENT = {
+    "specversion": "1.0",
+    "id": "1",
+    "source": "/desk",
+    "type": "guest.registered",
+    "strandlinetags": "guest:7",
+    "data": {"email": SECRET},
+}
+
+
+def block(title, name="erasure.md"):
+    (found,) = re.findall(rf"```\w+\n *# {re.escape(title)}\n(.*?)```", page(name), re.DOTALL)
+    return textwrap.dedent(found)
+
+
+def program(name):
+    names = {}
+    exec(block(name), names)  # noqa: S102
+    return SimpleNamespace(**names)
+
+
+def shell(script, code=0, **variables):
+    """Returns the output of a script, including its errors."""
+    options = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    done = subprocess.run(["sh", "-ec", script], env=os.environ | variables, check=False, **options)
+    assert code in (None, done.returncode), done.stdout
+    return done.stdout
+
+
+def holders(folder, text=SECRET):
+    """Returns the entries of a folder that have the text in any file."""
+    found = set()
+    for parent, _, names in os.walk(folder):
+        for file in (folder / parent / name for name in names):
+            # A running server can remove a file.
+            with contextlib.suppress(FileNotFoundError):
+                if file.is_file() and text.encode() in file.read_bytes():
+                    found.add(file.relative_to(folder).parts[0])
+    return found
+
+
+def fill(journal):
+    for tag, email in ("guest:7", SECRET), ("guest:8", KEPT):
+        journal.append(Event("guest.registered", "/desk", json.dumps({"email": email}), tag))
+        journal.append(Event("guest.paid", "/desk", '{"amount":40}', tag))
+
+
+def publish_cloud_event(address):
+    command = ["strandline", "pub", address, "--ack"]
+    return int(subprocess.check_output(command, input=json.dumps(CLOUD_EVENT), text=True).splitlines()[0])
+
+
+def receive(address, *flags):
+    """Returns the next event of a durable subscriber."""
+    command = ["strandline", "sub", address, "--durable", "audit", "--limit", "1", *flags]
+    return json.loads(subprocess.check_output(command))
+
+
+@contextlib.contextmanager
+def running_clients(served):
+    """Stores five events, and checks that a client of each node continues after the erasure of the first and last."""
+    state = program("guests.py").guests.of(ANN)
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(strandline.open(address, timeout=600)) for address in served.addresses]
+        fill(clients[0])
+        assert publish_cloud_event(served.address) == 5
+        assert receive(served.address, "--after", "3")["sequence"] == 4
+        positions = {event.seq: event.position for event in clients[0].select()}
+        for client in clients:
+            assert client.read_state(state)[0] == {"email": SECRET, "balance": 40}
+
+        yield
+
+        for client, address in zip(clients, served.addresses):
+            assert publish_cloud_event(address) == 5
+            assert [event.seq for event in client.select() if event.is_erased] == [1, 5]
+            fresh = program("guests.py").guests.of(ANN)
+            assert client.read_state(state)[0] == client.read_state(fresh)[0] == {"email": None, "balance": 40}
+            for seq, position in positions.items():
+                assert [event.seq for event in client.select(after=position)] == list(range(seq + 1, 7))
+        received = receive(served.addresses[-1])
+        assert (received["sequence"], received["event"]["strandlineerased"]) == (5, True)
+        for client in clients:
+            client.decide_on(state, lambda _: [Event("guest.paid", "/desk", '{"amount":1}', "guest:7")])
+        assert clients[0].read_state(state)[0]["balance"] == 40 + len(clients)
+
+
+def test_the_secret_leaves_the_directory_its_backup_and_the_read_model(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("DATA", "data")
+    model = program("model.py")
+
+    def modelled():
+        with strandline.open("data") as journal, contextlib.closing(model.open_model()) as db:
+            model.apply_new(journal, db)
+            return db.execute("select email from emails").fetchall()
+
+    with strandline.open("data") as journal:
+        fill(journal)
+        assert "to erase: 1 event" in shell(block("Preview"))
+        assert "stop it first" in shell(block("Erase"), 2)
+    assert modelled() == [(SECRET,), (KEPT,)]
+    for copy in "copy", "older":
+        shell(block("Back up"), COPY=copy)
+    assert holders(tmp_path) == {"data", "copy", "older", "guests.db"}
+
+    shell(block("Erase"))
+    shell(block("Back up"), COPY="copy")
+    assert modelled() == [(KEPT,)]
+    assert holders(tmp_path) == {"older"}
+    (tmp_path / "guests.db").unlink()
+    assert modelled() == [(KEPT,)]
+    with strandline.open("data") as journal:
+        assert journal.read_state(program("guests.py").guests.of(ANN))[0] == {"email": None, "balance": 40}
+
+    shell("strandline restore older --to restored")
+    assert holders(tmp_path) == {"older", "restored"}
+    shell(block("Erase"), DATA="restored")
+    assert holders(tmp_path) == {"older"}
+
+
+def test_the_mailer_skips_an_erased_guest(tmp_path, monkeypatch):
+    sent = set()
+    monkeypatch.setitem(sys.modules, "mail", SimpleNamespace(send=lambda to, idempotency_key: sent.add(to)))
+    guide = program("mailer.py")
+    with strandline.open(tmp_path) as journal:
+        fill(journal)
+    shell(block("Erase"), DATA=tmp_path)
+
+    with strandline.open(tmp_path, timeout=600) as journal, ThreadPoolExecutor() as pool:
+        with contextlib.closing(guide.mailer(journal)) as mailer:
+            running = pool.submit(mailer.run, guide.welcome)
+            assert mailer.wait_caught_up(600)
+        running.result()
+    assert sent == {KEPT}
+
+
+def test_the_clients_of_a_server_continue(tmp_path):
+    with Served(tmp_path) as served, running_clients(served):
+        (data,) = served.directories
+        assert holders(data)
+        assert "to erase: 2 events" in shell(block("Preview"), DATA=data)
+        served.processes[0].terminate()
+        served.processes[0].wait()
+        shell(block("Erase"), DATA=data)
+        served.start()
+    assert not holders(tmp_path)
+
+
+def test_an_update_names_the_files_that_only_the_backup_has(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("DATA", "data")
+    monkeypatch.setenv("COPY", "copy")
+    with strandline.open("data") as journal:
+        fill(journal)
+    shell(block("Back up"))
+    segment = max(tmp_path.glob("copy/event-journal-*.seg"))
+    stray = segment.with_suffix(".seg.bak")
+    stray.write_bytes(segment.read_bytes())
+
+    shell(block("Erase"))
+    assert stray.name in shell(block("Back up"), 1)
+    stray.unlink()
+    shell(block("Back up"))
+    assert not holders(tmp_path)
