@@ -38,6 +38,8 @@ impl ErasePreview {
         identify: Identify,
     ) -> Result<Range<Seq>, EraseError> {
         finish_switch(&**disk)?;
+        // The staging and the recovery would remove unfinished files without emptying them first.
+        self.remove_leftovers(&**disk, &[], &Switch::default())?;
         let staging = Staging(Arc::clone(disk));
         staging.clear()?;
         if self.plan.is_done() {
