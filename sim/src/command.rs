@@ -12,6 +12,7 @@ use progress::Progress;
 use crate::bus::{BusScenario, explore_bus};
 use crate::cluster::{ClusterScenario, ClusterStatistics, run_cluster};
 use crate::decisions::explore_decisions;
+use crate::erasure::explore_erasure;
 use crate::followers::{Reach, run_followers};
 #[cfg(feature = "network")]
 use crate::network::store::{StoreStatistics, run_store};
@@ -97,6 +98,10 @@ pub struct Workloads {
     #[arg(long, conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster", "operator", "decisions"])]
     #[cfg_attr(feature = "network", arg(conflicts_with_all = ["network", "store"]))]
     followers: bool,
+    /// Erase payloads in a journal or a bus, and update its backup
+    #[arg(long, conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster", "operator", "decisions", "followers"])]
+    #[cfg_attr(feature = "network", arg(conflicts_with_all = ["network", "store"]))]
+    erasure: bool,
     /// Simulate the clients of a store on a server or a cluster, on a simulated network
     #[cfg(feature = "network")]
     #[arg(long, conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster", "network", "operator", "decisions"])]
@@ -126,6 +131,13 @@ impl Workloads {
             return run_reported(flags, |flags, trace| {
                 run_all(flags, ("--followers", BrokenPromise::check), Reach::add, |seed| {
                     run_followers(seed, flags.smoke, trace)
+                })
+            });
+        }
+        if self.erasure {
+            return run_reported(flags, |flags, trace| {
+                run_all(flags, ("--erasure", BrokenPromise::check), Statistics::add, |seed| {
+                    explore_erasure(seed, flags.options(), trace)
                 })
             });
         }

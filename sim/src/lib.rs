@@ -33,6 +33,7 @@ pub mod command;
 mod decisions;
 mod deprecated;
 pub mod disk;
+mod erasure;
 mod followers;
 mod journal;
 #[cfg(feature = "network")]

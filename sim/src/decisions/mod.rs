@@ -84,7 +84,7 @@ pub(crate) fn explore_decisions(
     Ok(statistics)
 }
 
-fn pick<T: Copy>(random: &mut ChaCha8Rng, choices: &[T]) -> T {
+pub(crate) fn pick<T: Copy>(random: &mut ChaCha8Rng, choices: &[T]) -> T {
     choices[random.random_range(0..choices.len())]
 }
 

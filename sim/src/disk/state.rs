@@ -151,6 +151,12 @@ impl DiskState {
         listed.filter_map(|(name, inode)| Some((name, self.find(inode)?.bytes())))
     }
 
+    /// Returns the removed files that Windows still keeps under hidden names.
+    pub(crate) fn hidden_files(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        let hidden = self.directory.entries().filter(|(name, _)| is_removed_name(name));
+        hidden.filter_map(|(name, inode)| Some((name, self.find(inode)?.bytes())))
+    }
+
     /// Returns the contents of one file, as reads show them.
     #[must_use]
     pub fn file(&self, name: &str) -> Option<&[u8]> {

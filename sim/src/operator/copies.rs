@@ -20,7 +20,7 @@ use super::{Checked, SECTOR_BYTES, World, first_lost};
 use crate::disk::{DiskState, SimDisk};
 use strandline_core::directory::{Fault, FaultKind};
 
-pub(super) fn copy(kind: CopyKind, from: &Arc<dyn Disk>, to: Arc<dyn Disk>) -> Checked<CopyOutcome> {
+pub(crate) fn copy(kind: CopyKind, from: &Arc<dyn Disk>, to: Arc<dyn Disk>) -> Checked<CopyOutcome> {
     let mut request = CopyRequest::new(kind);
     request.waits_for_writer = false;
     request.run(from, &Destination::on(to, "live")).map_err(text)

@@ -21,23 +21,23 @@ pub(super) type Records = BTreeMap<u64, Vec<u8>>;
 /// The beginnings of the two payloads of an atomic batch.
 pub(super) const PAIR: [&[u8]; 2] = [b"debit ", b"credit"];
 
-pub(super) fn text(error: impl ToString) -> String {
+pub(crate) fn text(error: impl ToString) -> String {
     error.to_string()
 }
 
-pub(super) fn name(journal: &str) -> JournalName {
+pub(crate) fn name(journal: &str) -> JournalName {
     JournalName::parse(journal).expect("the name is valid")
 }
 
-pub(super) fn shared(disk: &SimDisk) -> Arc<dyn Disk> {
+pub(crate) fn shared(disk: &SimDisk) -> Arc<dyn Disk> {
     Arc::new(disk.clone())
 }
 
-pub(super) fn to_read(state: &DiskState) -> Checked<Arc<dyn Disk>> {
+pub(crate) fn to_read(state: &DiskState) -> Checked<Arc<dyn Disk>> {
     as_opened(Arc::new(SimDisk::from_state(state.clone()))).map_err(text)
 }
 
-pub(super) fn faults(state: &DiskState) -> Checked<Vec<Fault>> {
+pub(crate) fn faults(state: &DiskState) -> Checked<Vec<Fault>> {
     faults_of(&to_read(state)?).map_err(text)
 }
 
@@ -117,7 +117,7 @@ pub(super) fn check_searches(state: &DiskState) -> Checked {
 }
 
 /// Returns the directory without the selected files.
-pub(super) fn without(state: &DiskState, is_removed: impl Fn(&str) -> bool) -> DiskState {
+pub(crate) fn without(state: &DiskState, is_removed: impl Fn(&str) -> bool) -> DiskState {
     let disk = SimDisk::from_state(state.clone());
     let removed =
         state.files().filter(|(name, _)| is_removed(name)).try_for_each(|(name, _)| disk.remove(name));
@@ -126,7 +126,7 @@ pub(super) fn without(state: &DiskState, is_removed: impl Fn(&str) -> bool) -> D
 }
 
 /// Returns the directory with these durable contents in a file.
-pub(super) fn with_file(state: &DiskState, name: &str, bytes: &[u8]) -> DiskState {
+pub(crate) fn with_file(state: &DiskState, name: &str, bytes: &[u8]) -> DiskState {
     let disk = SimDisk::from_state(state.clone());
     let written = disk.create(name).or_else(|_| disk.open(name, Access::ReadWrite)).and_then(|file| {
         disk.set_len(&file, 0)?;
@@ -145,7 +145,7 @@ pub(super) fn is_in_file(state: &DiskState, suffix: &str, payload: &[u8]) -> boo
 }
 
 /// Returns the names of the files, and a digest of their contents.
-pub(super) fn describe(state: &DiskState) -> String {
+pub(crate) fn describe(state: &DiskState) -> String {
     let digest =
         state.files().fold(Sha256::new(), |digest, (_, bytes)| digest.chain_update(bytes)).finalize();
     let names: Vec<_> = state.files().map(|(name, _)| name.replace("00000000000000000", "")).collect();

@@ -18,8 +18,8 @@
 
 mod accidents;
 mod application;
-mod copies;
-mod files;
+pub(crate) mod copies;
+pub(crate) mod files;
 mod read_model;
 mod reports;
 mod scenario;
@@ -40,7 +40,7 @@ use scenario::Step;
 const SECTOR_BYTES: usize = 512;
 
 /// The result of a check. The text of a failure begins with the invariant.
-type Checked<T = ()> = Result<T, String>;
+pub(crate) type Checked<T = ()> = Result<T, String>;
 
 /// The directories of the operator, and what must be true of them.
 struct World<'a> {

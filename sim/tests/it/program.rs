@@ -26,3 +26,10 @@ fn decisions_follow_from_their_events_and_equal_seeds_give_equal_traces() {
     };
     assert_eq!(run(), run());
 }
+
+#[test]
+fn a_crashed_erasure_leaves_all_payloads_or_none() {
+    let flags = ["--erasure", "--seeds", "0..2", "--smoke"];
+    let output = Command::new(env!("CARGO_BIN_EXE_strandline-sim")).args(flags).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
