@@ -165,4 +165,8 @@ impl<L: DiskLayer> Disk for L {
     fn sweep(&self) {
         DiskLayer::sweep(self);
     }
+
+    fn undeleted(&self) -> io::Result<Vec<String>> {
+        self.below().undeleted()
+    }
 }

@@ -137,6 +137,15 @@ pub trait Disk: Send + Sync + 'static {
     /// Frees the space of removed files, if possible. Only a disk on which an interrupted removal can leave
     /// an unlisted file has to implement this. A writer calls it when it starts.
     fn sweep(&self) {}
+
+    /// Returns the unlisted files that removals have left, because another program has them open.
+    ///
+    /// # Errors
+    /// Returns the file system's error.
+    #[doc(hidden)]
+    fn undeleted(&self) -> io::Result<Vec<String>> {
+        Ok(Vec::new())
+    }
 }
 
 impl fmt::Debug for dyn Disk {

@@ -173,6 +173,10 @@ impl Disk for StdDisk {
     fn sweep(&self) {
         self.swept.call_once(|| sweep(&self.folder, self.folder.names().unwrap_or_default()));
     }
+
+    fn undeleted(&self) -> io::Result<Vec<String>> {
+        Ok(self.folder.names()?.into_iter().filter(|name| is_removed_name(name)).collect())
+    }
 }
 
 /// Fails with an error of this kind if the path is an address. Needs the path before it is made absolute.

@@ -140,6 +140,11 @@ impl SimDisk {
         Self { inner: Arc::new(Mutex::new(inner)) }
     }
 
+    /// Closes the removed files that another program has open on Windows.
+    pub(crate) fn end_reader(&self) {
+        self.inner().end_reader();
+    }
+
     /// Limits the space to `capacity` bytes. `None` removes the limit.
     pub fn set_capacity(&self, capacity: Option<u64>) {
         let mut inner = self.inner();
@@ -341,6 +346,12 @@ impl Disk for SimDisk {
     fn sweep(&self) {
         let files: Vec<_> = self.inner().state.entries().map(|entry| entry.name).collect();
         strandline::tools::sweep(&Once(self), files);
+    }
+
+    fn undeleted(&self) -> io::Result<Vec<String>> {
+        let inner = self.inner();
+        let names = inner.state.entries().map(|entry| entry.name);
+        Ok(names.filter(|name| is_removed_name(name)).collect())
     }
 
     fn sync_directory(&self) -> io::Result<()> {

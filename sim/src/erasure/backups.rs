@@ -66,12 +66,12 @@ impl<'a> Updating<'a> {
     fn check_updated(&self, backup: &DiskState, result: &Checked<Vec<String>>) -> Checked {
         let reported = result.as_ref().map_err(|why| format!("E4: the update fails: {why}"))?;
         for file in self.model.files_with_secret(backup) {
-            // On Windows, an update cannot delete a removed file that another program has open.
-            if !is_removed_name(file) && !reported.iter().any(|name| name == file) {
+            if !reported.iter().any(|name| name == file) {
                 return Err(format!("E5: {file} of the backup has an erased payload"));
             }
         }
-        if !reported.is_empty() && !self.model.scenario.deletes_old {
+        // On Windows, an update cannot delete a removed file that another program has open.
+        if reported.iter().any(|name| !is_removed_name(name)) && !self.model.scenario.deletes_old {
             return Err(format!("E5: the update reports {reported:?}, although the original lacks no file"));
         }
         if !self.has_new_events(backup) {

@@ -31,7 +31,18 @@ pub(super) fn open(disk: &SimDisk, config: Config) -> Checked<Opened<EventFramin
     open_journal(&shared(disk), &name(EVENT_JOURNAL), config, intent).map_err(text)
 }
 
+/// Runs the command. If it asks for that, closes the program that has a removed file open, and repeats it.
 pub(super) fn erase(disk: &SimDisk, choice: &Choice) -> Result<(), EraseError> {
+    match erase_once(disk, choice) {
+        Err(EraseError::Disk(failure)) if failure.cause == strandline_core::IoCause::InUse => {
+            disk.end_reader();
+            erase_once(disk, choice)
+        }
+        result => result,
+    }
+}
+
+fn erase_once(disk: &SimDisk, choice: &Choice) -> Result<(), EraseError> {
     let disk = shared(disk);
     let preview = ErasePreview::search(&disk, &name(EVENT_JOURNAL), choice.clone())?;
     preview.erase(&disk, &Config::new(2, NOW), identify).map(drop)

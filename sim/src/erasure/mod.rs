@@ -7,7 +7,7 @@
 //! | E2 | the command succeeds if there is space, its result is true and durable, and repeating it completes it |
 //! | E3 | after success, no file has an erased payload, not even a hidden one, and its side files are gone |
 //! | E4 | the backup can always be restored, to its earlier events or to the erased ones |
-//! | E5 | after a full or quick update, no listed file has an erased payload, unless the update reports it |
+//! | E5 | after a full or quick update, no file has an erased payload, unless the update reports it |
 //! | E6 | an unerased original never overwrites an erased backup |
 //! | E7 | an open follower continues without an error, and neither skips nor repeats an event |
 //! | E8 | a cached state is refused, or equals a fresh fold |

@@ -40,6 +40,7 @@ pub(super) struct StagedCopy {
     pub(super) outcome: CopyOutcome,
     /// The files of the backup that may still have erased payloads.
     pub(super) unreached: Vec<String>,
+    pub(super) has_erasure: bool,
 }
 
 impl CopyAttempt<'_> {
@@ -88,10 +89,11 @@ impl CopyAttempt<'_> {
             unreached: Vec::new(),
         };
         self.tie_or_untie(&original.surveys, &mut plans, &stage)?;
+        let has_erasure = plans.iter().flatten().any(|plan| plan.manifest.erasure.is_some());
         let journals = self.write_and_verify(original, plans, &mut stage)?;
 
         let outcome = CopyOutcome { journals, faults, notes: stage.notes };
-        Ok(StagedCopy { switch: stage.switch, outcome, unreached: stage.unreached })
+        Ok(StagedCopy { switch: stage.switch, outcome, unreached: stage.unreached, has_erasure })
     }
 
     /// Returns the requested journals. A copy of a whole directory fails if the destination has any other.

@@ -34,6 +34,7 @@ use crate::directory::copy::error::BackupError;
 use crate::directory::copy::held::HeldSegments;
 use crate::directory::copy::moment;
 pub use crate::directory::copy::outcome::{BackupReport, CopyOutcome, JournalBackup};
+use crate::directory::files::contents::settle_removals;
 use crate::directory::inspect::as_opened::as_opened;
 use crate::directory::inspect::reread::{ATTEMPTS_MAX, reread};
 use crate::directory::inspect::survey::known_journals;
@@ -184,8 +185,11 @@ impl CopyRequest {
         earlier: &[JournalName],
     ) -> Result<StagedCopy, BackupError> {
         let attempt = CopyAttempt { request: self, to, earlier };
-        let staged = self.stage_with_retries(from, &attempt)?;
+        let mut staged = self.stage_with_retries(from, &attempt)?;
         to.staging().commit(&staged.switch).map_err(BackupError::Name)?;
+        if staged.has_erasure {
+            staged.unreached.extend(settle_removals(&*to.disk).map_err(BackupError::Name)?);
+        }
         Ok(staged)
     }
 

@@ -8,20 +8,20 @@ use strandline_core::directory::{Accepts, Intent, Manifest};
 use strandline_core::erase::{Contents, Rewriter, Stamp, Unerasable};
 use strandline_core::names::FileName;
 use strandline_core::side::Identify;
-use strandline_core::{Config, EventFraming, IoOperation, SegmentId, Seq, Verify, View};
+use strandline_core::{Config, EventFraming, IoCause, IoFailure, IoOperation, SegmentId, Seq, Verify, View};
 
 use super::error::EraseError;
 use super::search::{ErasePreview, ScannedFile, scan};
 use crate::directory::copy::stage::kept_files;
-use crate::directory::files::contents::is_linked;
+use crate::directory::files::contents::settle_removals;
 use crate::directory::files::listing::entries;
 use crate::directory::files::switch::{Staging, finish_switch};
 use crate::directory::inspect::segment_reader::{SegmentReader, Target};
 use crate::directory::open::open_journal;
+use crate::disk::Disk;
 use crate::disk::failure::failed;
 use crate::disk::transfer::write_all;
-use crate::disk::whole_file::{create_anew, sync_directory, write_synced};
-use crate::disk::{Access, Disk};
+use crate::disk::whole_file::{create_anew, write_synced};
 
 impl ErasePreview {
     /// Erases the payloads, and returns the numbers of the notices. The caller must have been the only writer since the
@@ -38,8 +38,7 @@ impl ErasePreview {
         identify: Identify,
     ) -> Result<Range<Seq>, EraseError> {
         finish_switch(&**disk)?;
-        // The staging and the recovery would remove unfinished files without emptying them first.
-        self.remove_leftovers(&**disk, &[], &Switch::default())?;
+        disk.sweep();
         let staging = Staging(Arc::clone(disk));
         staging.clear()?;
         if self.plan.is_done() {
@@ -172,19 +171,13 @@ impl ErasePreview {
         for entry in entries(disk)? {
             let name = entry.name.as_str();
             let is_new = switch.name_after(name) != Some(name);
-            let contents = Contents::of(name, &self.journal);
-            if is_new || !contents.is_removed(rewritten) {
-                continue;
+            if !is_new && Contents::of(name, &self.journal).is_removed(rewritten) {
+                disk.remove(name).map_err(failed(IoOperation::Remove))?;
             }
-            if contents == Contents::Remnant && !is_linked(disk, name)? {
-                // On Windows, a removed file stays while another program has it open.
-                let file = disk.open(name, Access::ReadWrite).map_err(failed(IoOperation::Open))?;
-                disk.set_len(&file, 0).map_err(failed(IoOperation::Remove))?;
-                disk.sync(&file).map_err(failed(IoOperation::Sync))?;
-            }
-            disk.remove(name).map_err(failed(IoOperation::Remove))?;
         }
-        disk.sweep();
-        Ok(sync_directory(disk)?)
+        if settle_removals(disk)?.is_empty() {
+            return Ok(());
+        }
+        Err(IoFailure::new(IoOperation::Remove, IoCause::InUse).into())
     }
 }

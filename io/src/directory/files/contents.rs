@@ -4,7 +4,7 @@ use strandline_core::erase::Contents;
 use strandline_core::{FramingKind, IoFailure, IoOperation, JournalName};
 
 use crate::disk::failure::failed;
-use crate::disk::whole_file::read_whole;
+use crate::disk::whole_file::{read_whole, sync_directory};
 use crate::disk::{Access, Disk};
 
 /// Classifies a file by its name. One with an unknown name is a stray copy if it begins like a segment of events.
@@ -25,4 +25,11 @@ pub(crate) fn is_linked(disk: &dyn Disk, name: &str) -> Result<bool, IoFailure> 
     let file = disk.open(name, Access::Read).map_err(failed(IoOperation::Open))?;
     let named = disk.look_up(name, &file).map_err(failed(IoOperation::Open))?;
     Ok(named.is_some_and(|named| named.is_linked))
+}
+
+/// Makes all deletions durable. Returns the removed files that remain, as on Windows while another program has them open.
+pub(crate) fn settle_removals(disk: &dyn Disk) -> Result<Vec<String>, IoFailure> {
+    let remaining = disk.undeleted().map_err(failed(IoOperation::List))?;
+    sync_directory(disk)?;
+    Ok(remaining)
 }
