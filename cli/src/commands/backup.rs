@@ -126,7 +126,21 @@ fn copy(request: &CopyRequest, from: &Path, to: &Path) -> Result<Outcome, Failur
     if let Err(BackupError::NotErased { outcome, .. }) = &copied {
         report(outcome, from, to)?;
     }
-    report(&copied.map_err(failure)?, from, to)
+    match copied {
+        Ok(outcome) => report(&outcome, from, to),
+        Err(error) if keeps_erased(&error, from) => Err(failure(error)
+            .followed_by("this backup may still have erased payloads, so also run `strandline erase` in it")),
+        Err(error) => Err(failure(error)),
+    }
+}
+
+/// Whether a backup can no longer be updated, although its original has had an erasure.
+fn keeps_erased(error: &BackupError, original: &Path) -> bool {
+    let (BackupError::Occupied { journal, .. } | BackupError::LastCopy { journal, .. }) = error else {
+        return false;
+    };
+    let manifest = open_to_read(original).ok().and_then(|disk| manifest_of(&*disk, journal));
+    manifest.is_some_and(|manifest| manifest.erasure.is_some())
 }
 
 fn report(copied: &CopyOutcome, from: &Path, to: &Path) -> Result<Outcome, Failure> {

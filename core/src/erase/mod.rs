@@ -20,7 +20,7 @@ mod plan;
 mod rewrite;
 
 pub use files::{Contents, OldSegment};
-pub use notice::{NOTICE_TYPE, notices, numbers_in_notice};
+pub use notice::{NOTICE_TYPE, notices, numbers_in_notice, renumbered_notice};
 pub use numbers::Numbers;
 pub use plan::{Choice, Plan, Planner, Tally, Unerasable};
 pub use rewrite::{Rewriter, Stamp};

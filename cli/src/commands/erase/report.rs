@@ -14,8 +14,9 @@ use crate::output::terminal::printable;
 const SHOWN_MAX: usize = 20;
 
 /// The places that no erasure reaches.
-const ELSEWHERE: [&str; 6] = [
-    "the tags, types and sources of these events, and other events that repeat their data",
+const ELSEWHERE: [&str; 7] = [
+    "the tags, types and sources of these events",
+    "other events that repeat their data, including trimmed ones that `cat` no longer shows",
     "backups, until `strandline backup` updates each one",
     "off-site snapshots, other copies of the directory, and trimmed segments that were moved away",
     "exports, logs and the streams of relays",
@@ -72,7 +73,11 @@ pub(super) fn print_result(
         0 => {}
         1 => writeln!(out, "notice: event {first}, of the type {NOTICE_TYPE}")?,
         _ => {
-            writeln!(out, "notices: events {first} to {}, of the type {NOTICE_TYPE}", notices.end.previous())?
+            writeln!(
+                out,
+                "notices: events {first} to {}, of the type {NOTICE_TYPE}",
+                notices.end.previous()
+            )?;
         }
     }
     print_unreached(preview, out)

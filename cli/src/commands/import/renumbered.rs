@@ -1,9 +1,9 @@
-//! Warns about checkpoints and notices that have got other numbers, because their payloads still have the old ones.
+//! Handles checkpoints and notices that have got other numbers, because their payloads still have the old ones.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use strandline_core::erase::NOTICE_TYPE;
+use strandline_core::erase::renumbered_notice;
 use strandline_core::named::Name;
 use strandline_core::{Event, Seq, Timestamp};
 
@@ -21,13 +21,22 @@ pub(super) struct Renumbered {
 }
 
 impl Renumbered {
+    /// Removes the numbers from the notice of an erasure, unless it keeps its own.
+    pub(super) fn empty_notice(&mut self, imported: &mut Imported, number: u64) {
+        if imported.sequence != Some(number)
+            && let Some(emptied) = renumbered_notice(&imported.event)
+        {
+            imported.event = emptied;
+            self.has_notice = true;
+        }
+    }
+
     /// Notes an event that is stored with this number.
     pub(super) fn note(&mut self, imported: &Imported, number: u64) {
         let draft = imported.event.as_draft();
         if imported.sequence == Some(number) {
             return;
         }
-        self.has_notice |= draft.event_type == NOTICE_TYPE;
         self.followers.extend(Name::of_checkpoint(&Event {
             seq: Seq::new(number),
             timestamp: Timestamp::from_millis(0),
@@ -40,9 +49,9 @@ impl Renumbered {
 
     pub(super) fn warn(&self, directory: &Path) {
         if self.has_notice {
-            warn(format_args!(
-                "the notices of erasures still name the old numbers, so a read model could remove the wrong data; import without the lines of the type {NOTICE_TYPE}, or let it check that each named event is erased"
-            ));
+            warn(
+                "the notices of erasures now name no events, because their numbers have changed; the events stay erased",
+            );
         }
         if self.followers.is_empty() {
             return;

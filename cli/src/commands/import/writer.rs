@@ -82,8 +82,10 @@ impl Writer {
     pub(super) fn add(&mut self, events: Vec<Imported>) -> Result<(), Failure> {
         let Some(first) = events.first().map(|first| first.place) else { return Ok(()) };
         let mut new = Vec::new();
-        for event in events {
+        for mut event in events {
             if self.is_new(&event, new.len(), first)? {
+                let number = self.next.get().saturating_add(new.len() as u64);
+                self.renumbered.empty_notice(&mut event, number);
                 new.push(event);
             }
         }

@@ -86,7 +86,7 @@ fn an_erased_event_does_not_replace_that_of_another_store() {
     }
     let backup = backup_of(&stores[0]);
     erase(&stores[1], "ann").succeeds();
-    copy("backup", &stores[1], &backup, &[]).fails(2, &["different history"]);
+    copy("backup", &stores[1], &backup, &[]).fails(2, &["different history", "erased payloads"]);
     assert_eq!(files_with_secret(&backup), [FIRST_SEGMENT]);
 }
 
@@ -130,7 +130,9 @@ fn an_import_keeps_an_erasure_and_an_older_export_does_not_undo_it() {
     assert_eq!(events(&imported), events(&place));
     assert!(events(&imported).iter().any(OwnedEvent::is_erased));
     let renumbered = imported.feed("import", &["--renumber"], &exported.out);
-    assert!(renumbered.err.contains("notices of erasures still name the old numbers"), "{renumbered:?}");
+    assert!(renumbered.err.contains("notices of erasures now name no events"), "{renumbered:?}");
+    assert_eq!(events(&imported)[11].payload(), br#"{"events":[]}"#);
+    imported.run("erase", &["--event", "12", "--yes"]).fails(2, &["never erased"]);
 
     let with_payload = exported.text().replace(r#""erased":true"#, r#""erased":true,"data":1"#);
     assert_ne!(Place::new().feed("import", &[], with_payload.as_bytes()).code, 0);
