@@ -49,7 +49,7 @@ fn decode(file: &[u8]) -> Result<Manifest, ManifestError> {
 fn a_manifest_has_the_documented_bytes() {
     assert_eq!(sample().encode_file(), slot(1).repeat(2));
     assert_eq!(decode(&slot(1).repeat(2)), Ok(sample()));
-    assert_eq!(decode(&[slot(4), slot(6)].concat()), Err(ManifestError::Version(6)));
+    assert_eq!(decode(&[slot(5), slot(6)].concat()), Err(ManifestError::Version(6)));
     assert_eq!(decode(&[]), Err(ManifestError::Corrupt));
 
     let mut with_loss = sample();

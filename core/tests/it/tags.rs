@@ -137,11 +137,11 @@ fn only_a_proven_version_counts_as_newer() {
     drop(open::<EventFraming>(&mut disk, config()).unwrap());
     let mut head = disk.files.values().next().unwrap()[..58].to_vec();
     assert_eq!(newer_version::<EventFraming>(&head), None);
-    head[4] = 6;
+    head[4] = 10;
     assert_eq!(newer_version::<EventFraming>(&head), None, "one bit is flipped");
     let checksum = crc32c::crc32c_append(crc32c::crc32c(&head[..30]), &head[34..]);
     head[30..34].copy_from_slice(&checksum.to_le_bytes());
-    assert_eq!(newer_version::<EventFraming>(&head), Some(6));
+    assert_eq!(newer_version::<EventFraming>(&head), Some(10));
     assert_eq!(newer_version::<RecordFraming>(b"PRYJ\x07\0\x03\0"), None);
     assert_eq!(newer_version::<RecordFraming>(b"PRYJ\x07\0\x07\0"), Some(7));
 }

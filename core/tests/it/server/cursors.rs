@@ -113,7 +113,11 @@ fn a_loss_changes_neither_a_saved_position_nor_the_cursor_of_a_directory() {
     assert_eq!(intact.page(state(0, Position::START)).unwrap().cursor, saved);
 
     let mut server = after_accepted_loss(Place::Node, "a ? a");
-    assert_eq!(server.page(state(3, saved)).unwrap().cursor, saved);
+    let page = server.page(state(3, saved)).unwrap();
+    assert_eq!(page.position, saved);
+    // A client runs a rule only if all its states have the same cursor.
+    assert_eq!(page.cursor, server.page(state(0, Position::START)).unwrap().cursor);
+    assert_eq!(server.page(state(3, page.cursor)).unwrap(), page);
     server.place = Place::Directory;
     assert_eq!(server.page(state(0, Position::START)).unwrap().cursor, server.store.position(3));
 }
