@@ -450,9 +450,6 @@ pub enum DraftError {
     /// The journal is set to format version 1, which has no tags.
     #[error("format version 1 cannot store tags; open the journal with the default version")]
     TagsInVersion1,
-    /// The journal is set to format version 1, which has no erased events.
-    #[error("format version 1 cannot store erased events; open the journal with the default version")]
-    ErasedInVersion1,
     /// The receiver of the event cannot store tags.
     #[error("the event has tags, which this bus cannot store yet; upgrade all its parts, or remove the tags")]
     TagsUnsupported,
@@ -461,6 +458,9 @@ pub enum DraftError {
         "the journal belongs to a node of a cluster, and a local write would bypass the other nodes; use `ReplicatedBus::store()`, or publish or submit through the node. To write without the cluster, go back to one machine, or make a copy with `strandline restore --separate`"
     )]
     LocalWrite,
+    /// The journal is set to format version 1, which has no erased events.
+    #[error("format version 1 cannot store erased events; open the journal with the default version")]
+    ErasedInVersion1,
 }
 
 /// The result of checking the first frame of a buffer.
