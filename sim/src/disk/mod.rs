@@ -140,9 +140,11 @@ impl SimDisk {
         Self { inner: Arc::new(Mutex::new(inner)) }
     }
 
-    /// Closes the removed files that another program has open on Windows.
-    pub(crate) fn end_reader(&self) {
-        self.inner().end_reader();
+    /// Ends the reader and the virus scanner of Windows, until the next crash.
+    pub(crate) fn end_other_programs(&self) {
+        let mut inner = self.inner();
+        inner.end_reader();
+        inner.handles.is_alone = true;
     }
 
     /// Limits the space to `capacity` bytes. `None` removes the limit.

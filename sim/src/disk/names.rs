@@ -25,6 +25,8 @@ pub(super) struct Handles {
     /// The files that a reader in another process has open.
     foreign: BTreeSet<Inode>,
     calls: u64,
+    /// Whether the operator has ended all other programs.
+    pub(super) is_alone: bool,
 }
 
 /// Counts a file as open until it is dropped.
@@ -119,7 +121,7 @@ impl Inner {
     fn call_with_name(&mut self, call: Call, name: &str) -> io::Result<()> {
         if self.state.is_like_windows() {
             self.handles.calls += 1;
-            if self.handles.calls % SCANNER_PERIOD >= SCANNER_PERIOD - 2 {
+            if !self.handles.is_alone && self.handles.calls % SCANNER_PERIOD >= SCANNER_PERIOD - 2 {
                 return Err(blocked("a virus scanner has the file open"));
             }
             if self.state.inode(name).is_some_and(|inode| self.handles.deleted.contains(&inode)) {
@@ -132,7 +134,7 @@ impl Inner {
     /// Another process reads every second file that is removed. It would keep a full disk full, so it does not
     /// read such a disk.
     fn meet_reader(&mut self, name: &str) {
-        if self.state.is_like_windows() && !self.state.is_limited() {
+        if self.state.is_like_windows() && !self.state.is_limited() && !self.handles.is_alone {
             self.handles.foreign.extend(self.state.inode(name).filter(|inode| inode % 2 == 0));
         }
     }

@@ -31,11 +31,11 @@ pub(super) fn open(disk: &SimDisk, config: Config) -> Checked<Opened<EventFramin
     open_journal(&shared(disk), &name(EVENT_JOURNAL), config, intent).map_err(text)
 }
 
-/// Runs the command. If it asks for that, closes the program that has a removed file open, and repeats it.
+/// Runs the command. If other programs keep a removed file, ends them as the message asks, and repeats it.
 pub(super) fn erase(disk: &SimDisk, choice: &Choice) -> Result<(), EraseError> {
     match erase_once(disk, choice) {
         Err(EraseError::Disk(failure)) if failure.cause == strandline_core::IoCause::InUse => {
-            disk.end_reader();
+            disk.end_other_programs();
             erase_once(disk, choice)
         }
         result => result,
