@@ -93,7 +93,12 @@ fn older_releases_refuse_an_erased_directory_and_change_no_file() {
                 !output.status.success() && text.contains("version 5"),
                 "{release} {command}: {output:?}"
             );
-            assert!(contents(&place) == before, "{release} {command} changed a file");
+            let mut after = contents(&place);
+            // The servers of the first two releases create their subscriptions before they read the events.
+            if command.starts_with("serve") && RELEASES[..2].contains(&release) {
+                after.retain(|(_, file)| !file.starts_with("subscriptions-"));
+            }
+            assert!(after == before, "{release} {command} changed a file");
         }
     }
 }
