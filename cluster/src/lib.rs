@@ -79,6 +79,8 @@ pub use membership::running_nodes;
 pub use network::{Network, Receiver};
 pub use session::{COMMAND_BYTES_MAX, ReplicatedSession};
 /// The state machines, and the interface of the shared log.
+// Otherwise, the documentation would also show the hidden items of this module.
+#[doc(no_inline)]
 pub use strandline_core::cluster as core;
 
 /// A connection of this node to the others. Clones use the same connection.
