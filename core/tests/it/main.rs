@@ -37,6 +37,7 @@ mod manifest;
 mod marks;
 mod messages;
 mod moments;
+mod named;
 mod nodes;
 mod opening;
 mod own_framing;
