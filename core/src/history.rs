@@ -237,3 +237,28 @@ impl History {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{History, Seq};
+
+    #[test]
+    fn only_a_separated_copy_is_another_store_with_a_common_past() {
+        let [mut original, mut unrelated] = [History::default(), History::default()];
+        original.branch(1, Seq::ZERO);
+        unrelated.branch(2, Seq::ZERO);
+        let mut restored = original.clone();
+        restored.branch(3, Seq::new(5));
+        let mut separated = original.clone();
+        separated.separate(4);
+        let mut shortened = restored.clone();
+        shortened.branches.remove(0);
+
+        assert!(separated.is_separate_from(&original));
+        assert!(original.is_separate_from(&separated));
+        assert!(!separated.is_separate_from(&separated));
+        assert!(!separated.is_separate_from(&unrelated));
+        assert!(!restored.is_separate_from(&original));
+        assert!(!shortened.is_separate_from(&restored));
+    }
+}

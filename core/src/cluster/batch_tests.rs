@@ -129,6 +129,14 @@ fn a_batch_that_loses_its_place_is_judged_against_the_unrecorded_winner() {
 }
 
 #[test]
+fn an_unrecorded_event_does_not_break_a_condition_that_covers_it() {
+    let mut node = Node::new();
+    node.read_other(batch("a1")).unwrap();
+    node.publish_if("a2", 1);
+    assert_eq!(node.poll().unwrap(), "a2");
+}
+
+#[test]
 fn a_conflict_inside_a_record_counts_only_when_the_log_has_the_record() {
     let mut node = Node::new();
     let [_, second, _] = ["a1", "a2", "b1"].map(|names| node.publish_if(names, 0));

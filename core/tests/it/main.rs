@@ -17,6 +17,7 @@ mod directories;
 mod directory;
 mod disk;
 mod drafts;
+mod erased;
 mod events;
 mod evidence;
 mod failure;

@@ -1,7 +1,7 @@
 //! The files with which a directory describes itself.
 
 use strandline_core::copy::Switch;
-use strandline_core::directory::{Keeper, Manifest, ManifestError, ManifestFile};
+use strandline_core::directory::{Erasure, Keeper, Manifest, ManifestError, ManifestFile};
 use strandline_core::{SegmentId, Seq, Timestamp};
 
 fn sample() -> Manifest {
@@ -41,6 +41,13 @@ fn slot(version: u8) -> Vec<u8> {
     [&slot[..], &crc32c::crc32c(&slot).to_le_bytes()].concat()
 }
 
+/// Only the core can create an erasure, so this decodes one.
+pub(crate) fn erasure(id: u64) -> Erasure {
+    let mut erasure = decode(&slot(5).repeat(2)).unwrap().erasure.unwrap();
+    erasure.id = id;
+    erasure
+}
+
 fn decode(file: &[u8]) -> Result<Manifest, ManifestError> {
     ManifestFile::decode(file).map(|file| file.manifest)
 }
@@ -68,7 +75,9 @@ fn a_manifest_has_the_documented_bytes() {
 
     let mut erased = decode(&slot(5).repeat(2)).unwrap();
     assert_eq!(erased.erasure.map(|erasure| [erasure.id, erasure.unreached_end.get()]), Some([23, 24]));
+    assert_eq!(erased.erasure_id(), Some(23));
     with_loss.erasure = erased.erasure;
+    assert_eq!(erased, with_loss);
     assert_eq!(with_loss.encode_file(), slot(5).repeat(2));
     erased.part = None;
     assert_eq!(decode(&erased.encode_file()), Ok(erased));

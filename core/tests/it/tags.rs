@@ -286,3 +286,11 @@ fn rare_and_frequent_tags_are_found_from_both_ends_of_a_packed_index() {
     }
     assert_eq!(Query::of(Filter::all()).as_filter(), Some(&Filter::all()));
 }
+
+#[test]
+fn the_width_of_a_query_counts_each_text_and_each_empty_item() {
+    let filter = Filter::all().source("a").source("b").source("c").event_type("s").event_type("t");
+    let query = Query::of(filter).tag("x").tag("y");
+    assert_eq!(query.width(), 7);
+    assert_eq!(query.or(Filter::all()).width(), 8);
+}

@@ -267,6 +267,15 @@ fn a_stated_position_is_not_awaited_and_a_forced_one_counts_as_delivered() {
 }
 
 #[test]
+fn events_that_do_not_match_do_not_count_as_delivered_after_a_restart() {
+    let (mut harness, connection) = connected(2, 0);
+    harness.acknowledge(connection, 2).unwrap();
+    harness.publish_as("other", "type", 4);
+    harness.trim(6);
+    assert_eq!(harness.close_and_restart().named("a").delivered.get(), 2);
+}
+
+#[test]
 fn a_repeated_acknowledgement_changes_no_status() {
     let (mut harness, _) = connected(0, 4);
     harness.trim(3);

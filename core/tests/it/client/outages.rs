@@ -150,3 +150,18 @@ fn even_a_timeout_of_zero_allows_one_attempt() {
     handle.timeout_ms = 0;
     assert_eq!(handle.succeed(), 0);
 }
+
+#[test]
+fn a_call_that_has_lost_nearly_all_of_its_timeout_makes_no_attempt() {
+    let has_time = |handle: &Handle, timeout_ms| {
+        let patience = Patience { timeout_ms, waited_ms: handle.ms };
+        handle.contact.check_patience(patience, handle.now()).is_ok()
+    };
+    let mut handle = Handle::new(&[READY]);
+    assert!(has_time(&handle, 1), "a short timeout is not used up without an outage");
+
+    let mut call = handle.begin(read());
+    handle.check(&mut call, SENT);
+    assert!(!has_time(&handle, handle.ms + 49));
+    assert!(has_time(&handle, handle.ms + 50));
+}

@@ -88,7 +88,7 @@ fn a_scan_starts_over_if_its_last_event_was_replaced() {
 }
 
 #[test]
-fn a_scan_starts_over_after_a_restore_or_an_accepted_loss() {
+fn a_scan_starts_over_after_a_restore_an_accepted_loss_or_an_erasure() {
     let disk = files("a a");
     let (view, report) = scan_whole(&disk);
     let then = survey(&disk, Some(&Manifest::default()));
@@ -100,10 +100,13 @@ fn a_scan_starts_over_after_a_restore_or_an_accepted_loss() {
     restored.history.branch(2, Seq::new(2));
     let mut accepted = Manifest::default();
     accepted.accepted.push(seqs(1..2));
+    let mut erased = Manifest::default();
+    erased.erasure = Some(crate::manifest::erasure(7));
 
     assert!(continues(Some(&longer)));
     assert!(!continues(Some(&restored)));
     assert!(!continues(Some(&accepted)));
+    assert!(!continues(Some(&erased)));
     assert!(!continues(None));
 }
 

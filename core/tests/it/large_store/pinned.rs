@@ -94,7 +94,9 @@ fn a_query_by_tags_has_the_same_events_and_gaps_as_in_memory() {
         let mut large = Large::with(home, 5, 60, event);
         large.store.journal.trim_to(Seq::new(61));
         large.store.run();
-        large.corrupt(61, 73);
+        for seq in [73, 90, 91, 92] {
+            large.corrupt(61, seq);
+        }
         large.summarise(2);
         large
     });

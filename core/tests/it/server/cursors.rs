@@ -58,6 +58,20 @@ fn any_digest_fits_the_newest_trimmed_event() {
 }
 
 #[test]
+fn any_digest_fits_an_erased_event() {
+    let mut original = Server::new(Place::Node, "a a");
+    let [first, second] = [1, 2].map(|seq| original.cursor(seq));
+    let mut server = Server::new(Place::Node, "b");
+    assert_eq!(server.page(resuming(second)), Err(stale(second)));
+
+    server.write(&[OwnedDraft::new("t", "b", "").erased(None)]);
+    assert!(server.page(resuming(second)).is_ok());
+    assert_eq!(server.page(resuming(first)), Err(stale(first)));
+    let foreign = "2@c0df000000000000".parse().unwrap();
+    assert_eq!(server.page(resuming(foreign)), Err(stale(foreign)));
+}
+
+#[test]
 fn only_a_node_gives_out_a_blank_digest_for_a_trimmed_event() {
     let mut server = Server::new(Place::Node, "a a");
     server.trim_to(2);
@@ -102,6 +116,25 @@ fn the_cursor_of_a_cached_state_fits_only_while_the_same_events_are_lost() {
         for current in stores {
             let next = after_accepted_loss(Place::Server, current).page(state(0, page.cursor));
             assert_eq!(next.is_ok(), folded == current, "{folded}, then {current}");
+        }
+    }
+}
+
+#[test]
+fn the_cursor_of_a_cached_state_fits_only_until_the_next_erasure() {
+    let after_erasure = |id: Option<u64>| {
+        let mut server = Server::new(Place::Server, "a a");
+        let erasure = id.map(crate::manifest::erasure);
+        server.store.journal =
+            open_with(&mut server.store.disk, |opening, _| opening.manifest.erasure = erasure);
+        server
+    };
+    let ids = [None, Some(7), Some(8)];
+    for folded in ids {
+        let page = after_erasure(folded).page(state(0, Position::START)).unwrap();
+        for current in ids {
+            let next = after_erasure(current).page(state(0, page.cursor));
+            assert_eq!(next.is_ok(), folded == current, "{folded:?}, then {current:?}");
         }
     }
 }

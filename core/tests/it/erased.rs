@@ -1,0 +1,71 @@
+//! Erased events in frames and segments.
+
+use bytes::BytesMut;
+use strandline_core::{
+    AppendError, Config, DraftError, EventFraming, Frame, Framing as _, Links, OwnedDraft, Seq,
+};
+
+use crate::disk::at;
+use crate::store::{Store, indexed};
+
+fn event() -> OwnedDraft {
+    OwnedDraft::new("t", "a", "secret")
+}
+
+fn frame(version: u8, draft: &OwnedDraft) -> BytesMut {
+    let mut frame = BytesMut::new();
+    let layout = EventFraming::layout(version);
+    EventFraming::encode_linked((layout, Links::NONE), Seq::new(1), at(1), draft.parts(), &mut frame);
+    frame
+}
+
+#[test]
+fn an_erased_event_keeps_its_tags_and_its_identity_but_no_payload() {
+    for identity in [None, Some([7; 16])] {
+        let erased = frame(6, &event().tag("person:1").erased(identity));
+        let followed = [&erased[..], &frame(6, &event())].concat();
+        assert_eq!(EventFraming::decode(&erased).unwrap().payload, b"");
+
+        let tags = EventFraming::tags(&followed);
+        assert!(tags.is_erased() && tags.contains("person:1"));
+        assert_eq!(tags.kept_identity(), identity);
+        assert_eq!(tags.identity(b"", |_| Some([9; 16])), identity);
+    }
+
+    let plain = frame(6, &event());
+    assert!(!EventFraming::tags(&plain).is_erased());
+    assert_eq!(EventFraming::tags(&plain).identity(b"", |_| Some([9; 16])), Some([9; 16]));
+}
+
+#[test]
+fn only_a_segment_with_erasures_has_events_of_several_versions() {
+    let admitted = |segment: u8| {
+        let is_admitted = |version: &u8| {
+            let draft = if *version >= 5 { event().erased(None) } else { event() };
+            let frame = frame(*version, &draft);
+            matches!(EventFraming::check(EventFraming::layout(segment), &frame), Frame::Record(..))
+        };
+        Vec::from_iter((1..=6).filter(is_admitted))
+    };
+    let expected = [vec![2], vec![3], vec![4], vec![2, 3, 5], vec![2, 3, 4, 6]];
+    assert_eq!([2, 3, 4, 5, 6].map(admitted), expected);
+}
+
+#[test]
+fn a_journal_keeps_a_version_with_erasures_from_its_first_erased_event_on() {
+    let mut store = Store::new("");
+    let drafts = [event(), event().erased(None), event(), event().tag("x"), event()];
+    let versions = drafts.map(|draft| {
+        store.journal.append_tagged(at(1), [draft.parts()].into_iter()).unwrap();
+        store.run();
+        EventFraming::stated_version(store.disk.last_file()).unwrap()
+    });
+    assert_eq!(versions, [2, 5, 5, 6, 6]);
+}
+
+#[test]
+fn version_1_refuses_an_erased_event() {
+    let mut store = Store::with(Config { version: 1, ..indexed() }, "");
+    let refused = store.journal.append_tagged(at(1), [event().erased(None).parts()].into_iter());
+    assert_eq!(refused.unwrap_err(), AppendError::Draft(DraftError::ErasedInVersion1));
+}
