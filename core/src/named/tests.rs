@@ -1,4 +1,4 @@
-//! Tests of the formats, and of the cost of a list. The simulator tests the decisions.
+//! Tests of the formats, and of the cost of a list. `core/tests` and the simulator test the decisions.
 
 use alloc::format;
 use alloc::string::String;
