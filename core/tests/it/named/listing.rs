@@ -58,6 +58,9 @@ fn the_lag_is_counted_up_to_a_thousand_events() {
     world.register("mailer", &checkpoint(State::Held, 0));
     assert_eq!(only_status(&mut world).pending.unwrap().count, 1_000);
     assert_eq!(world.calls_of("find work"), ["find work 0..1004 limit 1000"]);
+
+    world.page_max = 600;
+    assert_eq!(only_status(&mut world).pending.unwrap().count, 1_000);
 }
 
 #[test]
