@@ -24,9 +24,6 @@ struct Recipes;
 #[doc = include_str!("../../docs/grow.md")]
 struct Grow;
 
-#[doc = include_str!("../../docs/store-reference.md")]
-struct StoreReference;
-
 #[doc = include_str!("../../docs/event-bus.md")]
 struct EventBus;
 
