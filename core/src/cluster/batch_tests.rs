@@ -133,7 +133,9 @@ fn an_unrecorded_event_does_not_break_a_condition_that_covers_it() {
     let mut node = Node::new();
     node.read_other(batch("a1")).unwrap();
     node.publish_if("a2", 1);
-    assert_eq!(node.poll().unwrap(), "a2");
+    // Only an older condition makes the node look at the event.
+    node.publish_if("b1", 0);
+    assert_eq!(node.poll().unwrap(), "a2|b1");
 }
 
 #[test]

@@ -1,12 +1,15 @@
 //! Erased events in frames and segments.
 
 use bytes::BytesMut;
+use strandline_core::directory::Manifest;
+use strandline_core::erase::{Choice, OldSegment, Plan, Planner, Rewriter, Stamp};
 use strandline_core::{
-    AppendError, Config, DraftError, EventFraming, Frame, Framing as _, Links, OwnedDraft, Seq,
+    AppendError, Config, Cursor, CursorStep, DraftError, EventFraming, Frame, Framing as _, Links,
+    OwnedDraft, ReadUpTo, Seq,
 };
 
 use crate::disk::at;
-use crate::store::{Store, indexed};
+use crate::store::{Store, indexed, source};
 
 fn event() -> OwnedDraft {
     OwnedDraft::new("t", "a", "secret")
@@ -68,4 +71,38 @@ fn version_1_refuses_an_erased_event() {
     let mut store = Store::with(Config { version: 1, ..indexed() }, "");
     let refused = store.journal.append_tagged(at(1), [event().erased(None).parts()].into_iter());
     assert_eq!(refused.unwrap_err(), AppendError::Draft(DraftError::ErasedInVersion1));
+}
+
+/// Plans the erasure of the source `a`, from this number on.
+fn plan(store: &Store, first: u64) -> Plan {
+    let mut cursor = Cursor::new(Seq::new(1), ReadUpTo::Durable);
+    let CursorStep::Records(batch) = cursor.poll(store.view()) else { panic!("the events are in memory") };
+    let mut planner = Planner::new(Choice::new(source("a"), []).unwrap());
+    planner.add(&batch.since(Seq::new(first))).unwrap();
+    planner.finish().unwrap()
+}
+
+#[test]
+fn a_plan_has_only_the_matching_events_of_the_batches_that_it_gets() {
+    let plan = plan(&Store::new("abab"), 2);
+    assert_eq!(Vec::from_iter(plan.events.since(Seq::ZERO)), [Seq::new(3)]);
+}
+
+#[test]
+fn a_rewritten_segment_has_the_erased_event_with_its_tags() {
+    let mut store = Store::new("");
+    let tagged = event().tag("person:1");
+    store.journal.append_tagged(at(1), [tagged.parts()].into_iter()).unwrap();
+    store.run();
+
+    let plan = plan(&store, 1);
+    let stamp = Stamp::new(Manifest::default(), 1, at(2), |_| None);
+    let old = OldSegment::from(store.view().segments().last().unwrap());
+    let mut rewriter = Rewriter::new(&plan, &stamp, &old);
+    let old_bytes = store.read(rewriter.next_read().unwrap());
+    let (_, new_bytes) = rewriter.rewrite(&old_bytes).unwrap();
+
+    let has = |part: &[u8]| new_bytes.windows(part.len()).any(|window| window == part);
+    assert!(has(&frame(6, &tagged.erased(None))));
+    assert!(!has(b"secret"));
 }

@@ -69,3 +69,16 @@ fn a_reader_continues_only_at_the_start_or_after_a_shared_record() {
         assert_eq!(current.fits_before::<RecordFraming>(id(followed), Seq::new(next)), fits, "{next}");
     }
 }
+
+#[test]
+fn a_full_history_stays_separated_when_its_first_writer_starts() {
+    let branches = Vec::from_iter((1..=1_000).map(|number| (number, number)));
+    let mut separated = history(&branches);
+    separated.separate(2_000);
+    separated.branch(2_001, Seq::new(1_001));
+
+    assert!(separated.is_separated());
+    assert_eq!(separated.first(), Some(id(2_000)));
+    assert_eq!(separated.shared_end(id(2)), None);
+    assert_eq!(separated.shared_end(id(3)), Some(Seq::new(4)));
+}

@@ -158,6 +158,13 @@ fn counts_and_conditions_need_an_index_only_for_the_events_that_they_search() {
 }
 
 #[test]
+#[should_panic(expected = "the view has no index of events")]
+fn a_view_without_an_index_never_claims_that_no_event_is_lost() {
+    let (journal, _) = written(false, &[1, 2, 3, 4, 5]);
+    _ = journal.view().first_lost(Seq::new(1), Seq::new(6));
+}
+
+#[test]
 fn a_condition_that_was_searched_in_advance_keeps_its_conflict_until_the_event_is_trimmed() {
     let (mut journal, _) = written(true, &[1, 2, 3, 4]);
     let sealed = journal.view_to_search().shared_sealed().unwrap().clone();

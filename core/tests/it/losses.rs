@@ -24,7 +24,9 @@ fn selections_and_conditions_pass_lost_events_once_they_are_accepted() {
         ([SelectionEnd::Oldest, SelectionEnd::Newest].map(select), condition.check(store.view()))
     };
     assert_eq!(answers(&store), ([None, None], Err(Unmet::Unknown { through: Seq::new(5) })));
+    assert_eq!(store.view().unaccepted_loss(), Some(lost(2, 2)));
     store.journal = open_with(&mut store.disk, Opening::accept_lost);
+    assert_eq!(store.view().unaccepted_loss(), None);
     assert_eq!(answers(&store), ([Some(vec![1, 4]), Some(vec![4, 1])], Ok(())));
 }
 

@@ -349,6 +349,15 @@ fn a_client_returns_to_the_first_address_that_is_ready() {
 }
 
 #[test]
+fn a_repetition_prefers_an_address_that_has_never_failed() {
+    let mut client = Client::working(NODE, 3);
+    client.readiness[0] = Some(503);
+    client.call(&append(), &[&[Down], &[Answers(1)]]);
+    client.call(&append(), &[&[Answers(1)], &[Down], &[Answers(1)]]);
+    assert_eq!(client.asked, [1, 2]);
+}
+
+#[test]
 fn a_client_never_returns_to_another_copy_of_its_store() {
     let copy = SERVER.replace('3', "9").parse::<Statement>().unwrap().identity;
     for stated in [Some(copy), None] {

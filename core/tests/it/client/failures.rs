@@ -1,7 +1,7 @@
 //! The causes of responses and of failed reads.
 
 use strandline_core::remote::{Cause, Failure, Probed, Sender};
-use strandline_core::{ReadError, SegmentId, Seq};
+use strandline_core::{IoCause, IoFailure, IoOperation, ReadError, Refusal, SegmentId, Seq};
 
 use crate::store::lost;
 
@@ -52,5 +52,20 @@ fn a_failed_read_gives_advice_that_a_client_can_follow() {
         let failure = Failure::from(error);
         assert_eq!(failure.cause, cause);
         assert!(failure.message.contains(advice), "{failure:?}");
+    }
+}
+
+#[test]
+fn a_journal_that_does_not_open_is_not_always_corrupt() {
+    let segment = SegmentId(Seq::new(1));
+    let failure = IoFailure::new(IoOperation::Read, IoCause::NoSpace);
+    let missing = Refusal::MissingRecords { segment, missing: Seq::new(5), next: SegmentId(Seq::new(9)) };
+    for (refusal, cause) in [
+        (Refusal::Unreadable { segment, offset: 0, failure }, Cause::Storage),
+        (Refusal::UnsupportedVersion { segment, version: 99 }, Cause::Storage),
+        (missing, Cause::MissingEvents),
+        (Refusal::Magic { segment, expected: "PCPJ" }, Cause::Corrupt),
+    ] {
+        assert_eq!(Cause::of_refusal(&refusal), cause, "{refusal}");
     }
 }

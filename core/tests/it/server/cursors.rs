@@ -122,21 +122,36 @@ fn the_cursor_of_a_cached_state_fits_only_while_the_same_events_are_lost() {
 
 #[test]
 fn the_cursor_of_a_cached_state_fits_only_until_the_next_erasure() {
-    let after_erasure = |id: Option<u64>| {
-        let mut server = Server::new(Place::Server, "a a");
+    let after_erasure = |events: &str, id: Option<u64>| {
+        let mut server = Server::new(Place::Server, events);
         let erasure = id.map(crate::manifest::erasure);
         server.store.journal =
             open_with(&mut server.store.disk, |opening, _| opening.manifest.erasure = erasure);
         server
     };
     let ids = [None, Some(7), Some(8)];
-    for folded in ids {
-        let page = after_erasure(folded).page(state(0, Position::START)).unwrap();
-        for current in ids {
-            let next = after_erasure(current).page(state(0, page.cursor));
-            assert_eq!(next.is_ok(), folded == current, "{folded:?}, then {current:?}");
+    for events in ["a", "a a"] {
+        for folded in ids {
+            let page = after_erasure(events, folded).page(state(0, Position::START)).unwrap();
+            for current in ids {
+                let next = after_erasure(events, current).page(state(0, page.cursor));
+                assert_eq!(next.is_ok(), folded == current, "{events}: {folded:?}, then {current:?}");
+            }
         }
     }
+}
+
+#[test]
+fn an_erasure_does_not_change_the_cursor_of_a_state_at_a_trimmed_event() {
+    let mut server = Server::new(Place::Node, "a a");
+    let saved = server.cursor(2);
+    let erasure = Some(crate::manifest::erasure(7));
+    server.store.journal = open_with(&mut server.store.disk, |opening, _| opening.manifest.erasure = erasure);
+    server.trim_to(3);
+
+    let page = server.page(state(2, saved)).unwrap();
+    assert_eq!(page.position, saved);
+    assert_eq!(page.cursor, saved);
 }
 
 #[test]
@@ -153,4 +168,13 @@ fn a_loss_changes_neither_a_saved_position_nor_the_cursor_of_a_directory() {
     assert_eq!(server.page(state(3, page.cursor)).unwrap(), page);
     server.place = Place::Directory;
     assert_eq!(server.page(state(0, Position::START)).unwrap().cursor, server.store.position(3));
+}
+
+#[test]
+fn the_check_of_a_position_reads_no_later_event() {
+    let mut server = Server::new(Place::Server, "a a a");
+    let position = server.cursor(1);
+    let page = server.page(Read::checking(position)).unwrap();
+    assert!(page.frames.is_empty());
+    assert_eq!(page.cursor, position);
 }

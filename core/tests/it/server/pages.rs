@@ -104,10 +104,10 @@ fn a_cached_state_continues_only_if_it_could_be_computed_again() {
 #[test]
 fn each_event_has_its_position_and_that_of_the_end_of_its_batch() {
     for place in [Place::Directory, Place::Node] {
-        let mut server = Server::new(place, "aab a aa");
+        let mut server = Server::new(place, "aab a aa aa");
         let page = server.page(Read { has_positions: true, ..after(0) }).unwrap();
         let found = Vec::from_iter(page.positions.iter().map(|event| [event.own, event.batch_end]));
-        let expected = [[1, 3], [2, 3], [4, 4], [5, 6], [6, 6]];
+        let expected = [[1, 3], [2, 3], [4, 4], [5, 6], [6, 6], [7, 8], [8, 8]];
         assert_eq!(found, expected.map(|pair| pair.map(|seq| server.cursor(seq))));
         assert_eq!(server.page(after(0)).unwrap().positions, []);
     }
