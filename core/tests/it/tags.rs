@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
+use strandline_core::copy::Copied as _;
 use strandline_core::side::StoredIndex;
 use strandline_core::{
     AppendError, Condition, ConditionError, Config, DraftError, EventDraft, EventFraming, Filter, Framing,
@@ -293,4 +294,17 @@ fn the_width_of_a_query_counts_each_text_and_each_empty_item() {
     let query = Query::of(filter).tag("x").tag("y");
     assert_eq!(query.width(), 7);
     assert_eq!(query.or(Filter::all()).width(), 8);
+}
+
+#[test]
+fn a_copy_tells_events_apart_that_differ_only_in_their_tags() {
+    let fingerprint = |tag| {
+        let draft = OwnedDraft::new("t", "a", "").tag(tag);
+        let mut frame = BytesMut::new();
+        let place = (EventFraming::layout(4), Links::NONE);
+        EventFraming::encode_linked(place, Seq::new(1), at(1), draft.parts(), &mut frame);
+        EventFraming::fingerprint(EventFraming::decode(&frame).unwrap(), EventFraming::tags(&frame))
+    };
+    assert_eq!(fingerprint("x"), fingerprint("x"));
+    assert_ne!(fingerprint("x"), fingerprint("y"));
 }

@@ -119,6 +119,17 @@ fn a_query_by_tags_has_the_same_events_and_gaps_as_in_memory() {
 }
 
 #[test]
+fn a_loss_is_one_gap_even_if_a_search_ends_inside_it() {
+    // This query also finds the placeholders, and a search ends with its 128th match.
+    let by = Query::tagged("absent").or(Filter::all());
+    let is_lost = |seq| (126..132).contains(&seq);
+    let event = |seq| if is_lost(seq) { EventDraft::lost().into() } else { event(seq) };
+    let seen = Large::with(TagsInFiles, 5, 60, event).query(EventQuery::default(), &by);
+    let gaps = Vec::from_iter(seen.iter().filter(|line| line.contains('-')));
+    assert_eq!(gaps, ["126-131 None"]);
+}
+
+#[test]
 fn a_rebuild_loses_only_the_corrupt_event() {
     let mut large = Large::new(TagsInFiles, 3, 10);
     for first in [21, 1, 11] {
