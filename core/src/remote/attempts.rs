@@ -96,7 +96,7 @@ pub struct Attempts {
     asked_ms: u64,
     /// The failures since the first refusal, including it.
     since_refusal: usize,
-    /// The refusals since the last temporary failure.
+    /// The refusals since the last failure that is worth waiting out.
     refusals_in_a_row: usize,
     is_over: bool,
 }
@@ -305,11 +305,22 @@ impl Attempts {
         }
 
         self.failures = self.failures.saturating_add(1);
-        self.refusals_in_a_row = if is_refusal { self.refusals_in_a_row.saturating_add(1) } else { 0 };
+        let may_pass = self.is_worth_waiting(cause);
+        self.refusals_in_a_row = if may_pass { 0 } else { self.refusals_in_a_row.saturating_add(1) };
         if is_refusal || self.since_refusal > 0 {
             self.since_refusal = self.since_refusal.saturating_add(1);
         }
         assert!(self.refusals_in_a_row <= self.since_refusal && self.since_refusal <= self.failures);
+    }
+
+    /// Whether the request waits for a failure to pass, even if other nodes refuse it for good.
+    fn is_worth_waiting(&self, cause: Cause) -> bool {
+        match cause {
+            Cause::Temporary => true,
+            // A late attempt can still succeed, for example once the disk has space.
+            Cause::Storage | Cause::Corrupt | Cause::Refused => self.is_uncertain(),
+            _ => false,
+        }
     }
 
     /// Returns the number of tries after which a refusal stands. Nodes differ in their disks, their retention and their
@@ -331,11 +342,9 @@ impl Attempts {
         let has_asked_all = self.since_refusal >= tries && self.tried.iter().all(|tried| tried.failures > 0);
         let do_all_refuse = self.refusals_in_a_row >= tries && self.tried.iter().all(|it| it.has_refused);
         if self.is_uncertain() {
-            // A late attempt can still succeed, for example at an absent node, or once the disk has space.
             return match cause {
-                Cause::Temporary | Cause::Storage | Cause::Corrupt | Cause::Refused => false,
-                Cause::Invalid | Cause::StalePosition | Cause::Foreign | Cause::Untrusted => do_all_refuse,
                 Cause::MissingEvents | Cause::TooLong => has_asked_all,
+                _ => do_all_refuse,
             };
         }
         match cause {

@@ -114,6 +114,21 @@ fn no_refusal_of_a_cluster_settles_a_lost_answer() {
 }
 
 #[test]
+fn a_lost_answer_waits_for_a_node_that_may_recover_although_the_others_refuse() {
+    for (cause, waits) in [(Storage, true), (Corrupt, true), (Refused, true), (Invalid, false)] {
+        for causes in [[cause, StalePosition, StalePosition], [StalePosition, cause, StalePosition]] {
+            let mut handle =
+                Handle { stated: Some(identity(StoreHost::Node(4))), ..Handle::new(&[READY; 3]) };
+            handle.succeed();
+            let mut call = lose_answer(&mut handle);
+            let (_, end) = handle.fail_all(&mut call, &causes);
+            assert_eq!(end.certain_cause(), None);
+            assert_eq!(handle.ms >= TIMEOUT_MS, waits, "{causes:?}");
+        }
+    }
+}
+
+#[test]
 fn only_a_lasting_refusal_of_the_single_server_that_an_attempt_has_named_settles_it() {
     let single = Some(identity(StoreHost::Single));
     for (named, refusing, cause, is_settled) in [
