@@ -72,7 +72,13 @@ struct Tried {
     /// The attempts that have used up their time. Only they suggest that a server needs longer.
     overdue: usize,
     was_silent: bool,
-    has_refused: bool,
+    last_cause: Option<Cause>,
+}
+
+impl Tried {
+    fn has_refused(&self) -> bool {
+        self.last_cause.is_some_and(|cause| cause != Cause::Temporary)
+    }
 }
 
 /// The attempts of one request.
@@ -192,7 +198,7 @@ impl Attempts {
         routing.note_answer(self.address, silence.began, now);
         // Only this answer shows that earlier refusals were due to their nodes, and not to the request.
         for (address, tried) in self.tried.iter().enumerate() {
-            if tried.has_refused && address != self.address {
+            if tried.has_refused() && address != self.address {
                 routing.leave(address, 0, now);
             }
         }
@@ -241,6 +247,10 @@ impl Attempts {
     /// Notes whether an attempt may have stored the events.
     pub(super) fn note_doubt(&mut self, may_take_effect: bool, peer: Peer) {
         if may_take_effect && self.purpose.has_effect {
+            // From now on, some of the earlier refusals are worth waiting out.
+            if !self.is_uncertain() {
+                self.refusals_in_a_row = 0;
+            }
             let doubt = peer.pinned_run.map_or(Doubt::AtAnyNode, Doubt::AtServer);
             let is_only_place = self.doubt == Doubt::Nowhere || self.doubt == doubt;
             self.doubt = if is_only_place { doubt } else { Doubt::AtAnyNode };
@@ -266,7 +276,7 @@ impl Attempts {
 
     /// Whether the last word of any address was a refusal.
     pub(super) fn is_refused_somewhere(&self) -> bool {
-        self.tried.iter().any(|tried| tried.has_refused)
+        self.tried.iter().any(Tried::has_refused)
     }
 
     pub(super) const fn has_timed_out(&self, now: Monotonic) -> bool {
@@ -296,7 +306,7 @@ impl Attempts {
         tried.failures = tried.failures.saturating_add(1);
         tried.overdue += usize::from(ending == Some(Ending::Overdue));
         tried.was_silent = ending.is_some();
-        tried.has_refused = is_refusal;
+        tried.last_cause = Some(cause);
         // The server has not found an earlier attempt, and it will refuse a late one for the same reason.
         let is_denial = matches!(cause, Cause::Invalid | Cause::StalePosition);
         let has_got_attempts = peer.is_single && peer.pinned_run.map(Doubt::AtServer) == Some(self.doubt);
@@ -305,8 +315,8 @@ impl Attempts {
         }
 
         self.failures = self.failures.saturating_add(1);
-        let may_pass = self.is_worth_waiting(cause);
-        self.refusals_in_a_row = if may_pass { 0 } else { self.refusals_in_a_row.saturating_add(1) };
+        self.refusals_in_a_row =
+            if self.is_worth_waiting(cause) { 0 } else { self.refusals_in_a_row.saturating_add(1) };
         if is_refusal || self.since_refusal > 0 {
             self.since_refusal = self.since_refusal.saturating_add(1);
         }
@@ -340,7 +350,8 @@ impl Attempts {
 
     fn is_final(&self, cause: Cause, tries: usize) -> bool {
         let has_asked_all = self.since_refusal >= tries && self.tried.iter().all(|tried| tried.failures > 0);
-        let do_all_refuse = self.refusals_in_a_row >= tries && self.tried.iter().all(|it| it.has_refused);
+        let is_hopeless = |tried: &Tried| tried.last_cause.is_some_and(|last| !self.is_worth_waiting(last));
+        let do_all_refuse = self.refusals_in_a_row >= tries && self.tried.iter().all(is_hopeless);
         if self.is_uncertain() {
             return match cause {
                 Cause::MissingEvents | Cause::TooLong => has_asked_all,

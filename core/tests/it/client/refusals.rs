@@ -129,6 +129,34 @@ fn a_lost_answer_waits_for_a_node_that_may_recover_although_the_others_refuse() 
 }
 
 #[test]
+fn a_lost_answer_waits_for_a_full_node_while_another_one_catches_up_on_its_tries() {
+    let mut handle = Handle { stated: Some(identity(StoreHost::Node(4))), ..Handle::new(&[READY; 2]) };
+    handle.succeed();
+    let mut call = lose_answer(&mut handle);
+    handle.pause(1, 20_000);
+    let (_, end) = handle.fail_all(&mut call, &[Storage, StalePosition]);
+    assert_eq!(end.certain_cause(), None);
+    assert_eq!(handle.ms, TIMEOUT_MS);
+}
+
+#[test]
+fn refusals_before_a_lost_answer_do_not_count_against_it() {
+    let mut handle = Handle { stated: Some(identity(StoreHost::Node(4))), ..Handle::new(&[READY]) };
+    handle.succeed();
+    let mut call = handle.call(appending(Vec::new()));
+    for _ in 0..10 {
+        handle.fail(&mut call, Storage).unwrap();
+    }
+    let after_loss = Failure { may_take_effect: true, ..Failure::new(StalePosition, "stale") };
+    for _ in 0..2 {
+        handle.send(&mut call).unwrap();
+        handle.hear(&mut call, handle.reply(Err(after_loss.clone())));
+    }
+    let (attempts, end) = handle.fail_all(&mut call, &[StalePosition]);
+    assert_eq!((attempts, end.certain_cause()), (14, None));
+}
+
+#[test]
 fn only_a_lasting_refusal_of_the_single_server_that_an_attempt_has_named_settles_it() {
     let single = Some(identity(StoreHost::Single));
     for (named, refusing, cause, is_settled) in [
