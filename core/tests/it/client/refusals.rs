@@ -132,8 +132,8 @@ fn a_lost_answer_waits_for_a_node_that_may_recover_although_the_others_refuse() 
 fn a_lost_answer_waits_for_a_full_node_while_another_one_catches_up_on_its_tries() {
     let mut handle = Handle { stated: Some(identity(StoreHost::Node(4))), ..Handle::new(&[READY; 2]) };
     handle.succeed();
-    let mut call = lose_answer(&mut handle);
     handle.pause(1, 20_000);
+    let mut call = lose_answer(&mut handle);
     let (_, end) = handle.fail_all(&mut call, &[Storage, StalePosition]);
     assert_eq!(end.certain_cause(), None);
     assert_eq!(handle.ms, TIMEOUT_MS);
