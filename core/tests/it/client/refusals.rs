@@ -140,6 +140,18 @@ fn a_lost_answer_waits_for_a_full_node_while_another_one_catches_up_on_its_tries
 }
 
 #[test]
+fn a_lost_answer_waits_for_an_absent_node_only_if_that_may_accept_the_request() {
+    for (cause, waits) in [(StalePosition, true), (Invalid, true), (MissingEvents, false), (TooLong, false)] {
+        let mut handle = Handle { stated: Some(identity(StoreHost::Node(4))), ..Handle::new(&[READY; 2]) };
+        handle.succeed();
+        let mut call = lose_answer(&mut handle);
+        let (_, end) = handle.fail_all(&mut call, &[Temporary, cause]);
+        assert_eq!(end.certain_cause(), None);
+        assert_eq!(handle.ms == TIMEOUT_MS, waits, "{cause:?}");
+    }
+}
+
+#[test]
 fn refusals_before_a_lost_answer_do_not_count_against_it() {
     let mut handle = Handle { stated: Some(identity(StoreHost::Node(4))), ..Handle::new(&[READY]) };
     handle.succeed();
