@@ -1,7 +1,7 @@
 //! The decisions of a node of an event bus: when to append to the log, and which events to record.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -12,10 +12,11 @@ use super::bus_record::{EventBlock, continues, decode_tagged, features_of};
 use super::judge::{BatchRefused, Judge};
 use super::log::{AppendFailure, RecordId};
 use super::outbox::{Outbox, Taken, Token, Tokens, needs_judge};
+use super::peers::Peers;
 use super::position::LogEnd;
 use super::record::{Checked, LogRecord, Role, Status};
 use super::support::Support;
-use super::tail::{ALIVE_FOR, CHECK_AFTER, LogTail, Next, ReplicaError, STATUS_EVERY};
+use super::tail::{CHECK_AFTER, LogTail, Next, ReplicaError, STATUS_EVERY};
 use crate::sbe::SbeError;
 use crate::{Monotonic, Seq};
 
@@ -45,7 +46,7 @@ pub struct BusReplica {
     status_due: Monotonic,
     /// The end of this node's own journal of events.
     pub(super) journal_end: Seq,
-    others: BTreeMap<Box<str>, Peer>,
+    others: Peers,
     /// Whether another process has appeared since this was reset.
     pub(super) has_newcomer: bool,
     /// Whether another node was faster than this one since its last successful append.
@@ -61,14 +62,6 @@ pub struct BusReplica {
     steps: VecDeque<(BusStep, RecordId)>,
     /// The record of the last [`BusStep::Apply`] that was polled.
     pub(super) polled: RecordId,
-}
-
-#[derive(Debug)]
-struct Peer {
-    instance: u64,
-    journal_end: Seq,
-    is_waiting: bool,
-    heard: Monotonic,
 }
 
 /// A request of [`BusReplica::poll`].
@@ -126,7 +119,7 @@ impl BusReplica {
             support: Support::default(),
             status_due: now,
             journal_end,
-            others: BTreeMap::new(),
+            others: Peers::default(),
             has_newcomer: false,
             is_waiting: false,
             has_announced_waiting: false,
@@ -198,19 +191,18 @@ impl BusReplica {
     /// the log has lost them. Then the other node must append them first.
     fn may_append(&self, now: Monotonic) -> bool {
         let end = self.journal_end.max(self.tail.end.next_command);
-        let is_ahead = |other: &Peer| other.journal_end > end && now < other.heard.after(ALIVE_FOR);
+        let is_another_ahead = self.others.running(now).any(|other| other.journal_end > end);
         let yields = now < self.yields_until && self.another_waits(now);
-        now >= self.append_due && !yields && !self.others.values().any(is_ahead)
+        now >= self.append_due && !yields && !is_another_ahead
     }
 
     /// Whether another node has recorded events that this one has not read.
     pub(super) fn is_behind(&self, now: Monotonic) -> bool {
-        let mut alive = self.others.values().filter(|other| now < other.heard.after(ALIVE_FOR));
-        alive.any(|other| other.journal_end > self.tail.end.next_command)
+        self.others.running(now).any(|other| other.journal_end > self.tail.end.next_command)
     }
 
     fn another_waits(&self, now: Monotonic) -> bool {
-        self.others.values().any(|other| other.is_waiting && now < other.heard.after(ALIVE_FOR))
+        self.others.running(now).any(|other| other.role == Role::WaitingPeer)
     }
 
     /// Whether another node was faster, and this one still has something to append.
@@ -268,17 +260,7 @@ impl BusReplica {
             return Ok(());
         }
 
-        // A message can be late. A journal never gets shorter, unless the node starts again with another one.
-        let known = self.others.get(&status.node).filter(|known| known.instance == status.instance);
-        self.has_newcomer |= known.is_none();
-        let other = Peer {
-            instance: status.instance,
-            journal_end: known.map_or(status.journal_end, |known| known.journal_end.max(status.journal_end)),
-            is_waiting: status.role == Role::WaitingPeer,
-            heard: now,
-        };
-        self.others.insert(status.node.clone(), other);
-
+        self.has_newcomer |= self.others.hear(now, status);
         if status.position < self.tail.end.position {
             // The other node may be slow, or the log may have lost the last record.
             self.tail.check_soon(now.after(CHECK_AFTER));

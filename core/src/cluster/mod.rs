@@ -16,6 +16,7 @@
 //! | `log.rs` | the interface of the log |
 //! | `record.rs`, `bus_record.rs` | the records of the log, and the messages between nodes |
 //! | `tail.rs` | the end of the log as a node knows it, and the record that it appends there |
+//! | `peers.rs` | the newest report of each other node |
 //! | `position.rs` | where a node that starts must begin to read |
 //! | `replica.rs` | the decisions of a node of a session: when to lead, what to append, what to execute |
 //! | `numbered.rs` | commands with the name of a client and a number, so that a repeated one is applied once |
@@ -49,6 +50,7 @@ mod membership;
 mod monitor;
 mod numbered;
 mod outbox;
+mod peers;
 mod position;
 mod record;
 #[doc(hidden)]

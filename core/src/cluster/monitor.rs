@@ -2,15 +2,14 @@
 //! may begin an empty log.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 
 use super::contact::{Contact, Silence};
 use super::health::{CUT_OFF, Condition, Health};
 use super::log::{AppendFailure, LogState, LogUnavailable};
+use super::peers::Peers;
 use super::record::{Role, Status};
-use super::tail::ALIVE_FOR;
 use crate::{Monotonic, Seq};
 
 /// The time for which a node can wait for the log and still be ready, in milliseconds.
@@ -42,7 +41,7 @@ pub struct Monitor {
     position: Seq,
     empty_since: Option<Monotonic>,
     answering_since: Option<Monotonic>,
-    others: BTreeMap<Box<str>, (Status, Monotonic)>,
+    others: Peers,
     /// The leader whose appends fail, with its condition and reason.
     failing_leader: Option<(Box<str>, Condition, Box<str>)>,
     reading: Goal,
@@ -181,21 +180,8 @@ impl Monitor {
 
     /// Takes the report of another node.
     pub fn handle_status(&mut self, now: Monotonic, status: &Status) {
-        if !self.others.contains_key(&status.node) {
-            let replaced = self.silent(now).next();
-            if let Some(node) = replaced {
-                self.others.remove(&node);
-            }
-        }
-
-        // A message can be late.
-        let is_newer =
-            |known: &Status| known.instance == status.instance && known.journal_end > status.journal_end;
-        let newest = match self.others.get(&status.node) {
-            Some((known, _)) if is_newer(known) => known.clone(),
-            _ => status.clone(),
-        };
-        self.others.insert(status.node.clone(), (newest, now));
+        self.others.make_room_for(now, &status.node);
+        self.others.hear(now, status);
     }
 
     /// Takes the health that another node reports with its status. Only the leader of a session appends, so
@@ -206,17 +192,6 @@ impl Monitor {
         if is_failing && status.role == Role::Leader {
             self.failing_leader = Some((status.node.clone(), health.condition, health.reason.clone()));
         }
-    }
-
-    fn running(&self, now: Monotonic) -> impl Iterator<Item = &Status> {
-        self.others.values().filter(move |(_, heard)| now < heard.after(ALIVE_FOR)).map(|(status, _)| status)
-    }
-
-    fn silent(&self, now: Monotonic) -> impl Iterator<Item = Box<str>> {
-        self.others
-            .iter()
-            .filter(move |(_, (_, heard))| now >= heard.after(ALIVE_FOR))
-            .map(|(node, _)| node.clone())
     }
 
     /// Whether the log says that it is empty.
@@ -238,16 +213,15 @@ impl Monitor {
         let is_bus = matches!(own.role, Role::Peer | Role::WaitingPeer);
         let has_more_changes =
             |other: &&Status| is_bus && other.journal_end == own.journal_end && other.position > own.position;
-        let longer =
-            self.others.values().map(|(other, _)| other).find(|other| other.journal_end > own.journal_end);
-        if let Some(other) = longer.or_else(|| self.running(now).find(has_more_changes)) {
+        let longer = self.others.all().find(|other| other.journal_end > own.journal_end);
+        if let Some(other) = longer.or_else(|| self.others.running(now).find(has_more_changes)) {
             return Err(LogUnavailable::new(&format_args!(
                 "it is empty, and node `{}` must begin it, because that node has more data; if this lasts, restart that node, or restart all other nodes to continue without it",
                 other.node.escape_debug()
             )));
         }
 
-        let ends = self.running(now).map(|other| other.journal_end);
+        let ends = self.others.running(now).map(|other| other.journal_end);
         Ok(ends.filter(|end| end.until(own.journal_end) <= REPEATED_MAX).min().unwrap_or(own.journal_end))
     }
 
@@ -259,13 +233,13 @@ impl Monitor {
         if now < self.answering_since?.after(LISTEN_FOR) {
             return None;
         }
-        let ends = self.running(now).map(|other| other.journal_end);
+        let ends = self.others.running(now).map(|other| other.journal_end);
         Some(ends.filter(|end| *end > left_at).max().unwrap_or(Seq::ZERO))
     }
 
     /// Returns the health of the node. Call this several times a second.
     pub fn assess(&mut self, now: Monotonic, own: &Status, activity: &Activity) -> Health {
-        let longest = self.running(now).map(|other| other.journal_end).fold(own.journal_end, Seq::max);
+        let longest = self.others.running(now).map(|other| other.journal_end).fold(own.journal_end, Seq::max);
         self.pace.observe(now, longest, activity.read_end);
         let patience_ms = self.pace.patience_ms();
         let end = longest.max(activity.read_end);
@@ -297,7 +271,9 @@ impl Monitor {
                 "the node is recording what it has read"
             };
             (Condition::CatchingUp, format!("{what}; {why}"))
-        } else if own.role == Role::Follower && self.running(now).all(|other| other.role != Role::Leader) {
+        } else if own.role == Role::Follower
+            && self.others.running(now).all(|other| other.role != Role::Leader)
+        {
             (Condition::NoLeader, "no node leads; wait some seconds, and then check the other nodes".into())
         } else {
             (Condition::Ready, String::new())
@@ -309,7 +285,7 @@ impl Monitor {
             reason: reason.into(),
             warning,
             behind: own.journal_end.until(end),
-            missing: self.silent(now).collect(),
+            missing: self.others.silent(now).collect(),
             log_covered_ms: self.state.as_ref().and_then(|state| state.covered_ms),
         }
     }
@@ -344,7 +320,7 @@ impl Monitor {
         }
 
         let (node, condition, why) = self.failing_leader.as_ref()?;
-        let leaders = self.running(now).filter(|other| other.role == Role::Leader);
+        let leaders = self.others.running(now).filter(|other| other.role == Role::Leader);
         let leader = leaders.max_by_key(|leader| leader.epoch)?;
         if leader.node != *node {
             return None;

@@ -1,7 +1,7 @@
 //! The decisions of a node: when to lead, what to append to the log, and which commands to execute.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
@@ -10,9 +10,10 @@ use bytes::Bytes;
 
 use super::by_client::ByClient;
 use super::log::{AppendFailure, RecordId};
+use super::peers::Peers;
 use super::position::LogEnd;
 use super::record::{Block, Checked, LogRecord, NumberedCommand, Role, Status, checksum};
-use super::tail::{ALIVE_FOR, BLOCK_BYTES, LogTail, Next, RECORDS_MAX, ReplicaError, STATUS_EVERY};
+use super::tail::{BLOCK_BYTES, LogTail, Next, RECORDS_MAX, ReplicaError, STATUS_EVERY};
 use crate::{Monotonic, Seq};
 
 /// A leader drops commands of other nodes while so many bytes wait for the log. The nodes send them again.
@@ -42,8 +43,7 @@ pub struct Replica {
     /// The end of this node's own journal `input`.
     journal_end: Seq,
     digest: Checked,
-    /// The other nodes, with the ends of their journals and the times of their last messages.
-    others: BTreeMap<Box<str>, (Seq, Monotonic)>,
+    others: Peers,
     /// Commands of this node's own clients that are not in the log yet.
     unrecorded: ByClient<UnrecordedCommand>,
     /// Commands that this node appends while it leads.
@@ -117,7 +117,7 @@ impl Replica {
             status_due: now,
             journal_end,
             digest: Checked::default(),
-            others: BTreeMap::new(),
+            others: Peers::default(),
             unrecorded: ByClient::default(),
             queue: VecDeque::new(),
             queue_bytes: 0,
@@ -233,7 +233,7 @@ impl Replica {
         if !status.is_from_other(&self.node, self.instance)? {
             return Ok(());
         }
-        self.others.insert(status.node.clone(), (status.journal_end, now));
+        self.others.hear(now, status);
         if status.role == Role::Leader && status.epoch >= self.tail.end.epoch {
             if self.leader.is_none() && status.epoch == self.tail.end.epoch {
                 // This node has started since the leader began to lead.
@@ -466,7 +466,7 @@ impl Replica {
     fn is_behind(&self, now: Monotonic) -> bool {
         let outgoing: usize = self.outgoing.iter().map(Vec::len).sum();
         let end = self.journal_end.max(Seq::new(self.tail.end.next_command.get() + outgoing as u64));
-        self.others.values().any(|(other, heard)| *other > end && now < heard.after(ALIVE_FOR))
+        self.others.running(now).any(|other| other.journal_end > end)
     }
 
     /// Tries to lead.

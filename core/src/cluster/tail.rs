@@ -23,8 +23,6 @@ pub(super) const BLOCK_BYTES: usize = 900 << 10;
 pub(super) const RECORDS_MAX: usize = 4;
 /// The time between two messages to the other nodes, in milliseconds.
 pub(super) const STATUS_EVERY: u64 = 200;
-/// The time after its last message for which a node is considered alive, in milliseconds.
-pub(super) const ALIVE_FOR: u64 = 3_000;
 /// If the log or another node reports another end, the time until this node checks that the log still has its
 /// last record, in milliseconds.
 pub(super) const CHECK_AFTER: u64 = 1_000;

@@ -1,0 +1,129 @@
+//! The newest report of each other node.
+//!
+//! A node must wait for one that has more data. Reports can arrive out of order, and a late one must not end that wait.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+
+use super::record::Status;
+use crate::Monotonic;
+
+/// The time after its last message for which a node is considered alive, in milliseconds.
+const ALIVE_FOR: u64 = 3_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Peers {
+    by_name: BTreeMap<Box<str>, Peer>,
+}
+
+#[derive(Debug)]
+struct Peer {
+    status: Status,
+    heard: Monotonic,
+}
+
+impl Peer {
+    fn is_alive(&self, now: Monotonic) -> bool {
+        now < self.heard.after(ALIVE_FOR)
+    }
+}
+
+impl Peers {
+    /// Takes a report. Returns whether a process has appeared with it.
+    pub(super) fn hear(&mut self, now: Monotonic, status: &Status) -> bool {
+        let Some(known) = self.by_name.get_mut(&status.node) else {
+            self.by_name.insert(status.node.clone(), Peer { status: status.clone(), heard: now });
+            return true;
+        };
+        // An instance comes from a clock, which can be set back. So a lower one counts once the higher one is silent.
+        if status.instance < known.status.instance && known.is_alive(now) {
+            return false;
+        }
+
+        // A journal never gets shorter, unless the node starts again with another one.
+        let is_new_process = status.instance != known.status.instance;
+        if is_new_process || status.journal_end >= known.status.journal_end {
+            known.status = status.clone();
+        }
+        known.heard = now;
+        is_new_process
+    }
+
+    /// If a name is unknown, forgets one silent node, because the new one has probably replaced it.
+    pub(super) fn make_room_for(&mut self, now: Monotonic, node: &str) {
+        if self.by_name.contains_key(node) {
+            return;
+        }
+        let replaced = self.silent(now).next();
+        if let Some(replaced) = replaced {
+            self.by_name.remove(&replaced);
+        }
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Status> {
+        self.by_name.values().map(|peer| &peer.status)
+    }
+
+    pub(super) fn running(&self, now: Monotonic) -> impl Iterator<Item = &Status> {
+        self.by_name.values().filter(move |peer| peer.is_alive(now)).map(|peer| &peer.status)
+    }
+
+    pub(super) fn silent(&self, now: Monotonic) -> impl Iterator<Item = Box<str>> {
+        self.by_name.values().filter(move |peer| !peer.is_alive(now)).map(|peer| peer.status.node.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use super::*;
+    use crate::cluster::{Checked, Role};
+
+    fn report(instance: u64, journal_end: u64) -> Status {
+        Status {
+            node: "b".into(),
+            instance,
+            epoch: 0,
+            role: Role::Peer,
+            position: 1.into(),
+            journal_end: journal_end.into(),
+            checked: Checked::default(),
+        }
+    }
+
+    fn ends(peers: &Peers, ms: u64) -> Vec<u64> {
+        peers.running(Monotonic::from_millis(ms)).map(|status| status.journal_end.get()).collect()
+    }
+
+    #[test]
+    fn only_a_later_process_can_report_a_shorter_journal() {
+        for (instance, journal_end, expected) in
+            [(4, 20, 30), (4, 40, 30), (5, 20, 30), (5, 40, 40), (6, 20, 20)]
+        {
+            let mut peers = Peers::default();
+            assert!(peers.hear(Monotonic::from_millis(0), &report(5, 30)));
+            let has_appeared = peers.hear(Monotonic::from_millis(100), &report(instance, journal_end));
+            assert_eq!(has_appeared, instance == 6);
+            assert_eq!(ends(&peers, 100), [expected], "instance {instance}, end {journal_end}");
+        }
+    }
+
+    #[test]
+    fn a_late_report_shows_that_its_process_is_alive() {
+        let mut peers = Peers::default();
+        peers.hear(Monotonic::from_millis(0), &report(5, 30));
+        peers.hear(Monotonic::from_millis(100), &report(5, 20));
+        assert_eq!(ends(&peers, ALIVE_FOR + 99), [30]);
+        assert!(ends(&peers, ALIVE_FOR + 100).is_empty());
+    }
+
+    #[test]
+    fn a_node_whose_clock_was_set_back_counts_once_its_earlier_process_is_silent() {
+        let mut peers = Peers::default();
+        peers.hear(Monotonic::from_millis(0), &report(5, 30));
+        assert!(!peers.hear(Monotonic::from_millis(ALIVE_FOR - 1), &report(4, 40)));
+        assert!(peers.hear(Monotonic::from_millis(ALIVE_FOR), &report(4, 40)));
+        assert_eq!(ends(&peers, ALIVE_FOR), [40]);
+    }
+}
