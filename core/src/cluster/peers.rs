@@ -8,8 +8,8 @@ use alloc::collections::BTreeMap;
 use super::record::Status;
 use crate::Monotonic;
 
-/// The time after its last message for which a node is considered alive, in milliseconds.
-const ALIVE_FOR: u64 = 3_000;
+/// The time after its last message for which a node counts as running, in milliseconds.
+const RUNNING_FOR: u64 = 3_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Peers {
@@ -23,29 +23,29 @@ struct Peer {
 }
 
 impl Peer {
-    fn is_alive(&self, now: Monotonic) -> bool {
-        now < self.heard.after(ALIVE_FOR)
+    fn is_running(&self, now: Monotonic) -> bool {
+        now < self.heard.after(RUNNING_FOR)
     }
 }
 
 impl Peers {
-    /// Takes a report. Returns whether a process has appeared with it.
+    /// Takes a report. Returns whether it is the first one that counts from its process.
     pub(super) fn hear(&mut self, now: Monotonic, status: &Status) -> bool {
         let Some(known) = self.by_name.get_mut(&status.node) else {
             self.by_name.insert(status.node.clone(), Peer { status: status.clone(), heard: now });
             return true;
         };
-        // An instance comes from a clock, which can be set back. So a lower one counts once the higher one is silent.
-        if status.instance < known.status.instance && known.is_alive(now) {
+        known.heard = now;
+
+        // A journal never gets shorter, unless the node starts again with another one. A longer journal counts even
+        // with a lower instance, because an instance comes from a clock, which can be set back.
+        let is_late =
+            status.instance <= known.status.instance && status.journal_end < known.status.journal_end;
+        if is_late {
             return false;
         }
-
-        // A journal never gets shorter, unless the node starts again with another one.
         let is_new_process = status.instance != known.status.instance;
-        if is_new_process || status.journal_end >= known.status.journal_end {
-            known.status = status.clone();
-        }
-        known.heard = now;
+        known.status = status.clone();
         is_new_process
     }
 
@@ -65,11 +65,11 @@ impl Peers {
     }
 
     pub(super) fn running(&self, now: Monotonic) -> impl Iterator<Item = &Status> {
-        self.by_name.values().filter(move |peer| peer.is_alive(now)).map(|peer| &peer.status)
+        self.by_name.values().filter(move |peer| peer.is_running(now)).map(|peer| &peer.status)
     }
 
     pub(super) fn silent(&self, now: Monotonic) -> impl Iterator<Item = Box<str>> {
-        self.by_name.values().filter(move |peer| !peer.is_alive(now)).map(|peer| peer.status.node.clone())
+        self.by_name.values().filter(move |peer| !peer.is_running(now)).map(|peer| peer.status.node.clone())
     }
 }
 
@@ -99,31 +99,24 @@ mod tests {
     #[test]
     fn only_a_later_process_can_report_a_shorter_journal() {
         for (instance, journal_end, expected) in
-            [(4, 20, 30), (4, 40, 30), (5, 20, 30), (5, 40, 40), (6, 20, 20)]
+            [(4, 20, 30), (4, 40, 40), (5, 20, 30), (5, 40, 40), (6, 20, 20), (6, 30, 30)]
         {
-            let mut peers = Peers::default();
-            assert!(peers.hear(Monotonic::from_millis(0), &report(5, 30)));
-            let has_appeared = peers.hear(Monotonic::from_millis(100), &report(instance, journal_end));
-            assert_eq!(has_appeared, instance == 6);
-            assert_eq!(ends(&peers, 100), [expected], "instance {instance}, end {journal_end}");
+            for ms in [100, 2 * RUNNING_FOR] {
+                let mut peers = Peers::default();
+                assert!(peers.hear(Monotonic::from_millis(0), &report(5, 30)));
+                let is_new = peers.hear(Monotonic::from_millis(ms), &report(instance, journal_end));
+                assert_eq!(is_new, instance != 5 && journal_end == expected);
+                assert_eq!(ends(&peers, ms), [expected], "instance {instance}, end {journal_end}");
+            }
         }
     }
 
     #[test]
-    fn a_late_report_shows_that_its_process_is_alive() {
+    fn a_late_report_shows_that_its_node_is_running() {
         let mut peers = Peers::default();
         peers.hear(Monotonic::from_millis(0), &report(5, 30));
-        peers.hear(Monotonic::from_millis(100), &report(5, 20));
-        assert_eq!(ends(&peers, ALIVE_FOR + 99), [30]);
-        assert!(ends(&peers, ALIVE_FOR + 100).is_empty());
-    }
-
-    #[test]
-    fn a_node_whose_clock_was_set_back_counts_once_its_earlier_process_is_silent() {
-        let mut peers = Peers::default();
-        peers.hear(Monotonic::from_millis(0), &report(5, 30));
-        assert!(!peers.hear(Monotonic::from_millis(ALIVE_FOR - 1), &report(4, 40)));
-        assert!(peers.hear(Monotonic::from_millis(ALIVE_FOR), &report(4, 40)));
-        assert_eq!(ends(&peers, ALIVE_FOR), [40]);
+        peers.hear(Monotonic::from_millis(100), &report(4, 20));
+        assert_eq!(ends(&peers, RUNNING_FOR + 99), [30]);
+        assert!(ends(&peers, RUNNING_FOR + 100).is_empty());
     }
 }
