@@ -20,6 +20,8 @@ pub(super) struct Peers {
 struct Peer {
     status: Status,
     heard: Monotonic,
+    /// The highest instance in any report of the node.
+    latest_instance: u64,
 }
 
 impl Peer {
@@ -32,7 +34,8 @@ impl Peers {
     /// Takes a report. Returns whether it is the first one that counts from its process.
     pub(super) fn hear(&mut self, now: Monotonic, status: &Status) -> bool {
         let Some(known) = self.by_name.get_mut(&status.node) else {
-            self.by_name.insert(status.node.clone(), Peer { status: status.clone(), heard: now });
+            let peer = Peer { status: status.clone(), heard: now, latest_instance: status.instance };
+            self.by_name.insert(status.node.clone(), peer);
             return true;
         };
         known.heard = now;
@@ -40,10 +43,11 @@ impl Peers {
         // A journal never gets shorter, unless the node starts again with another one. A longer journal counts even
         // with a lower instance, because an instance comes from a clock, which can be set back.
         let is_late =
-            status.instance <= known.status.instance && status.journal_end < known.status.journal_end;
+            status.instance <= known.latest_instance && status.journal_end < known.status.journal_end;
         if is_late {
             return false;
         }
+        known.latest_instance = known.latest_instance.max(status.instance);
         let is_new_process = status.instance != known.status.instance;
         known.status = status.clone();
         is_new_process
@@ -108,6 +112,20 @@ mod tests {
                 assert_eq!(is_new, instance != 5 && journal_end == expected);
                 assert_eq!(ends(&peers, ms), [expected], "instance {instance}, end {journal_end}");
             }
+        }
+    }
+
+    #[test]
+    fn a_process_that_was_heard_before_never_shortens_the_journal() {
+        let clock_set_back = [report(5, 20), report(4, 30), report(5, 25)];
+        let two_late_reports = [report(6, 30), report(5, 30), report(6, 25)];
+        for reports in [clock_set_back, two_late_reports] {
+            let mut peers = Peers::default();
+            peers.hear(Monotonic::from_millis(0), &report(3, 10));
+            for status in &reports {
+                peers.hear(Monotonic::from_millis(0), status);
+            }
+            assert_eq!(ends(&peers, 0), [30], "{reports:?}");
         }
     }
 
