@@ -269,7 +269,7 @@ fn the_nodes_continue_after_a_replaced_server_and_a_deleted_stream() {
     wait_until("all reports ask for a restart", || {
         [a.get("/readyz"), site.log("a"), site.status().unwrap_err()]
             .iter()
-            .all(|text| text.contains("restart one node"))
+            .all(|text| text.contains("start the stopped ones") && text.contains("restart one node"))
     });
     // The node with the shorter journal creates the stream.
     let b = site.join("b");

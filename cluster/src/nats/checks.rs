@@ -22,12 +22,12 @@ pub(super) fn check_stream(found: &stream::Config, expected: &stream::Config) ->
         );
     }
     if found.persist_mode == Some(PersistenceMode::Async) {
-        return unusable(
-            "it has `persist_mode: async`, so a power loss can remove confirmed records; delete it, and restart one node",
-        );
+        return unusable(&format!(
+            "it has `persist_mode: async`, so a power loss can remove confirmed records; delete it, {RECREATE}"
+        ));
     }
     if found.sealed {
-        return unusable("it is sealed; delete it, and restart one node");
+        return unusable(&format!("it is sealed; delete it, {RECREATE}"));
     }
 
     let checks = [

@@ -57,7 +57,7 @@ pub enum PositionError {
     },
     /// The directory has had other erasures than the one that began the log.
     #[error(
-        "the directory has had other erasures than the one that began the log, so the nodes could serve different payloads; start the erased node first, on a new stream, and give the others copies of its directory (`strandline backup`). This directory ends with event {last}. Before you delete a directory or the stream, check that the erased node has all its events, and otherwise erase again in the directory that has them"
+        "the directory has had other erasures than the one that began the log, so the nodes could serve different payloads; start the erased node first, on a new stream, and give the others copies of its directory (`strandline backup`). This directory ends with event {last}. Before you delete a directory or the stream, check that the erased node has all its events, except those that a restore was meant to leave out. Otherwise, erase again in the directory that has them"
     )]
     #[non_exhaustive]
     OtherErasure {

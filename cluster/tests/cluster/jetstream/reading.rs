@@ -136,7 +136,10 @@ async fn a_purged_stream_is_deleted_and_a_starting_node_creates_it_for_the_other
         reader.next().await.err(),
     ];
     for error in errors {
-        assert_has(error.unwrap(), "was deleted; leave the other nodes running, and restart one node");
+        assert_has(
+            error.unwrap(),
+            "was deleted; leave the running nodes running, and start the stopped ones",
+        );
     }
     it.open("orders").await.unwrap();
     assert_eq!(it.log.last().await.unwrap(), Seq::ZERO);
