@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::address::Addresses;
 use super::{NatsError, TIMEOUT};
 
-/// The remedy for a deleted stream. Only a node that is down may have the newest events, so it must start first.
+/// The remedy for a deleted stream. A stopped node may have events that no other node has, so it starts first.
 pub(super) const RECREATE: &str = "leave the running nodes running, and start the stopped ones, first the one with the most events; only if all are running, restart one node, which creates the stream again";
 /// The silence after which a server counts as missing. Servers begin an election no earlier.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(4);

@@ -216,7 +216,7 @@ impl Monitor {
         let longer = self.others.all().find(|other| other.journal_end > own.journal_end);
         if let Some(other) = longer.or_else(|| self.others.running(now).find(has_more_changes)) {
             return Err(LogUnavailable::new(&format_args!(
-                "it is empty, and node `{}` must begin it, because that node has more data; if this lasts, start any stopped nodes, and then restart the node named here. Restart all other nodes only to give up the acknowledged events that they lack",
+                "it is empty, and node `{}` must begin it, because that node has more data; if this lasts, start the stopped nodes, first the one with the most events, and then restart the node named here. Restart all other nodes only to give up the acknowledged events that they lack",
                 other.node.escape_debug()
             )));
         }
