@@ -2,7 +2,9 @@
 //! the record, so the node must read it.
 
 use bytes::Bytes;
-use strandline_core::cluster::{BusReplica, BusStep, LogEnd, RecordId, Replica, ReplicaStep, encode_event};
+use strandline_core::cluster::{
+    BusReplica, BusStep, LogEnd, RecordId, Replica, ReplicaError, ReplicaStep, encode_event,
+};
 use strandline_core::{EventDraft, Monotonic, Seq, Timestamp};
 
 const START: LogEnd = LogEnd { position: Seq::new(1), checksum: 7, epoch: 0, next_command: Seq::new(1) };
@@ -13,8 +15,8 @@ const SENT: Monotonic = Monotonic::from_millis(10_000);
 const CASES: [(u64, Seq); 4] =
     [(0, APPENDED), (300, APPENDED), (301, START.position), (1_800, START.position)];
 
-fn append_event(node: &mut BusReplica) -> (RecordId, Vec<Bytes>) {
-    node.publish(1, encode_event(EventDraft::new("t", "s", b""), Timestamp::from_millis(0)));
+fn append_event(node: &mut BusReplica, payload: &[u8]) -> (RecordId, Vec<Bytes>) {
+    node.publish(1, encode_event(EventDraft::new("t", "s", payload), Timestamp::from_millis(0)));
     loop {
         if let BusStep::Append { after, records } = node.poll(SENT).unwrap() {
             return (after, records);
@@ -34,7 +36,7 @@ fn poll_append(node: &mut Replica) -> (RecordId, Vec<Bytes>) {
 fn a_bus_reads_an_event_whose_confirmation_is_late() {
     for (delay, position) in CASES {
         let mut node = BusReplica::new(("a", 1), |_| None, START, START.next_command, Monotonic::default());
-        let (after, records) = append_event(&mut node);
+        let (after, records) = append_event(&mut node, b"");
         node.handle_appended(SENT.after(delay), (after, &records), &Ok(())).unwrap();
         assert_eq!(node.log_end().position, position, "after {delay} ms");
 
@@ -56,4 +58,21 @@ fn a_session_reads_a_record_whose_confirmation_is_late() {
         node.handle_record(SENT.after(delay), APPENDED, &records[0]).unwrap();
         assert!(node.leads());
     }
+}
+
+#[test]
+fn a_node_notices_that_its_confirmed_record_was_replaced() {
+    let mut first = BusReplica::new(("a", 1), |_| None, START, START.next_command, Monotonic::default());
+    let (after, lost) = append_event(&mut first, b"lost");
+    first.handle_appended(SENT, (after, &lost), &Ok(())).unwrap();
+
+    // The replacement has one event too, so only the checksum in the next record shows the difference.
+    let mut second = BusReplica::new(("b", 1), |_| None, START, START.next_command, Monotonic::default());
+    let (after, replacement) = append_event(&mut second, b"replacement");
+    second.handle_appended(SENT, (after, &replacement), &Ok(())).unwrap();
+    let (_, next) = append_event(&mut second, b"next");
+
+    let outcome = first.handle_record(SENT, APPENDED.next(), &next[0]);
+    assert!(matches!(outcome, Err(ReplicaError::Lost(APPENDED))), "{outcome:?}");
+    assert_eq!(first.log_end().position, APPENDED);
 }
