@@ -16,7 +16,7 @@ use crate::input::source::Source;
 use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::records::{Format, Printable, Selector, Tagged, Times, is_match, print};
-use crate::output::trimmed::report_trimmed;
+use crate::output::trimmed::{report_trimmed, report_trimmed_before};
 use crate::output::verdict::report_verdict;
 
 /// Print the records of a journal.
@@ -108,26 +108,26 @@ struct Printer<'a> {
     /// The number of records that `--limit` still allows.
     left: u64,
     has_read: bool,
+    /// Whether the command searches from the oldest record on, and has not yet reported the dropped ones.
+    must_report_trimmed: bool,
     outcome: Outcome,
 }
 
 impl<'a> Printer<'a> {
     fn new<F: Framing>(source: &'a Source, query: &'a Query, flags: &RangeFlags) -> Result<Self, Failure> {
-        let times = flags.time.check()?;
-        // With `--after`, the reader itself reports dropped events.
-        let searches_all = flags.after.is_none() && flags.limit != Some(0);
-        let outcome = if searches_all { report_trimmed(source, query, times.since)? } else { Outcome::Sound };
         Ok(Self {
             source,
             query,
-            times,
+            times: flags.time.check()?,
             after: flags.after,
             from: flags.after.map(|after| Seq::new(after).next()),
             // The proof comes first, because a rollback can replace a record until then.
             unproven: if flags.durable { source.await_proof::<F>()? } else { OPEN_END..OPEN_END },
             left: flags.limit.unwrap_or(u64::MAX),
             has_read: false,
-            outcome,
+            // With `--after`, the reader itself reports dropped events.
+            must_report_trimmed: flags.after.is_none() && flags.limit != Some(0),
+            outcome: Outcome::Sound,
         })
     }
 
@@ -141,6 +141,11 @@ impl<'a> Printer<'a> {
     ) -> Result<Option<Outcome>, Failure> {
         indexed.inspection.view = indexed.inspection.view.as_recovered();
         let view = indexed.inspection.view.clone();
+        if self.must_report_trimmed {
+            self.outcome = report_trimmed_before(self.source, self.query, self.times.since, view.first())?;
+            self.must_report_trimmed = false;
+        }
+
         let mut cursor = SelectionCursor::new(self.query.clone(), &view);
         cursor.skip_trimmed();
         cursor.before(self.unproven.start);
@@ -152,6 +157,8 @@ impl<'a> Printer<'a> {
                 self.from = Some(view.first());
             }
         }
+        // If a trim removes a match before it is read, the reader that takes over must report the gap.
+        self.from.get_or_insert(view.first());
 
         let mut frames = indexed.select(cursor, SelectionEnd::Oldest).peekable();
         while self.left > 0
@@ -216,6 +223,10 @@ impl<'a> Printer<'a> {
         // Seeking to a time by the marks would skip lost events, whose true time is unknown.
         let may_skip = source.manifest().is_none_or(|manifest| !manifest.is_salvaged);
         let mut reader = source.read::<F>(from, if may_skip { times.since } else { None })?;
+        // This comes after the start of the reader, so that it also reports a trim between the two.
+        if self.must_report_trimmed {
+            outcome = report_trimmed(source, query, times.since)?;
+        }
         let mut selector = Selector::new(query, times, source.manifest());
         let mut covered = Seq::ZERO;
 
@@ -297,4 +308,47 @@ impl<'a> Printer<'a> {
 
 fn seq_of(frame: &[u8]) -> Seq {
     EventFraming::stated_seq(frame).expect("a selection returns only verified frames")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use strandline::{Config, Directory, EventJournal, OwnedDraft, Verify};
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Command {
+        #[command(flatten)]
+        range: RangeFlags,
+    }
+
+    #[test]
+    fn a_trim_between_the_scan_and_the_first_match_is_reported() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = Directory::open(root.path()).unwrap();
+        let config = Config { segment_bytes: 300_000, verify: Verify::Quick, ..Config::default() };
+        let open = || EventJournal::open_with(&directory, "event-journal", config.clone()).unwrap().0;
+        let journal = open();
+        let batch = vec![OwnedDraft::new("t", "/s", vec![b'x'; 2_000]).tag("a"); 100];
+        for _ in 0..6 {
+            journal.append_tagged(None, &batch).unwrap();
+        }
+        journal.close().unwrap();
+        drop(journal);
+
+        let source = Source::one(root.path(), None).unwrap();
+        let indexed = source.indexed_if_sound(Verify::Quick).unwrap();
+        let journal = open();
+        journal.trim_to(Seq::new(501)).unwrap();
+        journal.close().unwrap();
+
+        let query = Query::tagged("a");
+        let flags = Command::parse_from(["cat"]).range;
+        let mut printer = Printer::new::<EventFraming>(&source, &query, &flags).unwrap();
+        let mut out = Vec::new();
+        assert!(matches!(printer.print_indexed(indexed, Format::Jsonl, &mut out), Ok(None)));
+        assert!(matches!(printer.print_each::<EventFraming>(Format::Jsonl, &mut out), Ok(Outcome::Problem)));
+        assert_eq!(String::from_utf8(out).unwrap().lines().count(), 100);
+    }
 }

@@ -21,13 +21,23 @@ pub(crate) fn report_trimmed(
     if selects_all(query) {
         return Ok(Outcome::Sound);
     }
-    let mut reader = source.read::<EventFraming>(None, None)?;
-    let first = reader.next_seq();
+    let first = source.read::<EventFraming>(None, None)?.next_seq();
+    report_trimmed_before(source, query, since, first)
+}
+
+/// Works like [`report_trimmed`], for a filter whose caller knows the first retained event. Searching for that event
+/// can read the newest commit several times.
+pub(crate) fn report_trimmed_before(
+    source: &Source,
+    query: &Query,
+    since: Option<Timestamp>,
+    first: Seq,
+) -> Result<Outcome, Failure> {
     if first <= EventFraming::FIRST_SEQ {
         return Ok(Outcome::Sound);
     }
     if let Some(since) = since
-        && let ReadStep::Records(batch) = reader.next_batch()
+        && let ReadStep::Records(batch) = source.read::<EventFraming>(None, None)?.next_batch()
         && batch.records().next().is_some_and(|oldest| oldest.timestamp < since)
     {
         return Ok(Outcome::Sound);

@@ -1,10 +1,11 @@
 //! The flag `--verify` changes how much a command reads, but not its result.
 
 use std::fs;
+use std::process::Command;
 
-use strandline::{Config, Directory, EventJournal, OwnedDraft, Timestamp, Verify};
+use strandline::{Config, Directory, EventJournal, EventStore, OwnedDraft, Timestamp, Verify};
 
-use crate::program::Place;
+use crate::program::{Place, feed};
 
 const SELECTIONS: [&str; 13] = [
     "--after 590",
@@ -112,4 +113,35 @@ fn only_the_default_reads_the_events_that_a_command_does_not_need() {
             assert_eq!(place.run("cat", &["--tag", "t1", "--verify", verify]).succeeds().lines().len(), 60);
         }
     }
+}
+
+/// Returns the bytes that a quick `cat` reads. The counter of a shell includes its children that have ended.
+fn bytes_read_by_cat(place: &Place, tag: &str) -> usize {
+    let script = r#""$0" cat "$1" --tag "$2" --verify quick; grep rchar /proc/$$/io"#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script, env!("CARGO_BIN_EXE_strandline")]).arg(&place.journal).arg(tag);
+    let ran = feed(&mut shell, b"");
+    let (events, counter) = ran.text().split_once("rchar:").unwrap();
+    assert_eq!(events.lines().count(), 1, "{ran:?}");
+    counter.trim().parse().unwrap()
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "counts the bytes in /proc of Linux")]
+fn cat_does_not_read_a_large_newest_commit_to_learn_of_a_trim() {
+    const EVENTS: usize = 500;
+    const PAYLOAD_BYTES: usize = 4_000;
+    let place = filled();
+    let assert_reads_little = |tag: &str| {
+        let mut commit = vec![OwnedDraft::new("t", "/s", vec![b'x'; PAYLOAD_BYTES]); EVENTS];
+        commit.push(OwnedDraft::new("t", "/s", "wanted").tag(tag));
+        let store = EventStore::open(&place.journal).unwrap();
+        store.append(&commit).unwrap();
+        store.close().unwrap();
+        let bytes = bytes_read_by_cat(&place, tag);
+        assert!(bytes < EVENTS * PAYLOAD_BYTES / 4, "{tag}: {bytes} bytes");
+    };
+    assert_reads_little("untrimmed");
+    place.run("compact", &["--through", "200"]).succeeds();
+    assert_reads_little("trimmed");
 }
