@@ -91,16 +91,22 @@ impl Site {
         self.serve_at("127.0.0.1:0", node, flags)
     }
 
-    fn serve_at(&self, address: &str, node: &str, flags: &str) -> Result<Serving, String> {
+    /// Starts a server without waiting for its URL.
+    fn spawn(&self, address: &str, node: &str, flags: &str) -> Serving {
         let log = File::create(self.root.path().join(format!("{node}.log"))).unwrap();
-        let mut child =
+        let child =
             self.command(&format!("serve {node} --listen {address} {flags}")).stderr(log).spawn().unwrap();
-        let line = BufReader::new(child.stdout.take().unwrap())
+        Serving { child, url: String::new() }
+    }
+
+    fn serve_at(&self, address: &str, node: &str, flags: &str) -> Result<Serving, String> {
+        let mut serving = self.spawn(address, node, flags);
+        let line = BufReader::new(serving.child.stdout.take().unwrap())
             .lines()
             .next()
             .map(Result::unwrap)
             .unwrap_or_default();
-        let serving = Serving { child, url: line.replace("listening on ", "") };
+        serving.url = line.replace("listening on ", "");
         if line.is_empty() { Err(self.log(node)) } else { Ok(serving) }
     }
 
@@ -276,6 +282,27 @@ fn the_nodes_continue_after_a_replaced_server_and_a_deleted_stream() {
     assert_eq!(site.publish(&b, "4"), 4);
     assert_eq!(site.receive(&b, "--durable billing --limit 3"), "234");
     assert_eq!(site.publish(&a, "5"), 5);
+}
+
+#[test]
+fn a_new_stream_waits_for_a_missing_node_while_the_others_restart_in_turn() {
+    let site = Site::new(need!(Nats));
+    let [a, b, c] = ["a", "b", "c"].map(|node| site.join(node));
+    site.publish(&c, "1");
+    wait_until("all nodes report", || site.status().is_ok());
+    drop(c);
+    wait_until("node b misses node c", || b.get("/metrics").contains("strandline_cluster_nodes_missing 1"));
+    site.delete_stream("bus");
+
+    let _restarted = [("a", a), ("b", b)].map(|(node, running)| {
+        drop(running);
+        let starting = site.spawn("127.0.0.1:0", node, &site.node_flags(node, "bus"));
+        wait_until("the node waits", || site.log(node).contains("the missing node `c`"));
+        starting
+    });
+    let c = site.join("c");
+    assert_eq!(site.publish(&c, "2"), 2);
+    wait_until("the cluster is healthy", || site.status().is_ok());
 }
 
 #[test]

@@ -1,14 +1,18 @@
 //! A node's conclusions from the answers of the log and the reports of the others: its health, and whether it
 //! may begin an empty log.
+//!
+//! If a log was deleted, any missing node may be the only one with its last events. So the next log waits for every
+//! node that a running one knows. The nodes pass these names on, and forget them only if all stop at the same time.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 
 use super::contact::{Contact, Silence};
 use super::health::{CUT_OFF, Condition, Health};
 use super::log::{AppendFailure, LogState, LogUnavailable};
-use super::peers::Peers;
+use super::peers::{Peers, RUNNING_FOR};
 use super::record::{Role, Status};
 use crate::{Monotonic, Seq};
 
@@ -20,6 +24,9 @@ const WRITE_MAX: u64 = 10_000;
 
 /// The time for which a node listens to the others before it begins an empty log, in milliseconds.
 const LISTEN_FOR: u64 = 700;
+
+/// The same if the log replaces an earlier one. A node that has stopped before is then known to be missing.
+const LISTEN_AFTER_LOSS: u64 = RUNNING_FOR + LISTEN_FOR;
 
 /// How many events or commands a new log repeats at most, for nodes that are behind.
 const REPEATED_MAX: u64 = 10_000;
@@ -42,6 +49,8 @@ pub struct Monitor {
     empty_since: Option<Monotonic>,
     answering_since: Option<Monotonic>,
     others: Peers,
+    /// The nodes that others have reported as missing since the log is empty.
+    missed_by_others: BTreeSet<Box<str>>,
     /// The leader whose appends fail, with its condition and reason.
     failing_leader: Option<(Box<str>, Condition, Box<str>)>,
     reading: Goal,
@@ -123,6 +132,9 @@ impl Monitor {
         self.empty_since = is_empty.then(|| self.empty_since.unwrap_or(now));
         match state {
             Ok(state) => {
+                if !is_empty {
+                    self.missed_by_others.clear();
+                }
                 self.state = Some(state);
                 self.answered = now;
                 self.unanswered = None;
@@ -180,13 +192,20 @@ impl Monitor {
 
     /// Takes the report of another node.
     pub fn handle_status(&mut self, now: Monotonic, status: &Status) {
-        self.others.make_room_for(now, &status.node);
+        // A new node replaces a missing one only if the log has the events of that one.
+        if self.unanswered.is_none() && !self.is_log_empty() {
+            self.others.make_room_for(now, &status.node);
+        }
         self.others.hear(now, status);
     }
 
     /// Takes the health that another node reports with its status. Only the leader of a session appends, so
     /// only it learns that the log refuses.
     pub fn handle_health(&mut self, status: &Status, health: &Health) {
+        if self.is_log_empty() {
+            self.missed_by_others.extend(health.missing.iter().cloned());
+        }
+
         self.failing_leader.take_if(|(node, ..)| *node == status.node);
         let is_failing = matches!(health.condition, Condition::LogRefuses | Condition::LogUnavailable);
         if is_failing && status.role == Role::Leader {
@@ -201,28 +220,42 @@ impl Monitor {
     }
 
     /// Returns the number with which this node begins an empty log. Only the node that knows most may begin
-    /// it.
+    /// it, and only if no node is missing.
     ///
     /// # Errors
     /// Returns the reason to wait.
     pub fn first_number(&self, now: Monotonic, own: &Status) -> Result<Seq, LogUnavailable> {
-        if self.empty_since.is_none_or(|since| now < since.after(LISTEN_FOR)) {
+        let replaces_log = self.others.all().chain([own]).any(|node| node.position > Seq::ZERO);
+        let listen_for = if replaces_log { LISTEN_AFTER_LOSS } else { LISTEN_FOR };
+        if self.empty_since.is_none_or(|since| now < since.after(listen_for)) {
             return Err(LogUnavailable::empty());
+        }
+        if let Some(node) = self.missing(now, own).next() {
+            return Err(LogUnavailable::new(&format_args!(
+                "it is empty, and the missing node `{}` may have acknowledged events that no other node has; start that node. If its directory is lost, replaced or refused, give up those events: stop all nodes, and then first start the one with the most events (`strandline stat`)",
+                node.escape_debug()
+            )));
         }
 
         let is_bus = matches!(own.role, Role::Peer | Role::WaitingPeer);
         let has_more_changes =
             |other: &&Status| is_bus && other.journal_end == own.journal_end && other.position > own.position;
         let longer = self.others.all().find(|other| other.journal_end > own.journal_end);
-        if let Some(other) = longer.or_else(|| self.others.running(now).find(has_more_changes)) {
+        if let Some(other) = longer.or_else(|| self.others.all().find(has_more_changes)) {
             return Err(LogUnavailable::new(&format_args!(
-                "it is empty, and node `{}` must begin it, because that node has more data; if this lasts, start the stopped nodes, first the one with the most events, and then restart the node named here. Restart all other nodes only to give up the acknowledged events that they lack",
+                "it is empty, and node `{}` must begin it, because that node has more data; if this lasts, restart that node, and leave the others running",
                 other.node.escape_debug()
             )));
         }
 
-        let ends = self.others.running(now).map(|other| other.journal_end);
+        let ends = self.others.all().map(|other| other.journal_end);
         Ok(ends.filter(|end| end.until(own.journal_end) <= REPEATED_MAX).min().unwrap_or(own.journal_end))
+    }
+
+    fn missing(&self, now: Monotonic, own: &Status) -> impl Iterator<Item = Box<str>> {
+        let is_unheard = |node: &str| *node != *own.node && !self.others.has_heard(node);
+        let unheard = self.missed_by_others.iter().filter(move |node| is_unheard(node));
+        self.others.silent(now).chain(unheard.cloned())
     }
 
     /// For a node that has given out the numbers from `left_at` on alone, returns the end that the log must reach
@@ -285,7 +318,7 @@ impl Monitor {
             reason: reason.into(),
             warning,
             behind: own.journal_end.until(end),
-            missing: self.others.silent(now).collect(),
+            missing: self.missing(now, own).collect(),
             log_covered_ms: self.state.as_ref().and_then(|state| state.covered_ms),
         }
     }

@@ -9,7 +9,7 @@ use super::record::Status;
 use crate::Monotonic;
 
 /// The time after its last message for which a node counts as running, in milliseconds.
-const RUNNING_FOR: u64 = 3_000;
+pub(super) const RUNNING_FOR: u64 = 3_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Peers {
@@ -55,13 +55,17 @@ impl Peers {
 
     /// If a name is unknown, forgets one silent node, because the new one has probably replaced it.
     pub(super) fn make_room_for(&mut self, now: Monotonic, node: &str) {
-        if self.by_name.contains_key(node) {
+        if self.has_heard(node) {
             return;
         }
         let replaced = self.silent(now).next();
         if let Some(replaced) = replaced {
             self.by_name.remove(&replaced);
         }
+    }
+
+    pub(super) fn has_heard(&self, node: &str) -> bool {
+        self.by_name.contains_key(node)
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Status> {

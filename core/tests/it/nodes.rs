@@ -118,25 +118,89 @@ fn a_silent_node_is_missing_until_another_replaces_it() {
     assert_eq!(observe(&mut monitor, 4..5, |it| it.other.node = "d".into()).missing, []);
 }
 
+fn empty_log(observed: &mut Observed) {
+    observed.state = Some(LogState::new(Seq::ZERO));
+}
+
 #[test]
 fn only_the_node_that_knows_most_begins_an_empty_log() {
     let mut monitor = Monitor::default();
-    observe(&mut monitor, 0..1, |it| it.state = Some(LogState::new(Seq::ZERO)));
+    observe(&mut monitor, 0..4, empty_log);
     for (ms, position, end, first) in [
-        (100, 5, 9, None),
-        (800, 5, 9, Some(9)),
-        (800, 4, 9, None),
-        (800, 6, 8, None),
-        (800, 0, 20, Some(9)),
-        (800, 0, 20_000, Some(20_000)),
-        (9_000, 4, 9, Some(9)),
+        (3_100, 5, 9, None),
+        (3_100, 0, 20, None),
+        (3_800, 5, 9, Some(9)),
+        (3_800, 4, 9, None),
+        (3_800, 6, 8, None),
+        (3_800, 0, 20, Some(9)),
+        (3_800, 0, 20_000, Some(20_000)),
+        // Node b is silent now, and may have recorded more since its last report.
+        (9_000, 4, 9, None),
         (9_000, 6, 8, None),
+        (9_000, 6, 20, None),
     ] {
         assert_eq!(
             monitor.first_number(Monotonic::from_millis(ms), &status("a", position, end)).ok(),
             first.map(Seq::new),
             "{ms} {position} {end}"
         );
+    }
+}
+
+#[test]
+fn the_first_log_of_a_cluster_begins_sooner_than_a_later_one() {
+    let mut monitor = Monitor::default();
+    monitor.handle_state(Monotonic::from_millis(0), Ok(LogState::new(Seq::ZERO)));
+    for (ms, position, begins) in [(100, 0, false), (800, 0, true), (800, 1, false), (3_800, 1, true)] {
+        let first = monitor.first_number(Monotonic::from_millis(ms), &status("a", position, 9));
+        assert_eq!(first.is_ok(), begins, "{ms} {position}");
+    }
+}
+
+fn missing(nodes: &[&str]) -> Health {
+    let mut health = Health::new(Condition::CatchingUp, "why");
+    health.missing = nodes.iter().map(|&node| node.into()).collect();
+    health
+}
+
+#[test]
+fn an_empty_log_waits_for_a_node_that_only_another_one_has_heard() {
+    let own = status("a", 5, 9);
+    let mut monitor = Monitor::default();
+    observe(&mut monitor, 0..1, empty_log);
+    monitor.handle_health(&status("b", 5, 9), &missing(&["a", "c"]));
+
+    // Node b restarts, and has to learn of node c from this one.
+    monitor.handle_health(&status("b", 5, 9), &missing(&[]));
+    observe(&mut monitor, 1..2, |it| it.state = None);
+    assert_eq!(observe(&mut monitor, 2..60, empty_log).missing, ["c".into()]);
+    let now = Monotonic::from_millis(60_000);
+    assert!(monitor.first_number(now, &own).unwrap_err().0.contains("the missing node `c`"));
+
+    monitor.handle_status(now, &status("c", 4, 7));
+    assert_eq!(monitor.first_number(now, &own).unwrap(), Seq::new(7));
+}
+
+#[test]
+fn the_names_of_missing_nodes_are_passed_on_only_while_the_log_is_empty() {
+    let mut monitor = Monitor::default();
+    observe(&mut monitor, 0..1, |_| {});
+    monitor.handle_health(&status("b", 5, 9), &missing(&["c"]));
+    assert_eq!(observe(&mut monitor, 1..2, empty_log).missing, []);
+
+    monitor.handle_health(&status("b", 5, 9), &missing(&["c"]));
+    assert_eq!(observe(&mut monitor, 2..3, |_| {}).missing, []);
+}
+
+#[test]
+fn a_new_node_replaces_no_missing_one_while_the_log_is_deleted_or_empty() {
+    for state in [Err(LogUnavailable::new(&"deleted")), Ok(LogState::new(Seq::ZERO))] {
+        let mut monitor = Monitor::default();
+        observe(&mut monitor, 0..1, |_| {});
+        let now = Monotonic::from_millis(9_000);
+        monitor.handle_state(now, state);
+        monitor.handle_status(now, &status("d", 0, 1));
+        assert_eq!(monitor.assess(now, &status("a", 5, 9), &Activity::default()).missing, ["b".into()]);
     }
 }
 

@@ -52,7 +52,7 @@ pub(super) enum Fault {
 /// A procedure of the guide, or a mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
-    /// The log is deleted. The node is restarted, and creates an empty one.
+    /// The log is deleted. The node is restarted, and creates an empty one. Another node of a bus may be down.
     DeleteLog,
     /// All nodes stop. This one runs alone, and returns first.
     LeaveAndReturn,

@@ -16,6 +16,9 @@ const KEPT: u64 = 100;
 /// The longest time for which a kill waits for a record with several events, in milliseconds.
 const DOOMED_FOR: u64 = 500;
 
+/// The time for which a node stays down after the log was deleted, in milliseconds.
+const MISSING_FOR: u64 = 6_000;
+
 /// A kill that waits until its node records several events. A kill at a random time rarely hits a batch.
 pub(super) struct Doomed {
     node: usize,
@@ -99,12 +102,27 @@ impl BusWorld<'_> {
         }
     }
 
+    /// Kills the node with the most events, apart from the one that the operator restarts.
+    fn kill_longest(&mut self, restarted: usize) {
+        let others = (0..self.nodes.len()).filter(|node| *node != restarted);
+        let longest = others.max_by_key(|node| self.nodes[*node].end()).expect("there are other nodes");
+        self.kill(longest, MISSING_FOR);
+
+        // Its reports do not outlast the restart of the servers.
+        let name = &*self.nodes[longest].name;
+        self.schedule.retain(|event| !matches!(event, Event::Status { status, .. } if *status.node == *name));
+    }
+
     fn operate(&mut self, operation: Operation, node: usize) -> Result<(), String> {
         match operation {
             Operation::DeleteLog => {
                 self.log.delete();
                 self.restart_servers();
                 self.schedule.add(1_000 - TICK, Event::Kill(node));
+                // A third node must keep running, or nobody would know of the missing one.
+                if self.nodes.len() >= 3 && self.random.random() {
+                    self.kill_longest(node);
+                }
             }
             Operation::LeaveAndReturn => {
                 self.poll(node)?;

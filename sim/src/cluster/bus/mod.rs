@@ -7,14 +7,15 @@ mod lookups;
 mod node;
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::Monotonic;
 use strandline_core::cluster::{
-    AppendFailure, BusReplica, Condition, Features, JoinError, Lookup, MemberStep, PositionError, RecordId,
-    ReplicaError, SharedLog as _, Status, Token, recall, reread,
+    Activity, AppendFailure, BusReplica, Condition, Features, Health, JoinError, Lookup, MemberStep,
+    PositionError, RecordId, ReplicaError, SharedLog as _, Status, Token, recall, reread,
 };
 
 use self::batches::{Outcomes, check_index, check_repetitions, decoded, index};
@@ -88,6 +89,7 @@ enum Event {
     Status {
         to: usize,
         status: Status,
+        health: Rc<Health>,
     },
     Record {
         node: usize,
@@ -217,9 +219,10 @@ impl<'a> BusWorld<'a> {
                 self.tell(node, |replica, now| replica.handle_appended(now, (after, &records), &outcome))?;
                 self.poll(node)?;
             }
-            Event::Status { to, status } => {
+            Event::Status { to, status, health } => {
                 let now = self.time();
                 self.nodes[to].monitor.handle_status(now, &status);
+                self.nodes[to].monitor.handle_health(&status, &health);
                 self.nodes[to]
                     .reading()
                     .into_iter()
@@ -319,7 +322,10 @@ impl<'a> BusWorld<'a> {
                 node,
                 format_args!("joins with {} after record {}", status.journal_end, status.position),
             ),
-            Err(JoinError::Position(PositionError::Unavailable(_))) => self.announce(node, &status),
+            Err(JoinError::Position(PositionError::Unavailable(_))) => {
+                let health = self.nodes[node].monitor.assess(now, &status, &Activity::default());
+                self.announce(node, &status, health);
+            }
             Err(JoinError::Position(PositionError::Trimmed { .. }) | JoinError::ChangesTrimmed) => {
                 self.copy_to(node, 0);
             }
@@ -367,9 +373,10 @@ impl<'a> BusWorld<'a> {
         Ok(())
     }
 
-    fn announce(&mut self, node: usize, status: &Status) {
+    fn announce(&mut self, node: usize, status: &Status, health: Health) {
+        let health = Rc::new(health);
         for to in (0..self.nodes.len()).filter(|to| *to != node) {
-            self.send(Event::Status { to, status: status.clone() });
+            self.send(Event::Status { to, status: status.clone(), health: Rc::clone(&health) });
         }
     }
 
@@ -393,12 +400,13 @@ impl<'a> BusWorld<'a> {
             }
             MemberStep::Repeated(token, event) => self.answer(node, token, Some(event.get()))?,
             MemberStep::Announce(status) => {
-                own.condition = own.monitor.assess(now, &status, &member.activity()).condition;
+                let health = own.monitor.assess(now, &status, &member.activity());
+                own.condition = health.condition;
                 if own.condition == Condition::Ready && self.schedule.now > self.answered_at + 4_000 {
                     return Err(format!("C8: {} is ready without a log", own.name));
                 }
                 own.note_retained();
-                self.announce(node, &status);
+                self.announce(node, &status, health);
             }
             MemberStep::Recall(range) => {
                 let events = recall(own, range).map_err(|error| format!("C0: {error:?}"))?;
