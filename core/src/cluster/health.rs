@@ -76,7 +76,7 @@ pub struct Health {
     /// How many known events or commands the node has not recorded yet.
     pub behind: u64,
     /// The nodes that this process has heard, and that are silent now. A new node replaces one of them. While the log
-    /// is empty, this also has the nodes that only the others have heard.
+    /// is empty or does not answer, this also has the nodes that only the others have heard.
     pub missing: Vec<Box<str>>,
     /// The last [`LogState::covered_ms`](super::LogState::covered_ms) that this node has got. Reports to other nodes
     /// leave it out.

@@ -2,7 +2,8 @@
 //! may begin an empty log.
 //!
 //! If a log was deleted, any missing node may be the only one with its last events. So the next log waits for every
-//! node that a running one knows. The nodes pass these names on, and forget them only if all stop at the same time.
+//! node that a running one reports as missing. Meanwhile, the nodes pass these names on, so that restarts in turn do not
+//! end the wait.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -25,7 +26,7 @@ const WRITE_MAX: u64 = 10_000;
 /// The time for which a node listens to the others before it begins an empty log, in milliseconds.
 const LISTEN_FOR: u64 = 700;
 
-/// The same if the log replaces an earlier one. A node that has stopped before is then known to be missing.
+/// The same if the log may replace an earlier one. A node that has stopped before is then known to be missing.
 const LISTEN_AFTER_LOSS: u64 = RUNNING_FOR + LISTEN_FOR;
 
 /// How many events or commands a new log repeats at most, for nodes that are behind.
@@ -49,7 +50,7 @@ pub struct Monitor {
     empty_since: Option<Monotonic>,
     answering_since: Option<Monotonic>,
     others: Peers,
-    /// The nodes that others have reported as missing since the log is empty.
+    /// The nodes that others have reported as missing since the log may be lost.
     missed_by_others: BTreeSet<Box<str>>,
     /// The leader whose appends fail, with its condition and reason.
     failing_leader: Option<(Box<str>, Condition, Box<str>)>,
@@ -193,7 +194,7 @@ impl Monitor {
     /// Takes the report of another node.
     pub fn handle_status(&mut self, now: Monotonic, status: &Status) {
         // A new node replaces a missing one only if the log has the events of that one.
-        if self.unanswered.is_none() && !self.is_log_empty() {
+        if !self.may_log_be_lost() {
             self.others.make_room_for(now, &status.node);
         }
         self.others.hear(now, status);
@@ -202,7 +203,7 @@ impl Monitor {
     /// Takes the health that another node reports with its status. Only the leader of a session appends, so
     /// only it learns that the log refuses.
     pub fn handle_health(&mut self, status: &Status, health: &Health) {
-        if self.is_log_empty() {
+        if self.may_log_be_lost() {
             self.missed_by_others.extend(health.missing.iter().cloned());
         }
 
@@ -219,20 +220,27 @@ impl Monitor {
         self.empty_since.is_some()
     }
 
+    /// A deleted log does not answer until a node creates an empty one.
+    const fn may_log_be_lost(&self) -> bool {
+        self.unanswered.is_some() || self.is_log_empty()
+    }
+
     /// Returns the number with which this node begins an empty log. Only the node that knows most may begin
     /// it, and only if no node is missing.
     ///
     /// # Errors
     /// Returns the reason to wait.
     pub fn first_number(&self, now: Monotonic, own: &Status) -> Result<Seq, LogUnavailable> {
-        let replaces_log = self.others.all().chain([own]).any(|node| node.position > Seq::ZERO);
-        let listen_for = if replaces_log { LISTEN_AFTER_LOSS } else { LISTEN_FOR };
+        // The node of a session forgets its position when it restarts.
+        let has_past = |other: &Status| other.position > Seq::ZERO || other.journal_end > Seq::new(1);
+        let may_replace_log = own.position > Seq::ZERO || self.others.all().any(has_past);
+        let listen_for = if may_replace_log { LISTEN_AFTER_LOSS } else { LISTEN_FOR };
         if self.empty_since.is_none_or(|since| now < since.after(listen_for)) {
             return Err(LogUnavailable::empty());
         }
         if let Some(node) = self.missing(now, own).next() {
             return Err(LogUnavailable::new(&format_args!(
-                "it is empty, and the missing node `{}` may have acknowledged events that no other node has; start that node. If its directory is lost, replaced or refused, give up those events: stop all nodes, and then first start the one with the most events (`strandline stat`)",
+                "it is empty, and the missing node `{}` may have acknowledged events that no other node has; start that node with its own directory. If that directory is lost, was refused, or ran alone while the cluster continued, give up those events: stop all nodes, leave that one stopped, and first start the remaining one with the most events (`strandline stat`)",
                 node.escape_debug()
             )));
         }

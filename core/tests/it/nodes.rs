@@ -155,6 +155,12 @@ fn the_first_log_of_a_cluster_begins_sooner_than_a_later_one() {
         let first = monitor.first_number(Monotonic::from_millis(ms), &status("a", position, 9));
         assert_eq!(first.is_ok(), begins, "{ms} {position}");
     }
+
+    let now = Monotonic::from_millis(800);
+    for (position, end, begins) in [(0, 1, true), (1, 1, false), (0, 2, false)] {
+        monitor.handle_status(now, &status("b", position, end));
+        assert_eq!(monitor.first_number(now, &status("a", 0, 9)).is_ok(), begins, "{position} {end}");
+    }
 }
 
 fn missing(nodes: &[&str]) -> Health {
@@ -167,13 +173,12 @@ fn missing(nodes: &[&str]) -> Health {
 fn an_empty_log_waits_for_a_node_that_only_another_one_has_heard() {
     let own = status("a", 5, 9);
     let mut monitor = Monitor::default();
-    observe(&mut monitor, 0..1, empty_log);
+    observe(&mut monitor, 0..1, |it| it.state = None);
     monitor.handle_health(&status("b", 5, 9), &missing(&["a", "c"]));
 
     // Node b restarts, and has to learn of node c from this one.
     monitor.handle_health(&status("b", 5, 9), &missing(&[]));
-    observe(&mut monitor, 1..2, |it| it.state = None);
-    assert_eq!(observe(&mut monitor, 2..60, empty_log).missing, ["c".into()]);
+    assert_eq!(observe(&mut monitor, 1..60, empty_log).missing, ["c".into()]);
     let now = Monotonic::from_millis(60_000);
     assert!(monitor.first_number(now, &own).unwrap_err().0.contains("the missing node `c`"));
 
@@ -182,14 +187,15 @@ fn an_empty_log_waits_for_a_node_that_only_another_one_has_heard() {
 }
 
 #[test]
-fn the_names_of_missing_nodes_are_passed_on_only_while_the_log_is_empty() {
+fn the_names_of_missing_nodes_are_not_passed_on_while_the_log_has_records() {
     let mut monitor = Monitor::default();
     observe(&mut monitor, 0..1, |_| {});
     monitor.handle_health(&status("b", 5, 9), &missing(&["c"]));
     assert_eq!(observe(&mut monitor, 1..2, empty_log).missing, []);
 
     monitor.handle_health(&status("b", 5, 9), &missing(&["c"]));
-    assert_eq!(observe(&mut monitor, 2..3, |_| {}).missing, []);
+    assert_eq!(observe(&mut monitor, 2..3, empty_log).missing, ["c".into()]);
+    assert_eq!(observe(&mut monitor, 3..4, |_| {}).missing, []);
 }
 
 #[test]
