@@ -4,6 +4,7 @@
 //! each event also names one of 1,000 groups. Tephra has no sources, so it always names an entity by a tag.
 
 pub mod erasure;
+pub mod opening;
 pub mod small_tasks;
 mod stores;
 

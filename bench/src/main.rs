@@ -4,8 +4,8 @@
 //! whose names contain the word, or one of several with `|` between them, in the current directory.
 //! It needs a C compiler, `openssl`, `redis-server`,
 //! Debian's `postgresql` and `nats-server`.
-//! `--growth`, `--starts MILLIONS`, `--sharing`, `--small-tasks`, `--erasure` and `--index-memory` measure instead how costs
-//! grow with use.
+//! `--growth`, `--starts MILLIONS`, `--writes MILLIONS`, `--sharing`, `--small-tasks`, `--erasure`, `--index-memory` and
+//! `--opening-memory` measure instead how costs grow with use.
 
 mod accounts;
 mod appends;
@@ -23,7 +23,7 @@ mod stores;
 
 use anyhow::{Result, bail, ensure};
 
-use entities::small_tasks;
+use entities::{opening, small_tasks};
 use served::ages;
 
 fn main() -> Result<()> {
@@ -33,17 +33,21 @@ fn main() -> Result<()> {
         &[floor::FLAG, path, address] => return floor::serve(path, address),
         &["--growth"] => return growth::print(),
         &["--starts", millions] => return ages::print_starts(millions.parse()?),
+        &["--writes", millions] => return ages::print_writes(millions.parse()?),
         &["--sharing"] => return ages::print_sharing(),
         &["--small-tasks"] => return small_tasks::print(),
         &["--erasure"] => return entities::erasure::print(),
         &["--index-memory"] => return small_tasks::print_memory(),
         &[small_tasks::DECIDER_FLAG, path, cache] => return small_tasks::decide(path, cache),
+        &["--opening-memory"] => return opening::print(),
+        &[opening::OPENER_FLAG, path, name] => return opening::open(path, name),
         &["--chart", file] => (Some(file), ""),
         &["--chart", file, word] => (Some(file), word),
         &[word] if !word.starts_with('-') => (None, word),
         [] => (None, ""),
         _ => bail!(
-            "the arguments are [--chart FILE] [WORD], --growth, --starts MILLIONS, --sharing, --small-tasks, --erasure or --index-memory"
+            "the arguments are [--chart FILE] [WORD], --growth, --starts MILLIONS, --writes MILLIONS, --sharing, \
+             --small-tasks, --erasure, --index-memory or --opening-memory"
         ),
     };
     let mut rows = [

@@ -161,6 +161,29 @@ fn print_start(path: &Path, calls: u64, verify: &str, nats: Option<&Nats>) -> Re
     server.stop()
 }
 
+/// Prints the peak memory of a server that stores the events of this many millions of calls.
+pub fn print_writes(millions: u64) -> Result<()> {
+    let root = tempfile::tempdir_in(".")?;
+    let server = Server::start(&root.path().join("a"), "quick", None)?;
+    let store = server.connect()?;
+    let calls = millions * 1_000_000;
+    let call = |_| {
+        let account = fastrand::u64(..calls / CALLS_OF_AN_ACCOUNT);
+        // A batch is one call, so each event gets a unique tag as long as that of a call.
+        debit(account).tag(&format!("request:{:040x}", fastrand::u128(..)))
+    };
+    for _ in 0..calls / SEGMENT_CALLS {
+        let batch = Vec::from_iter((0..SEGMENT_CALLS).map(call));
+        store.append(&batch)?;
+    }
+    // Work that the appends leave to the background counts too.
+    thread::sleep(Duration::from_secs(2));
+
+    let peak = status(server.process.id(), "VmHWM:")? * 1_024 / 1_000_000;
+    println!("a server that stores {millions} million events peaks at {peak} MB");
+    server.stop()
+}
+
 /// Prints the syncs of a node that catches up, and the records that idle followers cause.
 pub fn print_sharing() -> Result<()> {
     let root = tempfile::tempdir_in(".")?;
