@@ -237,7 +237,9 @@ impl<L: SharedLog, N: Network> Link<L, N> {
             let Some(needed) = self.monitor.end_before_return(self.now(), left_at) else { continue };
             match find_position(&self.log, Seq::new(u64::MAX)).await {
                 Ok(end) if end.unwrap_or_default().next_command < needed => {
-                    tracing::warn!("waiting until the running nodes have appended their records");
+                    tracing::warn!(
+                        "waiting until the other nodes have appended their records; if they wait for this node, stop it, because its events differ from theirs"
+                    );
                 }
                 Err(PositionError::Unavailable(error)) => tracing::warn!("waiting for the log: {}", error.0),
                 // The search reports the other errors.

@@ -240,7 +240,7 @@ impl Monitor {
         }
         if let Some(node) = self.missing(now, own).next() {
             return Err(LogUnavailable::new(&format_args!(
-                "it is empty, and the missing node `{}` may have acknowledged events that no other node has; start that node with its own directory. If that directory is lost, was refused, or ran alone while the cluster continued, give up those events: stop all nodes, leave that one stopped, and first start the remaining one with the most events (`strandline stat`)",
+                "it is empty, and the missing node `{}` may have acknowledged events that no other node has; start that node with its own directory. If that node was removed, renamed or refused, has lost its directory, or ran alone while the cluster continued, continue without it: keep it stopped, stop all other nodes, and first start the one with the most events (`strandline stat`)",
                 node.escape_debug()
             )));
         }
@@ -267,14 +267,14 @@ impl Monitor {
     }
 
     /// For a node that has given out the numbers from `left_at` on alone, returns the end that the log must reach
-    /// before it may rejoin. This lets the running nodes append their records first. Returns `None` while the node
-    /// still has to listen to them.
+    /// before it may rejoin. This lets the other nodes append their records first, even if they restart for that.
+    /// Returns `None` while the node still has to listen to them.
     #[must_use]
     pub fn end_before_return(&self, now: Monotonic, left_at: Seq) -> Option<Seq> {
         if now < self.answering_since?.after(LISTEN_FOR) {
             return None;
         }
-        let ends = self.others.running(now).map(|other| other.journal_end);
+        let ends = self.others.all().map(|other| other.journal_end);
         Some(ends.filter(|end| *end > left_at).max().unwrap_or(Seq::ZERO))
     }
 

@@ -211,6 +211,18 @@ fn a_new_node_replaces_no_missing_one_while_the_log_is_deleted_or_empty() {
 }
 
 #[test]
+fn a_node_that_ran_alone_still_waits_for_the_records_of_a_node_that_has_stopped() {
+    let mut monitor = Monitor::default();
+    observe(&mut monitor, 0..1, empty_log);
+    let needed = |ms, left_at| monitor.end_before_return(Monotonic::from_millis(ms), Seq::new(left_at));
+    assert_eq!(needed(100, 8), None);
+    for ms in [800, 60_000] {
+        assert_eq!(needed(ms, 8), Some(Seq::new(9)), "{ms}");
+        assert_eq!(needed(ms, 9), Some(Seq::ZERO), "{ms}");
+    }
+}
+
+#[test]
 fn a_directory_leaves_its_cluster_only_if_no_node_is_seen() {
     let mut address = ClusterAddress::default();
     (address.name, address.servers) = ("bus".into(), vec!["n1".into()]);
