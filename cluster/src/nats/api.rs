@@ -21,7 +21,7 @@ use super::address::Addresses;
 use super::{NatsError, TIMEOUT};
 
 /// The remedy for a deleted stream. A stopped node may have events that no other node has, so it starts first.
-pub(super) const RECREATE: &str = "leave the running nodes running, and start the stopped ones, first the one with the most events, but none that the cluster has refused; only if there is none to start, restart one node, which creates the stream again";
+pub(super) const RECREATE: &str = "leave the running nodes running, and start the stopped ones, first the one with the most events, but none that was refused or ran alone while the cluster continued; only if there is none to start, restart one node, which creates the stream again";
 /// The silence after which a server counts as missing. Servers begin an election no earlier.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// The time after which a question is repeated, because servers drop it during an election.

@@ -193,11 +193,21 @@ impl Monitor {
 
     /// Takes the report of another node.
     pub fn handle_status(&mut self, now: Monotonic, status: &Status) {
-        // A new node replaces a missing one only if the log has the events of that one.
+        // A new node or directory replaces a missing one only if the log has the events of that one.
         if !self.may_log_be_lost() {
             self.others.make_room_for(now, &status.node);
+        } else if self.lacks_earlier_events(status) {
+            return;
         }
         self.others.hear(now, status);
+    }
+
+    /// Whether a node reports fewer events than it had, for example because its volume is not mounted.
+    fn lacks_earlier_events(&self, status: &Status) -> bool {
+        match self.others.report_of(&status.node) {
+            Some(earlier) => status.journal_end < earlier.journal_end,
+            None => self.missed_by_others.contains(&status.node) && !has_events(status),
+        }
     }
 
     /// Takes the health that another node reports with its status. Only the leader of a session appends, so
@@ -232,7 +242,7 @@ impl Monitor {
     /// Returns the reason to wait.
     pub fn first_number(&self, now: Monotonic, own: &Status) -> Result<Seq, LogUnavailable> {
         // The node of a session forgets its position when it restarts.
-        let has_past = |other: &Status| other.position > Seq::ZERO || other.journal_end > Seq::new(1);
+        let has_past = |other: &Status| other.position > Seq::ZERO || has_events(other);
         let may_replace_log = own.position > Seq::ZERO || self.others.all().any(has_past);
         let listen_for = if may_replace_log { LISTEN_AFTER_LOSS } else { LISTEN_FOR };
         if self.empty_since.is_none_or(|since| now < since.after(listen_for)) {
@@ -240,7 +250,7 @@ impl Monitor {
         }
         if let Some(node) = self.missing(now, own).next() {
             return Err(LogUnavailable::new(&format_args!(
-                "it is empty, and the missing node `{}` may have acknowledged events that no other node has; start that node with its own directory. If that node was removed, renamed or refused, has lost its directory, or ran alone while the cluster continued, continue without it: keep it stopped, stop all other nodes, and first start the one with the most events (`strandline stat`)",
+                "it is empty, and the missing node `{}` may have acknowledged events that no other node has; start that node with its own directory. If that node was removed, renamed or refused, has lost its directory, or ran alone while the cluster continued, continue without it: keep it stopped, stop all other nodes, and start them again together, first the one with the most events (`strandline stat`)",
                 node.escape_debug()
             )));
         }
@@ -368,6 +378,10 @@ impl Monitor {
         }
         Some((*condition, format!("at the leader `{}`: {why}", node.escape_debug())))
     }
+}
+
+fn has_events(status: &Status) -> bool {
+    status.journal_end > Seq::new(1)
 }
 
 #[cfg(test)]

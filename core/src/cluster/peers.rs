@@ -68,6 +68,10 @@ impl Peers {
         self.by_name.contains_key(node)
     }
 
+    pub(super) fn report_of(&self, node: &str) -> Option<&Status> {
+        self.by_name.get(node).map(|peer| &peer.status)
+    }
+
     pub(super) fn all(&self) -> impl Iterator<Item = &Status> {
         self.by_name.values().map(|peer| &peer.status)
     }

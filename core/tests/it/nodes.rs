@@ -211,6 +211,47 @@ fn a_new_node_replaces_no_missing_one_while_the_log_is_deleted_or_empty() {
 }
 
 #[test]
+fn a_node_that_returns_without_its_events_stays_missing_while_the_log_is_empty() {
+    let own = status("a", 5, 9);
+    let now = Monotonic::from_millis(9_000);
+    // This node has heard b with 8 events, and knows only the name of c.
+    for (node, end, still_missing) in [
+        ("b", 1, &["b", "c"][..]),
+        ("b", 8, &["b", "c"]),
+        ("b", 9, &["c"]),
+        ("c", 1, &["b", "c"]),
+        ("c", 2, &["b"]),
+    ] {
+        let mut monitor = Monitor::default();
+        observe(&mut monitor, 0..1, empty_log);
+        monitor.handle_health(&status("b", 5, 9), &missing(&["c"]));
+
+        monitor.handle_status(now, &Status { instance: 2, ..status(node, 0, end) });
+        let health = monitor.assess(now, &own, &Activity::default());
+        assert_eq!(health.missing, missing(still_missing).missing, "{node} {end}");
+    }
+}
+
+#[test]
+fn a_node_can_return_with_an_empty_directory_while_the_log_has_records() {
+    let mut monitor = Monitor::default();
+    observe(&mut monitor, 0..1, |_| {});
+    let health = observe(&mut monitor, 9..10, |it| it.other = Status { instance: 2, ..status("b", 0, 1) });
+    assert_eq!(health.missing, []);
+}
+
+#[test]
+fn a_new_log_repeats_the_events_for_a_node_that_never_had_any() {
+    let mut monitor = Monitor::default();
+    observe(&mut monitor, 0..4, |it| {
+        empty_log(it);
+        it.other = status("d", 0, 1);
+    });
+    let now = Monotonic::from_millis(3_800);
+    assert_eq!(monitor.first_number(now, &status("a", 5, 9)).unwrap(), Seq::new(1));
+}
+
+#[test]
 fn a_node_that_ran_alone_still_waits_for_the_records_of_a_node_that_has_stopped() {
     let mut monitor = Monitor::default();
     observe(&mut monitor, 0..1, empty_log);
