@@ -238,7 +238,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
             match find_position(&self.log, Seq::new(u64::MAX)).await {
                 Ok(end) if end.unwrap_or_default().next_command < needed => {
                     tracing::warn!(
-                        "waiting until the other nodes have appended their records; if they wait for this node, stop it, because its events differ from theirs"
+                        "waiting until the other nodes have appended their records; if they wait for this node, stop it, because its events differ from theirs. If they are lost for good, restart it"
                     );
                 }
                 Err(PositionError::Unavailable(error)) => tracing::warn!("waiting for the log: {}", error.0),

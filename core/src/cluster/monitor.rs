@@ -204,10 +204,7 @@ impl Monitor {
 
     /// Whether a node reports fewer events than it had, for example because its volume is not mounted.
     fn lacks_earlier_events(&self, status: &Status) -> bool {
-        match self.others.report_of(&status.node) {
-            Some(earlier) => status.journal_end < earlier.journal_end,
-            None => self.missed_by_others.contains(&status.node) && !has_events(status),
-        }
+        self.others.report_of(&status.node).is_some_and(|earlier| status.journal_end < earlier.journal_end)
     }
 
     /// Takes the health that another node reports with its status. Only the leader of a session appends, so
@@ -248,7 +245,7 @@ impl Monitor {
         if self.empty_since.is_none_or(|since| now < since.after(listen_for)) {
             return Err(LogUnavailable::empty());
         }
-        if let Some(node) = self.missing(now, own).next() {
+        if let Some(node) = self.missing(now, own).first() {
             return Err(LogUnavailable::new(&format_args!(
                 "it is empty, and the missing node `{}` may have acknowledged events that no other node has; start that node with its own directory. If that node was removed, renamed or refused, has lost its directory, or ran alone while the cluster continued, continue without it: keep it stopped, stop all other nodes, and start them again together, first the one with the most events (`strandline stat`)",
                 node.escape_debug()
@@ -270,10 +267,12 @@ impl Monitor {
         Ok(ends.filter(|end| end.until(own.journal_end) <= REPEATED_MAX).min().unwrap_or(own.journal_end))
     }
 
-    fn missing(&self, now: Monotonic, own: &Status) -> impl Iterator<Item = Box<str>> {
-        let is_unheard = |node: &str| *node != *own.node && !self.others.has_heard(node);
-        let unheard = self.missed_by_others.iter().filter(move |node| is_unheard(node));
-        self.others.silent(now).chain(unheard.cloned())
+    fn missing(&self, now: Monotonic, own: &Status) -> BTreeSet<Box<str>> {
+        // The others pass on only a name, so only an empty directory can be recognised as the wrong one.
+        let is_emptied = |report: &Status| has_events(own) && !has_events(report);
+        let is_absent = |node: &str| *node != *own.node && self.others.report_of(node).is_none_or(is_emptied);
+        let absent = self.missed_by_others.iter().filter(|node| is_absent(node));
+        self.others.silent(now).chain(absent.cloned()).collect()
     }
 
     /// For a node that has given out the numbers from `left_at` on alone, returns the end that the log must reach
@@ -336,7 +335,7 @@ impl Monitor {
             reason: reason.into(),
             warning,
             behind: own.journal_end.until(end),
-            missing: self.missing(now, own).collect(),
+            missing: self.missing(now, own).into_iter().collect(),
             log_covered_ms: self.state.as_ref().and_then(|state| state.covered_ms),
         }
     }

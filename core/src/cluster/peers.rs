@@ -55,17 +55,13 @@ impl Peers {
 
     /// If a name is unknown, forgets one silent node, because the new one has probably replaced it.
     pub(super) fn make_room_for(&mut self, now: Monotonic, node: &str) {
-        if self.has_heard(node) {
+        if self.by_name.contains_key(node) {
             return;
         }
         let replaced = self.silent(now).next();
         if let Some(replaced) = replaced {
             self.by_name.remove(&replaced);
         }
-    }
-
-    pub(super) fn has_heard(&self, node: &str) -> bool {
-        self.by_name.contains_key(node)
     }
 
     pub(super) fn report_of(&self, node: &str) -> Option<&Status> {

@@ -233,6 +233,20 @@ fn a_node_that_returns_without_its_events_stays_missing_while_the_log_is_empty()
 }
 
 #[test]
+fn an_empty_directory_that_is_heard_before_its_name_is_missed_counts_only_among_empty_ones() {
+    for (own_end, still_missing) in [(2, &["c"][..]), (1, &[])] {
+        let mut monitor = Monitor::default();
+        monitor.handle_status(Monotonic::from_millis(0), &status("c", 0, 1));
+        observe(&mut monitor, 0..1, empty_log);
+        monitor.handle_health(&status("b", 5, 9), &missing(&["c"]));
+
+        let own = status("a", 5, own_end);
+        let health = monitor.assess(Monotonic::from_millis(0), &own, &Activity::default());
+        assert_eq!(health.missing, missing(still_missing).missing, "{own_end}");
+    }
+}
+
+#[test]
 fn a_node_can_return_with_an_empty_directory_while_the_log_has_records() {
     let mut monitor = Monitor::default();
     observe(&mut monitor, 0..1, |_| {});
