@@ -247,7 +247,7 @@ impl Monitor {
         }
         if let Some(node) = self.missing(now, own).first() {
             return Err(LogUnavailable::new(&format_args!(
-                "it is empty, and the missing node `{}` may have acknowledged events that no other node has; start that node with its own directory. If that node was removed, renamed or refused, has lost its directory, or ran alone while the cluster continued, continue without it: keep it stopped, stop all other nodes, and start them again together, first the one with the most events (`strandline stat`)",
+                "it is empty, and the missing node `{}` may have acknowledged events that no other node has; start that node with its own directory. If that node was removed, renamed or refused, has lost its directory, or ran alone while the cluster continued, give up such events: keep it stopped, stop all other nodes, and start them again together, first the one with the most events (`strandline stat`)",
                 node.escape_debug()
             )));
         }
