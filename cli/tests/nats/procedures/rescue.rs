@@ -1,6 +1,7 @@
 //! Runs "Save the events of a refused node" from the text of `docs/cluster-reference.md`.
 
 use serde_json::json;
+use strandline::{EventStore, Filter};
 
 use super::*;
 
@@ -122,4 +123,65 @@ fn a_rescue_does_not_bring_an_erased_payload_back() {
     let rescue = blocks("sh\n")[1].replace("http://b:7878 40", &format!("{} 0", node.url));
     let output = shell(&site, &rescue);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "event 4 is now 5\n", "{output:?}");
+}
+
+fn order(store: &EventStore, tag: &str) {
+    store.append(&[OwnedDraft::new("ordered", "/shop", "").tag(tag)]).unwrap();
+}
+
+/// Runs a mailer during `work`, and then until it has handled all orders.
+fn with_mailer(store: &EventStore, work: impl FnOnce()) {
+    let mailer = store.named_follower("mailer", Filter::all().event_type("ordered"));
+    let instance = mailer.clone();
+    let running = std::thread::spawn(move || {
+        instance.run(|order| Ok(vec![OwnedDraft::new("mailed", "/mailer", "").tagged(order.tags().iter())]))
+    });
+    work();
+    let has_caught_up = mailer.wait_caught_up(Duration::from_secs(60));
+    mailer.close();
+    running.join().unwrap().unwrap();
+    assert!(has_caught_up.unwrap());
+}
+
+/// Stores an order in a directory, and lets the mailer handle it.
+fn order_and_mail(site: &Site, directory: &str, tag: &str) {
+    let store = EventStore::open(site.root.path().join(directory)).unwrap();
+    with_mailer(&store, || order(&store, tag));
+    store.close().unwrap();
+}
+
+#[test]
+fn a_named_follower_handles_each_rescued_event_once_and_skips_none_of_the_cluster() {
+    need!(Python);
+    for runs_during_rescue in [true, false] {
+        let site = Site::new(need!(Nats));
+        let write = |name, text: &str| fs::write(site.root.path().join(name), text).unwrap();
+        write("token", TOKEN);
+        write("rescue.py", &blocks("python\n")[0]);
+        order_and_mail(&site, "bus", "shared");
+        site.copy("bus", "old");
+        order_and_mail(&site, "old", "rescued");
+        write("saved.jsonl", &site.run("export old", "").unwrap());
+
+        let node = site.try_join("bus", "bus --max-size none").unwrap();
+        let store = strandline_http::connect(&node.url).unwrap();
+        order(&store, "pending");
+        let script = blocks("sh\n")[1].replace("http://b:7878 40", &format!("{} 0", node.url));
+        let rescue = || {
+            let output = shell(&site, &script);
+            assert!(output.status.success(), "{output:?}");
+            assert!(String::from_utf8_lossy(&output.stdout).contains("left out"), "{output:?}");
+        };
+        if runs_during_rescue {
+            with_mailer(&store, rescue);
+        }
+        rescue();
+        with_mailer(&store, || {});
+
+        let lines = site.run("export bus", "").unwrap();
+        let events = lines.lines().map(|line| line.parse::<Value>().unwrap());
+        let mails = events.filter(|event| event["type"] == "mailed");
+        let tags: Vec<Value> = mails.map(|mail| mail["tags"][0].clone()).collect();
+        assert_eq!(tags, ["shared", "pending", "rescued"], "{lines}");
+    }
 }
