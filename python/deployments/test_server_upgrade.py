@@ -10,13 +10,14 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
 import seller
 from reader import PATIENCE_SECONDS
 from servers import Processes, Served
 
 import strandline
 
-RELEASE = "504553d9"
+RELEASES = ["504553d9", "328475e2"]
 
 
 def released(name):
@@ -24,15 +25,16 @@ def released(name):
 
 
 class Sellers(Processes):
-    def __init__(self, served):
+    def __init__(self, served, release):
         super().__init__()
+        self._release = release
         self._served = served
         self._running = []
 
     def add(self, node):
         """Starts a released client and a current one, which both begin at this node."""
         addresses = self._served.addresses[node:] + self._served.addresses[:node]
-        for folder in released(f"{RELEASE}-python"), Path(strandline.__file__).parents[1]:
+        for folder in released(f"{self._release}-python"), Path(strandline.__file__).parents[1]:
             settings = os.environ | {"PYTHONPATH": str(folder)}
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
             process = self.run(sys.executable, seller.__file__, ",".join(addresses), env=settings, **pipes)
@@ -61,8 +63,10 @@ class Sellers(Processes):
         return sorted(acknowledged)
 
 
-def test_a_rolling_upgrade_fails_no_call_and_sells_each_seat_once(nats, tmp_path):
-    with Served(tmp_path, nats, program=released(RELEASE) / "strandline") as served, Sellers(served) as sellers:
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_rolling_upgrade_fails_no_call_and_sells_each_seat_once(nats, tmp_path, release):
+    program = released(release) / "strandline"
+    with Served(tmp_path, nats, program=program) as served, Sellers(served, release) as sellers:
         sellers.add(node=0)
         served.program = "strandline"
         for node in range(len(served.addresses)):

@@ -10,7 +10,8 @@ import pytest
 
 import strandline
 
-RELEASES = ["fcdb7779", "994045b2", "504553d9"]
+BEFORE_ERASURE = ["fcdb7779", "994045b2", "504553d9"]
+RELEASES = [*BEFORE_ERASURE, "328475e2"]
 NEW = "installed"
 
 WORKER = """
@@ -107,7 +108,7 @@ def test_a_rolling_upgrade_stores_each_decision_once(tmp_path, releases):
             assert {worker: len(journal.select(source=str(worker))) for worker in counts} == counts
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", BEFORE_ERASURE)
 def test_an_older_guest_is_refused_only_in_an_erased_journal(tmp_path, release):
     with strandline.open(tmp_path) as journal:
         journal.append(strandline.Event("named", "/hotel", "Ada"))

@@ -1,6 +1,7 @@
 //! Runs the program of a released guide that the first argument names, in the current directory.
 //!
 //! The programs from 25d379c on are unchanged. Each is only in the folder of the first release that had it.
+//! `erased_fold.rs` is the expression of a `let` statement.
 //! Those of 249e39d have only the steps of `docs/upgrading-from-249e39d.md`.
 #![allow(
     deprecated,
@@ -154,6 +155,22 @@ fn since_store(name: &str) -> Outcome {
         "store_bad_event" => guide!("504553d9/bad_event.rs"),
         "store_report" => guide!("504553d9/report.rs", main().map_err(|error| error as _)),
         "store_start_from" => guide!("504553d9/start_from.rs"),
+        other => since_followers(other),
+    }
+}
+
+fn since_followers(name: &str) -> Outcome {
+    match name {
+        "mailer" => guide!("328475e2/mailer.rs"),
+        "earlier_state" => guide!("328475e2/earlier_state.rs"),
+        "versioned_state" => guide!("328475e2/saved_state.rs"),
+        "erased_fold" => {
+            let profiles = include!("328475e2/erased_fold.rs");
+            let store = strandline::EventStore::open("guests")?;
+            let recorded = strandline::Query::of(strandline::Filter::all().source("stdin"));
+            println!("{:?}", store.read_state(profiles.of(recorded))?.0);
+            Ok(())
+        }
         other => {
             Err(format!("there is no program {other:?}; tests/releases/guides/main.rs lists them").into())
         }
@@ -166,6 +183,7 @@ fn not_redirected() -> Outcome {
     guide!("25d379c/cluster.rs", run::<crate::Printer>())?;
     #[cfg(feature = "nats")]
     guide!("fcdb7779/cluster_token.rs", run::<crate::Printer>())?;
+    guide!("328475e2/https_client.rs")?;
     guide!("25d379c/client.rs")
 }
 

@@ -5,7 +5,8 @@
 #                                           from fcdb7779 on, also Python 3.11
 #   tests/releases/write/run.sh COMMIT PROGRAM      only the directories of write/PROGRAM.rs
 #   tests/releases/write/run.sh COMMIT --commands   only directories that need no program in Rust and no NATS
-#   tests/releases/write/run.sh COMMIT --store      those, and the stores of a server and a cluster; needs NATS_SERVER
+#   tests/releases/write/run.sh COMMIT --store      those, and the stores of a server and a cluster; needs NATS_SERVER;
+#                                                   from 328475e2 on, also erasures, a summary and followers
 #   tests/releases/write/run.sh COMMIT --erased     only erased directories
 #
 # With the last three, BUILT can name a folder that has the release's programs in bin/, and its module in python/.
@@ -23,6 +24,7 @@ PATH=${BUILT:+$BUILT/bin:}$CARGO_TARGET_DIR/debug:$work/python/bin:$PATH
 has_batches() { git -C "$here" merge-base --is-ancestor 648618e7 "$release"; }
 has_tags() { git -C "$here" merge-base --is-ancestor fcdb7779 "$release"; }
 has_disorder() { git -C "$here" merge-base --is-ancestor 994045b2 "$release"; }
+has_followers() { git -C "$here" merge-base --is-ancestor 328475e2 "$release"; }
 
 install_module() {
   python3 -m venv "$work/python"
@@ -267,6 +269,27 @@ erased() {
   strandline backup version-6-bus --to version-6-bus-backup || [ $? = 1 ]
 }
 
+# Adds small segments to `indexed-store` until it has a summary. Each has its own tag, source and type.
+summarised() {
+  local event='{"specversion":"1.0","id":"1","source":"/part/N","type":"part-N","strandlinetags":"part:N","data":"%2100s"}'
+  for part in $(seq 2 16); do
+    # shellcheck disable=SC2059
+    printf "${event//N/$part}\n" '' | strandline record indexed-store --segment-size 4KiB
+  done
+  start strandline serve indexed-store --max-size none
+  until compgen -G 'indexed-store/*.summary-1'; do sleep 1; done
+  stop -TERM
+}
+
+# Writes erasures, a summary, checkpoints, and the lineage of a node that was restored to an earlier point.
+since_followers() {
+  erased
+  summarised
+  write_with followers
+  write_with erased_cluster
+  strandline restore cluster-copy --to rewound-node --until 1
+}
+
 # Removes the end of the last record of both journals.
 tear() {
   for journal in event-journal records; do
@@ -283,6 +306,7 @@ case $program in
   *) write-release ;;
 esac
 [ "$program" != --store ] || with_store >/dev/null
+if [ "$program" = --store ] && has_followers; then since_followers >/dev/null; fi
 [ -n "$program" ] || others >/dev/null
 if [ -z "$program" ] && has_batches; then since_batches >/dev/null; fi
 if [ -z "$program" ] && has_tags; then since_tags >/dev/null; fi
@@ -292,7 +316,7 @@ for directory in */; do
   # `cat` fails on a torn tail, and on a lost event.
   [[ $directory == @(torn-batch|salvaged|lost-*)/ ]] || describe "${directory%/}" >"${directory%/}.txt"
 done
-find . -name .lock -delete
+find . \( -name .lock -o -type s \) -delete
 find . -type f -printf '%P\n' | sort | xargs sha256sum >../SHA256SUMS
 mv ../SHA256SUMS .
 mkdir -p "$data"

@@ -129,10 +129,10 @@ def record_calls(served, name):
 
 
 def ask(nats, subject, request):
-    """Sends one request to JetStream."""
+    """Sends one request to JetStream. `None` stands for an empty one."""
     first_server = nats.flags[1].split(",")[0]
     host, port = first_server.removeprefix("nats://").split(":")
-    body = json.dumps(request)
+    body = "" if request is None else json.dumps(request)
     with socket.create_connection((host, int(port)), timeout=60) as connection:
         lines = [
             "CONNECT {}",
@@ -148,13 +148,16 @@ def ask(nats, subject, request):
 
 
 def save_log(nats, name):
-    """Saves each record of the only stream as a line of hexadecimal digits."""
+    """Saves each record of the only stream as a line of hexadecimal digits. Returns its settings and subjects."""
     (stream,) = ask(nats, "STREAM.LIST", {})["streams"]
     subject = f"STREAM.MSG.GET.{stream['config']['name']}"
+    subjects = []
     with open(f"{name}.log", "w") as file:
         for number in range(1, stream["state"]["last_seq"] + 1):
             message = ask(nats, subject, {"seq": number})["message"]
             print(base64.b64decode(message["data"]).hex(), file=file)
+            subjects.append(message["subject"])
+    return {"config": stream["config"], "subjects": subjects}
 
 
 def write():

@@ -1,10 +1,10 @@
-//! The data of each release can be erased, and each release refuses erased data.
+//! The data of each release can be erased, and the releases before 0.6.0 refuse erased data.
 
 use serde_json::{Value, json};
 
 use crate::clients::with_clients;
 use crate::place::{Place, RELEASES, json_lines};
-use crate::stored::WRITER_OF_ERASURES;
+use crate::stored::{WRITER_OF_ERASURES, WRITER_OF_FOLLOWERS};
 use crate::tags::contents;
 
 fn events(place: &Place, directory: &str) -> Vec<Value> {
@@ -63,15 +63,20 @@ fn format_version_1_can_be_erased_after_the_salvage_that_the_refusal_names() {
 
 #[test]
 fn stored_erasures_keep_their_identities_and_their_unreached_files() {
-    let place = Place::with_data(WRITER_OF_ERASURES);
+    for writer in [WRITER_OF_ERASURES, WRITER_OF_FOLLOWERS] {
+        assert_erasures_stay(&Place::with_data(writer));
+    }
+}
+
+fn assert_erasures_stay(place: &Place) {
     for directory in ["version-5", "version-6-bus"] {
         let (server, address) = place.serve(&format!("{directory} --max-size none"));
-        let before = events(&place, directory);
+        let before = events(place, directory);
         let repeated = r#"{"specversion":"1.0","id":"3","source":"/shop","type":"t1","data":{"n":3}}"#;
         place.feed(&format!("strandline pub {address}"), repeated);
         server.terminate();
         assert_eq!(before[2]["erased"], true);
-        assert_eq!(events(&place, directory), before);
+        assert_eq!(events(place, directory), before);
     }
     let restored = place.output("strandline restore version-6-bus-backup --to restored", "");
     assert!(String::from_utf8_lossy(&restored.stderr).contains("has not reached all files"), "{restored:?}");
@@ -80,7 +85,7 @@ fn stored_erasures_keep_their_identities_and_their_unreached_files() {
 #[test]
 #[ignore = "needs the programs of the releases: .ci/release"]
 fn older_releases_refuse_an_erased_directory_and_change_no_file() {
-    for release in RELEASES {
+    for release in RELEASES.into_iter().take_while(|release| *release != WRITER_OF_FOLLOWERS) {
         let place = with_clients(release);
         place.feed("old record bus", "1\n");
         place.run("strandline erase bus --event 1 --yes");

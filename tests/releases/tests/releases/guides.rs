@@ -10,7 +10,7 @@ use crate::place::{PATIENCE, Place};
 fn the_programs_of_the_guides_run_and_continue() {
     const FIRST: &str = "1 order.placed {\"id\":7}\n";
     const SECOND: &str = "2 order.placed {\"id\":7}\n";
-    let runs: [&[(&str, &[&str])]; 17] = [
+    let runs: [&[(&str, &[&str])]; 18] = [
         &[
             ("readme", &["event 1 is durable\n", FIRST]),
             ("journal", &[FIRST, SECOND]),
@@ -35,6 +35,7 @@ fn the_programs_of_the_guides_run_and_continue() {
         &[("store_decide_on", &[]), ("store_decide_on_once", &[]), ("store_append_if", &[])],
         &[("store_booking", &[]), ("store_new_shape", &[])],
         &[("store_bad_event", &[]), ("store_report", &[])],
+        &[("mailer", &["mail for {\"id\":7}\n"]), ("earlier_state", &[]), ("versioned_state", &[])],
     ];
     for programs in runs {
         let place = Place::new();
@@ -54,6 +55,15 @@ fn the_selection_of_the_guide_has_the_last_ten_events_of_one_source() {
         );
     }
     assert_eq!(place.run("guide select"), "credited\n".repeat(9) + "opened\n");
+}
+
+#[test]
+fn the_fold_of_the_guide_forgets_an_erased_profile() {
+    let place = Place::new();
+    place.feed("strandline record guests", "\"ann\"\n");
+    assert_eq!(place.run("guide erased_fold"), "Some(String(\"ann\"))\n");
+    place.run("strandline erase guests --event 1 --yes");
+    assert_eq!(place.run("guide erased_fold"), "None\n");
 }
 
 #[test]

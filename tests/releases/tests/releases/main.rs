@@ -5,9 +5,11 @@ mod batches; // The stored atomic batches.
 mod clients; // The released `pub` and `sub` with this server.
 mod cluster; // The stored records of clusters.
 mod erasure; // Erasures in the data of releases.
+mod followers; // The stored checkpoints.
 mod guides; // The programs of the released guides.
 mod interface; // Commands, flags, routes, JSON members, SSE messages and metrics.
 mod manifests; // The stored manifests.
+mod membership; // The stored memberships, and the log of an erased cluster.
 mod names; // Deprecated Rust names.
 mod place; // Helpers: a copy of the data of a release, and programs that run in it.
 mod positions; // The saved positions.
@@ -15,4 +17,5 @@ mod probe; // Helpers: describes the interface of the programs.
 mod protocol; // The stored requests and answers of a store, and its released client and server.
 mod side_files; // The stored indexes and ids.
 mod stored; // The directories that releases wrote.
+mod summaries; // The stored summary.
 mod tags; // Older releases and tags.

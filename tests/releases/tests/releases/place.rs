@@ -10,7 +10,8 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-pub(crate) const RELEASES: [&str; 6] = ["249e39d", "25d379c", "648618e7", "fcdb7779", "994045b2", "504553d9"];
+pub(crate) const RELEASES: [&str; 7] =
+    ["249e39d", "25d379c", "648618e7", "fcdb7779", "994045b2", "504553d9", "328475e2"];
 /// The maximum time to wait before a test fails.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -15,7 +15,7 @@ use crate::clients::{programs, with_clients};
 use crate::cluster::join;
 use crate::place::{PATIENCE, Place, json_lines};
 use crate::probe::Answer;
-use crate::stored::{WRITER_OF_CALLS, extends};
+use crate::stored::{STORE_RELEASES, extends};
 
 /// The members whose absence has a meaning, so an answer must not gain them.
 const OUTCOMES: [&str; 4] = ["stored", "conflict", "turn", "kind"];
@@ -60,29 +60,33 @@ fn assert_node_answers(place: &Place, node: &str) {
 
 #[test]
 fn a_server_gives_the_answers_of_the_release() {
-    let place = Place::with_data(WRITER_OF_CALLS);
-    let (_server, address) = place.serve("store");
-    assert_answers(&place, &address, "store.calls");
+    for place in STORE_RELEASES.map(Place::with_data) {
+        let (_server, address) = place.serve("store");
+        assert_answers(&place, &address, "store.calls");
+    }
 }
 
 #[test]
 fn each_old_node_and_a_new_one_give_the_answers_of_the_release() {
     for node in ["node-0", "node-1", "node-2", "new"] {
-        assert_node_answers(&Place::with_data(WRITER_OF_CALLS), node);
+        for place in STORE_RELEASES.map(Place::with_data) {
+            assert_node_answers(&place, node);
+        }
     }
 }
 
 #[test]
 fn a_node_from_a_released_backup_catches_up_and_gives_the_same_answers() {
-    let place = Place::with_data(WRITER_OF_CALLS);
-    place.run("strandline restore cluster-copy --to restored");
-    assert_node_answers(&place, "restored");
+    for place in STORE_RELEASES.map(Place::with_data) {
+        place.run("strandline restore cluster-copy --to restored");
+        assert_node_answers(&place, "restored");
+    }
 }
 
 #[test]
 fn a_restored_store_accepts_only_the_released_positions_that_its_backup_has() {
-    for name in ["store", "cluster"] {
-        let place = Place::with_data(WRITER_OF_CALLS);
+    for (release, name) in STORE_RELEASES.into_iter().flat_map(|it| [(it, "store"), (it, "cluster")]) {
+        let place = Place::with_data(release);
         place.run(&format!("strandline restore {name}-copy --to restored"));
         let (_server, address) = place.serve("restored --max-size none");
         let store = strandline_http::connect(&address).unwrap();
@@ -104,8 +108,14 @@ fn a_restored_store_accepts_only_the_released_positions_that_its_backup_has() {
 #[test]
 #[ignore = "needs the programs of the releases: .ci/release"]
 fn the_released_client_decides_and_follows_on_this_server() {
+    for release in STORE_RELEASES {
+        assert_client_works(release);
+    }
+}
+
+fn assert_client_works(release: &str) {
     let place = Place::new();
-    let accounts = programs(WRITER_OF_CALLS).join("accounts");
+    let accounts = programs(release).join("accounts");
     std::os::unix::fs::symlink(accounts, place.programs.join("accounts")).unwrap();
     let (_server, address) = place.serve("bank --max-size none");
     let mut printed = json_lines(&place.run(&format!("accounts {address} --transfers 50")));
@@ -119,7 +129,12 @@ fn the_released_client_decides_and_follows_on_this_server() {
 #[test]
 #[ignore = "needs the programs of the releases: .ci/release"]
 fn this_client_continues_while_its_server_is_upgraded_and_downgraded() {
-    let place = with_clients(WRITER_OF_CALLS);
+    for release in STORE_RELEASES {
+        assert_client_continues(&with_clients(release));
+    }
+}
+
+fn assert_client_continues(place: &Place) {
     let socket = place.path("socket");
     let store = strandline_http::connect(&format!("unix:{}", socket.display())).unwrap();
     let concert = Query::tagged("concert:9");

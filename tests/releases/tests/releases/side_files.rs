@@ -9,7 +9,7 @@ use strandline_testkit::wait_until;
 
 use crate::clients::with_clients;
 use crate::place::{Place, files, json_lines};
-use crate::stored::{WRITER_OF_BLOCKS, WRITER_OF_CALLS, WRITER_OF_TAGS};
+use crate::stored::{STORE_RELEASES, WRITER_OF_BLOCKS, WRITER_OF_TAGS};
 
 const SEGMENT: &str = "indexed-bus/event-journal-00000000000000000001.seg";
 /// The number of events that `write/indexed.rs` appends.
@@ -156,7 +156,12 @@ fn a_store_uses_the_stored_indexes_of_both_versions() {
 
 #[test]
 fn a_store_uses_the_index_that_a_released_server_wrote() {
-    let place = Place::with_data(WRITER_OF_CALLS);
+    for release in STORE_RELEASES {
+        assert_index_is_used(&Place::with_data(release));
+    }
+}
+
+fn assert_index_is_used(place: &Place) {
     let directory = place.path("indexed-store");
     let index = files(&directory).into_iter().find(|file| file.ends_with(".index")).unwrap();
     let index = directory.join(index);

@@ -26,6 +26,11 @@ pub(crate) const WRITER_OF_DISORDER: &str = "994045b2";
 pub(crate) const WRITER_OF_CALLS: &str = "504553d9";
 /// The commit that wrote only erased directories.
 pub(crate) const WRITER_OF_ERASURES: &str = "36b2672a";
+/// The release that wrote what [`WRITER_OF_CALLS`] and [`WRITER_OF_ERASURES`] wrote, and a summary, checkpoints and an
+/// erased cluster.
+pub(crate) const WRITER_OF_FOLLOWERS: &str = "328475e2";
+/// The releases with the store protocol.
+pub(crate) const STORE_RELEASES: [&str; 2] = [WRITER_OF_CALLS, WRITER_OF_FOLLOWERS];
 
 /// Returns whether `found` is `expected`, perhaps with more members.
 pub(crate) fn extends(found: &Value, expected: &Value) -> bool {
@@ -78,6 +83,7 @@ fn no_byte_that_a_release_wrote_has_changed() {
         WRITER_OF_BLOCKS,
         WRITER_OF_CALLS,
         WRITER_OF_ERASURES,
+        WRITER_OF_FOLLOWERS,
     ];
     for release in WRITERS.into_iter().chain(others) {
         let data = source("data").join(release);
@@ -100,6 +106,7 @@ fn every_directory_has_the_contents_that_its_release_read() {
         (WRITER_OF_BLOCKS, 1),
         (WRITER_OF_CALLS, 15),
         (WRITER_OF_ERASURES, 3),
+        (WRITER_OF_FOLLOWERS, 24),
     ];
     for (release, count) in WRITERS.into_iter().zip([7, 11, 12, 17, 20]).chain(others) {
         let (place, directories) = (Place::with_data(release), directories(release));
@@ -166,16 +173,18 @@ fn assert_bus_continues(place: &Place, directory: &str, last: u64) {
 
 #[test]
 fn a_killed_bus_continues_with_its_positions_and_its_gap() {
-    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER, WRITER_OF_CALLS]) {
+    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER, WRITER_OF_CALLS, WRITER_OF_FOLLOWERS]) {
         assert_bus_continues(&Place::with_data(release), "bus", 24);
     }
 }
 
 #[test]
 fn every_backup_is_restored_whole() {
-    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER, WRITER_OF_CALLS]) {
+    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER, WRITER_OF_CALLS, WRITER_OF_FOLLOWERS]) {
         let place = Place::with_data(release);
-        for backup in directories(release).iter().filter(|name| name.ends_with("-backup")) {
+        // `erasure.rs` restores the erased backup, which has a file that its erasure has not reached.
+        let is_backup = |name: &&String| name.ends_with("-backup") && *name != "version-6-bus-backup";
+        for backup in directories(release).iter().filter(is_backup) {
             fs::rename(place.path(backup), place.path("moved")).unwrap();
             place.run(&format!("strandline restore moved --to {backup}"));
             fs::remove_dir_all(place.path("moved")).unwrap();
@@ -194,7 +203,7 @@ fn every_backup_is_restored_whole() {
 
 #[test]
 fn a_backup_opens_like_its_original() {
-    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER, WRITER_OF_CALLS]) {
+    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER, WRITER_OF_CALLS, WRITER_OF_FOLLOWERS]) {
         let place = Place::with_data(release);
         for backup in directories(release) {
             match &*backup {
@@ -219,6 +228,7 @@ fn a_backup_is_updated_with_new_events() {
         ("fcdb7779", "bus"),
         (WRITER_OF_DISORDER, "bus"),
         (WRITER_OF_CALLS, "bus"),
+        (WRITER_OF_FOLLOWERS, "bus"),
     ] {
         let place = Place::with_data(release);
         place.feed(&format!("strandline record {directory}"), "\"new\"\n");
@@ -260,7 +270,7 @@ fn a_session_does_not_use_its_withdrawn_snapshot() {
 
 #[test]
 fn a_session_with_its_whole_history_continues_from_its_snapshot() {
-    for place in [WRITER_OF_DISORDER, WRITER_OF_CALLS].map(Place::with_data) {
+    for place in [WRITER_OF_DISORDER, WRITER_OF_CALLS, WRITER_OF_FOLLOWERS].map(Place::with_data) {
         continue_session(&place, "session", true);
         let checked = json_lines(&place.run("strandline replay-check session --json"));
         assert!(extends(&checked[0], &json!({"verdict": "same", "commands": 251})), "{checked:?}");
