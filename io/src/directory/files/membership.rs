@@ -7,7 +7,7 @@ use strandline_core::{HistoryId, IoFailure, JournalName};
 use crate::directory::files::manifest::{manifest_of, unless_short};
 use crate::directory::files::monitors::{check_not_renamed, connected_nodes};
 use crate::disk::Disk;
-use crate::disk::whole_file::{read_whole, replace_whole};
+use crate::disk::whole_file::{read_whole, replace_whole, sync_directory};
 
 const FILE: &str = Membership::FILE;
 
@@ -73,7 +73,8 @@ pub fn check_no_node(disk: &dyn Disk) -> Result<(), String> {
 pub fn write_membership(disk: &dyn Disk, membership: &Membership) -> Result<(), String> {
     let write = || replace_whole(disk, FILE, &membership.encode());
     let written = match read_membership(disk)? {
-        Some(stored) if stored == *membership => Ok(()),
+        // An earlier call may have renamed the file, and then failed or been killed.
+        Some(stored) if stored == *membership => unless_short(sync_directory(disk)),
         Some(stored) if stored.address == membership.address => unless_short(write()),
         _ => write(),
     };
