@@ -14,6 +14,13 @@ pub enum Effect {
     /// Opens a segment for writing. If its file has other hard links, the performer first replaces it with a
     /// copy, so that later writes do not change the linked files. Only recovery emits this effect, before it
     /// makes any other change.
+    ///
+    /// Afterwards, the cache has no block of the segment that ignores writes. On ext4, a new block whose sync
+    /// failed does that, although the writes and their syncs succeed. So the performer does one of these:
+    ///
+    /// - It syncs the file, and writes the blocks that begin within
+    ///   [`Recovery::unproven_bytes`](crate::Recovery::unproven_bytes) again with `O_DIRECT`.
+    /// - It durably replaces the file with a copy, which it makes by reading and writing the bytes.
     Open {
         /// The segment to open.
         segment: SegmentId,

@@ -3,7 +3,8 @@
 //! 1. Sync the directory. A power loss then cannot change the list of files.
 //! 2. Scan the files and judge the first invalid byte. A refusal ends the recovery before it changes any
 //!    file.
-//! 3. Open the last valid segment for writing. If this fails, no file has changed yet.
+//! 3. Open the last valid segment for writing. If this fails, no file has changed yet. The performer also writes
+//!    the [unproven bytes](Recovery::unproven_bytes) past the page cache, which could otherwise ignore step 6.
 //! 4. Remove the temporary files of interrupted creations.
 //! 5. Copy a torn tail (invalid bytes that a crash probably left) to a separate file. Truncate the segment
 //!    after its last valid frame, which also removes preallocated zeros. Sync the segment.
@@ -19,6 +20,7 @@ mod scan;
 mod steps;
 
 use alloc::boxed::Box;
+use core::ops::Range;
 
 use scan::LastSegment;
 use steps::RecoveryStage;
@@ -26,7 +28,9 @@ use steps::RecoveryStage;
 use crate::config::Salts;
 use crate::index::SegmentView;
 use crate::verdict::Diagnosis;
-use crate::{Answer, Config, Effect, Framing, IoFailure, Journal, Listing, Mark, SegmentId, Seq, View};
+use crate::{
+    Answer, Config, Effect, Framing, IoCause, IoFailure, Journal, Listing, Mark, SegmentId, Seq, View,
+};
 
 pub use salvage::{
     Cause, CorrectedBit, InvalidBytes, InvalidRange, SalvageStep, SalvagedSegment, SegmentSalvage,
@@ -60,7 +64,8 @@ pub enum RecoveryError {
     },
     /// A step failed. Acknowledged records are safe, and the next attempt continues the recovery.
     #[error(
-        "recovery could not {step} segment {segment}: {failure}. Acknowledged records are safe; fix the cause and open the journal again"
+        "recovery could not {step} segment {segment}: {failure}. Acknowledged records are safe; {} and open the journal again",
+        remedy_of(failure)
     )]
     Failed {
         /// The failed step.
@@ -72,13 +77,25 @@ pub enum RecoveryError {
     },
     /// Two reads of the same bytes returned different data. So recovery wrote no mark, which would have
     /// declared these bytes durable.
-    #[error("segment {segment}: the bytes at offset {offset} changed between two reads; check the disk")]
+    #[error(
+        "segment {segment}: the bytes at offset {offset} changed between two reads; check the disk, and open the journal again"
+    )]
     Unstable {
         /// The segment that was read.
         segment: SegmentId,
         /// The offset of the difference.
         offset: u64,
     },
+}
+
+/// A journal that does not open cannot trim itself. On btrfs, even overwriting its own bytes needs space.
+const fn remedy_of(failure: &IoFailure) -> &'static str {
+    match failure.cause {
+        IoCause::NoSpace => {
+            "free some space elsewhere on this file system (a few kilobytes are usually enough)"
+        }
+        _ => "fix the cause",
+    }
 }
 
 /// A recovery in progress. Each step consumes it and returns it with the next effect.
@@ -131,6 +148,17 @@ impl<F: Framing> Recovery<F> {
         assert!(!matches!(report.verdict, Verdict::Refused(_)), "a refused journal is not repaired");
         let salts = Salts::new(config.salt_seed).with_tag(tag);
         Box::new(Self { config, salts, stage: RecoveryStage::Taken }).begin_repair(view, report)
+    }
+
+    /// For the segment of an outstanding [`Effect::Open`], returns the valid bytes that may be only in the page
+    /// cache. For other effects, the range is empty.
+    #[must_use]
+    pub fn unproven_bytes(&self) -> Range<u64> {
+        let RecoveryStage::Repairing(plan, RepairStep::Open) = &self.stage else { return 0..0 };
+        let Some((view, last)) = plan.last() else { return 0..0 };
+        // A segment with marks gets its name only after its header and first mark are durable.
+        let created = if view.layout().has_marks() { F::HEADER_LEN + F::MARK_LEN } else { 0 };
+        last.proven_bytes.max(created as u64)..view.bytes()
     }
 
     /// Continues with the result of the last effect.

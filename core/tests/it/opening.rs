@@ -328,6 +328,36 @@ fn bytes_that_change_between_two_reads_are_reported_with_their_offset() {
     assert_eq!(open_unstable(disk, renumbered), Err(unstable), "a valid record with another number");
 }
 
+/// Returns the unproven bytes that a recovery states when it opens the last segment.
+fn unproven_bytes(disk: &Disk, version: u8) -> std::ops::Range<u64> {
+    let mut step = Recovery::<RecordFraming>::start(small(version), disk.listing());
+    loop {
+        let RecoveryStep::Perform(effect, recovery) = step else { panic!("no segment was opened") };
+        let answer = match effect {
+            Effect::Open { .. } => return recovery.unproven_bytes(),
+            Effect::Read(read) => Answer::Bytes(disk.slice(read.segment, read.offset, read.len)),
+            _ => Answer::Done,
+        };
+        assert!(recovery.unproven_bytes().is_empty());
+        step = recovery.resume(answer).unwrap();
+    }
+}
+
+#[test]
+fn only_the_bytes_after_the_head_and_the_proven_records_are_unproven() {
+    let mark = RecordFraming::MARK_LEN as u64;
+    let head = RecordFraming::HEADER_LEN as u64 + mark;
+    let mut disk = write_and_kill(&small(2), &[10]);
+    let end = disk.last_file().len() as u64;
+    assert_eq!(unproven_bytes(&disk, 2), head..end);
+
+    open::<RecordFraming>(&mut disk, small(2)).unwrap();
+    assert_eq!(unproven_bytes(&disk, 2), end..end + mark);
+
+    let mut unmarked = write_and_kill(&small(1), &[10]);
+    assert_eq!(unproven_bytes(&unmarked, 1), 0..unmarked.last_file().len() as u64);
+}
+
 #[test]
 fn a_file_that_shrinks_before_the_rewrite_ends_the_recovery() {
     let mut disk = write_and_kill(&small(2), &[10, 10]);

@@ -2,6 +2,7 @@
 //! fail.
 
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 
 use crate::disk::{Access, Disk, DiskFile, Entry, Named};
@@ -78,6 +79,10 @@ pub trait DiskLayer: Send + Sync + 'static {
         self.below().sync(file)
     }
 
+    fn write_through(&self, file: &DiskFile, range: Range<u64>) -> io::Result<()> {
+        self.below().write_through(file, range)
+    }
+
     fn set_len(&self, file: &DiskFile, len: u64) -> io::Result<()> {
         self.below().set_len(file, len)
     }
@@ -144,6 +149,10 @@ impl<L: DiskLayer> Disk for L {
 
     fn sync(&self, file: &DiskFile) -> io::Result<()> {
         DiskLayer::sync(self, file)
+    }
+
+    fn write_through(&self, file: &DiskFile, range: Range<u64>) -> io::Result<()> {
+        DiskLayer::write_through(self, file, range)
     }
 
     fn set_len(&self, file: &DiskFile, len: u64) -> io::Result<()> {

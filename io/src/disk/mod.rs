@@ -26,6 +26,7 @@ pub(crate) mod whole_file;
 use std::any::Any;
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 
 pub use strandline_core::{
@@ -108,6 +109,21 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns the file system's error. Never retry, because a second sync can succeed although written bytes
     /// are lost.
     fn sync(&self, file: &DiskFile) -> io::Result<()>;
+
+    /// Writes the cached blocks that begin within `range` to the device, and evicts them. The next sync makes them
+    /// durable. No other thread may use the file meanwhile.
+    ///
+    /// Recovery calls this for the bytes that may have met a failed sync. On ext4, a new block whose sync failed
+    /// ignores all further writes while it is cached, although their syncs succeed. The default does nothing, so a disk
+    /// that keeps its files in a real file system must implement this, for example by passing it on to a [`StdDisk`]. So
+    /// must a [`DiskLayer`] that changes offsets or has its own type of file.
+    ///
+    /// # Errors
+    /// Returns the file system's error. After `Unsupported`, the caller replaces the file with a copy.
+    fn write_through(&self, file: &DiskFile, range: Range<u64>) -> io::Result<()> {
+        let _ = (file, range);
+        Ok(())
+    }
 
     /// Sets the length of the file. New bytes are zeros.
     ///

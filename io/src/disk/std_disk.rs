@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
@@ -150,6 +151,13 @@ impl Disk for StdDisk {
     fn sync(&self, file: &DiskFile) -> io::Result<()> {
         file.backlog.clear();
         file.get::<File>().sync_data()
+    }
+
+    /// Uses `O_DIRECT` on Linux, and does nothing on other systems.
+    fn write_through(&self, file: &DiskFile, range: Range<u64>) -> io::Result<()> {
+        // A layer that does not know this method passes on its own type of file.
+        let Some(file) = file.file.downcast_ref::<File>() else { return Ok(()) };
+        platform::write_through(file, range)
     }
 
     fn set_len(&self, file: &DiskFile, len: u64) -> io::Result<()> {

@@ -292,3 +292,35 @@ mod windows {
         assert_eq!(disk.try_lock().unwrap_err().kind(), ErrorKind::WouldBlock);
     }
 }
+
+#[test]
+fn writing_through_changes_neither_the_bytes_nor_later_writes() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = StdDisk::open(root.path()).unwrap();
+    for len in [0, 1, 4_095, 4_096, 4_097, (4 << 20) + 1] {
+        let name = len.to_string();
+        let mut bytes = Vec::from_iter((1..=251).cycle().take(len));
+        fs::write(root.path().join(&name), &bytes).unwrap();
+        let file = disk.open(&name, Access::ReadWrite).unwrap();
+        for range in [0..u64::MAX, 0..1, 1..4_097, 5_000..5_000, u64::MAX..u64::MAX] {
+            match disk.write_through(&file, range.clone()) {
+                // The temporary directory may be encrypted.
+                Err(error) if error.kind() == ErrorKind::Unsupported => {}
+                written => written.unwrap(),
+            }
+            assert!(fs::read(root.path().join(&name)).unwrap() == bytes, "{len} bytes, {range:?}");
+        }
+
+        assert_eq!(disk.write_at(&file, len as u64, b"end").unwrap(), 3);
+        bytes.extend(b"end");
+        assert!(fs::read(root.path().join(&name)).unwrap() == bytes, "{len} bytes");
+    }
+}
+
+#[test]
+fn writing_through_ignores_the_file_of_a_layer() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = StdDisk::open(root.path()).unwrap();
+    let wrapped = crate::DiskFile::new(disk.create("file").unwrap());
+    assert!(disk.write_through(&wrapped, 0..u64::MAX).is_ok());
+}

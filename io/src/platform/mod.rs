@@ -14,5 +14,5 @@ use windows as system;
 pub use system::codes;
 pub(crate) use system::{
     Folder, IN_USE, Lock, OUT_OF_FILES, copy_owner, create_directory, host_name, identity_of, open_files_max,
-    quoted, read_at, rename_directory, start_storing, write_at,
+    quoted, read_at, rename_directory, start_storing, write_at, write_through,
 };

@@ -4,6 +4,7 @@
 //! it tests the order that real journals use.
 
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::sync::Arc;
 
 use strandline_core::directory::Keeper;
@@ -57,7 +58,8 @@ impl Performer {
         }
     }
 
-    /// Performs one effect completely.
+    /// Performs one effect completely. [`Effect::Open`] writes the whole segment to the disk again, so
+    /// [`recover`](crate::recover), which knows the unproven bytes, is faster than a loop of your own.
     ///
     /// # Errors
     /// Returns the first failure and the disk operation that failed. For example, a sync that fails during a
@@ -85,7 +87,7 @@ impl Performer {
 
     fn perform_once(&self, effect: &Effect) -> Result<(), IoFailure> {
         match effect {
-            Effect::Open { segment } => self.open(*segment, Access::ReadWrite).map(drop),
+            Effect::Open { segment } => self.open_to_recover(*segment, 0..u64::MAX),
             Effect::Create { segment, head, file_len } => {
                 self.create(*segment, head, *file_len)?;
                 unless_short(self.note(|keeper| keeper.note_creation(*segment)))
@@ -157,6 +159,22 @@ impl Performer {
             file = self.disk.open(&name, access).map_err(&opening)?;
         }
         Ok(files.insert(OpenFile { segment, access, name, file }))
+    }
+
+    /// Performs [`Effect::Open`] for a segment in which only the `unproven` bytes may have met a failed sync.
+    pub(crate) fn open_to_recover(&self, segment: SegmentId, unproven: Range<u64>) -> Result<(), IoFailure> {
+        let open = self.open(segment, Access::ReadWrite)?;
+        match self.disk.write_through(&open.file, unproven) {
+            Err(error) if error.kind() == ErrorKind::Unsupported => drop(open),
+            written => return written.map_err(failed(IoOperation::Write)),
+        }
+
+        // The blocks of a copy are new, so none of them has met a failure.
+        self.files.locked().forget(segment);
+        let name = self.journal.segment_file(segment);
+        let file = self.disk.open(&name, Access::Read).map_err(failed(IoOperation::Open))?;
+        self.unshared(segment, || self.replace_by_copy(file, &name))?;
+        self.open(segment, Access::ReadWrite).map(drop)
     }
 
     /// Opens the segment's file for a change at `offset`, and checks that the file still has its name. The

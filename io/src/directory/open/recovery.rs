@@ -36,10 +36,16 @@ pub(super) fn run_recovery<F: Framing>(
                     Err(failure) => recovery.resume(Answer::Failed(failure))?,
                 }
             }
-            RecoveryStep::Perform(effect, recovery) => match performer.perform(&effect) {
-                Ok(()) => recovery.resume(Answer::Done)?,
-                Err(failure) => recovery.resume(Answer::Failed(failure))?,
-            },
+            RecoveryStep::Perform(effect, recovery) => {
+                let performed = match effect {
+                    Effect::Open { segment } => performer.open_to_recover(segment, recovery.unproven_bytes()),
+                    _ => performer.perform(&effect),
+                };
+                match performed {
+                    Ok(()) => recovery.resume(Answer::Done)?,
+                    Err(failure) => recovery.resume(Answer::Failed(failure))?,
+                }
+            }
             RecoveryStep::Done(journal, mut report) => {
                 report.repair.copies_removed = performer.copies_removed();
                 return Ok((*journal, *report));

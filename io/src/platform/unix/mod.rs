@@ -1,5 +1,7 @@
 //! Linux and macOS.
 
+#[cfg(target_os = "linux")]
+mod direct;
 mod folder;
 mod lock;
 
@@ -12,6 +14,8 @@ use std::os::unix::fs::FileExt as _;
 
 use rustix::io::Errno;
 
+#[cfg(target_os = "linux")]
+pub(crate) use direct::write_through;
 pub(crate) use folder::{Folder, copy_owner, create_directory, identity_of, rename_directory};
 pub(crate) use lock::Lock;
 
@@ -61,6 +65,12 @@ pub(crate) fn start_storing(file: &File, range: Range<u64>) {
 /// Only Linux is known to start writing after such advice.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn start_storing(_: &File, _: Range<u64>) {}
+
+/// Only Linux is known to ignore writes to a cached block.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn write_through(_: &File, _: Range<u64>) -> io::Result<()> {
+    Ok(())
+}
 
 /// Quotes text for a POSIX shell.
 pub(crate) fn quoted(text: &OsStr) -> String {

@@ -72,6 +72,11 @@ pub(crate) fn write_at(file: &File, data: &[u8], offset: u64) -> io::Result<usiz
 /// Windows has no call that only starts to write.
 pub(crate) fn start_storing(_: &File, _: Range<u64>) {}
 
+/// Only Linux is known to ignore writes to a cached block.
+pub(crate) fn write_through(_: &File, _: Range<u64>) -> io::Result<()> {
+    Ok(())
+}
+
 /// Quotes text for both `cmd` and PowerShell. Text that they would read differently is quoted for PowerShell.
 pub(crate) fn quoted(text: &OsStr) -> String {
     let text = text.to_string_lossy();

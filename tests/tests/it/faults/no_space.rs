@@ -176,3 +176,13 @@ fn fault_150_reading_a_truncated_segment_is_an_error_and_not_a_signal() {
     let failed = failed.expect("reading the truncated segment fails");
     assert!(failed.contains("ends at offset"), "{failed}");
 }
+
+/// On btrfs, overwriting needs space too. The journal then does not open, so a trim is no way out.
+#[test]
+fn a_journal_that_cannot_overwrite_its_end_asks_for_space_elsewhere() {
+    let lab = Lab::with_commits(config(), &[&[100]]);
+    lab.disk.plan_fault(Call::Write, 0, false, Fault::NoSpace);
+    let error = lab.try_open(config()).err().unwrap().to_string();
+    assert!(error.contains("free some space elsewhere on this file system (a few kilobytes"), "{error}");
+    assert_eq!(lab.open(config()).durable_end(), 1);
+}
