@@ -27,7 +27,9 @@ use strandline_core::{Config, SyncPolicy, Timestamp, Verify};
 
 use crate::disk::SimDisk;
 use crate::journal::explorer::guarded;
-use crate::{Application, Broken, BrokenPromise, Options, Promises, Statistics, Trace, explore_application};
+use crate::{
+    Application, Broken, BrokenPromise, Options, Promises, Statistics, Trace, explore_application_on,
+};
 use answers::{Answer, check_answers};
 use callers::Callers;
 use machine::Machine;
@@ -69,7 +71,8 @@ pub(crate) fn explore_decisions(
     // The simulation of the journal crashes recoveries.
     let explored = guarded(|| {
         receipts::check_receipts(seed, &scenario.config);
-        let decided = explore_application(&scenario, 64, Options { deeper_every: 0, ..options });
+        let empty = SimDisk::like_ext4(64).state();
+        let decided = explore_application_on(&scenario, empty, Options { deeper_every: 0, ..options });
         Ok(decided.and_then(|mut statistics| {
             statistics.add(&index_files::explore(seed, options, trace)?);
             Ok(statistics)

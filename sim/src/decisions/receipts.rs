@@ -20,7 +20,7 @@ struct Append {
 /// # Panics
 /// Panics if F5 is broken.
 pub(super) fn check_receipts(seed: u64, config: &Config) {
-    let (mut random, mut disk) = (ChaCha8Rng::seed_from_u64(seed), SimDisk::new(64));
+    let (mut random, mut disk) = (ChaCha8Rng::seed_from_u64(seed), SimDisk::like_ext4(64));
     let (mut appends, mut now_us, mut offset_us) = (Vec::<Append>::new(), 1_000_000, 0);
     for _ in 0..12 {
         let mut owner = Driven::<EventFraming>::open(&disk, JOURNAL, config.clone()).expect("F5: no owner");

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use strandline::tools::SparseBytes;
 
+use super::sector_set::SectorSet;
 use super::space::Space;
 
 /// A file of the simulated disk.
@@ -25,6 +26,8 @@ pub(crate) struct FileState {
     platter: Platter,
     unsynced: Vec<Unsynced>,
     allocated: Space,
+    /// The sectors whose writes reach only the cache.
+    stuck: SectorSet,
     /// Whether the last two unsynced changes are a run of zeros at the end of the file, and its length.
     ends_with_run: bool,
 }
@@ -85,6 +88,7 @@ impl FileState {
             platter: Platter::default(),
             unsynced: Vec::new(),
             allocated: Space::default(),
+            stuck: SectorSet::default(),
             ends_with_run: false,
         }
     }
@@ -131,7 +135,9 @@ impl FileState {
         }
         self.begin_change();
         self.cache.resize(position(len));
-        self.allocated.truncate(position(len).div_ceil(self.sector_bytes));
+        let sectors = position(len).div_ceil(self.sector_bytes);
+        self.allocated.truncate(sectors);
+        self.stuck.remove(&(sectors..usize::MAX));
         let change = if len < before { Change::Truncate(len) } else { Change::Extend(len) };
         self.unsynced.push(Unsynced { stamp, change });
     }
@@ -167,6 +173,40 @@ impl FileState {
         }
     }
 
+    /// Lets the new sectors get stuck that the coming [failed sync](Self::fail_sync) will not write.
+    pub(crate) fn stick_new_sectors(&mut self, keep: impl Fn(usize) -> bool) {
+        let first_new = self.platter.bytes.size().div_ceil(self.sector_bytes);
+        let mut lost = SectorSet::default();
+        let mut written = Vec::new();
+        for (rank, unsynced) in self.unsynced.iter().enumerate() {
+            match &unsynced.change {
+                Change::Sectors { sectors, .. } if keep(rank) => written.push(sectors),
+                Change::Sectors { sectors, .. } => lost.add(sectors.clone()),
+                Change::Extend(_) | Change::Truncate(_) => {}
+            }
+        }
+        for sectors in written {
+            lost.remove(sectors);
+        }
+        for sectors in lost.within(first_new..self.cache.size().div_ceil(self.sector_bytes)) {
+            self.stuck.add(sectors);
+        }
+    }
+
+    /// Returns the stuck sectors that begin within these bytes.
+    pub(crate) fn stuck_in(&self, bytes: Range<u64>) -> Vec<Range<usize>> {
+        let sector_from = |offset: u64| position(offset.min(self.len())).div_ceil(self.sector_bytes);
+        self.stuck.within(sector_from(bytes.start)..sector_from(bytes.end)).collect()
+    }
+
+    /// Writes stuck sectors past the cache, after which they are ordinary unsynced sectors.
+    pub(crate) fn write_through(&mut self, sectors: Range<usize>, stamp: u64) {
+        self.begin_change();
+        self.stuck.remove(&sectors);
+        let end = sectors.end * self.sector_bytes;
+        self.note_sectors(sectors, end, Landing::Right, stamp);
+    }
+
     /// Flips a bit in the cache and on the platter. Does nothing after the end of the file.
     pub(crate) fn flip_bit(&mut self, offset: u64, bit: u8) {
         let at = position(offset);
@@ -193,7 +233,10 @@ impl FileState {
 
     /// Returns whether a power loss would leave the file unchanged.
     pub(crate) fn is_durable(&self) -> bool {
-        self.unsynced.is_empty() && self.platter.len == self.len() && self.platter.bytes == self.cache
+        self.unsynced.is_empty()
+            && self.stuck.is_empty()
+            && self.platter.len == self.len()
+            && self.platter.bytes == self.cache
     }
 
     /// Returns the length in the cache, in bytes.
@@ -237,6 +280,9 @@ impl FileState {
             self.unsynced.iter().for_each(|unsynced| unsynced.change.hash(hasher));
             if self.platter.bytes != self.cache {
                 self.platter.hash(hasher);
+            }
+            if !self.stuck.is_empty() {
+                self.stuck.hash(hasher);
             }
             hasher.finish()
         }));
@@ -282,6 +328,10 @@ impl FileState {
         let start = sectors.start * self.sector_bytes;
         let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, zeros - start).collect();
         self.cache.read(start, Arc::make_mut(&mut bytes));
+        for stuck in self.stuck.within(sectors.clone()) {
+            let index_of = |sector: usize| (sector * self.sector_bytes).min(zeros) - start;
+            Arc::make_mut(&mut bytes)[index_of(stuck.start)..index_of(stuck.end)].fill(0);
+        }
         let change = Change::Sectors { sectors: sectors.start + by..sectors.end + by, bytes };
         self.unsynced.push(Unsynced { stamp, change });
     }

@@ -22,6 +22,9 @@
 //! - **Failed sync** ([`Fault::Error`] at [`Call::Sync`]): only the sectors that the fault chooses reach the
 //!   platter, but *all* pages are marked clean. So a later successful sync does not write the other sectors,
 //!   although reads show them. Lengths and entry operations stay unsynced until a later sync succeeds.
+//! - **ext4** ([`SimDisk::like_ext4`]): a new sector that a failed sync has not written is *stuck*. Reads show later
+//!   writes to it, and their syncs succeed, but the platter keeps its zeros. This lasts until the sector leaves the
+//!   cache: by [`Disk::write_through`], a truncate that removes all of it, or a power loss.
 //! - **Space** ([`SimDisk::set_capacity`]): a sector takes up space when it is first written. A write stops
 //!   where the space ends, and the next one fails with ENOSPC. Overwriting needs no space. `set_len` needs
 //!   none either, because it creates a hole, but writing into the hole does. Removing and truncating files
@@ -44,6 +47,7 @@ mod directory;
 mod faults;
 mod file;
 mod names;
+mod sector_set;
 mod space;
 mod state;
 mod survivors;
@@ -51,6 +55,7 @@ mod survivors;
 mod tests;
 
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use strandline::core::names::is_removed_name;
@@ -122,6 +127,16 @@ impl SimDisk {
     #[must_use]
     pub fn like_windows(sector_bytes: usize) -> Self {
         Self::from_state(DiskState::new(sector_bytes).like_windows())
+    }
+
+    /// Creates an empty disk on which a new sector ignores writes after a failed sync, as on ext4. Its states keep
+    /// this rule.
+    ///
+    /// # Panics
+    /// If `sector_bytes` is zero.
+    #[must_use]
+    pub fn like_ext4(sector_bytes: usize) -> Self {
+        Self::from_state(DiskState::new(sector_bytes).like_ext4())
     }
 
     /// Creates the disk of a machine that starts with this state, after a power loss or a process kill.
@@ -323,6 +338,26 @@ impl Disk for SimDisk {
                 inner.change().fail_sync(file.inode, survivors);
                 return Err(error);
             }
+        }
+        Ok(())
+    }
+
+    /// Only stuck sectors are written, with one [`Call::Write`] for each run of them.
+    fn write_through(&self, file: &DiskFile, range: Range<u64>) -> io::Result<()> {
+        let mut inner = self.inner();
+        if !inner.state.is_like_ext4() {
+            return Ok(());
+        }
+        let file = file.get::<SimFile>();
+        writable(file)?;
+        for sectors in inner.state.file_state(file.inode).stuck_in(range) {
+            // The real disk continues after an interrupt too.
+            while let Err(error) = inner.call(Call::Write) {
+                if error.kind() != io::ErrorKind::Interrupted {
+                    return Err(error);
+                }
+            }
+            inner.change().write_through(file.inode, sectors);
         }
         Ok(())
     }

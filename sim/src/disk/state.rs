@@ -2,6 +2,7 @@
 
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
+use std::ops::Range;
 use std::sync::Arc;
 
 use strandline::Entry;
@@ -32,6 +33,7 @@ pub(crate) const fn system_of(seed: u64) -> &'static str {
 pub struct DiskState {
     sector_bytes: usize,
     is_like_windows: bool,
+    is_like_ext4: bool,
     /// Every file in the order of its inode. Removed files stay, because a handle may still be open.
     files: Vec<(Inode, Arc<FileState>)>,
     directory: Arc<Directory>,
@@ -60,6 +62,7 @@ impl DiskState {
         Self {
             sector_bytes,
             is_like_windows: false,
+            is_like_ext4: false,
             files: Vec::new(),
             directory: Arc::default(),
             next_inode: 1,
@@ -72,9 +75,18 @@ impl DiskState {
         }
     }
 
-    /// Creates the empty disk of a run. It has the rules of the seed's [system](system_of).
+    /// Creates the empty disk of a run. It has the rules of the seed's [system](system_of). Unix has ext4.
     pub(crate) fn of_seed(seed: u64, sector_bytes: usize) -> Self {
-        Self { is_like_windows: system_of(seed) == WINDOWS, ..Self::new(sector_bytes) }
+        let empty = Self::new(sector_bytes);
+        if system_of(seed) == WINDOWS { empty.like_windows() } else { empty.like_ext4() }
+    }
+
+    pub(super) fn like_ext4(self) -> Self {
+        Self { is_like_ext4: true, ..self }
+    }
+
+    pub(super) const fn is_like_ext4(&self) -> bool {
+        self.is_like_ext4
     }
 
     pub(super) fn like_windows(self) -> Self {
@@ -309,7 +321,16 @@ impl DiskState {
 
     /// Simulates a failed sync: some changes become durable, and all pages are marked clean.
     pub(super) fn fail_sync(&mut self, inode: Inode, survivors: Survivors) {
-        self.file_mut(inode).fail_sync(|rank| survivors.keeps(rank));
+        let keep = |rank| survivors.keeps(rank);
+        if self.is_like_ext4 {
+            self.file_mut(inode).stick_new_sectors(keep);
+        }
+        self.file_mut(inode).fail_sync(keep);
+    }
+
+    pub(super) fn write_through(&mut self, inode: Inode, sectors: Range<usize>) {
+        let stamp = self.stamp();
+        self.file_mut(inode).write_through(sectors, stamp);
     }
 
     pub(super) fn set_len(&mut self, inode: Inode, len: u64) {

@@ -390,3 +390,53 @@ fn a_file_opened_for_reading_cannot_be_written() {
     assert_eq!(code(disk.write_at(&file, 0, b"X")), Some(codes::NOT_WRITABLE));
     assert_eq!(code(disk.set_len(&file, 0)), Some(codes::NOT_WRITABLE));
 }
+
+/// Returns a file of three sectors. Only the first existed before a sync failed.
+fn after_failed_growth(disk: &SimDisk) -> DiskFile {
+    let file = disk.create("f").unwrap();
+    disk.sync_directory().unwrap();
+    disk.write_at(&file, 0, b"aa").unwrap();
+    disk.sync(&file).unwrap();
+    disk.write_at(&file, 2, b"aabbbbcccc").unwrap();
+    disk.plan_fault(Call::Sync, 0, false, Fault::Error(Survivors::None));
+    disk.sync(&file).unwrap_err();
+    file
+}
+
+/// Overwrites three sectors, syncs them, and returns what a power loss leaves.
+fn rewritten(disk: &SimDisk, file: &DiskFile) -> Vec<u8> {
+    disk.write_at(file, 0, b"XXXXYYYYZZZZ").unwrap();
+    disk.sync(file).unwrap();
+    assert_eq!(disk.state().file("f"), Some(&b"XXXXYYYYZZZZ"[..]));
+    bytes_after(disk, Survivors::All)
+}
+
+#[test]
+fn only_on_ext4_a_new_sector_ignores_writes_after_a_failed_sync() {
+    let ext4 = SimDisk::like_ext4(SECTOR);
+    assert_eq!(rewritten(&ext4, &after_failed_growth(&ext4)), b"XXXX\0\0\0\0\0\0\0\0");
+    let plain = disk();
+    assert_eq!(rewritten(&plain, &after_failed_growth(&plain)), b"XXXXYYYYZZZZ");
+}
+
+#[test]
+fn a_sector_is_stuck_until_it_leaves_the_cache() {
+    let disk = SimDisk::like_ext4(SECTOR);
+    after_failed_growth(&disk);
+    let restart = |state| {
+        let disk = SimDisk::from_state(state);
+        let file = disk.open("f", Access::ReadWrite).unwrap();
+        (disk, file)
+    };
+
+    let (killed, file) = restart(disk.state());
+    killed.write_through(&file, 5..9).unwrap();
+    assert_eq!(rewritten(&killed, &file), b"XXXX\0\0\0\0ZZZZ", "the second sector begins before the range");
+
+    let (truncated, file) = restart(disk.state());
+    truncated.set_len(&file, 5).unwrap();
+    assert_eq!(rewritten(&truncated, &file), b"XXXX\0\0\0\0ZZZZ", "a part of the second sector stays");
+
+    let (rebooted, file) = restart(after(&disk, Survivors::All));
+    assert_eq!(rewritten(&rebooted, &file), b"XXXXYYYYZZZZ");
+}

@@ -78,7 +78,7 @@ impl Hosts {
             .tcp_capacity(links.segments_in_flight)
             .build();
         let machinery = Machinery {
-            disk: SimDisk::new(usize::try_from(limits.sector_bytes).unwrap_or(512)),
+            disk: SimDisk::like_ext4(usize::try_from(limits.sector_bytes).unwrap_or(512)),
             limits,
             starts: 0,
             end: Arc::default(),

@@ -17,5 +17,6 @@ mod readers;
 mod repair;
 mod rot;
 mod segments;
+mod stuck_sectors;
 mod subscribers;
 mod torn_tails;
