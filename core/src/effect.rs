@@ -18,7 +18,7 @@ pub enum Effect {
     /// Afterwards, the cache has no block of the segment that ignores writes. On ext4, a new block whose sync
     /// failed does that, although the writes and their syncs succeed. So the performer does one of these:
     ///
-    /// - It syncs the file, and writes the blocks that begin within
+    /// - It syncs the file, and writes the blocks that contain
     ///   [`Recovery::unproven_bytes`](crate::Recovery::unproven_bytes) again with `O_DIRECT`.
     /// - It durably replaces the file with a copy, which it makes by reading and writing the bytes.
     Open {

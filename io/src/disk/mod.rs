@@ -110,13 +110,13 @@ pub trait Disk: Send + Sync + 'static {
     /// are lost.
     fn sync(&self, file: &DiskFile) -> io::Result<()>;
 
-    /// Writes the cached blocks that begin within `range` to the device, and evicts them. The next sync makes them
-    /// durable. No other thread may use the file meanwhile.
+    /// Syncs the file, writes the cached blocks of `range` directly to the device, and evicts them. The next sync makes
+    /// them durable. If no block begins within the range, nothing is needed. No other thread may use the file meanwhile.
     ///
     /// Recovery calls this for the bytes that may have met a failed sync. On ext4, a new block whose sync failed
     /// ignores all further writes while it is cached, although their syncs succeed. The default does nothing, so a disk
-    /// that keeps its files in a real file system must implement this, for example by passing it on to a [`StdDisk`]. So
-    /// must a [`DiskLayer`] that changes offsets or has its own type of file.
+    /// that keeps its files in a real file system must implement this, for example by passing it on to a [`StdDisk`], or
+    /// by returning `Unsupported`. So must a [`DiskLayer`] that changes offsets.
     ///
     /// # Errors
     /// Returns the file system's error. After `Unsupported`, the caller replaces the file with a copy.

@@ -156,8 +156,7 @@ impl Disk for StdDisk {
     /// Uses `O_DIRECT` on Linux, and does nothing on other systems.
     fn write_through(&self, file: &DiskFile, range: Range<u64>) -> io::Result<()> {
         // A layer that does not know this method passes on its own type of file.
-        let Some(file) = file.file.downcast_ref::<File>() else { return Ok(()) };
-        platform::write_through(file, range)
+        platform::write_through(file.file.downcast_ref(), range)
     }
 
     fn set_len(&self, file: &DiskFile, len: u64) -> io::Result<()> {

@@ -318,9 +318,13 @@ fn writing_through_changes_neither_the_bytes_nor_later_writes() {
 }
 
 #[test]
-fn writing_through_ignores_the_file_of_a_layer() {
+#[cfg(target_os = "linux")]
+fn the_file_of_a_layer_needs_a_copy_if_a_sector_begins_in_the_range() {
     let root = tempfile::tempdir().unwrap();
     let disk = StdDisk::open(root.path()).unwrap();
     let wrapped = crate::DiskFile::new(disk.create("file").unwrap());
-    assert!(disk.write_through(&wrapped, 0..u64::MAX).is_ok());
+    assert!(disk.write_through(&wrapped, 1..512).is_ok());
+    for range in [1..513, 0..u64::MAX] {
+        assert_eq!(disk.write_through(&wrapped, range).unwrap_err().kind(), ErrorKind::Unsupported);
+    }
 }

@@ -171,6 +171,8 @@ impl Performer {
 
         // The blocks of a copy are new, so none of them has met a failure.
         self.files.locked().forget(segment);
+        // On a full disk, the copy needs the space of a spare that a crash has left.
+        self.remove_temporaries();
         let name = self.journal.segment_file(segment);
         let file = self.disk.open(&name, Access::Read).map_err(failed(IoOperation::Open))?;
         self.unshared(segment, || self.replace_by_copy(file, &name))?;

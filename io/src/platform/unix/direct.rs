@@ -24,18 +24,26 @@ const BLOCK_BYTES_MAX: usize = 4_096;
 /// bytes that the next write needs.
 const STEP_BYTES: u64 = 2 << 20;
 
-pub(crate) fn write_through(file: &File, range: Range<u64>) -> io::Result<()> {
+/// `file` is `None` if only a layer above knows the file, which then has to be copied.
+pub(crate) fn write_through(file: Option<&File>, range: Range<u64>) -> io::Result<()> {
+    let Some(file) = file else {
+        let needs_copy = has_block_start(&range, BLOCK_BYTES_MIN);
+        return if needs_copy { Err(ErrorKind::Unsupported.into()) } else { Ok(()) };
+    };
     let metadata = file.metadata()?;
     let len = metadata.len();
     let block_bytes = metadata.blksize().clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX as u64);
-    let [start, end] = [range.start, range.end].map(|offset| offset.min(len).next_multiple_of(block_bytes));
-    if start >= end {
+    let range = range.start..range.end.min(len);
+    if !has_block_start(&range, block_bytes) {
         return Ok(());
     }
     if is_encrypted(file) {
         return Err(ErrorKind::Unsupported.into());
     }
 
+    // The first block is not new. But the kernel may evict it with the next one, although the disk lacks its end.
+    let start = range.start - range.start % block_bytes;
+    let end = range.end.next_multiple_of(block_bytes);
     file.sync_data()?;
     let written = write_blocks(file, start..end, len);
     if end > len {
@@ -46,6 +54,10 @@ pub(crate) fn write_through(file: &File, range: Range<u64>) -> io::Result<()> {
         Err(error) if is_refusal(&error) => Ok(fadvise(file, 0, None, Advice::DontNeed)?),
         written => written,
     }
+}
+
+fn has_block_start(range: &Range<u64>, block_bytes: u64) -> bool {
+    range.start.div_ceil(block_bytes) < range.end.div_ceil(block_bytes)
 }
 
 /// For such a file, ext4 accepts `O_DIRECT`, but writes to the cache nevertheless.

@@ -68,7 +68,7 @@ pub(crate) fn start_storing(_: &File, _: Range<u64>) {}
 
 /// Only Linux is known to ignore writes to a cached block.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn write_through(_: &File, _: Range<u64>) -> io::Result<()> {
+pub(crate) fn write_through(_: Option<&File>, _: Range<u64>) -> io::Result<()> {
     Ok(())
 }
 

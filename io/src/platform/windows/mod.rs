@@ -73,7 +73,7 @@ pub(crate) fn write_at(file: &File, data: &[u8], offset: u64) -> io::Result<usiz
 pub(crate) fn start_storing(_: &File, _: Range<u64>) {}
 
 /// Only Linux is known to ignore writes to a cached block.
-pub(crate) fn write_through(_: &File, _: Range<u64>) -> io::Result<()> {
+pub(crate) fn write_through(_: Option<&File>, _: Range<u64>) -> io::Result<()> {
     Ok(())
 }
 
