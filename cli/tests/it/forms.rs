@@ -211,6 +211,20 @@ fn the_salvage_file_gets_a_record_that_is_too_long() {
     assert!(fs::read_to_string(rest).unwrap() == long);
 }
 
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs strace")]
+fn the_name_of_the_salvage_file_is_synced_after_its_contents() {
+    let (strace, place) = (strandline_testkit::need!(Strace), Place::new());
+    let folder = place.sibling("folder");
+    fs::create_dir(&folder).unwrap();
+    let mut import = Command::new(strace);
+    import.current_dir(&folder).args(["-f", "-y", "-e", "trace=fsync", env!("CARGO_BIN_EXE_strandline")]);
+    import.arg("import").arg(&place.journal).args(["--salvage", "rest"]);
+    let ran = feed(&mut import, b"{\"a\":1}\nnot JSON\n");
+    let (_, after_contents) = ran.err.split_once("/folder/rest>").unwrap();
+    assert!(after_contents.contains("/folder>"), "{ran:?}");
+}
+
 /// The input has no end, so the test would not end if a command waited for that.
 #[test]
 #[cfg_attr(windows, ignore = "needs `ulimit`")]

@@ -2,7 +2,9 @@
 
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use strandline::{Disk as _, StdDisk};
 
 use crate::outcome::Failure;
 use crate::platform::create_private;
@@ -37,8 +39,11 @@ impl Rejected {
 
     /// Makes the pieces durable, because they may have come from a pipe.
     pub(super) fn finish(&self) -> Result<(), Failure> {
-        self.file
-            .sync_all()
-            .map_err(|error| Failure::cannot_run(error).context(self.path.display().to_string()))
+        self.sync().map_err(|error| Failure::cannot_run(error).context(self.path.display().to_string()))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync_all()?;
+        StdDisk::open(Path::new(".").join(&self.path).with_file_name(""))?.sync_directory()
     }
 }

@@ -18,10 +18,10 @@ use crate::directory::files::listing::entries;
 use crate::directory::files::switch::{Staging, finish_switch};
 use crate::directory::inspect::segment_reader::{SegmentReader, Target};
 use crate::directory::open::open_journal;
-use crate::disk::Disk;
 use crate::disk::failure::failed;
 use crate::disk::transfer::write_all;
 use crate::disk::whole_file::{create_anew, write_synced};
+use crate::disk::{Access, Disk};
 
 impl ErasePreview {
     /// Erases the payloads, and returns the numbers of the notices. The caller must have been the only writer since the
@@ -45,6 +45,8 @@ impl ErasePreview {
             // A torn tail may repeat a payload. Without one, a backup stays a backup, which it would not if it were opened.
             if self.has_torn_tail {
                 self.recover(disk, config)?;
+            } else {
+                self.sync_newest(&**disk)?;
             }
             self.remove_leftovers(&**disk, &[], &Switch::default())?;
             return Ok(self.end..self.end);
@@ -76,6 +78,14 @@ impl ErasePreview {
         journal.performer.note(|_| {})?;
         let manifest = journal.performer.stored_manifest().ok_or(Unerasable::Changed)?;
         Ok((manifest, journal.core.view().clone()))
+    }
+
+    /// An interrupted recovery may have truncated a torn tail only in the page cache.
+    fn sync_newest(&self, disk: &dyn Disk) -> Result<(), IoFailure> {
+        let Some(newest) = self.scanned.last() else { return Ok(()) };
+        let name = self.journal.segment_file(newest.id);
+        let file = disk.open(&name, Access::ReadWrite).map_err(failed(IoOperation::Open))?;
+        disk.sync(&file).map_err(failed(IoOperation::Sync))
     }
 
     fn stage_and_switch(

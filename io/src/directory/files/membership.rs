@@ -74,7 +74,7 @@ pub fn write_membership(disk: &dyn Disk, membership: &Membership) -> Result<(), 
     let write = || replace_whole(disk, FILE, &membership.encode());
     let written = match read_membership(disk)? {
         // An earlier call may have renamed the file, and then failed or been killed.
-        Some(stored) if stored == *membership => unless_short(sync_directory(disk)),
+        Some(stored) if stored == *membership => sync_directory(disk),
         Some(stored) if stored.address == membership.address => unless_short(write()),
         _ => write(),
     };

@@ -6,9 +6,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use strandline::core::cluster::{ClusterAddress, Membership};
-use strandline::core::{Config, Effect, SegmentId, Seq};
-use strandline::tools::{CopyKind, CopyRequest, Destination, read_membership, write_membership};
-use strandline::{Directory, Disk, DiskFile, DiskLayer, Performer, RecordJournal};
+use strandline::core::directory::EVENT_JOURNAL;
+use strandline::core::erase::Choice;
+use strandline::core::{Config, Effect, JournalName, SegmentId, Seq};
+use strandline::tools::{
+    CopyKind, CopyRequest, Destination, ErasePreview, read_membership, write_membership,
+};
+use strandline::{
+    Access, Directory, Disk, DiskFile, DiskLayer, EventStore, OwnedDraft, Performer, Query, RecordJournal,
+};
 use strandline_sim::disk::{Call, Fault, SimDisk, Survivors};
 
 use super::lab::{JOURNAL, Lab, config, name};
@@ -138,11 +144,32 @@ fn a_backup_or_restore_that_is_repeated_after_a_failed_sync_is_durable() {
 }
 
 #[test]
+fn an_erasure_removes_a_torn_payload_whose_truncation_is_only_in_the_cache() {
+    let lab = ext4();
+    let store = EventStore::open_with(&Directory::on(lab.disk.clone()), config()).unwrap();
+    store.append(&[OwnedDraft::new("t", "/s", "public")]).unwrap();
+    store.close().unwrap();
+    let journal = JournalName::parse(EVENT_JOURNAL).unwrap();
+    let segment = journal.segment_file(SegmentId(Seq::new(1)));
+    let len = lab.bytes(&segment).len();
+    lab.edit(&segment, |bytes| bytes.extend(b"secret"));
+    lab.disk.set_len(&lab.disk.open(&segment, Access::ReadWrite).unwrap(), len as u64).unwrap();
+
+    let disk: Arc<dyn Disk> = Arc::new(lab.disk.clone());
+    let choice = Choice::new(Query::tagged("person:7"), []).unwrap();
+    let preview = ErasePreview::search(&disk, &journal, choice).unwrap();
+    preview.erase(&disk, &config(), |_| None).unwrap();
+    assert_eq!(lab.power_loss(Survivors::None).bytes(&segment).len(), len);
+}
+
+#[test]
 fn a_membership_that_is_stored_again_after_a_failed_sync_is_durable() {
     let membership = Membership::new(ClusterAddress::default());
     for call in [Call::Sync, Call::SyncDirectory] {
         let lab = ext4();
         lab.disk.plan_fault(call, 0, false, FAILURE);
+        write_membership(&lab.disk, &membership).unwrap_err();
+        lab.disk.plan_fault(Call::SyncDirectory, 0, false, Fault::NoSpace);
         write_membership(&lab.disk, &membership).unwrap_err();
         write_membership(&lab.disk, &membership).unwrap();
         let stored = read_membership(&lab.power_loss(Survivors::None).disk).unwrap();
