@@ -53,6 +53,16 @@ for name in kills sessions accounts server backups hostile salvages bits large f
 done
 part disk/soak table_row 'SECONDS_LONG=600 tests/deep/run.sh soak'
 
+files() { python3 -B tests/file_systems "$@"; }
+
+# Early write-back exposes unsynced files, but can hide a missing sync. So each kind of fault runs with and without it.
+part files/cuts_old last_line 'files cuts --kernel old --early-write-back'
+part files/cuts_recent last_line 'files cuts --kernel recent --seed 1'
+part files/failures_old last_line 'files failures --kernel old --early-write-back'
+part files/failures_recent last_line 'files failures --kernel recent --seed 1'
+part files/full last_line 'files full'
+part files/controls last_line 'files controls'
+
 for name in $(basename -a fuzz/corpus/*/); do
   part "fuzz/$name" fuzzed "fuzz/run.sh $([ "$name" = operations ] && echo 300 || echo 120) $name"
 done

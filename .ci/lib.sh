@@ -44,9 +44,9 @@ from_conda() {
   echo "${*:2}" >"$tools/$1/packages"
 }
 
-# Puts the oldest supported Rust on the PATH. It has the standard library for macOS and Windows, and its source.
+# Puts the oldest supported Rust on the PATH. It has the standard library for macOS, Windows and Arm, and its source.
 use_oldest_rust() {
-  from_conda "rust-$oldest" {rust,rust-src,rust-std-x86_64-{apple-darwin,pc-windows-msvc}}"=$oldest"
+  from_conda "rust-$oldest" {rust,rust-src,rust-std-{x86_64-{apple-darwin,pc-windows-msvc},aarch64-unknown-linux-gnu}}"=$oldest"
   PATH=$tools/rust-$oldest/bin:$PATH
   rustc --version | grep -qF "rustc $oldest."
 }

@@ -26,13 +26,15 @@ jobs:
   test:
     name: ${{ matrix.script }} on ${{ matrix.os }}
     runs-on: ${{ matrix.os }}
+    container: ${{ matrix.container }}
     timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
         include:
           - { os: ubuntu-24.04, script: .ci/run }
-          - { os: ubuntu-24.04, script: .ci/release }
+          # The test of file systems unpacks packages of Debian 12.
+          - { os: ubuntu-24.04, script: .ci/release, container: "rust:bookworm" }
           - { os: macos-latest, script: .ci/test }
           - { os: windows-latest, script: .ci/test }
     steps:
@@ -46,7 +48,9 @@ jobs:
         with:
           init-shell: none
       # One test runs the command as the first process of a namespace, as in a container.
-      - if: runner.os == 'Linux'
+      - if: matrix.script == '.ci/run'
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+      - if: matrix.container
+        run: git config --global --add safe.directory "$PWD"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - run: ${{ matrix.script }}
