@@ -147,18 +147,22 @@ fn a_backup_or_restore_that_is_repeated_after_a_failed_sync_is_durable() {
 fn an_erasure_removes_a_torn_payload_whose_truncation_is_only_in_the_cache() {
     let lab = ext4();
     let store = EventStore::open_with(&Directory::on(lab.disk.clone()), config()).unwrap();
-    store.append(&[OwnedDraft::new("t", "/s", "public")]).unwrap();
+    store.append(&[OwnedDraft::new("t", "/s", "secret").tag("person:7")]).unwrap();
     store.close().unwrap();
     let journal = JournalName::parse(EVENT_JOURNAL).unwrap();
+    let erase = || {
+        let disk: Arc<dyn Disk> = Arc::new(lab.disk.clone());
+        let choice = Choice::new(Query::tagged("person:7"), []).unwrap();
+        let preview = ErasePreview::search(&disk, &journal, choice).unwrap();
+        preview.erase(&disk, &config(), |_| None).unwrap();
+    };
+    erase();
+
     let segment = journal.segment_file(SegmentId(Seq::new(1)));
     let len = lab.bytes(&segment).len();
     lab.edit(&segment, |bytes| bytes.extend(b"secret"));
     lab.disk.set_len(&lab.disk.open(&segment, Access::ReadWrite).unwrap(), len as u64).unwrap();
-
-    let disk: Arc<dyn Disk> = Arc::new(lab.disk.clone());
-    let choice = Choice::new(Query::tagged("person:7"), []).unwrap();
-    let preview = ErasePreview::search(&disk, &journal, choice).unwrap();
-    preview.erase(&disk, &config(), |_| None).unwrap();
+    erase();
     assert_eq!(lab.power_loss(Survivors::None).bytes(&segment).len(), len);
 }
 
