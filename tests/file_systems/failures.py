@@ -4,7 +4,7 @@ import random
 from dataclasses import dataclass
 
 from disk import Flush, Request, Write
-from formats import FileSystem
+from formats import BTRFS, FileSystem
 from guest import Guest, Moment, Refused
 from outcome import Outcome
 from power_cuts import RUN_BEGINS, RUN_ENDS, end_processes, prepare, probe, record_run
@@ -48,6 +48,18 @@ def refusals_within_process(guest: Guest, since: int) -> int:
     return sum(line.startswith("refused: ") for line in guest.said(since))
 
 
+def run_again(guest: Guest, workload: Workload, outcome: Outcome) -> None:
+    try:
+        workload.run(guest)
+    except Refused as refusal:
+        # btrfs sometimes returns the error of one failed write to the next process that syncs the file too.
+        if guest.file_system != BTRFS or "sync failed: input/output error" not in str(refusal):
+            raise
+        outcome.counts["errors that btrfs has repeated"] += 1
+        end_processes(guest)
+        workload.run(guest)
+
+
 def run_until_it_works(guest: Guest, workload: Workload, failure: Failure, outcome: Outcome) -> None:
     """One failure may cause one refusal. Only a file system that has stopped is mounted again."""
     since = len(guest.log)
@@ -63,7 +75,7 @@ def run_until_it_works(guest: Guest, workload: Workload, failure: Failure, outco
             guest.mount()
         else:
             need(refusals_within_process(guest, since) == 0, f"the process could not open again: {refusal}")
-        workload.run(guest)
+        run_again(guest, workload, outcome)
     else:
         outcome.counts["refusals"] += refusals_within_process(guest, since)
     need(refusals_within_process(guest, since) <= 1, "the process was refused again")

@@ -10,7 +10,7 @@ use strandline_exchange::{Exchange, Workload};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let directory = Directory::open(env::args().nth(1).ok_or("pass a directory")?)?;
-    let small = Config { segment_bytes: 2 << 10, ..Config::default() };
+    let small = Config { segment_bytes: 2_560, ..Config::default() };
     let settings = SessionSettings {
         input: small.clone(),
         events: small,
