@@ -102,7 +102,7 @@ class Reopened(Appending):
 
 
 class Preallocated(Reopened):
-    """The same in a new journal, whose commits overwrite zeros. Several blocks of these share a cached page."""
+    """The same in a new journal, whose commits overwrite zeros. The kernel caches these in large units."""
 
     def prepare(self, guest: Guest) -> None:
         pass
