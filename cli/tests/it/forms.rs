@@ -225,6 +225,22 @@ fn the_name_of_the_salvage_file_is_synced_after_its_contents() {
     assert!(after_contents.contains("/folder>"), "{ran:?}");
 }
 
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs strace")]
+fn after_a_failed_sync_the_error_says_how_to_find_the_last_stored_line() {
+    let strace = strandline_testkit::need!(Strace);
+    // With such a line, `import` appends before its input has ended.
+    let input = format!("{{\"data\":\"{}\"}}\n", "x".repeat(5 << 20));
+    for arguments in [&["import"][..], &["record"], &["record", "--sync", "never"]] {
+        let place = Place::new();
+        let mut command = Command::new(&strace);
+        command.args(["-f", "-o", "/dev/null", "-e", "inject=fdatasync:error=EIO", "-P"]);
+        command.arg(place.path("event-journal-00000000000000000001.seg"));
+        command.arg(env!("CARGO_BIN_EXE_strandline")).args(arguments).arg(&place.journal);
+        feed(&mut command, input.as_bytes()).fails(1, &["may be missing", "strandline tail -n 1"]);
+    }
+}
+
 /// The input has no end, so the test would not end if a command waited for that.
 #[test]
 #[cfg_attr(windows, ignore = "needs `ulimit`")]

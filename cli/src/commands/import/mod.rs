@@ -146,14 +146,16 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     };
     signals::defer();
     let read = import.read(input);
-    let written = import.writer.finish();
+    let written = import.writer.append();
+    let closed = import.writer.close();
     let saved = import.rejected.as_ref().map_or(Ok(()), Rejected::finish);
     let printed = import.writer.print_summary();
     import.order.report(", and import it into a new journal");
     import.writer.warn_of_new_numbers();
 
-    // Reports a failed write first, because its line precedes the one at which reading stopped.
-    let result = written.and(read).and(saved);
+    // Reports a failed write first, because its line precedes the one at which reading stopped. A failed close
+    // comes later, because it names no line.
+    let result = written.and(read).and(closed).and(saved);
     if let Some(Rejected { path, count, .. }) = &import.rejected {
         if *count > 0 {
             warn(format_args!(

@@ -78,7 +78,7 @@ impl Writer {
         }
     }
 
-    /// Adds the events of an atomic batch, or none of them. They are durable after [`finish`](Self::finish).
+    /// Adds the events of an atomic batch, or none of them. They are durable after [`append`](Self::append).
     pub(super) fn add(&mut self, events: Vec<Imported>) -> Result<(), Failure> {
         let Some(first) = events.first().map(|first| first.place) else { return Ok(()) };
         let mut new = Vec::new();
@@ -151,9 +151,7 @@ impl Writer {
         true
     }
 
-    /// Makes all events durable and closes the journal.
-    pub(super) fn finish(&mut self) -> Result<(), Failure> {
-        self.append()?;
+    pub(super) fn close(&mut self) -> Result<(), Failure> {
         let Some(journal) = self.journal.take() else { return Ok(()) };
         let _departure = self.departure.take();
         journal.close().map_err(Failure::problem)

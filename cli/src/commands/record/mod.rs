@@ -25,6 +25,7 @@ use crate::input::lock_flags::LockFlags;
 use crate::input::membership::{Departure, leave_cluster};
 use crate::input::units::{parse_duration, parse_size};
 use crate::input::values::options::Options;
+use crate::input::values::place::may_be_missing;
 use crate::input::values::{Input, InputFlags};
 use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
@@ -141,7 +142,7 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
         Some(_) => Ingested::default(),
     };
 
-    let flushed = journal.flush().map_err(Failure::problem);
+    let flushed = journal.flush();
     acknowledger.print_durable();
     let closed = journal.close().map_err(Failure::problem);
     let printed = acknowledger.print_summary();
@@ -149,7 +150,10 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
     if let Some(stop) = failed.or(ingested.stop) {
         return Err(stop.into_failure(&directory));
     }
-    flushed?;
+    if let Err(error) = flushed {
+        let message = may_be_missing(&"the last lines", "recorded", &error, &directory);
+        return Err(Failure::problem(anyhow::anyhow!(message)));
+    }
     closed?;
     if ingested.skipped > 1 {
         warn(format_args!("{} lines were not recorded", ingested.skipped));

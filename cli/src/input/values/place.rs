@@ -52,10 +52,7 @@ impl InputPlace {
     pub(crate) fn not_appended(self, stored: &str, error: &AppendError, directory: &Path) -> String {
         // The outcome of the commit is unknown, and later values may already have been appended too.
         if let AppendError::Poisoned(_) = error {
-            return format!(
-                "{self} and later lines may be missing: {error}. After that, `strandline tail -n 1 {}` shows the last event that was {stored}",
-                shell_word(directory)
-            );
+            return may_be_missing(&format_args!("{self} and later lines"), stored, error, directory);
         }
         self.first_missing(stored, error)
     }
@@ -85,4 +82,17 @@ impl fmt::Display for InputPlace {
         }
         Ok(())
     }
+}
+
+/// Describes `lines` whose outcome is unknown after an `error` of the journal, and how to find it out.
+pub(crate) fn may_be_missing(
+    lines: &dyn fmt::Display,
+    stored: &str,
+    error: &dyn fmt::Display,
+    directory: &Path,
+) -> String {
+    format!(
+        "{lines} may be missing: {error}. After that, `strandline tail -n 1 {}` shows the last event that was {stored}",
+        shell_word(directory)
+    )
 }

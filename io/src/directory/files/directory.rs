@@ -68,7 +68,7 @@ pub enum DirectoryError {
         path: PathBuf,
     },
     /// The user has no permission to open or create the directory.
-    #[error("{path} cannot be opened: {source}; check the permissions of the directory and its parents")]
+    #[error("{path} cannot be opened: {source}; {}", remedy_of_denial(source))]
     Denied {
         /// The directory.
         path: PathBuf,
@@ -90,6 +90,14 @@ pub enum DirectoryError {
         /// The address, without its credentials.
         address: String,
     },
+}
+
+/// A file system can make itself read-only after a disk error.
+fn remedy_of_denial(source: &io::Error) -> &'static str {
+    match source.kind() {
+        ErrorKind::ReadOnlyFilesystem => "check for disk errors, and mount the file system again for writing",
+        _ => "check the permissions of the directory and its parents",
+    }
 }
 
 /// The journal with this name is already open.
@@ -338,6 +346,9 @@ mod tests {
         assert!(error.to_string().contains("file is not a directory"), "{error}");
         let denied = DirectoryError::new(&path, ErrorKind::PermissionDenied.into());
         assert!(matches!(denied, DirectoryError::Denied { .. }), "{denied}");
+        assert!(denied.to_string().contains("check the permissions"), "{denied}");
+        let read_only = DirectoryError::new(&path, ErrorKind::ReadOnlyFilesystem.into());
+        assert!(read_only.to_string().contains("mount the file system again"), "{read_only}");
     }
 
     #[test]
