@@ -18,10 +18,10 @@ from pathlib import Path
 from failures import fail_requests
 from formats import FILE_SYSTEMS, FileSystem
 from full_disk import fill_disk
-from guest import Guest
+from guest import Guest, Refused
 from outcome import Outcome
 from packages import Packages
-from power_cuts import CONTROLS, Control, cut_power
+from power_cuts import CONTROLS, Control, cut_power, end_processes
 from workloads import WORKLOADS
 from workloads.events import FILES
 
@@ -100,6 +100,16 @@ def describe(counts: Counter[str]) -> str:
     return ", ".join(f"{count:,} {name}" for name, count in counts.items() if count)
 
 
+def run_part(guest: Guest, part: Part, file_system: FileSystem) -> Outcome:
+    try:
+        return part(guest, file_system)
+    except Refused as refusal:
+        guest.run("unset LD_PRELOAD")
+        end_processes(guest)
+        guest.run("umount /mnt")
+        return Outcome(complaints=[f"without a fault: {refusal}"])
+
+
 def run_parts(guest: Guest, flags: argparse.Namespace, total: Outcome) -> None:
     for name, part in all_parts(flags.seed).items():
         if not is_chosen(name, flags.parts):
@@ -107,7 +117,7 @@ def run_parts(guest: Guest, flags: argparse.Namespace, total: Outcome) -> None:
         for file_system in flags.fs or FILE_SYSTEMS:
             start = time.monotonic()
             guest.must(EARLY_WRITE_BACK if flags.early_write_back else LATE_WRITE_BACK)
-            outcome = part(guest, FILE_SYSTEMS[file_system])
+            outcome = run_part(guest, part, FILE_SYSTEMS[file_system])
             verdict = f"{len(outcome.complaints)} WRONG" if outcome.complaints else "ok"
             seconds = time.monotonic() - start
             print(f"{name} on {file_system}: {describe(outcome.counts)}; {verdict} in {seconds:.0f} s")

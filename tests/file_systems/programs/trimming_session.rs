@@ -1,12 +1,15 @@
 //! `trimming-session DIRECTORY` runs or resumes a short session of the sample exchange, and prints the number of each
 //! answered command. Its segments are so small that its trims delete several of them.
 
-use std::env;
 use std::error::Error;
+use std::time::Duration;
+use std::{env, thread};
 
 use strandline::session::{Session, SessionSettings};
 use strandline::{Config, Directory, Seq};
 use strandline_exchange::{Exchange, Workload};
+
+const SNAPSHOT_EVERY: u64 = 20;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let directory = Directory::open(env::args().nth(1).ok_or("pass a directory")?)?;
@@ -14,21 +17,32 @@ fn main() -> Result<(), Box<dyn Error>> {
     let settings = SessionSettings {
         input: small.clone(),
         events: small,
-        snapshot_every: Some(20),
+        snapshot_every: Some(SNAPSHOT_EVERY),
         ..SessionSettings::default()
     };
     let setup = Workload::setup().to_bytes();
     let (session, _) = Session::<Exchange>::open_or_create_with(&directory, &setup, settings)?;
 
-    let no_event = Seq::new(u64::MAX);
     let workload = Workload { commands: 100, producers: 4, seed: 1, deterministic: true };
     workload.run(&session, |command| {
         println!("{command}");
-        if command.get() % 10 == 0 {
+        if command.get() % SNAPSHOT_EVERY == 0 {
+            wait_for_snapshot(&session, command.get() - SNAPSHOT_EVERY);
             // If a journal has stopped, the next command reports it.
-            let _ = session.trim(no_event);
+            let _ = session.trim(Seq::new(u64::MAX));
         }
     })?;
-    session.trim(no_event)?;
     Ok(session.close()?)
+}
+
+/// Another thread makes the snapshots. Without this wait, a run could end before it can trim anything.
+fn wait_for_snapshot(session: &Session<Exchange>, command: u64) {
+    loop {
+        let snapshots = session.snapshots();
+        let has_failed = snapshots.failed.is_some() || session.stopped().is_some();
+        if has_failed || snapshots.newest.unwrap_or_default().get() >= command {
+            return;
+        }
+        thread::sleep(Duration::from_millis(1));
+    }
 }

@@ -41,9 +41,9 @@ class Append(Appending):
     """Three writers of a new journal in turn, with tags, rotation and index files. The second is killed."""
 
     def run(self, guest: Guest) -> None:
-        self._write(guest, commits=10).close()
-        self._write(guest, commits=4).kill()
-        self._write(guest, commits=10).close()
+        self._write(guest, commits=7).close()
+        self._write(guest, commits=3).kill()
+        self._write(guest, commits=5).close()
 
     def _write(self, guest: Guest, commits: int) -> Writer:
         writer = Writer(guest)

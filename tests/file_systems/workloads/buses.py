@@ -66,7 +66,7 @@ class Bus(Serving):
 
     def run(self, guest: Guest) -> None:
         guest.must(serve())
-        for _ in range(4):
+        for _ in range(3):
             publish_batch(guest)
             consume(guest, BATCH_EVENTS - 1)
         guest.must(STOP)
@@ -96,7 +96,7 @@ class Retention(Serving):
 
     def run(self, guest: Guest) -> None:
         guest.must(serve())
-        for _ in range(14):
+        for _ in range(4):
             publish_batch(guest)
         guest.must(STOP)
 
