@@ -17,18 +17,18 @@ fail() {
   exit 1
 }
 
-# agree PROGRAM ARGUMENT...: requires the same output and exit code on both machines, and leaves the output in `arm`.
+# agree PROGRAM ARGUMENT...: requires the same output and exit code on both machines, and leaves the output in arm.txt.
 agree() {
   for machine in native arm; do
-    "$machine" "$@" >"$machine" 2>&1 || echo "exit code $?" >>"$machine"
+    "$machine" "$@" >"$machine.txt" 2>&1 || echo "exit code $?" >>"$machine.txt"
   done
-  diff native arm || fail "Arm and x86-64 disagree on: $*"
+  diff native.txt arm.txt || fail "Arm and x86-64 disagree on: $*"
 }
 
 # succeeds PROGRAM ARGUMENT...: the same for a command that must not fail.
 succeeds() {
   agree "$@"
-  ! grep '^exit code' arm || fail "this has failed: $*: $(cat arm)"
+  ! grep '^exit code' arm.txt || fail "this has failed: $*: $(cat arm.txt)"
 }
 
 # Some of the pinned directories are torn or have lost events, so their commands may fail.
@@ -48,11 +48,11 @@ open_pinned_data() {
     # A node would look for its cluster. A session or a backup refuses the append, and must do so on both machines.
     [ ! -e pinned/cluster-membership ] || continue
     cp -R pinned twin
-    if ! echo 1 | native strandline record twin --ack >native 2>/dev/null; then
+    if ! echo 1 | native strandline record twin --ack >native.txt 2>/dev/null; then
       ! echo 1 | arm strandline record pinned >/dev/null 2>&1 || fail "only Arm has appended to $directory"
       continue
     fi
-    echo 1 | arm strandline record pinned --ack 2>/dev/null | cmp - native
+    echo 1 | arm strandline record pinned --ack 2>/dev/null | cmp - native.txt
     "$check" strandline cat pinned --journal event-journal
     appends=$((appends + 1))
   done
@@ -71,7 +71,7 @@ share_index_files() {
   events 2001 4000 | native strandline record indexed --segment-size 80KiB --verify quick
   compgen -G 'indexed/*.index' >/dev/null || fail "the journal has no index files"
   succeeds strandline cat indexed --verify quick --tag k:2 -o payload
-  events 1 4000 | grep k:2 | cmp - arm
+  events 1 4000 | grep k:2 | cmp - arm.txt
 }
 
 replay_golden_session() {
@@ -79,12 +79,12 @@ replay_golden_session() {
   read -r seed commands _ digest < <(grep -v '^#' "$repository/examples/exchange/tests/golden/sessions.txt")
   arm strandline-exchange run session --deterministic --seed "$seed" --commands "$commands"
   succeeds strandline-exchange replay-check session
-  grep -F "$digest" arm
+  grep -F "$digest" arm.txt
 }
 
 repeat_trace() {
   succeeds strandline-sim --seed 7 --smoke
-  grep '^trace' arm
+  grep '^trace' arm.txt
 }
 
 open_pinned_data
