@@ -5,7 +5,7 @@ use std::error::Error;
 use std::time::Duration;
 use std::{env, thread};
 
-use strandline::session::{Session, SessionSettings};
+use strandline::session::{Session, SessionJournal, SessionSettings};
 use strandline::{Config, Directory, Seq};
 use strandline_exchange::{Exchange, Workload};
 
@@ -23,11 +23,15 @@ fn main() -> Result<(), Box<dyn Error>> {
     let setup = Workload::setup().to_bytes();
     let (session, _) = Session::<Exchange>::open_or_create_with(&directory, &setup, settings)?;
 
+    let is_new = session.durable_end(SessionJournal::Input) == Seq::new(1);
     let workload = Workload { commands: 100, producers: 4, seed: 1, deterministic: true };
     workload.run(&session, |command| {
         println!("{command}");
         if command.get() % SNAPSHOT_EVERY == 0 {
-            wait_for_snapshot(&session, command.get() - SNAPSHOT_EVERY);
+            // A snapshot is tested during the next interval. In a resumed session, that can take longer.
+            if is_new {
+                wait_for_snapshot(&session, command.get().saturating_sub(2 * SNAPSHOT_EVERY));
+            }
             // If a journal has stopped, the next command reports it.
             let _ = session.trim(Seq::new(u64::MAX));
         }
