@@ -83,8 +83,9 @@ replay_golden_session() {
 }
 
 repeat_trace() {
-  succeeds strandline-sim --seed 7 --smoke
-  grep '^trace' arm.txt
+  # The other lines include the duration.
+  native strandline-sim --seed 7 --smoke | grep '^trace' >native.txt
+  arm strandline-sim --seed 7 --smoke | grep -Fxf native.txt
 }
 
 open_pinned_data
