@@ -13,7 +13,8 @@ const SNAPSHOT_EVERY: u64 = 20;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let directory = Directory::open(env::args().nth(1).ok_or("pass a directory")?)?;
-    let small = Config { segment_bytes: 2_560, ..Config::default() };
+    // The producers submit ahead. One large commit could keep the first segment from ever being trimmed.
+    let small = Config { segment_bytes: 2_048, commit_bytes_max: 1_024, ..Config::default() };
     let settings = SessionSettings {
         input: small.clone(),
         events: small,
