@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use strandline::bus::BusOpenError;
 use strandline::{DirectoryError, InspectError, ListingError, OpenError};
 use strandline_core::directory::Missing;
-use strandline_core::remote::{self, Cause};
+use strandline_core::store::{self, Cause};
 use strandline_core::{IoCause, RecoveryError, Refusal};
 
 use crate::output::log_queue;
@@ -111,8 +111,8 @@ impl From<serde_json::Error> for Failure {
     }
 }
 
-impl From<remote::Failure> for Failure {
-    fn from(remote::Failure { cause, message, .. }: remote::Failure) -> Self {
+impl From<store::Failure> for Failure {
+    fn from(store::Failure { cause, message, .. }: store::Failure) -> Self {
         match cause {
             Cause::MissingEvents | Cause::Corrupt | Cause::Storage => Self::Problem(anyhow::anyhow!(message)),
             _ => Self::CannotRun(anyhow::anyhow!(message)),

@@ -1,4 +1,4 @@
-//! The names of 249e39d that have other names now. `docs/upgrading-from-249e39d.md` lists those without an alias.
+//! Released names and paths that have others now. `docs/upgrading-from-249e39d.md` lists the names without an alias.
 #![allow(deprecated, reason = "old names refer to each other")]
 #![allow(non_upper_case_globals, reason = "the constants stand for variants")]
 
@@ -16,6 +16,22 @@ use crate::{
     Batch, CursorStep, DiskUsage, EventFraming, Framing, FramingKind, IoFailure, Journal, OpaqueRecord,
     RecordFraming, Refusal, Scan, ScanStep, Seq, Timestamp, TornTail, View,
 };
+
+/// The items that the releases up to 0.6.0 have in `directory`.
+pub(crate) mod in_directory {
+    pub use crate::bus::SizeRules;
+    pub use crate::manifest::{BusLimits, Erasure, Manifest, ManifestError, ManifestFile, Part};
+}
+
+/// The items that the releases up to 0.6.0 have in `remote`.
+pub(crate) mod in_remote {
+    pub use crate::CallId;
+    pub use crate::decide::Served;
+    pub use crate::store::{
+        After, Append, Cause, EventPositions, Failure, InvalidRequest, KnownCursors, LookedUp, Page, Place,
+        Read, Request, Sender, Source, Stop, StoreAnswer, StoreId, check_own_tags, is_cursor, look_up,
+    };
+}
 
 #[doc(hidden)]
 #[deprecated = "use `TornTail`"]

@@ -93,6 +93,8 @@ mod history;
 mod index;
 mod journal;
 #[doc(hidden)]
+pub mod manifest;
+#[doc(hidden)]
 pub mod named;
 mod published;
 mod query;
@@ -105,6 +107,8 @@ pub mod sbe;
 mod selection;
 mod seq;
 pub mod session;
+#[doc(hidden)]
+pub mod store;
 mod time;
 
 /// The side files of segments, from which a large journal opens without reading its events.
@@ -137,7 +141,7 @@ pub use framing::{
     TAGS_MAX, Tags,
 };
 #[doc(hidden)]
-pub use framing::{Drafts, Links, untagged};
+pub use framing::{CallId, Drafts, Links, untagged};
 #[doc(hidden)]
 pub use history::History;
 pub use history::{HistoryId, InvalidHistory, InvalidPosition, Position};

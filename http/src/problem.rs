@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use strandline::AppendError;
 use strandline::bus::{AcknowledgeError, EventBusError, SubscribeError};
-use strandline_core::remote::Cause;
+use strandline_core::store::Cause;
 use strandline_core::{DraftError, Seq, Unmet};
 use strandline_wire::refusal::kind_of;
 

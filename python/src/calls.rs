@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use strandline::core::receipt::Receipt;
-use strandline::core::remote::Place;
+use strandline::core::store::Place;
 use strandline::tools::check_no_node;
 use strandline::{Condition, Directory, EventJournal, OwnedDraft, Position, Query, ReadUpTo, Seq};
 

@@ -2,8 +2,8 @@
 
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
+use strandline::core::CallId;
 use strandline::core::content::content_of;
-use strandline::core::remote::CallId;
 
 /// Returns the data of a CloudEvent, or any other payload without copying it.
 #[pyfunction]

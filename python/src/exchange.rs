@@ -6,9 +6,10 @@ use std::time::Duration;
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
 use strandline::Seq;
-use strandline::core::remote::{
-    self, After, Append, AskedPause, CallId, Cause, Check, Failure as Refusal, InvalidRequest, Next, Page,
-    Read, Reply, Request, STORE_HEADER, StoreAnswer, Traffic, Unanswered,
+use strandline::core::CallId;
+use strandline::core::remote::{self, AskedPause, Check, Next, Reply, STORE_HEADER, Traffic, Unanswered};
+use strandline::core::store::{
+    After, Append, Cause, Failure as Refusal, InvalidRequest, Page, Read, Request, StoreAnswer,
 };
 use strandline_wire as wire;
 

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use pyo3::prelude::*;
 use serde::{Deserialize, Serialize};
-use strandline::core::remote::{self, Cause};
+use strandline::core::store::{self, Cause};
 use strandline::tools::{append_failure, cause_of_opening};
 use strandline::{AppendError, DirectoryError, DraftError, InspectError, OpenError, ReadError};
 
@@ -81,8 +81,8 @@ impl From<OpenError> for Failure {
     }
 }
 
-impl From<remote::Failure> for Failure {
-    fn from(failure: remote::Failure) -> Self {
+impl From<store::Failure> for Failure {
+    fn from(failure: store::Failure) -> Self {
         let kind = if failure.may_take_effect { Kind::Unconfirmed } else { Kind::of_cause(failure.cause) };
         Self(kind, failure.message)
     }
@@ -90,7 +90,7 @@ impl From<remote::Failure> for Failure {
 
 impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {
-        remote::Failure::from(error).into()
+        store::Failure::from(error).into()
     }
 }
 

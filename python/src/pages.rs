@@ -1,13 +1,13 @@
 //! Translates between the pages of the core and those of Python and of the socket. The core selects the events.
 
-use strandline::core::remote::{self, After, LookedUp, Page};
+use strandline::core::store::{self, After, LookedUp, Page};
 use strandline::{EventFraming, Filter, Framing as _, Position, ReadError, Seq};
 
 use crate::failure::{Failure, Kind};
 use crate::request::{OwnerAnswer, Read, Request, Revision, Row, query_of};
 
 /// Performs reads on the durable events of a directory.
-type LookUp<'a> = dyn FnMut(&remote::Request) -> Result<LookedUp, remote::Failure> + 'a;
+type LookUp<'a> = dyn FnMut(&store::Request) -> Result<LookedUp, store::Failure> + 'a;
 
 /// Answers a read of a journal that does not exist.
 pub fn read_absent(call: &Read) -> Result<OwnerAnswer, Failure> {
@@ -46,22 +46,22 @@ pub fn read(request: &Request, call: &Read, look_up: &mut LookUp) -> Result<Owne
 }
 
 /// Returns the check of the position, if the scope has one, then the read itself, and then one that finds its end.
-fn reads_of(call: &Read, has_positions: bool) -> Result<Vec<remote::Read>, Failure> {
+fn reads_of(call: &Read, has_positions: bool) -> Result<Vec<store::Read>, Failure> {
     let (items, after, known) = &call.scope;
     let after = After::Number(Seq::new(*after));
     let before = call.before.map(Seq::new);
-    let without_events = |after, before| remote::Read {
+    let without_events = |after, before| store::Read {
         before,
         limit: Some(0),
         is_backwards: true,
-        ..remote::Read::new(Filter::all().into(), after)
+        ..store::Read::new(Filter::all().into(), after)
     };
 
     let mut reads = Vec::with_capacity(3);
     if let Some(known) = known {
         reads.push(without_events(After::Position(parse_position(known)?), Some(Seq::ZERO)));
     }
-    reads.push(remote::Read {
+    reads.push(store::Read {
         query: query_of(items),
         after,
         before,
@@ -74,8 +74,8 @@ fn reads_of(call: &Read, has_positions: bool) -> Result<Vec<remote::Read>, Failu
     Ok(reads)
 }
 
-fn pages_of(reads: Vec<remote::Read>, look_up: &mut LookUp) -> Result<Vec<Page>, Failure> {
-    match look_up(&remote::Request::reading(reads))? {
+fn pages_of(reads: Vec<store::Read>, look_up: &mut LookUp) -> Result<Vec<Page>, Failure> {
+    match look_up(&store::Request::reading(reads))? {
         LookedUp::Answer(answer) => Ok(answer.pages),
         LookedUp::Unmatched(_) => unreachable!("the request has no append"),
     }
@@ -86,10 +86,10 @@ fn linked_beyond(page: &Page, call: &Read, look_up: &mut LookUp) -> Option<u64> 
     let newest = if call.backwards { page.positions.first() } else { page.positions.last() };
     let newest = newest.filter(|event| event.own != event.batch_end)?;
     let (items, ..) = &call.scope;
-    let rest = remote::Read {
+    let rest = store::Read {
         before: Some(newest.batch_end.seq().next()),
         limit: Some(1),
-        ..remote::Read::new(query_of(items), After::Position(newest.own))
+        ..store::Read::new(query_of(items), After::Position(newest.own))
     };
     // An unreadable event counts as a match, so that no caller takes a part of a batch for the whole.
     let is_last = pages_of(vec![rest], look_up).is_ok_and(|pages| pages[0].frames.is_empty());

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use pyo3::prelude::*;
 use strandline::core::directory::Fault;
-use strandline::core::remote::{self, Cause, LookedUp};
+use strandline::core::store::{self, Cause, LookedUp};
 use strandline::core::{History, Verdict};
 use strandline::tools::{IndexedInspection, faults_after, faults_of, others_if_absent};
 use strandline::{
@@ -166,7 +166,7 @@ impl Scanned {
         self.indexed.inspection.view.erasure_id().unwrap_or(NEVER_ERASED)
     }
 
-    fn look_up(&mut self, request: &remote::Request) -> Result<LookedUp, remote::Failure> {
+    fn look_up(&mut self, request: &store::Request) -> Result<LookedUp, store::Failure> {
         let trimmed = self.indexed.inspection.view.trimmed();
         self.indexed.look_up(&self.history, request).map_err(|error| match error {
             // The oldest files are missing, and no trim explains that.

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use pyo3::prelude::*;
 use strandline::Position;
 use strandline::core::decide;
-use strandline::core::remote::{self, Cause, Page};
+use strandline::core::remote;
+use strandline::core::store::{Cause, Page};
 
 /// The handles of a process share their cached states, so they also count their requests together.
 static NEXT_REQUEST: AtomicU64 = AtomicU64::new(0);

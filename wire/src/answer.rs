@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
-use strandline_core::remote::{EventPositions, Page, StoreAnswer};
+use strandline_core::store::{EventPositions, Page, StoreAnswer};
 use strandline_core::{EventDraft, EventFraming, Framing as _, Position, Seq};
 
 use super::{Form, ReceivedEvent, SentEvent};

@@ -1,7 +1,7 @@
 //! Names the cause of a refusal, and tells a client what an answer with another status than 200 means.
 
 use serde::Deserialize;
-use strandline_core::remote::{Cause, Failure, Sender};
+use strandline_core::store::{Cause, Failure, Sender};
 
 /// The member `kind` of each refusal that has one.
 const KINDS: [(Cause, &str); 6] = [

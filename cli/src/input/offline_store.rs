@@ -7,7 +7,7 @@ use strandline::tools::{IndexedInspection, append_failure, faults_after};
 use strandline::{AppendError, Config, Directory, EventJournal, OpenError, random_seed};
 use strandline_core::directory::Accepts;
 use strandline_core::named::{Matches, Search, Store};
-use strandline_core::remote::{self, Cause, LookedUp, Place};
+use strandline_core::store::{self, Cause, LookedUp, Place};
 use strandline_core::{Condition, History, JournalName, OwnedDraft, Position, Query, Seq, Verdict, Verify};
 
 use crate::input::directory::open_disk;
@@ -56,12 +56,12 @@ impl InspectedStore {
 }
 
 impl Store for InspectedStore {
-    async fn search(&mut self, search: &Search) -> Result<Matches, remote::Failure> {
+    async fn search(&mut self, search: &Search) -> Result<Matches, store::Failure> {
         Ok(matches_in(self.indexed.look_up(&self.history, &search.request())?))
     }
 
-    async fn append_if(&mut self, _: &Query, _: Position, _: &[OwnedDraft]) -> Result<bool, remote::Failure> {
-        Err(remote::Failure::new(Cause::Refused, "the directory is open only for reading"))
+    async fn append_if(&mut self, _: &Query, _: Position, _: &[OwnedDraft]) -> Result<bool, store::Failure> {
+        Err(store::Failure::new(Cause::Refused, "the directory is open only for reading"))
     }
 }
 
@@ -113,7 +113,7 @@ impl OpenStore {
 }
 
 impl Store for OpenStore {
-    async fn search(&mut self, search: &Search) -> Result<Matches, remote::Failure> {
+    async fn search(&mut self, search: &Search) -> Result<Matches, store::Failure> {
         Ok(matches_in(self.journal.look_up(Place::Directory, &search.request(), None)?))
     }
 
@@ -122,7 +122,7 @@ impl Store for OpenStore {
         unmatched: &Query,
         after: Position,
         events: &[OwnedDraft],
-    ) -> Result<bool, remote::Failure> {
+    ) -> Result<bool, store::Failure> {
         // The lock keeps every restore out, so the number is enough.
         let condition = Condition::unmatched(unmatched.clone(), after.seq());
         let stored = self.journal.append_tagged_async(Some(&condition), events).await;

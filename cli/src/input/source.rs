@@ -12,7 +12,8 @@ use strandline::{
     Disk, FollowError, Follower, InspectError, Inspection, JournalFiles, ListingError, StdDisk, Target,
     VerifyingReader, detect, detect_file, files_of, inspect_on, io_failure, journals, open_to_read,
 };
-use strandline_core::directory::{Fault, Manifest, Missing};
+use strandline_core::directory::{Fault, Missing};
+use strandline_core::manifest::Manifest;
 use strandline_core::side::SideFile;
 use strandline_core::{
     Framing, FramingKind, IoCause, IoOperation, JournalName, Listing, OPEN_END, ReadError, ReadUpTo,

@@ -8,7 +8,8 @@ use base64::prelude::BASE64_STANDARD;
 use clap::ValueEnum;
 use serde::Serialize;
 use serde_json::value::RawValue;
-use strandline_core::directory::{Manifest, Missing};
+use strandline_core::directory::Missing;
+use strandline_core::manifest::Manifest;
 use strandline_core::{
     Event, EventFraming, Framing, LOST_TYPE, OpaqueRecord, Query, RecordFraming, Seq, Tags, Timestamp,
 };

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use strandline::{Config, Directory, EventDraft, EventJournal, FramingKind, RecordJournal, SyncPolicy};
-use strandline_core::directory::Manifest;
+use strandline_core::manifest::Manifest;
 use strandline_core::names::FileName;
 
 use crate::program::{NO_IDLE_MARK, segments_of};

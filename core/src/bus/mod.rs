@@ -43,6 +43,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 pub use config::BusConfig;
+#[doc(hidden)]
+pub use config::SizeRules;
 pub use deliver::{Delivery, EventBatch, Events};
 pub use error::{AcknowledgeError, RestoreError, SubscribeError};
 

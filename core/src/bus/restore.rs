@@ -10,7 +10,7 @@ use super::retention::{Ages, SnapshotProgress};
 use super::shared::ClusterRelation;
 use super::subscription::{Subscription, SubscriptionId, Unrecorded};
 use super::{BusConfig, EventBus, RecordId, RestoreError};
-use crate::directory::Manifest;
+use crate::manifest::Manifest;
 use crate::sbe::SbeError;
 use crate::{EventFraming, History, Monotonic, Seq, Timestamp, View};
 

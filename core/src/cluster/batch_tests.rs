@@ -8,9 +8,8 @@ use super::super::{
 };
 use super::*;
 use crate::bus::{BusConfig, Restore};
-use crate::remote::CallId;
 use crate::sbe::SbeError;
-use crate::{DraftError, EventDraft, Filter, OwnedDraft, Query, ReadError, Tags, Timestamp};
+use crate::{CallId, DraftError, EventDraft, Filter, OwnedDraft, Query, ReadError, Tags, Timestamp};
 
 const FIRST: Seq = Seq::new(1);
 const WALL: Timestamp = Timestamp::from_millis(0);

@@ -5,8 +5,9 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{CopyPlan, RecordHash};
-use crate::directory::{Manifest, Survey};
+use crate::directory::Survey;
 use crate::framing::{Frame, Front, front};
+use crate::manifest::Manifest;
 use crate::{Framing, SegmentId, Seq};
 
 /// The earlier backup of a journal.

@@ -17,7 +17,6 @@ pub use crate::recovery::first_of_version_1;
 pub use earlier::{Conflict, Earlier, EarlierFile, Fate, KeptFile, Update, head_salt};
 pub use ends::{FileEnds, sealed_in_both};
 pub use moment::{Clocks, Cut, Moment};
-pub(crate) use plan::closing_mark;
 pub use plan::{CopyPlan, NotRetained, blocking_fault, end_of, source_faults};
 pub use salvage::{Salvage, SalvageSummary, Take, TooManyLost, salvage_order};
 pub use salvaged_record::{Copied, RecordHash};

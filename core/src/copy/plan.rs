@@ -1,13 +1,11 @@
 //! Decides which bytes of a journal a backup or a restore copies, and what the copy states about itself.
 
 use alloc::vec::Vec;
-use core::ops::Range;
 
-use bytes::{Bytes, BytesMut};
-
-use crate::directory::{EVENT_JOURNAL, Fault, FaultKind, Manifest, SUBSCRIPTIONS, Survey, judge};
-use crate::journal::push_mark;
-use crate::{BackupPlan, Framing, JournalName, Mark, Report, SegmentView, Seq, Timestamp, View};
+use crate::directory::{EVENT_JOURNAL, Fault, FaultKind, SUBSCRIPTIONS, Survey, judge};
+use crate::journal::closing_mark;
+use crate::manifest::Manifest;
+use crate::{BackupPlan, Framing, JournalName, Report, SegmentView, Seq, Timestamp, View};
 
 /// The copy of one journal.
 #[derive(Clone, Debug)]
@@ -102,22 +100,6 @@ impl CopyPlan {
     pub fn is_fulfilled_by(&self, copy: &Survey) -> bool {
         self.parts.segments.is_empty() || copy.range().is_some_and(|(_, end)| end == self.parts.end)
     }
-}
-
-/// Returns the offset and the bytes of the mark that ends a copy, and proves that its records are durable.
-/// `None` if the last segment has no marks. No copied event is later than `latest`.
-pub(crate) fn closing_mark<F: Framing>(
-    last: &SegmentView,
-    offset: u64,
-    records: Range<Seq>,
-    latest: Timestamp,
-) -> Option<(u64, Bytes)> {
-    let Range { start: first, end: durable_end } = records;
-    assert!(first <= durable_end, "a copy does not end before its start");
-    let mark = Mark { durable_end, salt: last.salt?, offset, first };
-    let mut bytes = BytesMut::new();
-    push_mark::<F>(last.layout(), &mark, latest, &mut bytes);
-    Some((offset, bytes.freeze()))
 }
 
 /// Returns the faults of a directory that concern a copy of its events before `until`.

@@ -6,7 +6,8 @@ use core::ops::Range;
 
 use super::{Copied, RecordHash};
 use crate::Tags;
-use crate::directory::{EVENTS, INPUT, Manifest, Missing, STATE, Survey, confirmed_trim};
+use crate::directory::{EVENTS, INPUT, Missing, STATE, Survey};
+use crate::manifest::{Manifest, confirmed_trim};
 use crate::{Config, Framing, JournalName, RecordFraming, SalvagedSegment, SegmentId, Seq, SyncPolicy};
 
 /// The maximum number of consecutive lost records that are replaced. A misplaced file of another journal can

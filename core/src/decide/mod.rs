@@ -18,7 +18,6 @@ mod turns_tests;
 
 pub use turns::{Caller, CallerId, Turns};
 
-use crate::remote::Served;
 use crate::{CommitId, Position, Seq};
 
 /// Describes which events a folded state contains: all matches of its query from `start` to `end`.
@@ -36,6 +35,17 @@ pub struct Seen {
     pub(crate) rollbacks: u64,
     /// The last answer, if the journal is on a server.
     pub(crate) served: Option<Served>,
+}
+
+/// The answer of a server from which a cached state results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Served {
+    pub(crate) cursor: Position,
+    pub(crate) position: Position,
+    /// The number of the request. A client counts its requests in the order in which it first sends them.
+    pub(crate) request: u64,
+    /// Whether the state has all events that were acknowledged before that request was sent.
+    pub(crate) is_fresh: bool,
 }
 
 impl Seen {

@@ -1,20 +1,9 @@
 //! Decides which limits a bus has, and whether it may open with them.
 
-use super::{Accepts, Budget, Intent, Manifest, Survey};
+use super::{Accepts, Budget, Intent, Survey};
 use crate::bus::BusConfig;
+use crate::manifest::{BusLimits, Manifest};
 use crate::{EventFraming, Seq, View};
-
-/// The limits that a bus was given. `None` stands for a limit that was never chosen.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct BusLimits {
-    /// `compact_above` and `bytes_max` of the [`Retention`](crate::Retention).
-    pub size: Option<(u64, u64)>,
-    /// `age_ms_max` of the retention.
-    pub age_ms_max: Option<Option<u64>>,
-    /// [`BusConfig::replay_events_max`].
-    pub replay_events_max: Option<u64>,
-}
 
 impl BusLimits {
     /// Returns all limits of `config`.

@@ -4,10 +4,8 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::{
-    EVENT_JOURNAL, EVENTS, INPUT, Manifest, ManifestError, STATE, SUBSCRIPTIONS, Survey, describe_records,
-    partners,
-};
+use super::{EVENT_JOURNAL, EVENTS, INPUT, STATE, SUBSCRIPTIONS, Survey, describe_records, partners};
+use crate::manifest::{Manifest, ManifestError};
 use crate::{JournalName, SegmentId, Seq};
 
 /// A problem of a directory whose files may all be valid.

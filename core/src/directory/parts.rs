@@ -11,17 +11,9 @@ use core::hash::Hasher as _;
 
 use siphasher::sip::SipHasher13;
 
-use super::{Fault, FaultKind, Manifest, Survey};
+use super::{Fault, FaultKind, Survey};
 use crate::JournalName;
-
-/// The statement of a journal that it is part of a backup with other journals.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Part {
-    /// The digest of the names, ends and histories of all journals of the backup.
-    pub backup: u64,
-    /// The next journal.
-    pub next: JournalName,
-}
+use crate::manifest::{Manifest, Part};
 
 /// Lets the manifests of all journals of a new backup state that they belong together.
 pub fn tie(journals: &mut [(&JournalName, &mut Manifest)]) {

@@ -4,9 +4,10 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::{EVENT_JOURNAL, EVENTS, INPUT, Manifest, ManifestError, STATE, SUBSCRIPTIONS};
+use super::{EVENT_JOURNAL, EVENTS, INPUT, STATE, SUBSCRIPTIONS};
 use crate::bus::Restore;
 use crate::config::tag_of;
+use crate::manifest::{Manifest, ManifestError, confirmed_trim};
 use crate::session::StoredState;
 use crate::{
     EventFraming, Framing, JournalName, Listing, Report, SegmentFile, SegmentId, Seq, Timestamp, Verdict,
@@ -101,17 +102,6 @@ pub fn reading_order(journals: &mut [JournalName]) {
 #[must_use]
 pub fn adopted_segment(head: &[u8]) -> SegmentId {
     SegmentId(EventFraming::stated_first(head).unwrap_or_default().clamp(EventFraming::FIRST_SEQ, Seq::LAST))
-}
-
-/// Returns the number before which records count as trimmed. The marks state a trim up to `stated`, the manifest
-/// confirms one up to `stored`, and `starts` are the first numbers of the files.
-///
-/// Marks alone never trim a whole file that exists, because a segment that was put back looks like one whose
-/// removal had not begun.
-pub(crate) fn confirmed_trim(stated: Seq, stored: Seq, starts: &[Seq]) -> Seq {
-    let certain = starts.iter().min().map_or(stored, |oldest| stored.max(*oldest));
-    let trims_file = starts.iter().any(|start| certain < *start && *start <= stated);
-    if trims_file { certain } else { stated.max(stored) }
 }
 
 /// Whether a segment has a format that only releases with manifests write. A new segment exists just before the

@@ -4,8 +4,8 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use crate::directory::Erasure;
 use crate::index::SideFile;
+use crate::manifest::Erasure;
 use crate::names::{self, FileName, Role};
 use crate::{JournalName, SegmentId, SegmentReport, SegmentView, Seq};
 

@@ -25,4 +25,4 @@ pub use numbers::Numbers;
 pub use plan::{Choice, Plan, Planner, Tally, Unerasable};
 pub use rewrite::{Rewriter, Stamp};
 
-pub use crate::directory::Erasure;
+pub use crate::manifest::Erasure;

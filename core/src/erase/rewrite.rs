@@ -13,9 +13,9 @@ use super::files::OldSegment;
 use super::notice::{NUMBERS_MAX, notice_of};
 use super::plan::{Plan, Unerasable};
 use crate::config::Salts;
-use crate::directory::{Erasure, Manifest};
 use crate::framing::frames_in;
 use crate::journal::push_mark;
+use crate::manifest::{Erasure, Manifest};
 use crate::side::Identify;
 use crate::{
     Bounds, Event, EventDraft, EventFraming, Frame, Framing as _, Layout, Mark, ReadRequest, Report, Seq,

@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 
 use super::walk::{WalkPlace, read};
 use super::{Files, Setback};
-use crate::directory::Manifest;
 use crate::files::Naming;
+use crate::manifest::Manifest;
 use crate::{
     Framing, Listing, Scan, ScanOptions, ScanStep, SegmentFile, SegmentId, Seq, StartPoint, Verdict,
 };

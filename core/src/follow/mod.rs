@@ -25,7 +25,7 @@ use locate::{ListedFiles, WrittenUpTo};
 use returned::Returned;
 use walk::{Chunk, ChunkEnd, WalkPlace};
 
-use crate::directory::Manifest;
+use crate::manifest::Manifest;
 use crate::{
     Batch, Framing, HistoryId, IoCause, IoFailure, Listing, ReadRequest, ReadUpTo, Refusal, SegmentId, Seq,
     StartPoint, TornTail, Verdict,

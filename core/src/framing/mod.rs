@@ -2,6 +2,7 @@
 //! Only this module depends on their layout.
 
 mod batch;
+mod call;
 mod event;
 mod flipped_bit;
 mod record;
@@ -14,6 +15,7 @@ use bytes::BytesMut;
 use crate::{Seq, Timestamp};
 
 pub use batch::{Batch, Records};
+pub use call::CallId;
 pub(crate) use event::RawLabels;
 pub use event::{Event, EventDraft, EventFraming};
 pub use record::{OpaqueRecord, RecordFraming};

@@ -10,9 +10,8 @@ use core::str::Split;
 
 use super::event::check_label;
 use super::{DraftError, EventDraft, EventFraming, Framing};
-use crate::remote::CallId;
 use crate::side::{Identify, Identity};
-use crate::{PAYLOAD_BYTES_MAX, Timestamp};
+use crate::{CallId, PAYLOAD_BYTES_MAX, Timestamp};
 
 /// The most tags of one event: 128.
 pub const TAGS_MAX: usize = 128;

@@ -19,10 +19,9 @@ use alloc::collections::VecDeque;
 use commit::Phase;
 pub use output::{Accepted, AppendError, BackupPlan, Output, Poison};
 use queue::Queue;
-pub(crate) use segments::{Active, NewSegment, Preallocation, in_proportion, push_mark};
+pub(crate) use segments::{Active, NewSegment, Preallocation, closing_mark, in_proportion, push_mark};
 
 use crate::config::Salts;
-use crate::copy::closing_mark;
 use crate::index::IndexHome;
 use crate::{
     CommitId, Completion, Config, Effect, EffectId, Framing, IoFailure, Layout, Monotonic, SegmentId, Seq,

@@ -7,6 +7,8 @@
 //! until a mark states the new start of the journal, because a trim must also work on a full disk. The
 //! manifest, which needs no new space, tells such a removal from a loss.
 
+use core::ops::Range;
+
 use bytes::{Bytes, BytesMut};
 
 use super::Journal;
@@ -211,6 +213,22 @@ pub(crate) fn push_mark<F: Framing>(layout: Layout, mark: &Mark, latest: Timesta
     if let Some(room) = out.get_mut(at..) {
         F::encode_mark_in(layout, mark, latest, room);
     }
+}
+
+/// Returns the offset and the bytes of the mark that ends a copy, and proves that its records are durable.
+/// `None` if the last segment has no marks. No copied event is later than `latest`.
+pub(crate) fn closing_mark<F: Framing>(
+    last: &SegmentView,
+    offset: u64,
+    records: Range<Seq>,
+    latest: Timestamp,
+) -> Option<(u64, Bytes)> {
+    let Range { start: first, end: durable_end } = records;
+    assert!(first <= durable_end, "a copy does not end before its start");
+    let mark = Mark { durable_end, salt: last.salt?, offset, first };
+    let mut bytes = BytesMut::new();
+    push_mark::<F>(last.layout(), &mark, latest, &mut bytes);
+    Some((offset, bytes.freeze()))
 }
 
 /// The segment to which a commit is written.

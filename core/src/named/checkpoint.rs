@@ -10,7 +10,7 @@ use super::names::is_name_list;
 use super::query_text::{self, list, members_of, quoted};
 use super::settings::{GROWTH_MAX, PATIENCE_MS_MAX, QUERY_BYTES_MAX};
 use crate::content::json::Value;
-use crate::remote::{Cause, Failure};
+use crate::store::{Cause, Failure};
 use crate::{Event, Filter, OwnedDraft, Query, Seq};
 
 /// The type of a checkpoint. Servers refuse the types that begin with `strandline.`.

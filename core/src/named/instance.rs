@@ -16,7 +16,7 @@ use super::settings::Settings;
 use super::store::{Handler, Notice};
 use super::work;
 use crate::Seq;
-use crate::remote::{Cause, Failure};
+use crate::store::{Cause, Failure};
 
 /// The most failures in a row after which an instance looks again. The text of a lasting one can change with each event.
 const DOUBTS_MAX: usize = 16;

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use super::checkpoint::{Checkpoint, Landmark, Malformed, Name, is_work};
 use super::status::Pending;
 use super::store::{Matches, Search, Store};
-use crate::remote::{After, Cause, Failure};
+use crate::store::{After, Cause, Failure};
 use crate::{Event, OwnedDraft, Position, Query, Seq};
 
 /// The events of followers can come before the first pending one, so a search for it reads this many at once.

@@ -12,7 +12,7 @@ use super::checkpoint::{CHECKPOINT_TYPE, Name};
 use super::look::last_of;
 use super::query_text::{list, members_of, quoted};
 use super::store::{Search, Store};
-use crate::remote::{Cause, Failure};
+use crate::store::{Cause, Failure};
 use crate::{Event, Filter, OwnedDraft, Position, Query, Seq};
 
 /// The type of a list of names.

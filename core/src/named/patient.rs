@@ -4,7 +4,7 @@ use alloc::format;
 
 use super::settings::Settings;
 use super::store::{Host, Matches, Notice, Search, Store};
-use crate::remote::{Cause, Failure};
+use crate::store::{Cause, Failure};
 use crate::{Monotonic, OwnedDraft, Position, Query, Seq};
 
 /// The time between two warnings of the same outage.

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::fmt::Write as _;
 
 use crate::content::json::{Members, Value};
-use crate::remote::Request;
+use crate::store::Request;
 use crate::{Filter, Query};
 
 /// A server accepts a query of this many items, and the query of a follower is too short to have more.

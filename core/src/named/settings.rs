@@ -5,7 +5,7 @@ use alloc::format;
 use super::checkpoint::{Checkpoint, Name, State};
 use super::query_text;
 use crate::Query;
-use crate::remote::{After, Cause, Failure};
+use crate::store::{After, Cause, Failure};
 
 /// The default patience.
 pub const PATIENCE_MS: u64 = 30_000;

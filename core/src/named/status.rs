@@ -6,7 +6,7 @@ use super::checkpoint::{Checkpoint, Name, State};
 use super::look::{Sight, may_be_outdated, pending, stranded};
 use super::names::Names;
 use super::store::{Search, Store};
-use crate::remote::{Cause, Failure};
+use crate::store::{Cause, Failure};
 use crate::{Seq, Timestamp};
 
 /// The pending events of a name are counted up to this number.

@@ -9,7 +9,7 @@ use super::names::NameList;
 use super::status::problem_of_name;
 use super::store::{Search, Store};
 use crate::Seq;
-use crate::remote::{Cause, Failure};
+use crate::store::{Cause, Failure};
 
 /// The effect of a command.
 #[derive(Clone, Debug)]

@@ -7,11 +7,11 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use crate::remote::{After, Failure, Read, Request, StoreAnswer};
+use crate::store::{After, Failure, Read, Request, StoreAnswer};
 use crate::{Event, EventFraming, Filter, Framing as _, Monotonic, OwnedDraft, Position, Query, Seq};
 
 /// The reads and conditional appends of a store. A failure that may pass has the cause
-/// [`Temporary`](crate::remote::Cause::Temporary), also if an append may be stored.
+/// [`Temporary`](crate::store::Cause::Temporary), also if an append may be stored.
 pub trait Store {
     /// Returns the first matches of a search. They reflect all events that were acknowledged before the call.
     fn search(&mut self, search: &Search) -> impl Future<Output = Result<Matches, Failure>>;

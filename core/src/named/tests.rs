@@ -10,7 +10,7 @@ use core::task::{Context, Poll, Waker};
 use super::{
     CHECKPOINT_TYPE, Checkpoint, Landmark, Malformed, Matches, Name, NameList, Names, Search, State, Store,
 };
-use crate::remote::Failure;
+use crate::store::Failure;
 use crate::{Event, Filter, OwnedDraft, Position, Query, ReadError, Seq, Timestamp};
 
 /// Returns the JSON example of `FORMAT.md` that has this member.

@@ -9,7 +9,7 @@ use super::look::Sight;
 use super::names::{NameList, Names};
 use super::status::{Inspected, inspect};
 use super::store::Store;
-use crate::remote::Failure;
+use crate::store::Failure;
 use crate::{Position, Seq};
 
 /// A name that cannot continue after a trim without an operator.

@@ -4,7 +4,7 @@ use super::look::{Sight, check_after, first_pending, may_be_outdated, stranded};
 use super::settings::Settings;
 use super::store::Host;
 use crate::Monotonic;
-use crate::remote::Failure;
+use crate::store::Failure;
 
 /// Returns whether a checkpoint has passed, in time, all matches that were stored before the call.
 ///

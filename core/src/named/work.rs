@@ -11,7 +11,7 @@ use super::checkpoint::{Checkpoint, Landmark, State, is_work, may_match_own_even
 use super::look::{Sight, Stored, event_at, last_of, pending, stranded};
 use super::patient::Patient;
 use super::store::{Handled, Handler, Last, Matches, Notice, Search, Store as _};
-use crate::remote::{Cause, Failure, InvalidRequest, check_own_tags};
+use crate::store::{Cause, Failure, InvalidRequest, check_own_tags};
 use crate::{EventFraming, Framing as _, Monotonic, OwnedDraft, Seq};
 
 /// The work that one checkpoint covers, and that a crash can repeat.

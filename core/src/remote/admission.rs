@@ -2,23 +2,10 @@
 
 use alloc::string::String;
 use alloc::vec;
-use core::fmt;
-use core::str::FromStr;
 
-use super::{After, Cause, Expectation, Failure, LookedUp, Place, Read, Request, Statement, StoreIdentity};
-use crate::{Filter, HistoryId, InvalidHistory, Position};
-
-/// The member `store` of requests and answers. It protects clients and servers of releases without a [`StoreIdentity`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum StoreId {
-    /// The client has had no answer yet.
-    #[default]
-    Unknown,
-    /// A directory with this first history. Its copies and restores have the same one.
-    Directory(HistoryId),
-    /// The nodes of a cluster.
-    Cluster,
-}
+use super::{Expectation, Statement, StoreIdentity};
+use crate::store::{After, Cause, Failure, LookedUp, Place, Read, Request, StoreId};
+use crate::{Filter, HistoryId, Position};
 
 /// What a server knows about its store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -107,27 +94,5 @@ impl Statement {
             self.identity
         );
         Failure::new(Cause::Refused, message)
-    }
-}
-
-impl fmt::Display for StoreId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unknown => f.write_str("unknown"),
-            Self::Directory(history) => history.fmt(f),
-            Self::Cluster => f.write_str("cluster"),
-        }
-    }
-}
-
-impl FromStr for StoreId {
-    type Err = InvalidHistory;
-
-    fn from_str(text: &str) -> Result<Self, InvalidHistory> {
-        match text {
-            "unknown" => Ok(Self::Unknown),
-            "cluster" => Ok(Self::Cluster),
-            history => history.parse().map(Self::Directory),
-        }
     }
 }

@@ -17,7 +17,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::identity::CURSORS_MAX;
-use super::{Cause, Expectation, Failure, Statement, StoreAnswer, StoreHost, StoreId, StoreIdentity};
+use super::{Expectation, Statement, StoreHost, StoreIdentity};
+use crate::store::{Cause, Failure, StoreAnswer, StoreId};
 use crate::{HistoryId, Position, Seq};
 
 /// What a handle knows about its store.

@@ -5,12 +5,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::cursor::is_cursor;
 use super::{
-    After, AskedPause, Attempts, Binding, Cause, Check, Ending, Expectation, Failure, Heard, Limits, Outage,
-    Peer, Probed, Purpose, Read, Reply, Request, Routing, StoreAnswer, StoreHost, StoreId, StoreIdentity,
-    Traffic, Verdict,
+    AskedPause, Attempts, Binding, Check, Ending, Expectation, Heard, Limits, Outage, Peer, Probed, Purpose,
+    Reply, Routing, StoreHost, StoreIdentity, Traffic, Verdict,
 };
+use crate::store::{After, Cause, Failure, Read, Request, StoreAnswer, StoreId, is_cursor};
 use crate::{Monotonic, Seq};
 
 /// The longest pause without a look at whether the handle is closed.

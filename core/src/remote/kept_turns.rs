@@ -2,9 +2,9 @@
 
 use alloc::collections::BTreeMap;
 
-use super::{CallId, Request};
-use crate::Monotonic;
 use crate::decide::{Caller, Turns};
+use crate::store::Request;
+use crate::{CallId, Monotonic};
 
 /// The most entities and tags of all kept turns.
 const WEIGHT_MAX: usize = 65_536;

@@ -14,46 +14,34 @@ mod admission;
 #[allow(clippy::indexing_slicing, reason = "only `Routing` chooses the index of an address")]
 mod attempts;
 mod binding;
-mod call;
-mod cursor;
 #[allow(clippy::indexing_slicing, reason = "only `Routing` chooses the index of an address")]
 mod exchange;
-mod failure;
 mod identity;
 mod kept_turns;
 mod limits;
-mod look_up;
-mod message;
 mod outage;
 mod proofs;
 #[allow(clippy::indexing_slicing, reason = "only `Routing` chooses the index of an address")]
 mod routing;
 mod serving;
 mod silence;
-mod source;
 mod standing;
 
 pub use address::{Endpoint, InvalidAddress, ServerAddress, USER_AGENT, hide_secrets, percent_decode};
-pub use admission::{ServedStore, StoreId};
+pub use admission::ServedStore;
 pub use attempts::{Attempts, Peer, Purpose, Verdict};
 pub use binding::{Binding, Heard, Reply, check_store};
-pub use call::CallId;
-pub use cursor::{KnownCursors, is_cursor};
 pub use exchange::{Contact, Exchange, Next, Patience, Unanswered};
-pub use failure::{Cause, Failure, Sender};
 pub use identity::{
     Expectation, InvalidIdentity, STORE_HEADER, Statement, StoreHost, StoreIdentity, parse_store_id,
 };
 pub use kept_turns::KeptTurns;
 pub use limits::{FOLLOW_WAIT_MS, IDLE_MS, Limits, PROBE_MS, Pauses, RACE_MS, TIMEOUT_MS};
-pub use look_up::{LookedUp, Place, look_up};
-pub use message::{
-    After, Append, EventPositions, InvalidRequest, Page, Read, Request, StoreAnswer, check_own_tags,
-};
 pub use outage::Outage;
 pub use proofs::{Proofs, Stamp};
 pub use routing::{AskedPause, Chore, Probed, Routing};
 pub use serving::{Serving, Step, Wake};
 pub use silence::{Check, Ending, Traffic};
-pub use source::{Source, Stop};
-pub use standing::{Served, Standing};
+pub use standing::Standing;
+
+pub use crate::deprecated::in_remote::*;

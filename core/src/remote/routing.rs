@@ -9,9 +9,9 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
-use super::Cause;
 use super::limits::{ASKED_PAUSE_MS_MAX, PROBE_MS};
 use crate::Monotonic;
+use crate::store::Cause;
 
 /// The time between two probes of an address that the handle has left.
 const RETURN_MS: u64 = 1_000;

@@ -2,8 +2,8 @@
 
 use alloc::vec::Vec;
 
-use super::{Failure, LookedUp, Place, Request, StoreAnswer, StoreId};
 use crate::feed::PROGRESS_MS;
+use crate::store::{Failure, LookedUp, Place, Request, StoreAnswer, StoreId};
 use crate::{Condition, Monotonic, Position, Query, Seq};
 
 /// The progress of one request on a server.

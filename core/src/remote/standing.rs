@@ -1,22 +1,11 @@
 //! Decides whether a client may run a rule on its cached states, and whether it may return an answer without an append.
 
-use super::{After, Cause, Page, Read, StoreAnswer};
-use crate::decide::{Defeats, Seen};
+use crate::decide::{Defeats, Seen, Served};
+use crate::store::{After, Cause, Page, Read, StoreAnswer};
 use crate::{Position, Query, Seq};
 
 /// On a cluster, turns do not protect a decision from the other nodes. So it may lose this many times as often.
 const NODE_PATIENCE: u32 = 32;
-
-/// The answer of a server from which a cached state results.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Served {
-    cursor: Position,
-    position: Position,
-    /// The number of the request. A client counts its requests in the order in which it first sends them.
-    pub(crate) request: u64,
-    /// Whether the state has all events that were acknowledged before that request was sent.
-    is_fresh: bool,
-}
 
 impl Seen {
     /// Whether this is an initial value, which no server has checked.

@@ -1,9 +1,7 @@
 //! Which servers a handle accepts after its first answer.
 
-use strandline_core::remote::{
-    Binding, Cause, Expectation, Failure, Heard, Reply, Statement, StoreAnswer, StoreHost, StoreId,
-    StoreIdentity,
-};
+use strandline_core::remote::{Binding, Expectation, Heard, Reply, Statement, StoreHost, StoreIdentity};
+use strandline_core::store::{Cause, Failure, StoreAnswer, StoreId};
 use strandline_core::{HistoryId, Position, Seq};
 
 use StoreHost::{Alone, Node, Single};

@@ -2,7 +2,8 @@
 
 use bytes::BytesMut;
 use strandline_core::copy::{ComparedFile, CopyPlan, Salvage};
-use strandline_core::directory::{Intent, Manifest, Opening, Survey, judge};
+use strandline_core::directory::{Intent, Opening, Survey, judge};
+use strandline_core::manifest::Manifest;
 use strandline_core::{
     Config, EventDraft, EventFraming, Framing, JournalName, Mark, OpaqueRecord, RecordFraming, SegmentId,
     Seq, Verify,

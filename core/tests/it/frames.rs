@@ -254,7 +254,7 @@ fn a_follower_returns_the_records_that_a_mark_proves() {
         fn list(&mut self) -> Option<Listing> {
             Some(self.0.listing())
         }
-        fn manifest(&mut self) -> Option<strandline_core::directory::Manifest> {
+        fn manifest(&mut self) -> Option<strandline_core::manifest::Manifest> {
             None
         }
         fn read(&mut self, request: ReadRequest) -> Result<Bytes, IoFailure> {

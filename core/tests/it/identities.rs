@@ -3,8 +3,9 @@
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
 
-use strandline_core::remote::{CallId, Expectation, Statement, StoreHost, StoreId, StoreIdentity};
-use strandline_core::{HistoryId, Position};
+use strandline_core::remote::{Expectation, Statement, StoreHost, StoreIdentity};
+use strandline_core::store::StoreId;
+use strandline_core::{CallId, HistoryId, Position};
 
 const SINGLE: &str = "0000000000000001/0000000000000002/0000000000000003";
 const CURSOR: &str = "5@c0de000000000001";

@@ -1,7 +1,8 @@
 //! The answers of readers after a loss, before and after an operator has accepted it.
 
 use strandline_core::bus::EventQuery;
-use strandline_core::directory::{Manifest, Opening};
+use strandline_core::directory::Opening;
+use strandline_core::manifest::Manifest;
 use strandline_core::{
     Condition, Config, Filter, ReadError, SelectionCursor, SelectionEnd, Seq, Trims, Unmet,
 };

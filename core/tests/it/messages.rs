@@ -1,10 +1,10 @@
 //! Which requests a server accepts, and which answers a client believes.
 
-use strandline_core::remote::{
-    After, Append, CallId, EventPositions, InvalidRequest, Page, Read, Request, StoreAnswer, StoreId,
+use strandline_core::store::{
+    After, Append, EventPositions, InvalidRequest, Page, Read, Request, StoreAnswer, StoreId,
 };
 use strandline_core::{
-    DraftError, EventFraming, Filter, Framing as _, OwnedDraft, Position, Query, Seq, TAGS_MAX,
+    CallId, DraftError, EventFraming, Filter, Framing as _, OwnedDraft, Position, Query, Seq, TAGS_MAX,
 };
 
 use crate::store::{numbers, source};

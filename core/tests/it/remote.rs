@@ -1,11 +1,11 @@
 //! The standing of a client of a store, and the bounds of a server. `http/tests` and the simulator run both together.
 
 use strandline_core::decide::{Caller, Seen, Turns};
-use strandline_core::remote::{
-    After, Append, CallId, Cause, Failure, KeptTurns, LookedUp, Page, Place, Read, Request, ServedStore,
-    Serving, Standing, Step, StoreAnswer, StoreId,
+use strandline_core::remote::{KeptTurns, ServedStore, Serving, Standing, Step};
+use strandline_core::store::{
+    After, Append, Cause, Failure, LookedUp, Page, Place, Read, Request, StoreAnswer, StoreId,
 };
-use strandline_core::{Filter, Monotonic, OwnedDraft, Position, Query, Seq};
+use strandline_core::{CallId, Filter, Monotonic, OwnedDraft, Position, Query, Seq};
 
 const START: Monotonic = Monotonic::from_millis(0);
 

@@ -3,8 +3,8 @@
 use std::cell::Cell;
 
 use bytes::{Bytes, BytesMut};
-use strandline_core::directory::Manifest;
 use strandline_core::follow::{Files, Follow, FollowStep};
+use strandline_core::manifest::Manifest;
 use strandline_core::side::StoredIndex;
 use strandline_core::{
     Bounds, Config, DraftError, Event, EventDraft, EventFraming, Frame, Framing, IoFailure, Layout, Links,

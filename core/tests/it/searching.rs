@@ -141,7 +141,7 @@ fn a_manifest_decides_which_trims_and_times_of_marks_count() {
         (70, 0, 1, 300, false, 50),
         (70, 0, 2, 300, true, 1),
     ] {
-        let mut manifest = strandline_core::directory::Manifest::default();
+        let mut manifest = strandline_core::manifest::Manifest::default();
         [manifest.trimmed, manifest.undone, manifest.oldest] = [trimmed, undone, oldest].map(Seq::new);
         (manifest.understated, manifest.newest) = (Some(at(understated)), newest.filter(|_| has_newest));
         let read = |request: strandline_core::ReadRequest| {

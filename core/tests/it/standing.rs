@@ -1,7 +1,8 @@
 //! When a client may use the states that it has cached.
 
 use strandline_core::decide::{Defeats, Seen};
-use strandline_core::remote::{After, Cause, Page, Read, Standing, StoreAnswer};
+use strandline_core::remote::Standing;
+use strandline_core::store::{After, Cause, Page, Read, StoreAnswer};
 use strandline_core::{Position, Seq};
 
 use crate::messages::{answer, empty_page};

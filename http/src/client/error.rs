@@ -3,7 +3,7 @@
 use std::io;
 
 use axum::http::StatusCode;
-use strandline_core::remote::{Cause, Failure, Sender};
+use strandline_core::store::{Cause, Failure, Sender};
 
 use super::refusal::{FROM_PROXY, NOT_FROM_BUS};
 use super::sse::SseError;

@@ -7,9 +7,8 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use fastrand::Rng;
 use strandline_core::Monotonic;
-use strandline_core::remote::{
-    Attempts, Cause, Chore, Failure, Limits, Peer, Probed, Purpose, Routing, Traffic, Verdict,
-};
+use strandline_core::remote::{Attempts, Chore, Limits, Peer, Probed, Purpose, Routing, Traffic, Verdict};
+use strandline_core::store::{Cause, Failure};
 use tokio::time::{Instant, sleep};
 
 use super::error::ClientError;

@@ -7,7 +7,7 @@ use strandline::AppendError;
 use strandline::bus::{EventQuery, Found};
 use strandline::tools::append_failure;
 use strandline_core::named::{Matches, Search, Store};
-use strandline_core::remote::{Cause, Failure, LookedUp, Place};
+use strandline_core::store::{Cause, Failure, LookedUp, Place};
 use strandline_core::{Condition, OwnedDraft, Position, Query, Seq};
 
 use super::events_of_followers;

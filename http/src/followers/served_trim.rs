@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use strandline::bus::{EventBusError, RetentionPlan, TrimLimits};
 use strandline_core::Seq;
-use strandline_core::remote::{Cause, Failure};
+use strandline_core::store::{Cause, Failure};
 use tokio::time::sleep;
 
 use super::own_store::OwnStore;

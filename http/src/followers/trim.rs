@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use strandline_core::Seq;
 use strandline_core::named::{self, Name, Names, Status, Store, TrimPlan};
-use strandline_core::remote::{Cause, Failure};
+use strandline_core::store::{Cause, Failure};
 
 /// The member `followers` of the report of a trim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

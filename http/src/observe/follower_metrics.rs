@@ -8,7 +8,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use strandline_core::named::{self, Names, Status};
-use strandline_core::remote::Failure;
+use strandline_core::store::Failure;
 use strandline_core::{Seq, Timestamp};
 use tokio::time::{Instant, timeout};
 

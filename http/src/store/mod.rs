@@ -10,9 +10,8 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use strandline_core::remote::{
-    Cause, Expectation, Failure, Reply, Request, STORE_HEADER, Statement, StoreAnswer,
-};
+use strandline_core::remote::{Expectation, Reply, STORE_HEADER, Statement};
+use strandline_core::store::{Cause, Failure, Request, StoreAnswer};
 use strandline_wire as wire;
 
 use crate::access::{Caller, Role};

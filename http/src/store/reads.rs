@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use strandline::bus::EventBus;
-use strandline_core::remote::{Failure, LookedUp, Place, Request, ServedStore, Wake};
+use strandline_core::remote::{ServedStore, Wake};
+use strandline_core::store::{Failure, LookedUp, Place, Request};
 use strandline_core::{Condition, Seq};
 
 use crate::transport::BoxFuture;
@@ -22,7 +23,7 @@ impl fmt::Debug for StoreHandle {
 
 /// The events of one server or node. Its methods do not block the calling thread.
 pub trait StoreReads: Send + Sync {
-    /// Runs [`look_up`](strandline_core::remote::look_up).
+    /// Runs [`look_up`](strandline_core::store::look_up).
     fn look_up<'a>(
         &'a self,
         place: Place,

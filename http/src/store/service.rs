@@ -8,9 +8,9 @@ use strandline::AppendError;
 use strandline::tools::{Boxed, SharedTurn, SharedTurns, Timer, append_failure};
 use strandline_core::cluster::Health;
 use strandline_core::remote::{
-    Cause, Expectation, Failure, KeptTurns, Place, Proofs, Reply, Request, ServedStore, Serving, Stamp,
-    Statement, Step, StoreAnswer, Wake,
+    Expectation, KeptTurns, Proofs, Reply, ServedStore, Serving, Stamp, Statement, Step, Wake,
 };
+use strandline_core::store::{Cause, Failure, Place, Request, StoreAnswer};
 use strandline_core::{Condition, Monotonic, Seq};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};

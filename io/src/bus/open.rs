@@ -5,7 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use strandline_core::directory::{BusLimits, LimitsFrom, SizeRules};
+use strandline_core::bus::SizeRules;
+use strandline_core::directory::LimitsFrom;
+use strandline_core::manifest::BusLimits;
 use strandline_core::{JournalName, Report, Retention};
 
 use super::opening::{OpenedBus, index_policy, open_bus};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use strandline_core::bus::Restore;
+use strandline_core::bus::{Restore, SizeRules};
 use strandline_core::copy::Split;
 use strandline_core::directory::{
-    Budget, BusRefusal, EVENT_JOURNAL, Keeper, LimitsFrom, SUBSCRIPTIONS, SizeRules, check_bus, keeps_all,
+    Budget, BusRefusal, EVENT_JOURNAL, Keeper, LimitsFrom, SUBSCRIPTIONS, check_bus, keeps_all,
 };
 use strandline_core::side::IndexHome;
 use strandline_core::{Config, EventFraming, JournalName, RecordFraming, SegmentId, Seq, Verify};

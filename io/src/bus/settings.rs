@@ -1,7 +1,7 @@
 //! The settings of a bus.
 
-use strandline_core::bus::BusConfig;
-use strandline_core::directory::{Budget, SizeRules};
+use strandline_core::bus::{BusConfig, SizeRules};
+use strandline_core::directory::Budget;
 use strandline_core::{Config, DiskUsage, Retention};
 
 use super::BusOpenError;

@@ -2,8 +2,9 @@
 
 use std::error::Error;
 
-use strandline_core::directory::{Fault, FaultKind, ManifestError};
-use strandline_core::remote::{Cause, Failure, InvalidRequest};
+use strandline_core::directory::{Fault, FaultKind};
+use strandline_core::manifest::ManifestError;
+use strandline_core::store::{Cause, Failure, InvalidRequest};
 use strandline_core::{DraftError, ReadError, RecoveryError, Seq, Unmet};
 
 use crate::directory::files::directory::DirectoryError;

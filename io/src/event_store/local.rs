@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use strandline_core::remote::{LookedUp, Place, Request, StoreAnswer, check_own_tags, check_store};
+use strandline_core::remote::check_store;
+use strandline_core::store::{LookedUp, Place, Request, StoreAnswer, check_own_tags};
 use strandline_core::{Condition, HistoryId, OwnedDraft, Scope, Seq};
 
 use super::error::StoreError;

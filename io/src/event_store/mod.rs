@@ -12,7 +12,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::remote::{After, Cause, Failure, Read, Request, StoreAnswer, parse_store_id};
+use strandline_core::remote::parse_store_id;
+use strandline_core::store::{After, Cause, Failure, Read, Request, StoreAnswer};
 use strandline_core::{Config, Filter, OwnedDraft, Position, Scope, Seq};
 
 use crate::bus::EventBus;

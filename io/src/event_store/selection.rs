@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::iter::FusedIterator;
 
-use strandline_core::remote::{After, Page, Read, Request};
+use strandline_core::store::{After, Page, Read, Request};
 use strandline_core::{Position, Seq};
 
 use super::EventStore;

@@ -9,7 +9,7 @@ use std::task::Waker;
 
 use strandline_core::decide::Turns;
 use strandline_core::feed::Feeds;
-use strandline_core::remote::KnownCursors;
+use strandline_core::store::KnownCursors;
 use strandline_core::{
     CommitId, Config, Effect, EffectId, Framing, History, Journal as Core, Monotonic, Output, Seq, View,
 };

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
 use strandline::core::named::{self, Handled, Last, Matches, Settings};
-use strandline::core::remote::{self, After, Cause};
+use strandline::core::store::{self, After, Cause};
 use strandline::core::{EventDraft, Timestamp};
 use strandline::{EventFraming, Framing as _, Seq};
 
@@ -20,7 +20,7 @@ use crate::pages::parse_position;
 use crate::request::{Draft, Scope, query_of};
 use host::{Mailbox, MailboxHost, Reply, Step};
 
-type Work = Pin<Box<dyn Future<Output = Result<bool, remote::Failure>> + Send>>;
+type Work = Pin<Box<dyn Future<Output = Result<bool, store::Failure>> + Send>>;
 
 /// A [`Row`](crate::request::Row) that stays in Python. Only the handler needs the tags, and whether it is erased.
 #[derive(FromPyObject)]
@@ -142,7 +142,7 @@ impl FollowerTask {
             "ValueError" => Cause::Invalid,
             _ => Cause::Temporary,
         };
-        self.reply(Reply::Failed(remote::Failure::new(cause, message)));
+        self.reply(Reply::Failed(store::Failure::new(cause, message)));
     }
 
     /// States the number of the handler's calls, and the events of the last one. The core checks them.

@@ -5,8 +5,8 @@ use std::fmt;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline::bus::BusSettings;
-use strandline_core::bus::BusConfig;
-use strandline_core::directory::{Budget, SizeRules};
+use strandline_core::bus::{BusConfig, SizeRules};
+use strandline_core::directory::Budget;
 use strandline_core::{Config, Filter, Retention, Seq, Timestamp, Verify};
 
 use super::machine::small_bus;

@@ -14,7 +14,7 @@ use strandline::tools::{
 };
 use strandline::{AppendError, Disk as _, OwnedEvent};
 use strandline_core::decide::Turns;
-use strandline_core::remote::{Source as _, Stop};
+use strandline_core::store::{Source as _, Stop};
 use strandline_core::{
     Completion, Condition, Config, Effect, EffectId, EventFraming, History, Monotonic, Output, ReadError,
     SelectionCursor, SelectionEnd, Seq, Timestamp, Verify,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use strandline::{Disk, DiskLayer, Follower, ReadStep, Target};
 use strandline_core::directory::EVENT_JOURNAL;
-use strandline_core::remote::{After, LookedUp, Place, Read, Request, Stop, look_up};
+use strandline_core::store::{After, LookedUp, Place, Read, Request, Stop, look_up};
 use strandline_core::{Config, EventFraming, Filter, Position, ReadError, ReadUpTo, Verify};
 
 use super::commands;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use strandline_core::named::{self, Name, Names, State, TrimPlan};
-use strandline_core::remote::{Cause, Failure};
+use strandline_core::store::{Cause, Failure};
 
 use super::host::{Process, SimHost};
 use super::log::{Author, Log, seq_of};

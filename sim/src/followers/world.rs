@@ -11,7 +11,7 @@ use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::named::{Name, Settings};
-use strandline_core::remote::{After, Place};
+use strandline_core::store::{After, Place};
 use strandline_core::{Filter, Query, Seq};
 
 use super::Reach;

@@ -10,8 +10,8 @@ use strandline::{OpenError, Performer};
 #[cfg(any(test, feature = "network"))]
 use strandline_core::bus::{EventQuery, Found, QueryCursor, QueryStep};
 use strandline_core::directory::Intent;
-use strandline_core::remote::{Source, Stop};
 use strandline_core::side::IndexNeed;
+use strandline_core::store::{Source, Stop};
 use strandline_core::{
     Completion, Config, Cursor, CursorStep, EventFraming, Framing, History, IoFailure, Journal, JournalName,
     Output, ReadRequest, ReadUpTo, Report, Seq, Tags, View,

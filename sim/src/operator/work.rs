@@ -7,7 +7,8 @@ use rand_chacha::ChaCha8Rng;
 use strandline::session::SessionSettings;
 use strandline::tools::{LimitsFrom, open_journal, split_at};
 use strandline_core::bus::{BusConfig, SubscribeRequest, TrimLimits};
-use strandline_core::directory::{Accepts, BusLimits, EVENT_JOURNAL, Intent, SUBSCRIPTIONS};
+use strandline_core::directory::{Accepts, EVENT_JOURNAL, Intent, SUBSCRIPTIONS};
+use strandline_core::manifest::BusLimits;
 use strandline_core::{
     Config, EventDraft, EventFraming, HistoryId, Retention, SegmentView, Seq, Timestamp, Verify, View,
 };

@@ -9,7 +9,7 @@ use strandline::core::cluster::{
     continues, decode_event, decode_tagged, encode_in_batch,
 };
 use strandline::core::copy::Switch;
-use strandline::core::directory::ManifestFile;
+use strandline::core::manifest::ManifestFile;
 use strandline::core::sbe::SbeError;
 use strandline::core::session::{Setup, StateRecord};
 use strandline::core::{Engine, Part, Seq, Timestamp};

@@ -2,7 +2,8 @@
 
 use std::sync::LazyLock;
 
-use strandline::core::remote::{Expectation, LookedUp, Page, Place, Read, Request, Statement, StoreAnswer};
+use strandline::core::remote::{Expectation, Statement};
+use strandline::core::store::{LookedUp, Page, Place, Read, Request, StoreAnswer};
 use strandline::{
     Config, Directory, EventFraming, EventStore, Filter, Framing as _, OwnedDraft, OwnedEvent, Seq, Timestamp,
 };

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use strandline::Directory;
 use strandline::tools::{StoreCalls, read_membership};
-use strandline_core::{EventFraming, Seq, View, remote};
+use strandline_core::{EventFraming, Seq, View, store};
 use strandline_http::connect_with;
 use strandline_http::followers::{FollowerEffect, FollowerTrim, events_of_followers};
 
@@ -109,7 +109,7 @@ impl StoppedFollowers {
         let runtime = runtime()?;
         if self.waits_for_space {
             let mut store = OpenStore::open(directory, self.has_subscriptions).map_err(unknown)?;
-            if let Err(remote::Failure { message, .. }) = runtime.block_on(self.trim.renew(&mut store)) {
+            if let Err(store::Failure { message, .. }) = runtime.block_on(self.trim.renew(&mut store)) {
                 warn(format_args!("the events are dropped, but not all followers are renewed: {message}"));
             }
             store.close().map_err(unknown)?;
@@ -149,7 +149,7 @@ fn check_needs_no_renewal(trim: &FollowerTrim, path: &Path) -> Result<(), Failur
     )))
 }
 
-fn not_renewed(path: &Path, remote::Failure { message, .. }: remote::Failure) -> Failure {
+fn not_renewed(path: &Path, store::Failure { message, .. }: store::Failure) -> Failure {
     Failure::problem(anyhow::anyhow!(
         "{}: nothing was dropped, because the followers could not be checked and renewed: {message}; correct that, and repeat the command",
         path.display()

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use strandline::tools::{StoreCalls, address_in, check_no_node};
 use strandline_core::named::{self, Name, Names, Store};
-use strandline_core::{Seq, remote};
+use strandline_core::{Seq, store};
 use strandline_http::client::Client;
 use strandline_http::connect_with;
 
@@ -154,7 +154,7 @@ impl Task {
         let Some(order) = &self.order else {
             return match listed {
                 Ok(statuses) => listing::print(&statuses, self),
-                Err(failure) if failure.cause == remote::Cause::MissingEvents => {
+                Err(failure) if failure.cause == store::Cause::MissingEvents => {
                     Err(self.failure(failure).followed_by(HIDDEN_BY_LOSS))
                 }
                 Err(failure) => Err(self.failure(failure)),
@@ -165,7 +165,7 @@ impl Task {
         change.map_err(|failure| self.failure(failure))?.print(self.is_json)
     }
 
-    fn failure(&self, mut failure: remote::Failure) -> Failure {
+    fn failure(&self, mut failure: store::Failure) -> Failure {
         failure.message = with_store(&failure.message, &self.store);
         Failure::from(failure).context(self.store.clone())
     }

@@ -5,7 +5,7 @@ use std::io::Write as _;
 
 use serde::Serialize;
 use strandline_core::named::{self, Name, State, Status, Steered, Store};
-use strandline_core::{Seq, remote};
+use strandline_core::{Seq, store};
 
 use crate::outcome::{Failure, Outcome};
 use crate::output::terminal::print_report;
@@ -34,7 +34,7 @@ impl Order {
         &self,
         store: &mut impl Store,
         listed: Option<&[Status]>,
-    ) -> Result<Change, remote::Failure> {
+    ) -> Result<Change, store::Failure> {
         let (name, steered) = match self {
             Self::Move(name, through) => (name, named::move_name(store, name, *through).await?),
             Self::Retire(name) => (name, named::retire(store, name).await?),

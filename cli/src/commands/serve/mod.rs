@@ -18,7 +18,7 @@ use clap::Args;
 use strandline::bus::{BusOpenError, BusSettings, EVENT_JOURNAL, EventBus, SUBSCRIPTIONS};
 use strandline::tools::{LimitsFrom, others_if_absent};
 use strandline::{Directory, Disk, StdDisk, io_failure, open_to_read};
-use strandline_core::directory::BusLimits;
+use strandline_core::manifest::BusLimits;
 use strandline_core::{IoCause, IoOperation, JournalName};
 use strandline_http::{ConnectionLimits, DiskMeasures, Guard, Listener, Origin, ServerSettings};
 

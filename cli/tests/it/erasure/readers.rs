@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use strandline::{
     EventFraming, Follower, OwnedDraft, Position, Query, ReadStep, ReadUpTo, Seq, States, StoreError,
 };
-use strandline_core::remote::{self, LookedUp, Request};
+use strandline_core::store::{self, LookedUp, Request};
 use strandline_testkit::{PATIENCE, ReservedPort};
 
 use super::{SECRET, append, assert_clean, erase, events, hotel, open, registered};
@@ -95,7 +95,7 @@ fn the_cached_states_of_a_client_equal_a_fresh_fold_after_each_erasure() {
 #[test]
 fn a_position_with_the_digest_of_an_erased_event_stays_valid() {
     let place = hotel();
-    let found = open(&place).look_up(remote::Place::Node, &Request::reading(Vec::new()), None);
+    let found = open(&place).look_up(store::Place::Node, &Request::reading(Vec::new()), None);
     let Ok(LookedUp::Answer(answer)) = found else { panic!("{found:?}") };
     place.run("erase", &["--event", "5", "--yes"]).succeeds();
 

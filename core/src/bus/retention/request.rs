@@ -5,7 +5,7 @@ use alloc::string::String;
 
 use super::policy::{DiskUsage, Retention, TrimReason, newest_with_events};
 use super::{EventBus, RetentionPlan};
-use crate::directory::SizeRules;
+use crate::bus::SizeRules;
 use crate::{EventFraming, SegmentView, Seq, Timestamp, View};
 
 /// Which events an operator wants to retain.

@@ -9,9 +9,9 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::segment::{ValidHead, head_len};
-use crate::directory::{Manifest, confirmed_trim};
 use crate::files::Naming;
 use crate::framing::{Frame, Front, front, possible_marks};
+use crate::manifest::{Manifest, confirmed_trim};
 use crate::{Framing, IoFailure, Layout, Listing, Mark, ReadRequest, SegmentFile, SegmentId, Seq, Timestamp};
 
 /// The number of bytes that are read at once.

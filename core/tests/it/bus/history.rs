@@ -1,7 +1,7 @@
 //! Subscribers of a bus whose numbers from 6 on were used twice.
 
 use strandline_core::bus::{AckMode, AckRequest, ConnectionId, GapReason, Restore, SubscribeRequest};
-use strandline_core::directory::{Manifest, ManifestFile};
+use strandline_core::manifest::{Manifest, ManifestFile};
 use strandline_core::{History, HistoryId, Seq};
 
 use super::harness::{Harness, Seen, gap, settings, wall};

@@ -1,7 +1,8 @@
 //! The limits of publishers and subscribers.
 
 use strandline_core::Monotonic;
-use strandline_core::remote::{Attempts, Check, Failure, Limits, Peer, Purpose, Routing, Verdict};
+use strandline_core::remote::{Attempts, Check, Limits, Peer, Purpose, Routing, Verdict};
+use strandline_core::store::Failure;
 
 use super::{SENT, proxy_pause};
 

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use strandline_core::remote::{
-    After, Append, AskedPause, CallId, Cause, Check, Chore, Contact, Exchange, Failure, Next, Page, Patience,
-    Read, Reply, Request, Statement, StoreAnswer, StoreId, StoreIdentity, Traffic, Unanswered,
+    AskedPause, Check, Chore, Contact, Exchange, Next, Patience, Reply, Statement, StoreIdentity, Traffic,
+    Unanswered,
 };
-use strandline_core::{Monotonic, OwnedDraft, Position, Query, Seq};
+use strandline_core::store::{After, Append, Cause, Failure, Page, Read, Request, StoreAnswer, StoreId};
+use strandline_core::{CallId, Monotonic, OwnedDraft, Position, Query, Seq};
 
 use Act::{Answers, Down, Loses, Mute, Refuses};
 

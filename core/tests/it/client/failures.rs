@@ -1,6 +1,7 @@
 //! The causes of responses and of failed reads.
 
-use strandline_core::remote::{Cause, Failure, Probed, Sender};
+use strandline_core::remote::Probed;
+use strandline_core::store::{Cause, Failure, Sender};
 use strandline_core::{IoCause, IoFailure, IoOperation, ReadError, Refusal, SegmentId, Seq};
 
 use crate::store::lost;

@@ -13,9 +13,10 @@ use std::time::Duration;
 
 use strandline_core::Monotonic;
 use strandline_core::remote::{
-    After, AskedPause, Cause, Check, Chore, Contact, Ending, Exchange, Failure, Next, PROBE_MS, Patience,
-    Read, Reply, Request, StoreAnswer, StoreIdentity, TIMEOUT_MS, Traffic, Unanswered,
+    AskedPause, Check, Chore, Contact, Ending, Exchange, Next, PROBE_MS, Patience, Reply, StoreIdentity,
+    TIMEOUT_MS, Traffic, Unanswered,
 };
+use strandline_core::store::{After, Cause, Failure, Read, Request, StoreAnswer};
 
 use crate::messages::{answer, empty_page};
 use crate::store::source;

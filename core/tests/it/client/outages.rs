@@ -1,6 +1,8 @@
 //! How calls end while no server answers.
 
-use strandline_core::remote::{CallId, Cause, Ending, Failure, Patience, Request, Traffic};
+use strandline_core::CallId;
+use strandline_core::remote::{Ending, Patience, Traffic};
+use strandline_core::store::{Cause, Failure, Request};
 
 use super::{Handle, READY, SENT, follow, proxy_pause, read};
 use crate::messages::appending;

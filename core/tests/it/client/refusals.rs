@@ -1,11 +1,10 @@
 //! When a refusal ends a call, and whether its events may be stored then.
 
-use strandline_core::remote::Cause::{
+use strandline_core::remote::{Chore, Next, StoreHost, StoreIdentity, TIMEOUT_MS};
+use strandline_core::store::Cause::{
     Corrupt, Foreign, Invalid, MissingEvents, Refused, StalePosition, Storage, Temporary, TooLong, Untrusted,
 };
-use strandline_core::remote::{
-    After, Chore, Failure, Next, Read, Request, StoreHost, StoreIdentity, TIMEOUT_MS,
-};
+use strandline_core::store::{After, Failure, Read, Request};
 
 use super::{Call, Handle, READY, read};
 use crate::identities::identity;

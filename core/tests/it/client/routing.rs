@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use strandline_core::remote::{
-    AskedPause, Cause, Chore, Ending, Failure, Next, StoreAnswer, StoreHost, StoreId, StoreIdentity,
-};
+use strandline_core::remote::{AskedPause, Chore, Ending, Next, StoreHost, StoreIdentity};
+use strandline_core::store::{Cause, Failure, StoreAnswer, StoreId};
 
 use super::{FROZEN, HIDDEN, Handle, NOT_READY, READY, SENT, proxy_pause, read};
 use crate::identities::{history, identity};

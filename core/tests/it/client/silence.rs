@@ -1,7 +1,8 @@
 //! How long an attempt waits for its answer.
 
 use strandline_core::remote::Ending::{Deadline, HandleMoved, Overdue, Unready};
-use strandline_core::remote::{Cause, Chore, Next, Traffic};
+use strandline_core::remote::{Chore, Next, Traffic};
+use strandline_core::store::Cause;
 
 use super::{FROZEN, HIDDEN, Handle, NOT_READY, READY, SENT, follow, read};
 

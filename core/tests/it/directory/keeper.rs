@@ -1,6 +1,7 @@
 //! The manifest of an open journal.
 
-use strandline_core::directory::{Keeper, Manifest, ManifestFile};
+use strandline_core::directory::Keeper;
+use strandline_core::manifest::{Manifest, ManifestFile};
 use strandline_core::{SegmentId, Seq};
 
 use super::notation::{Words, name};

@@ -1,9 +1,8 @@
 //! The limits of a bus, and the share of each of its files.
 
-use strandline_core::bus::BusConfig;
-use strandline_core::directory::{
-    Accepts, Budget, BusLimits, BusRefusal, LimitsFrom, Manifest, SizeRules, check_bus, keeps_all,
-};
+use strandline_core::bus::{BusConfig, SizeRules};
+use strandline_core::directory::{Accepts, Budget, BusRefusal, LimitsFrom, check_bus, keeps_all};
+use strandline_core::manifest::{BusLimits, Manifest};
 use strandline_core::{
     Config, EventDraft, EventFraming, Journal, RecordFraming, RecoveryPolicy, Retention, Seq, Verify,
 };

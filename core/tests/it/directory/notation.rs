@@ -22,7 +22,8 @@
 use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
-use strandline_core::directory::{Manifest, ManifestError, Part, References, Survey};
+use strandline_core::directory::{References, Survey};
+use strandline_core::manifest::{Manifest, ManifestError, Part};
 use strandline_core::session::{EventDigest, Position, Snapshot};
 use strandline_core::{Framing, JournalName, Mark, RecordFraming, SegmentId, Seq, Verify};
 

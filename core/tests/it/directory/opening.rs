@@ -1,7 +1,8 @@
 //! Whether a journal opens, and how its manifest changes. In a description, the words `+bus`, `+session`,
 //! `+maintenance` and `+operator` name the caller. `+stored`, `+keeps_old` and `+v1` are its settings.
 
-use strandline_core::directory::{Accepts, Fault, Intent, Manifest, Opening};
+use strandline_core::directory::{Accepts, Fault, Intent, Opening};
+use strandline_core::manifest::Manifest;
 use strandline_core::{Answer, Config, Effect, EventFraming, Framing, RecordFraming, RecoveryStep, Seq};
 
 use super::notation::{TAG, Words, brief, check, name, surveys};

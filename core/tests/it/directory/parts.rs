@@ -1,6 +1,7 @@
 //! The ties between the journals of a backup.
 
-use strandline_core::directory::{Part, judge_parts, tie};
+use strandline_core::directory::{judge_parts, tie};
+use strandline_core::manifest::Part;
 
 use super::notation::{Words, brief, check, surveys};
 

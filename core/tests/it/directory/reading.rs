@@ -1,6 +1,7 @@
 //! A reader without a lock, which continues its earlier scan.
 
-use strandline_core::directory::{EarlierScan, Manifest, Survey, judge, judge_parts};
+use strandline_core::directory::{EarlierScan, Survey, judge, judge_parts};
+use strandline_core::manifest::Manifest;
 use strandline_core::{
     Config, EventDraft, EventFraming, Listing, ReadError, Report, Scan, ScanOptions, ScanStep, Seq, Trims,
     Verify, View,

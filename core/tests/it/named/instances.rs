@@ -1,7 +1,7 @@
 //! When an instance claims its name, stands by, and releases the name.
 
 use strandline_core::named::{Checkpoint, Landmark, Notice, Settings, State};
-use strandline_core::remote::{After, Cause};
+use strandline_core::store::{After, Cause};
 use strandline_core::{Position, Seq};
 
 use super::{World, assert_fails, checkpoint, failure, mailer};

@@ -1,7 +1,7 @@
 //! The names of a store, with their lag and their problems.
 
 use strandline_core::named::{Checkpoint, NAMES_TYPE, NameList, Names, Pending, State, Status, list};
-use strandline_core::remote::{Cause, Failure};
+use strandline_core::store::{Cause, Failure};
 use strandline_core::{Filter, OwnedDraft, Seq};
 
 use super::{World, assert_fails, checkpoint, failure, finish, name};

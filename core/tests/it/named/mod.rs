@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use strandline_core::named::{Checkpoint, Name, Settings, State};
-use strandline_core::remote::{After, Cause, Failure};
+use strandline_core::store::{After, Cause, Failure};
 use strandline_core::{Query, Seq};
 
 use crate::store::source;

@@ -2,7 +2,7 @@
 
 use strandline_core::Position;
 use strandline_core::named::{Notice, Settings, State};
-use strandline_core::remote::{After, Cause, Failure};
+use strandline_core::store::{After, Cause, Failure};
 
 use super::{World, assert_fails, checkpoint, failure};
 use crate::store::source;

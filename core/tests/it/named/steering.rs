@@ -2,7 +2,7 @@
 
 use strandline_core::Seq;
 use strandline_core::named::{Checkpoint, State, Steered, move_name, retire};
-use strandline_core::remote::{Cause, Failure};
+use strandline_core::store::{Cause, Failure};
 
 use super::{World, assert_fails, checkpoint, failure, finish, name};
 

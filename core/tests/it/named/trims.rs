@@ -2,7 +2,7 @@
 
 use strandline_core::Seq;
 use strandline_core::named::{Checkpoint, State, Stranded, TrimPlan};
-use strandline_core::remote::Cause;
+use strandline_core::store::Cause;
 
 use super::{World, assert_fails, checkpoint, failure, finish, name};
 

@@ -2,7 +2,7 @@
 
 use strandline_core::Seq;
 use strandline_core::named::{State, wait_caught_up};
-use strandline_core::remote::{After, Cause, Failure};
+use strandline_core::store::{After, Cause, Failure};
 
 use super::{World, assert_fails, checkpoint, failure, finish, mailer};
 use crate::store::source;

@@ -1,7 +1,7 @@
 //! Which events a holder handles, and which checkpoints cover them.
 
 use strandline_core::named::{CHECKPOINT_TYPE, Last, NAMES_TYPE, Notice, State};
-use strandline_core::remote::{After, Cause};
+use strandline_core::store::{After, Cause};
 use strandline_core::{Filter, OwnedDraft, Seq};
 
 use super::{World, assert_fails, checkpoint, failure, mailer};

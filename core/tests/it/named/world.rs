@@ -8,7 +8,7 @@ use strandline_core::named::{
     self, CHECKPOINT_TYPE, Checkpoint, Handled, Handler, Host, Last, Matches, NAMES_TYPE, NameList, Notice,
     Search, Settings,
 };
-use strandline_core::remote::{
+use strandline_core::store::{
     After, Failure, LookedUp, Place, Read, Request, Source, Stop, StoreAnswer, look_up,
 };
 use strandline_core::{

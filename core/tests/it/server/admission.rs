@@ -1,8 +1,7 @@
 //! Whether a server executes a request, and what it states otherwise.
 
-use strandline_core::remote::{
-    Cause, Expectation, Failure, Place, ServedStore, Statement, Stop, StoreHost, StoreId, StoreIdentity,
-};
+use strandline_core::remote::{Expectation, ServedStore, Statement, StoreHost, StoreIdentity};
+use strandline_core::store::{Cause, Failure, Place, Stop, StoreId};
 
 use super::{Server, blank};
 use crate::identities::{history, identity};

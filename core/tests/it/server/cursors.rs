@@ -1,8 +1,8 @@
 //! Which positions a server gives out, and which ones it accepts.
 
 use strandline_core::directory::Opening;
-use strandline_core::remote::{Append, CallId, Place, Read};
-use strandline_core::{OwnedDraft, Position, Seq};
+use strandline_core::store::{Append, Place, Read};
+use strandline_core::{CallId, OwnedDraft, Position, Seq};
 
 use super::{Server, after, blank, resuming, stale, trimmed};
 use crate::disk::at;

@@ -9,7 +9,7 @@ mod steps;
 mod turns;
 
 use bytes::Bytes;
-use strandline_core::remote::{
+use strandline_core::store::{
     After, KnownCursors, LookedUp, Page, Place, Read, Request, Source, Stop, StoreAnswer, look_up,
 };
 use strandline_core::{

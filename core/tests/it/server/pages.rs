@@ -1,7 +1,7 @@
 //! Which events a page has, and where it ends.
 
-use strandline_core::remote::{Page, Place, Read, Request, Source as _, Stop};
 use strandline_core::side::IndexNeed;
+use strandline_core::store::{Page, Place, Read, Request, Source as _, Stop};
 use strandline_core::{OwnedDraft, ReadError, ReadRequest, SegmentId, Seq};
 
 use super::{Server, after, past_end, trimmed};

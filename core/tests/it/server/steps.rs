@@ -1,8 +1,7 @@
 //! When a server answers, appends, waits or asks its cluster.
 
-use strandline_core::remote::{
-    Cause, Failure, LookedUp, Place, Proofs, Read, Request, Serving, Step, StoreAnswer, Wake,
-};
+use strandline_core::remote::{Proofs, Serving, Step, Wake};
+use strandline_core::store::{Cause, Failure, LookedUp, Place, Read, Request, StoreAnswer};
 use strandline_core::{Condition, Monotonic, Query, Seq};
 
 use super::{Server, after};

@@ -1,8 +1,9 @@
 //! The turns that a server keeps between the requests of a decision.
 
 use strandline_core::decide::{Caller, Turns};
-use strandline_core::remote::{CallId, KeptTurns, Read, Request};
-use strandline_core::{Monotonic, Query};
+use strandline_core::remote::KeptTurns;
+use strandline_core::store::{Read, Request};
+use strandline_core::{CallId, Monotonic, Query};
 
 use super::after;
 use crate::messages::appending;

@@ -8,7 +8,8 @@ use axum::http::{Method, Response, StatusCode};
 use bytes::Bytes;
 use strandline::tools::{Attempt, Attempted, Boxed, Link, ProbeReport, Timer};
 use strandline_core::Monotonic;
-use strandline_core::remote::{Cause, Expectation, Failure, Reply, Request, StoreAnswer};
+use strandline_core::remote::{Expectation, Reply};
+use strandline_core::store::{Cause, Failure, Request, StoreAnswer};
 use strandline_wire as wire;
 
 use crate::client::refusal::{check_head, refused};

@@ -6,7 +6,8 @@ use std::pin::pin;
 use strandline::EventStore;
 use strandline::tools::{Attempt, Attempted, Boxed, Link, Timer};
 use strandline_core::Monotonic;
-use strandline_core::remote::{Check, Ending, Failure};
+use strandline_core::remote::{Check, Ending};
+use strandline_core::store::Failure;
 
 use super::{DEFAULT_TIMEOUT, on_own_runtime};
 use crate::backend::Backend;

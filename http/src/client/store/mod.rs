@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use strandline::tools::{Link, store_on};
 use strandline::{EventStore, StoreError};
-use strandline_core::remote::{Cause, Failure, InvalidAddress, TIMEOUT_MS};
+use strandline_core::remote::{InvalidAddress, TIMEOUT_MS};
+use strandline_core::store::{Cause, Failure};
 
 use super::{Client, ClientError, Token};
 use http_link::HttpLink;

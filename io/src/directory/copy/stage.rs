@@ -7,7 +7,8 @@ use std::sync::Arc;
 use strandline_core::copy::{
     Conflict, Copied, CopyPlan, Earlier, EarlierFile, Fate, KeptFile, Switch, Update,
 };
-use strandline_core::directory::{Manifest, Survey, describe_records};
+use strandline_core::directory::{Survey, describe_records};
+use strandline_core::manifest::Manifest;
 use strandline_core::names::{self, FileName};
 use strandline_core::{IoFailure, IoOperation, JournalName, ScanOptions, SegmentFile, SegmentId};
 

@@ -1,6 +1,7 @@
 //! Reads the manifest of a journal, and performs the writes that keep it current.
 
-use strandline_core::directory::{Keeper, Manifest, ManifestError, ManifestFile};
+use strandline_core::directory::Keeper;
+use strandline_core::manifest::{Manifest, ManifestError, ManifestFile};
 use strandline_core::{Framing, IoCause, IoFailure, JournalName, View};
 
 use crate::directory::files::perform::Performer;

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use strandline_core::remote::Stop;
 use strandline_core::side::{SideFile, SummaryRead, large};
+use strandline_core::store::Stop;
 use strandline_core::{IoFailure, IoOperation, ReadError, ReadRequest, SegmentId};
 
 use crate::directory::files::perform::Performer;

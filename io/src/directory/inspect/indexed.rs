@@ -4,7 +4,8 @@ mod look_up;
 
 use std::sync::Arc;
 
-use strandline_core::directory::{EarlierScan, Manifest, Survey};
+use strandline_core::directory::{EarlierScan, Survey};
+use strandline_core::manifest::Manifest;
 use strandline_core::side::{IndexHome, SideFile, SummaryId};
 use strandline_core::{
     EventFraming, JournalName, Listing, ReadRequest, Report, Scan, ScanOptions, ScanStep, SegmentFile,

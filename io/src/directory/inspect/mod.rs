@@ -29,7 +29,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use strandline_core::directory::{ManifestError, Survey};
+use strandline_core::directory::Survey;
+use strandline_core::manifest::ManifestError;
 use strandline_core::names::FileName;
 use strandline_core::side::IndexHome;
 use strandline_core::{

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use strandline_core::directory::{
-    Accepts, EVENT_JOURNAL, Fault, Manifest, References, Survey, judge, judge_parts, partners, reading_order,
+    Accepts, EVENT_JOURNAL, Fault, References, Survey, judge, judge_parts, partners, reading_order,
 };
+use strandline_core::manifest::Manifest;
 use strandline_core::names::{self, FileName};
 use strandline_core::{
     EventFraming, Framing, FramingKind, IoFailure, JournalName, ReadError, ReadUpTo, RecordFraming, Refusal,

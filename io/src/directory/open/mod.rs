@@ -10,7 +10,8 @@ mod verify_ahead;
 
 use std::sync::Arc;
 
-use strandline_core::directory::{Fault, Intent, Keeper, ManifestFile, Opening, Survey, partners};
+use strandline_core::directory::{Fault, Intent, Keeper, Opening, Survey, partners};
+use strandline_core::manifest::ManifestFile;
 use strandline_core::{
     Completion, Config, Framing, History, IoFailure, IoOperation, Journal as Core, JournalName, Output,
     Poison, ReadError, ReadRequest, RecoveryError, Report, Scan, ScanOptions, ScanStep, SegmentId,

@@ -1,7 +1,7 @@
 //! The reads and appends of named followers, on any store.
 
 use strandline_core::named::{Matches, Search, Store};
-use strandline_core::remote::{Cause, Failure};
+use strandline_core::store::{Cause, Failure};
 use strandline_core::{OwnedDraft, Position, Query, Seq};
 
 use crate::event_store::error::StoreError;

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::ops::Range;
 
 use strandline_core::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
-use strandline_core::remote::{Cause, Failure};
+use strandline_core::store::{Cause, Failure};
 use strandline_core::{Monotonic, OwnedDraft, Position, Query, Seq};
 
 use super::calls::{StoreCalls, failure_of};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use strandline_core::named::{self, PATIENCE_MS, Settings};
-use strandline_core::remote::Read;
+use strandline_core::store::Read;
 use strandline_core::{OwnedDraft, Scope};
 
 use super::error::StoreError;

@@ -7,8 +7,9 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use strandline_core::decide::{Caller, Seen};
-use strandline_core::remote::{Append, CallId, Request, Standing, StoreAnswer};
-use strandline_core::{OwnedDraft, Position, Seq};
+use strandline_core::remote::Standing;
+use strandline_core::store::{Append, Request, StoreAnswer};
+use strandline_core::{CallId, OwnedDraft, Position, Seq};
 
 use super::turns::SharedTurn;
 use super::{Remote, numbers};

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
-use strandline_core::remote::{After, FOLLOW_WAIT_MS, Read, Request, StoreAnswer};
+use strandline_core::remote::FOLLOW_WAIT_MS;
+use strandline_core::store::{After, Read, Request, StoreAnswer};
 use strandline_core::{Position, Query, Scope};
 
 use super::link::Boxed;

@@ -6,7 +6,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
 use strandline_core::Monotonic;
-use strandline_core::remote::{AskedPause, Check, Expectation, Reply, Request, StoreIdentity, Traffic};
+use strandline_core::remote::{AskedPause, Check, Expectation, Reply, StoreIdentity, Traffic};
+use strandline_core::store::Request;
 
 /// A future that any executor can poll.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

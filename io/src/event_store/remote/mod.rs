@@ -13,10 +13,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
-use strandline_core::remote::{
-    After, Append, CallId, Cause, Contact, Failure, Read, Request, StoreAnswer, Unanswered,
-};
-use strandline_core::{HistoryId, OwnedDraft, Position, Seq};
+use strandline_core::remote::{Contact, Unanswered};
+use strandline_core::store::{After, Append, Cause, Failure, Read, Request, StoreAnswer};
+use strandline_core::{CallId, HistoryId, OwnedDraft, Position, Seq};
 
 use super::error::StoreError;
 use super::{Backend, EventStore};

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use strandline_core::remote::{
-    Cause, Chore, Contact, Exchange, Failure, Next, Patience, Request, StoreAnswer, Unanswered,
-};
+use strandline_core::remote::{Chore, Contact, Exchange, Next, Patience, Unanswered};
+use strandline_core::store::{Cause, Failure, Request, StoreAnswer};
 use strandline_core::{Monotonic, Position};
 
 use super::Remote;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use strandline_core::decide::Seen;
-use strandline_core::remote::is_cursor;
+use strandline_core::store::is_cursor;
 use strandline_core::{Position, Query, ReadError, Seq};
 
 use super::cache::Slot;

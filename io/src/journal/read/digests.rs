@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use strandline_core::remote::{Place, Read, Request, is_cursor, look_up};
+use strandline_core::store::{Place, Read, Request, is_cursor, look_up};
 use strandline_core::{EventFraming, Position, ReadError, Seq};
 
 use crate::directory::files::read_files::refusal;

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use strandline_core::remote::{After, LookedUp, Place, Read, Request};
+use strandline_core::store::{After, LookedUp, Place, Read, Request};
 
 use crate::event_store::remote::link::block_on;
 use crate::{
@@ -49,7 +49,7 @@ fn count_in_every_way(open: impl Fn() -> EventJournal, position: Position) -> Ve
     let store = || EventStore::from(open());
     let scope = || Query::tagged("a").after(position);
     let len = |batch: Option<Loaded>| batch.unwrap().len();
-    let read = |error: ReadError| StoreError::from(strandline_core::remote::Failure::from(error));
+    let read = |error: ReadError| StoreError::from(strandline_core::store::Failure::from(error));
     let decided = |is_task: bool| {
         let mut count = 0;
         let rule = |events: &Loaded| {

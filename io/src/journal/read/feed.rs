@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use strandline_core::feed::{FeedId, FeedStep, Part};
-use strandline_core::remote::{Source as _, Stop};
+use strandline_core::store::{Source as _, Stop};
 use strandline_core::{EventFraming, Position, Query, ReadError, Scope, Seq};
 
 use crate::directory::files::read_files::refusal;

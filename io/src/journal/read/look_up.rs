@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use strandline_core::Seq;
-use strandline_core::remote::{Cause, Failure, LookedUp, Place, Request, Stop, look_up};
+use strandline_core::store::{Cause, Failure, LookedUp, Place, Request, Stop, look_up};
 
 use crate::journal::EventJournal;
 use crate::journal::read::source::OpenJournal;

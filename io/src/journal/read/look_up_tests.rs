@@ -6,7 +6,7 @@ use std::sync::{Arc, RwLock, mpsc};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use strandline_core::remote::{After, LookedUp, Place, Read, Request};
+use strandline_core::store::{After, LookedUp, Place, Read, Request};
 use strandline_core::{Config, OwnedDraft, Query, Seq};
 
 use crate::disk::{Disk, DiskFile, DiskLayer};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::remote::{After, Cause, Failure, LookedUp, Place, Read, Request};
+use strandline_core::store::{After, Cause, Failure, LookedUp, Place, Read, Request};
 use strandline_core::{JournalName, SelectionCursor, SelectionEnd};
 
 use crate::directory::inspect::indexed::IndexedInspection;

@@ -5,7 +5,7 @@ use std::iter::FusedIterator;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::remote::Source as _;
+use strandline_core::store::Source as _;
 use strandline_core::{
     EventFraming, Filter, History, Position, ReadError, Scope, SelectionCursor, SelectionEnd, Seq,
 };

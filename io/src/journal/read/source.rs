@@ -1,8 +1,8 @@
 //! Serves the selections, feeds and lookups of an open journal.
 
 use bytes::Bytes;
-use strandline_core::remote::{KnownCursors, Source, Stop};
 use strandline_core::side::IndexNeed;
+use strandline_core::store::{KnownCursors, Source, Stop};
 use strandline_core::{
     EventFraming, History, IoFailure, ReadError, ReadRequest, SelectionCursor, SelectionEnd, Seq, View,
 };

@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::marker::PhantomData;
 
-use strandline_core::directory::ManifestFile;
+use strandline_core::manifest::ManifestFile;
 
 use super::machine::{Machine, Moment, SharedBuffer, World};
 use super::opening::is_clean;

@@ -3,7 +3,8 @@
 
 use strandline::tools::{Opened, open_journal};
 use strandline::{OpenError, Performer, files_of};
-use strandline_core::directory::{Intent, Manifest, ManifestFile, Survey};
+use strandline_core::directory::{Intent, Survey};
+use strandline_core::manifest::{Manifest, ManifestFile};
 use strandline_core::verdict::Diagnosis;
 use strandline_core::{
     Config, Journal, Listing, RecoveryError, RecoveryPolicy, Refusal, Report, Scan, ScanOptions, ScanStep,

@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use strandline::tools::Boxed;
 use strandline_core::Seq;
-use strandline_core::remote::{
-    After, Cause, Failure, LookedUp, Place, Read, Request, ServedStore, Stop, Wake, look_up,
-};
+use strandline_core::remote::{ServedStore, Wake};
+use strandline_core::store::{After, Cause, Failure, LookedUp, Place, Read, Request, Stop, look_up};
 use strandline_http::StoreReads;
 
 use crate::network::backend::{Inner, State};

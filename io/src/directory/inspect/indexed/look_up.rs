@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::remote::{LookedUp, Place, Request, Source, Stop, look_up};
 use strandline_core::side::IndexNeed;
+use strandline_core::store::{LookedUp, Place, Request, Source, Stop, look_up};
 use strandline_core::{
     EventFraming, History, IoFailure, ReadError, ReadRequest, SelectionCursor, SelectionEnd, View,
 };

@@ -4,10 +4,10 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{CallId, StoreId};
+use super::StoreId;
 use crate::{
-    DraftError, EventFraming, Filter, Framing as _, Links, OwnedDraft, Position, Query, Seq, TAGS_MAX,
-    Timestamp,
+    CallId, DraftError, EventFraming, Filter, Framing as _, Links, OwnedDraft, Position, Query, Seq,
+    TAGS_MAX, Timestamp,
 };
 
 /// Returns the events after some positions. If there are none, it appends new events.
@@ -193,12 +193,12 @@ impl Request {
     }
 
     /// Returns the query that matches the events of all reads.
-    pub(super) fn any_read(&self) -> Option<Query> {
+    pub(crate) fn any_read(&self) -> Option<Query> {
         self.reads.iter().map(|read| read.query.clone()).reduce(Query::or)
     }
 
     /// Returns the event after which an earlier attempt of the append would be stored.
-    pub(super) fn attempts_after(&self) -> Seq {
+    pub(crate) fn attempts_after(&self) -> Seq {
         let given = self.append.as_ref().and_then(Append::after).map(After::seq);
         let newest_read = || self.reads.iter().map(|read| read.after.seq()).max();
         given.or_else(newest_read).unwrap_or(Seq::ZERO)
@@ -302,7 +302,7 @@ impl Append {
     }
 
     /// Returns the number of the first event, if the one with the tag has this number.
-    pub(super) const fn first_seq(&self, marked: Seq) -> Seq {
+    pub(crate) const fn first_seq(&self, marked: Seq) -> Seq {
         Seq::new(marked.get().saturating_sub(self.marked as u64))
     }
 }

@@ -6,7 +6,6 @@ use core::ops::Range;
 
 use bytes::BufMut as _;
 
-use super::BusLimits;
 use crate::names::FileName;
 use crate::sbe::{Fields, SbeError};
 use crate::{History, HistoryId, JournalName, ReadError, SegmentId, Seq, Timestamp};
@@ -70,7 +69,7 @@ pub struct Manifest {
     /// The events that a salvage has lost, as far as an operator has accepted that. The ranges ascend.
     pub accepted: Vec<Range<Seq>>,
     /// The tie to the other journals of a backup, until a writer opens this one.
-    pub part: Option<super::Part>,
+    pub part: Option<Part>,
     /// The newest erasure.
     pub erasure: Option<Erasure>,
 }
@@ -83,6 +82,27 @@ pub struct Erasure {
     pub id: u64,
     /// In a backup, the files that the original lacks may still have erased payloads if they begin before this number.
     pub unreached_end: Seq,
+}
+
+/// The limits that a bus was given. `None` stands for a limit that was never chosen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BusLimits {
+    /// `compact_above` and `bytes_max` of the [`Retention`](crate::Retention).
+    pub size: Option<(u64, u64)>,
+    /// `age_ms_max` of the retention.
+    pub age_ms_max: Option<Option<u64>>,
+    /// [`BusConfig::replay_events_max`](crate::bus::BusConfig::replay_events_max).
+    pub replay_events_max: Option<u64>,
+}
+
+/// The statement of a journal that it is part of a backup with other journals.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Part {
+    /// The digest of the names, ends and histories of all journals of the backup.
+    pub backup: u64,
+    /// The next journal.
+    pub next: JournalName,
 }
 
 /// The reason why a manifest cannot be used.
@@ -149,7 +169,7 @@ impl Manifest {
     }
 
     /// Returns the facts whose older values could make the journal drop records, or refuse its own files.
-    pub(super) fn choices(&self) -> impl Eq + use<> {
+    pub(crate) fn choices(&self) -> impl Eq + use<> {
         (self.limits, self.keeps_old, self.tagged_from, self.origin, self.undone, self.unaccepted.clone())
     }
 
@@ -174,7 +194,7 @@ impl Manifest {
         }
     }
 
-    pub(super) fn encode(&self, generation: u64) -> Vec<u8> {
+    pub(crate) fn encode(&self, generation: u64) -> Vec<u8> {
         let BusLimits { size, age_ms_max, replay_events_max } = self.limits;
         let flags = [
             self.is_original,
@@ -300,13 +320,24 @@ impl Manifest {
     }
 }
 
+/// Returns the number before which records count as trimmed. The marks state a trim up to `stated`, the manifest
+/// confirms one up to `stored`, and `starts` are the first numbers of the files.
+///
+/// Marks alone never trim a whole file that exists, because a segment that was put back looks like one whose
+/// removal had not begun.
+pub(crate) fn confirmed_trim(stated: Seq, stored: Seq, starts: &[Seq]) -> Seq {
+    let certain = starts.iter().min().map_or(stored, |oldest| stored.max(*oldest));
+    let trims_file = starts.iter().any(|start| certain < *start && *start <= stated);
+    if trims_file { certain } else { stated.max(stored) }
+}
+
 fn erasure(fields: &mut Fields<'_>) -> Result<Erasure, SbeError> {
     let [id, unreached_end] = numbers(fields)?;
     Ok(Erasure { id, unreached_end: Seq::new(unreached_end) })
 }
 
-fn part(fields: &mut Fields<'_>) -> Option<super::Part> {
-    Some(super::Part {
+fn part(fields: &mut Fields<'_>) -> Option<Part> {
+    Some(Part {
         backup: fields.u64("backup").ok()?,
         next: JournalName::parse(fields.text("next").ok()?).ok()?,
     })
@@ -339,10 +370,10 @@ fn numbers<const N: usize>(fields: &mut Fields<'_>) -> Result<[u64; N], SbeError
 pub struct ManifestFile {
     /// The contents of the newer valid slot.
     pub manifest: Manifest,
-    pub(super) generation: u64,
+    pub(crate) generation: u64,
     /// The offset of that slot.
-    pub(super) offset: usize,
-    pub(super) slot_len: usize,
+    pub(crate) offset: usize,
+    pub(crate) slot_len: usize,
 }
 
 impl ManifestFile {
