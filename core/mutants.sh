@@ -32,7 +32,7 @@ edits=(
     # Correct code cannot show that an assertion is missing.
     -e 's|^.*\bfn assert_|// #[gamma::skip]\n&|'
 )
-find core/src -name '*.rs' ! -name seq.rs ! -name time.rs ! -path core/src/failure.rs -exec sed -i -E "${edits[@]}" {} +
+find core/src -name '*.rs' ! -name seq.rs ! -name time.rs ! -path core/src/base/failure.rs -exec sed -i -E "${edits[@]}" {} +
 
 ulimit -c 0 -d 4000000
 RUST_BACKTRACE=0 PROPTEST_CASES=32 PROPTEST_MAX_SHRINK_ITERS=0 "$tools/gamma/bin/cargo-gamma" gamma run \

@@ -6,10 +6,10 @@ use alloc::boxed::Box;
 
 use bytes::Bytes;
 
+use crate::base::sbe::Fields;
 use crate::bus::{
     Acknowledged, EventBus, GapReason, Restore, RestoreError, SubscribeRequest, SubscriptionId,
 };
-use crate::sbe::Fields;
 use crate::session::{Execution, ExecutionError, ExecutionStep, FromView, SessionJournal};
 use crate::verdict::{Action, Diagnosis};
 use crate::{
@@ -17,16 +17,20 @@ use crate::{
     RecordFraming, Refusal, Scan, ScanStep, Seq, Timestamp, TornTail, View,
 };
 
+// The releases up to 0.6.0 have these modules at the root.
+pub use crate::directory::{copy, follow};
+pub use crate::store::{erase, feed, named};
+
 /// The items that the releases up to 0.6.0 have in `directory`.
 pub(crate) mod in_directory {
     pub use crate::bus::SizeRules;
-    pub use crate::manifest::{BusLimits, Erasure, Manifest, ManifestError, ManifestFile, Part};
+    pub use crate::storage::manifest::{BusLimits, Erasure, Manifest, ManifestError, ManifestFile, Part};
 }
 
 /// The items that the releases up to 0.6.0 have in `remote`.
 pub(crate) mod in_remote {
     pub use crate::CallId;
-    pub use crate::decide::Served;
+    pub use crate::storage::decide::Served;
     pub use crate::store::{
         After, Append, Cause, EventPositions, Failure, InvalidRequest, KnownCursors, LookedUp, Page, Place,
         Read, Request, Sender, Source, Stop, StoreAnswer, StoreId, check_own_tags, is_cursor, look_up,

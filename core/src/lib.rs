@@ -64,108 +64,67 @@
 
 extern crate alloc;
 
+mod base;
 pub mod bus;
 pub mod cluster;
-mod condition;
-mod config;
-#[doc(hidden)]
-pub mod content;
-#[doc(hidden)]
-pub mod copy;
-mod cursor;
-#[doc(hidden)]
-pub mod decide;
 mod deprecated;
 #[doc(hidden)]
 pub mod directory;
-mod effect;
-#[doc(hidden)]
-pub mod erase;
-mod failure;
-#[doc(hidden)]
-pub mod feed;
-mod files;
-mod filter;
-#[doc(hidden)]
-pub mod follow;
-mod framing;
-mod history;
-mod index;
-mod journal;
-#[doc(hidden)]
-pub mod manifest;
-#[doc(hidden)]
-pub mod named;
-mod published;
-mod query;
-#[doc(hidden)]
-pub mod receipt;
-mod recovery;
 #[doc(hidden)]
 pub mod remote;
-pub mod sbe;
-mod selection;
-mod seq;
 pub mod session;
+mod storage;
 #[doc(hidden)]
 pub mod store;
-mod time;
 
-/// The side files of segments, from which a large journal opens without reading its events.
+pub use base::config::{Config, LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX, RecoveryPolicy, SyncPolicy, Verify};
 #[doc(hidden)]
-pub mod side {
-    pub use crate::index::identities::{
-        Identify, Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable,
-    };
-    pub use crate::index::{
-        EventCache, Fingerprint, IndexComparison, IndexFile, IndexFileId, IndexHome, IndexNeed,
-        IndexedPrefix, ScannedSegment, SideFile, StoredIndex, SummaryBuilder, SummaryId, SummaryRead,
-        TierLoad, large,
-    };
-    pub use crate::published::{RecentIds, Repetition};
-}
-
+pub use base::content;
+pub use base::effect::{Answer, Completion, Effect, EffectId, ReadRequest};
+pub use base::failure::{IoCause, IoFailure, IoOperation, Shortage};
+pub use base::sbe;
+pub use base::seq::{CommitId, SegmentId, Seq};
+pub use base::time::{Monotonic, Timestamp};
 pub use bus::retention::{DiskUsage, Retention, TrimReason};
-pub use condition::{Condition, ConditionError, Unmet};
-pub use config::{Config, LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX, RecoveryPolicy, SyncPolicy, Verify};
-pub use cursor::{Cursor, CursorStep, ReadError, ReadUpTo};
-pub use effect::{Answer, Completion, Effect, EffectId, ReadRequest};
-pub use failure::{IoCause, IoFailure, IoOperation, Shortage};
+pub use session::engine::{Engine, Events, Part};
+pub use storage::condition::{Condition, ConditionError, Unmet};
+pub use storage::cursor::{Cursor, CursorStep, ReadError, ReadUpTo};
 #[doc(hidden)]
-pub use files::names;
-pub use files::{FileKind, InvalidName, JournalName, Listing, SegmentFile};
-pub use filter::Filter;
-pub use framing::{
+pub use storage::files::names;
+pub use storage::files::{FileKind, InvalidName, JournalName, Listing, SegmentFile};
+pub use storage::filter::Filter;
+pub use storage::framing::{
     Batch, Bounds, Checksum, DraftError, Event, EventDraft, EventFraming, Frame, Framing, FramingKind,
     LOST_TYPE, Layout, Mark, OpaqueRecord, OwnedDraft, RESERVED_TYPES, RecordFraming, Records, TAG_BYTES_MAX,
     TAGS_MAX, Tags,
 };
 #[doc(hidden)]
-pub use framing::{CallId, Drafts, Links, untagged};
+pub use storage::framing::{CallId, Drafts, Links, untagged};
 #[doc(hidden)]
-pub use history::History;
-pub use history::{HistoryId, InvalidHistory, InvalidPosition, Position};
+pub use storage::history::History;
+pub use storage::history::{HistoryId, InvalidHistory, InvalidPosition, Position};
 #[doc(hidden)]
-pub use index::IndexBuilder;
+pub use storage::index::IndexBuilder;
 #[doc(hidden)]
-pub use index::missing::{OPEN_END, Trims};
-pub use index::{EventPlace, SegmentView, View};
-pub use journal::{Accepted, AppendError, BackupPlan, Journal, Output, Poison};
-pub use query::{Query, Scope};
+pub use storage::index::missing::{OPEN_END, Trims};
+pub use storage::index::{EventPlace, SegmentView, View};
+pub use storage::journal::{Accepted, AppendError, BackupPlan, Journal, Output, Poison};
+pub use storage::query::{Query, Scope};
 #[doc(hidden)]
-pub use recovery::Ahead;
-pub use recovery::{
+pub use storage::recovery::Ahead;
+pub use storage::recovery::{
     Cause, CorrectedBit, InvalidBytes, InvalidRange, Proof, Recovery, RecoveryError, RecoveryStep, Refusal,
     Repair, Report, SalvageStep, SalvagedSegment, Scan, ScanOptions, ScanStep, SegmentReport, SegmentSalvage,
     StartPoint, TornTail, Verdict, cause_of_missing, first_despite_name, newer_version, proven_first,
     verdict, wrong_header,
 };
 #[doc(hidden)]
-pub use selection::{SelectionCursor, SelectionEnd, SelectionStep};
-pub use seq::{CommitId, SegmentId, Seq};
-pub use session::engine::{Engine, Events, Part};
-pub use time::{Monotonic, Timestamp};
+pub use storage::selection::{SelectionCursor, SelectionEnd, SelectionStep};
+#[doc(hidden)]
+pub use storage::{decide, manifest, receipt, side};
 
 #[doc(hidden)]
 #[allow(deprecated)]
-pub use crate::deprecated::{Cut, Occupied, Pcpj, Pryj, PryjRecord, Replay};
+pub use crate::deprecated::{
+    Cut, Occupied, Pcpj, Pryj, PryjRecord, Replay, copy, erase, feed, follow, named,
+};

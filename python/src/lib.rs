@@ -63,7 +63,7 @@ mod _native {
     #[pymodule_export]
     const IDLE_MS: u64 = remote::IDLE_MS;
     #[pymodule_export]
-    const PATIENCE_MS: u64 = strandline::core::named::PATIENCE_MS;
+    const PATIENCE_MS: u64 = strandline::core::store::named::PATIENCE_MS;
     #[pymodule_export]
     const PROBE_MS: u64 = remote::PROBE_MS;
     #[pymodule_export]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use pyo3::prelude::*;
-use strandline::core::feed;
+use strandline::core::store::feed;
 use strandline::{Event, OwnedDraft, Query, Seq, Timestamp};
 
 use crate::failure::Failure;

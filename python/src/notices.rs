@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use strandline::core::Monotonic;
 use strandline::core::decide::{Caller, CallerId, Turns};
-use strandline::core::feed::Interests;
+use strandline::core::store::feed::Interests;
 use strandline::{OwnedDraft, Query};
 
 use crate::failure::{Failure, Kind};

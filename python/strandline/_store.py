@@ -183,7 +183,7 @@ class Store(ABC):
     def append(self, events: Sequence[Draft], condition: Scope | None) -> range: ...
 
     def append_checkpoint(self, events: Sequence[Draft], condition: Scope, previous: int | None) -> range:
-        """On a server, also fails if the previous checkpoint is trimmed. `core/src/named/store.rs` has the reason."""
+        """On a server, also fails if the previous checkpoint is trimmed. `core/src/store/named/store.rs` has the reason."""
         return self.append(events, condition)
 
     @abstractmethod

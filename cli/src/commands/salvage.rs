@@ -7,7 +7,7 @@ use serde::Serialize;
 use strandline::bus::SUBSCRIPTIONS;
 use strandline::tools::{Destination, SalvageNote, SalvageSource};
 use strandline::{BackupError, Config, random_seed, timestamp};
-use strandline_core::copy::SalvageSummary;
+use strandline_core::directory::copy::SalvageSummary;
 use strandline_core::directory::{Missing, describe_records};
 use strandline_core::{CorrectedBit, JournalName};
 

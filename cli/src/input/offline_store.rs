@@ -6,7 +6,7 @@ use strandline::bus::{EVENT_JOURNAL, EventBus, EventBusError};
 use strandline::tools::{IndexedInspection, append_failure, faults_after};
 use strandline::{AppendError, Config, Directory, EventJournal, OpenError, random_seed};
 use strandline_core::directory::Accepts;
-use strandline_core::named::{Matches, Search, Store};
+use strandline_core::store::named::{Matches, Search, Store};
 use strandline_core::store::{self, Cause, LookedUp, Place};
 use strandline_core::{Condition, History, JournalName, OwnedDraft, Position, Query, Seq, Verdict, Verify};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use strandline::bus::{EventBus, Received, SubscribeRequest, Subscriber};
 use strandline::{Config, Directory, EventDraft, EventJournal, FramingKind, Seq};
-use strandline_core::copy::Switch;
+use strandline_core::directory::copy::Switch;
 use strandline_core::names::{self, FileName};
 
 use crate::corrupt::{Fault, Files, Random, frames, sample, write};

@@ -7,7 +7,7 @@ use strandline::bus::EventBus;
 use strandline::tools::{history_of, read_membership};
 use strandline::{ReadError, Seq, random_seed};
 use strandline_core::cluster::{Lineage, LogPlace, OwnBus, encode_in_batch};
-use strandline_core::erase::numbers_in_notice;
+use strandline_core::store::erase::numbers_in_notice;
 
 use crate::session::instance;
 

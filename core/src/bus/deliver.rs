@@ -9,8 +9,8 @@ use super::event_cursor::EventStep;
 use super::position::Passed;
 use super::subscription::DeliveryPhase;
 use super::{ConnectionId, EventBus, GapReason, SubscriptionGap, SubscriptionId};
-use crate::cursor::ReadError;
-use crate::framing::{Batch, Records};
+use crate::storage::cursor::ReadError;
+use crate::storage::framing::{Batch, Records};
 use crate::{Event, EventFraming, Filter, IoFailure, ReadRequest, Seq, Tags, View};
 
 /// The result of [`EventBus::poll_delivery`].

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 
 use super::subscription::SubscriptionId;
 use crate::Seq;
-use crate::sbe::SbeError;
+use crate::base::sbe::SbeError;
 
 /// An error of [`EventBus::subscribe`](super::EventBus::subscribe). Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -4,10 +4,10 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use crate::cursor::{Cursor, CursorStep, ReadError};
-use crate::framing::Batch;
-use crate::index::ReadSpan;
-use crate::query::Wanted;
+use crate::storage::cursor::{Cursor, CursorStep, ReadError};
+use crate::storage::framing::Batch;
+use crate::storage::index::ReadSpan;
+use crate::storage::query::Wanted;
 use crate::{EventFraming, IoCause, IoFailure, ReadRequest, SegmentView, Seq, View};
 
 /// A cursor over the durable events. It reports events that cannot be read, and continues after them.

@@ -32,6 +32,7 @@ pub(crate) mod record;
 mod restore;
 pub(crate) mod retention;
 pub(crate) mod shared;
+mod size_rules;
 mod status;
 mod subscribe;
 mod subscription;
@@ -43,8 +44,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 pub use config::BusConfig;
-#[doc(hidden)]
-pub use config::SizeRules;
 pub use deliver::{Delivery, EventBatch, Events};
 pub use error::{AcknowledgeError, RestoreError, SubscribeError};
 
@@ -52,16 +51,15 @@ pub use gap::{GapReason, SubscriptionGap};
 pub use query::{EventQuery, Found, QueryCursor, QueryStep};
 use record::Record;
 pub use restore::Restore;
-#[doc(hidden)]
-pub use retention::FreesNothing;
 use retention::{Ages, PendingTrim, SnapshotProgress};
 pub use retention::{Loss, RetentionPlan, TrimLimits};
-#[doc(hidden)]
-pub use status::ConnectionStatus;
 pub use status::SubscriptionStatus;
 pub use subscribe::{AckMode, SubscribeRequest};
 pub use subscription::{ConnectionId, SubscriptionId};
 use subscription::{Subscription, Unrecorded};
+
+#[doc(hidden)]
+pub use {retention::FreesNothing, size_rules::SizeRules, status::ConnectionStatus};
 
 use crate::{DiskUsage, EventFraming, History, Monotonic, Seq, Timestamp, TrimReason, View};
 

@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::event_cursor::{EventCursor, EventStep};
 use super::gap::{GapReason, SubscriptionGap};
-use crate::cursor::ReadError;
-use crate::framing::Batch;
-use crate::index::{IndexNeed, Search};
-use crate::query::Wanted;
+use crate::storage::cursor::ReadError;
+use crate::storage::framing::Batch;
+use crate::storage::index::{IndexNeed, Search};
+use crate::storage::query::Wanted;
 use crate::{
     Event, EventFraming, Filter, IoFailure, OPEN_END, Query, ReadRequest, SelectionEnd, Seq, Tags, Timestamp,
     Trims, View,
@@ -182,7 +182,7 @@ impl QueryCursor {
             let limit = self.skip_to_times(from, events);
             let is_in_files = self.is_in_files(limit, events);
             let (by, pause) = if is_in_files {
-                ((&crate::filter::ALL).into(), Some(self.skip_to_found(limit, events)))
+                ((&crate::storage::filter::ALL).into(), Some(self.skip_to_found(limit, events)))
             } else {
                 ((&self.by).into(), self.pause_before(limit, events))
             };

@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::gap::{GapReason, RecordedGap};
 use super::subscription::SubscriptionId;
-use crate::sbe::{Fields, LEN_MAX, SbeError, Schema, Template, put_data};
+use crate::base::sbe::{Fields, LEN_MAX, SbeError, Schema, Template, put_data};
 use crate::{Filter, HistoryId, Seq, Timestamp};
 
 pub(crate) const SCHEMA: Schema = Schema { id: 7301, version: 0 };

@@ -10,8 +10,8 @@ use super::retention::{Ages, SnapshotProgress};
 use super::shared::ClusterRelation;
 use super::subscription::{Subscription, SubscriptionId, Unrecorded};
 use super::{BusConfig, EventBus, RecordId, RestoreError};
-use crate::manifest::Manifest;
-use crate::sbe::SbeError;
+use crate::base::sbe::SbeError;
+use crate::storage::manifest::Manifest;
 use crate::{EventFraming, History, Monotonic, Seq, Timestamp, View};
 
 /// Builds an [`EventBus`] from the records of the journal `subscriptions`. Pass each record to

@@ -7,8 +7,8 @@ use super::super::{
     decode_event, decode_tagged, encode_batch, recall,
 };
 use super::*;
+use crate::base::sbe::SbeError;
 use crate::bus::{BusConfig, Restore};
-use crate::sbe::SbeError;
 use crate::{CallId, DraftError, EventDraft, Filter, OwnedDraft, Query, ReadError, Tags, Timestamp};
 
 const FIRST: Seq = Seq::new(1);

@@ -9,8 +9,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::record::SCHEMA;
 use super::support::Features;
 use super::tail::BLOCK_BYTES;
+use crate::base::sbe::{Fields, LEN_MAX, SbeError, Template, put_data, put_long_data};
 use crate::bus::record::{get_filter, put_filter};
-use crate::sbe::{Fields, LEN_MAX, SbeError, Template, put_data, put_long_data};
 use crate::{DraftError, Event, EventDraft, Filter, Seq, Tags, Timestamp};
 
 pub(crate) const EVENTS: Template = Template { id: 7, block_len: 20 };

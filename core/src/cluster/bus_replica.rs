@@ -17,7 +17,7 @@ use super::position::LogEnd;
 use super::record::{Checked, LogRecord, Role, Status};
 use super::support::Support;
 use super::tail::{CHECK_AFTER, LogTail, Next, ReplicaError, STATUS_EVERY};
-use crate::sbe::SbeError;
+use crate::base::sbe::SbeError;
 use crate::{Monotonic, Seq};
 
 /// The longest pause after an append while another node waits, in milliseconds.

@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 
 use super::bus_record::{EventBlock, SubscriptionChange};
 use super::outbox::Token;
+use crate::base::sbe::SbeError;
 use crate::bus::EventBus;
 use crate::bus::record::LogPlace;
 use crate::bus::shared::{Applying, ChangeRefused, ChangeStep};
-use crate::sbe::SbeError;
 use crate::{EventFraming, Timestamp, View};
 
 /// A record that a node has read. [`GroupStep`](super::GroupStep) orders its changes and its events.

@@ -7,8 +7,8 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 
 use super::record::{SCHEMA, Status};
 use super::support::Features;
+use crate::base::sbe::{SbeError, Template, put_data};
 use crate::bus::record::{group, put_group};
-use crate::sbe::{SbeError, Template, put_data};
 
 pub(super) const HEALTH: Template = Template { id: 12, block_len: 9 };
 pub(super) const FEATURES: Template = Template { id: 15, block_len: 8 };

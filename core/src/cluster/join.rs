@@ -12,8 +12,8 @@ use super::log::{LogUnavailable, SharedLog};
 use super::position::{LogEnd, PositionError, begin_log, confirm_end, end_of, find_bus_position};
 use super::record::{Block, LogRecord, checksum};
 use super::tail::BLOCK_BYTES;
+use crate::base::sbe::SbeError;
 use crate::bus::record::LogPlace;
-use crate::sbe::SbeError;
 use crate::session::Setup;
 use crate::{ReadError, Seq};
 

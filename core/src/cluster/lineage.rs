@@ -17,8 +17,8 @@ use siphasher::sip::SipHasher13;
 
 use super::Joining;
 use super::record::SCHEMA;
+use crate::base::sbe::{SbeError, Template};
 use crate::remote::{StoreHost, StoreIdentity};
-use crate::sbe::{SbeError, Template};
 use crate::{History, HistoryId, Seq};
 
 pub(super) const LINEAGE: Template = Template { id: 17, block_len: 40 };

@@ -10,9 +10,9 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 
 use super::Lineage;
 use super::record::{SCHEMA, checksum};
+use crate::base::sbe::{Template, put_data};
 use crate::bus::record::{group, put_group};
 use crate::directory::{EVENT_JOURNAL, INPUT};
-use crate::sbe::{Template, put_data};
 use crate::{JournalName, Seq};
 
 pub(super) const MEMBERSHIP: Template = Template { id: 13, block_len: 8 };
@@ -46,7 +46,7 @@ pub struct Membership {
 
 impl Membership {
     /// The name of the file.
-    pub const FILE: &str = crate::names::MEMBERSHIP;
+    pub const FILE: &str = crate::storage::files::names::MEMBERSHIP;
 
     /// Returns the membership of a node that has joined a cluster.
     #[must_use]

@@ -65,7 +65,7 @@ pub use bus_replica::{BusReplica, BusStep};
 pub use health::{Condition, Health};
 pub use log::{AppendFailure, LogReader, LogState, LogUnavailable, RecordId, SharedLog};
 
-pub use crate::index::identities::{Identify, Identity};
+pub use crate::storage::index::identities::{Identify, Identity};
 pub use numbered::{Applied, CLIENT_BYTES_MAX, CLIENTS_MIN, Numbered, NumberedError};
 pub use outbox::{Token, Tokens};
 pub use position::{LogEnd, PositionError, find_bus_position, find_position};

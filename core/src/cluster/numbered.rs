@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::by_client::ByClient;
 use super::record::{NumberedCommand, SCHEMA};
-use crate::sbe::{SbeError, Template, put_data};
+use crate::base::sbe::{SbeError, Template, put_data};
 use crate::session::{EventDigest, FIRST_EVENT};
 use crate::{Engine, Events, Part, Seq};
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::log::{AppendFailure, LogUnavailable, RecordId, SharedLog};
 use super::record::{LogRecord, checksum};
 use crate::Seq;
-use crate::sbe::SbeError;
+use crate::base::sbe::SbeError;
 
 /// The state of the log after one of its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::bus_record::{EVENTS, EventBlock};
 use crate::Seq;
-use crate::sbe::{Fields, LEN_MAX, SbeError, Schema, Template, put_data, put_long_data};
+use crate::base::sbe::{Fields, LEN_MAX, SbeError, Schema, Template, put_data, put_long_data};
 
 pub(super) const SCHEMA: Schema = Schema { id: 7303, version: 0 };
 pub(crate) const COMMAND: Template = Template { id: 1, block_len: 8 };

@@ -6,7 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{ClusterAddress, LogLabel, Membership, OtherLog};
-use crate::content::json::{Members, Value};
+use crate::base::content::json::{Members, Value};
 
 impl ClusterAddress {
     /// The name of a connection that listens to the nodes without being one.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::log::{AppendFailure, RecordId};
 use super::position::LogEnd;
 use super::record::{LogRecord, Status, checksum};
-use crate::sbe::SbeError;
+use crate::base::sbe::SbeError;
 use crate::{Monotonic, Seq};
 
 /// The length at which a record takes no more commands or events, in bytes. Only a single long one exceeds it.

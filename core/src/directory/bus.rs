@@ -2,7 +2,7 @@
 
 use super::{Accepts, Budget, Intent, Survey};
 use crate::bus::BusConfig;
-use crate::manifest::{BusLimits, Manifest};
+use crate::storage::manifest::{BusLimits, Manifest};
 use crate::{EventFraming, Seq, View};
 
 impl BusLimits {

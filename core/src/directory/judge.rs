@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{EVENT_JOURNAL, EVENTS, INPUT, STATE, SUBSCRIPTIONS, Survey, describe_records, partners};
-use crate::manifest::{Manifest, ManifestError};
+use crate::storage::manifest::{Manifest, ManifestError};
 use crate::{JournalName, SegmentId, Seq};
 
 /// A problem of a directory whose files may all be valid.

@@ -4,7 +4,7 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use crate::manifest::{Manifest, ManifestFile};
+use crate::storage::manifest::{Manifest, ManifestFile};
 use crate::{SegmentId, Seq};
 
 /// The manifest of an open journal, and the state of its file.

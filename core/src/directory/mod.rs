@@ -3,6 +3,8 @@
 
 mod budget;
 mod bus;
+pub mod copy;
+pub mod follow;
 mod judge;
 mod keeper;
 mod missing;
@@ -22,4 +24,4 @@ pub use reading::EarlierScan;
 pub use survey::{Extent, References, Survey, adopted_segment, partners, reading_order};
 
 pub use crate::deprecated::in_directory::*;
-pub use crate::files::{EVENT_JOURNAL, EVENTS, INPUT, STATE, SUBSCRIPTIONS};
+pub use crate::storage::files::{EVENT_JOURNAL, EVENTS, INPUT, STATE, SUBSCRIPTIONS};

@@ -6,8 +6,8 @@ use core::hash::Hasher as _;
 use siphasher::sip::SipHasher13;
 
 use super::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, STATE, SUBSCRIPTIONS, Survey, judge};
-use crate::config::tag_of;
-use crate::manifest::{BusLimits, Manifest, ManifestError};
+use crate::base::config::tag_of;
+use crate::storage::manifest::{BusLimits, Manifest, ManifestError};
 use crate::{Config, Framing, JournalName, Recovery, RecoveryStep, Report, SegmentId, Seq, View};
 
 /// The most losses that a manifest lists. They all need only one acceptance.

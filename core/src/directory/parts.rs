@@ -13,7 +13,7 @@ use siphasher::sip::SipHasher13;
 
 use super::{Fault, FaultKind, Survey};
 use crate::JournalName;
-use crate::manifest::{Manifest, Part};
+use crate::storage::manifest::{Manifest, Part};
 
 /// Lets the manifests of all journals of a new backup state that they belong together.
 pub fn tie(journals: &mut [(&JournalName, &mut Manifest)]) {

@@ -3,8 +3,8 @@
 use alloc::vec::Vec;
 
 use super::{Fault, FaultKind, Survey};
-use crate::index::{IndexedPrefix, Summaries};
-use crate::manifest::Manifest;
+use crate::storage::index::{IndexedPrefix, Summaries};
+use crate::storage::manifest::Manifest;
 use crate::{EventFraming, JournalName, Report, SegmentFile, SegmentView, Seq, View};
 
 /// The results of a scan that a later one takes over. That scan begins in the segment where this one has ended.

@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{EVENT_JOURNAL, EVENTS, INPUT, STATE, SUBSCRIPTIONS};
+use crate::base::config::tag_of;
 use crate::bus::Restore;
-use crate::config::tag_of;
-use crate::manifest::{Manifest, ManifestError, confirmed_trim};
 use crate::session::StoredState;
+use crate::storage::manifest::{Manifest, ManifestError, confirmed_trim};
 use crate::{
     EventFraming, Framing, JournalName, Listing, Report, SegmentFile, SegmentId, Seq, Timestamp, Verdict,
     Verify, View,

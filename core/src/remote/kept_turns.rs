@@ -2,7 +2,7 @@
 
 use alloc::collections::BTreeMap;
 
-use crate::decide::{Caller, Turns};
+use crate::storage::decide::{Caller, Turns};
 use crate::store::Request;
 use crate::{CallId, Monotonic};
 

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::feed::PROGRESS_MS;
+use crate::store::feed::PROGRESS_MS;
 use crate::store::{Failure, LookedUp, Place, Request, StoreAnswer, StoreId};
 use crate::{Condition, Monotonic, Position, Query, Seq};
 

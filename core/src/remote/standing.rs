@@ -1,6 +1,6 @@
 //! Decides whether a client may run a rule on its cached states, and whether it may return an answer without an append.
 
-use crate::decide::{Defeats, Seen, Served};
+use crate::storage::decide::{Defeats, Seen, Served};
 use crate::store::{After, Cause, Page, Read, StoreAnswer};
 use crate::{Position, Query, Seq};
 

@@ -7,7 +7,7 @@ use core::fmt;
 use bytes::Bytes;
 
 use crate::Seq;
-use crate::sbe::SbeError;
+use crate::base::sbe::SbeError;
 
 /// The journal of the commands or the journal of the events of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

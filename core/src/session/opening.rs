@@ -14,7 +14,7 @@ use super::state::{Snapshot, StateRecord, Withdrawal};
 use super::usable::{StoredState, TrimLimit};
 use super::{FIRST_EVENT, SETUP};
 use crate::Seq;
-use crate::sbe::LEN_MAX;
+use crate::base::sbe::LEN_MAX;
 
 /// The reason why a session cannot be created or opened. `strandline` has an error for each variant.
 #[doc(hidden)]

@@ -10,7 +10,7 @@ use siphasher::sip::SipHasher13;
 use super::error::ExecutionError;
 use super::setup::Setup;
 use super::state::{Position, Snapshot, StateRecord, Withdrawal};
-use crate::sbe::SbeError;
+use crate::base::sbe::SbeError;
 use crate::{Engine, Seq};
 
 /// The start of an execution.

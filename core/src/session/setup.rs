@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::sbe::{SbeError, Schema, Template, put_data, put_long_data};
+use crate::base::sbe::{SbeError, Schema, Template, put_data, put_long_data};
 
 pub(crate) const SCHEMA: Schema = Schema { id: 7302, version: 0 };
 pub(crate) const SETUP: Template = Template { id: 1, block_len: 0 };

@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::digest::EventDigest;
 use crate::Seq;
-use crate::sbe::{Fields, LEN_MAX, SbeError, Schema, Template, put_data, put_long_data};
+use crate::base::sbe::{Fields, LEN_MAX, SbeError, Schema, Template, put_data, put_long_data};
 
 /// The messages of the journal `state` exist since version 1. The [`Setup`](super::Setup) has not changed, so
 /// its records still state version 0.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::cursor::{blank_cursor, cursor_of, hash_of_changes, is_cursor, toggle_changes};
 use super::{After, Append, EventPositions, Page, Read, Request, Source, Stop, StoreAnswer, StoreId};
-use crate::feed::Part;
+use crate::store::feed::Part;
 use crate::{
     EventFraming, Filter, Framing as _, OPEN_END, Position, Query, ReadError, SelectionCursor, SelectionEnd,
     Seq, Trims, View,

@@ -1,10 +1,13 @@
 //! The request of a store, and its answer.
 
 mod cursor;
+pub mod erase;
 mod failure;
+pub mod feed;
 mod id;
 mod look_up;
 mod message;
+pub mod named;
 mod source;
 
 pub use cursor::{KnownCursors, is_cursor};

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::cursor::KnownCursors;
-use crate::feed::{Part, PartStep};
-use crate::index::IndexNeed;
+use crate::storage::index::IndexNeed;
+use crate::store::feed::{Part, PartStep};
 use crate::{
     EventFraming, History, IoFailure, ReadError, ReadRequest, SelectionCursor, SelectionEnd, SelectionStep,
     View,

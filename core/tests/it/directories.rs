@@ -1,7 +1,7 @@
 //! The conclusions that a scan allows about a directory.
 
 use bytes::BytesMut;
-use strandline_core::copy::{ComparedFile, CopyPlan, Salvage};
+use strandline_core::directory::copy::{ComparedFile, CopyPlan, Salvage};
 use strandline_core::directory::{Intent, Opening, Survey, judge};
 use strandline_core::manifest::Manifest;
 use strandline_core::{

@@ -1,8 +1,8 @@
 //! Erased events in frames and segments.
 
 use bytes::BytesMut;
-use strandline_core::erase::{Choice, OldSegment, Plan, Planner, Rewriter, Stamp};
 use strandline_core::manifest::Manifest;
+use strandline_core::store::erase::{Choice, OldSegment, Plan, Planner, Rewriter, Stamp};
 use strandline_core::{
     AppendError, Config, Cursor, CursorStep, DraftError, EventFraming, Frame, Framing as _, Links,
     OwnedDraft, ReadUpTo, Seq,

@@ -1,6 +1,6 @@
 //! Readers that follow the source `a` in an open journal.
 
-use strandline_core::feed::{FeedId, FeedStep, Feeds, Part, PartStep};
+use strandline_core::store::feed::{FeedId, FeedStep, Feeds, Part, PartStep};
 use strandline_core::{Config, Monotonic, Position, ReadError, Seq};
 
 use crate::disk::small;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use strandline_core::feed::{FeedId, FeedStep, Feeds, PartStep};
+use strandline_core::store::feed::{FeedId, FeedStep, Feeds, PartStep};
 use strandline_core::{Config, Effect, EventDraft, LOST_TYPE, Monotonic, OwnedDraft, Query, Seq, SyncPolicy};
 
 use crate::choices::{Choices, matches};

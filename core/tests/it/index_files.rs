@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use strandline_core::SelectionEnd::{Newest, Oldest};
-use strandline_core::feed::{FeedStep, Feeds, PartStep};
 use strandline_core::side::{IndexFile, IndexHome, IndexNeed, SideFile, StoredIndex};
+use strandline_core::store::feed::{FeedStep, Feeds, PartStep};
 use strandline_core::{
     Condition, Config, EventDraft, EventFraming, Filter, IndexBuilder, Position, ReadRequest, Scan,
     ScanOptions, ScanStep, SegmentId, SegmentView, SelectionCursor, SelectionStep, Seq, Unmet, Verify, View,

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use strandline_core::feed::Interests;
+use strandline_core::store::feed::Interests;
 use strandline_core::{Filter, OwnedDraft, Query};
 
 use crate::choices::{Choices, matches, queries_of_user};

@@ -1,7 +1,7 @@
 //! The files with which a directory describes itself.
 
-use strandline_core::copy::Switch;
 use strandline_core::directory::Keeper;
+use strandline_core::directory::copy::Switch;
 use strandline_core::manifest::{Erasure, Manifest, ManifestError, ManifestFile};
 use strandline_core::{SegmentId, Seq, Timestamp};
 

@@ -1,7 +1,7 @@
 //! The end of a journal at a moment.
 
 use strandline_core::Seq;
-use strandline_core::copy::{Clocks, Cut, Moment};
+use strandline_core::directory::copy::{Clocks, Cut, Moment};
 
 use crate::disk::at;
 

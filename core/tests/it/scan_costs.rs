@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use bytes::{Bytes, BytesMut};
-use strandline_core::follow::{Files, Follow, FollowStep};
+use strandline_core::directory::follow::{Files, Follow, FollowStep};
 use strandline_core::manifest::Manifest;
 use strandline_core::side::StoredIndex;
 use strandline_core::{

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use strandline_core::copy::Copied as _;
+use strandline_core::directory::copy::Copied as _;
 use strandline_core::side::StoredIndex;
 use strandline_core::{
     AppendError, Condition, ConditionError, Config, DraftError, EventDraft, EventFraming, Filter, Framing,

@@ -1,10 +1,10 @@
-//! The work of the server and the command line for named followers. [`strandline_core::named`] makes the decisions.
+//! The work of the server and the command line for named followers. [`strandline_core::store::named`] makes the decisions.
 
 pub(crate) mod own_store;
 pub(crate) mod served_trim;
 mod trim;
 
-use strandline_core::named::{CHECKPOINT_TYPE, NAMES_TYPE};
+use strandline_core::store::named::{CHECKPOINT_TYPE, NAMES_TYPE};
 use strandline_core::{Filter, Timestamp};
 
 pub use trim::{FollowerEffect, FollowerTrim, StrandedFollower};

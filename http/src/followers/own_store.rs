@@ -6,7 +6,7 @@ use std::sync::Arc;
 use strandline::AppendError;
 use strandline::bus::{EventQuery, Found};
 use strandline::tools::append_failure;
-use strandline_core::named::{Matches, Search, Store};
+use strandline_core::store::named::{Matches, Search, Store};
 use strandline_core::store::{Cause, Failure, LookedUp, Place};
 use strandline_core::{Condition, OwnedDraft, Position, Query, Seq};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use strandline_core::Seq;
-use strandline_core::named::{self, Name, Names, Status, Store, TrimPlan};
+use strandline_core::store::named::{self, Name, Names, Status, Store, TrimPlan};
 use strandline_core::store::{Cause, Failure};
 
 /// The member `followers` of the report of a trim.

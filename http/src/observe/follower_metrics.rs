@@ -7,8 +7,8 @@ use std::time::Duration;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
-use strandline_core::named::{self, Names, Status};
 use strandline_core::store::Failure;
+use strandline_core::store::named::{self, Names, Status};
 use strandline_core::{Seq, Timestamp};
 use tokio::time::{Instant, timeout};
 

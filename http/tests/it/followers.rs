@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use strandline::bus::EventBus;
 use strandline::tools::codes::{BROKEN_DISK, NO_SPACE};
 use strandline::{Disk, DiskFile, DiskLayer, OwnedDraft, Seq, StdDisk, Timestamp};
-use strandline_core::named::{CHECKPOINT_TYPE, Name, NameList};
+use strandline_core::store::named::{CHECKPOINT_TYPE, Name, NameList};
 use strandline_http::{ConnectionLimits, ServerSettings};
 
 use crate::server::{Answer, Running, until, while_time_passes, with_disk, with_server, with_stopped_clock};

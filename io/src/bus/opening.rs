@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use strandline_core::bus::{Restore, SizeRules};
-use strandline_core::copy::Split;
+use strandline_core::directory::copy::Split;
 use strandline_core::directory::{
     Budget, BusRefusal, EVENT_JOURNAL, Keeper, LimitsFrom, SUBSCRIPTIONS, check_bus, keeps_all,
 };

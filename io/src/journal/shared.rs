@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use strandline_core::decide::Turns;
-use strandline_core::feed::Feeds;
 use strandline_core::store::KnownCursors;
+use strandline_core::store::feed::Feeds;
 use strandline_core::{
     CommitId, Config, Effect, EffectId, Framing, History, Journal as Core, Monotonic, Output, Seq, View,
 };

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use pyo3::prelude::*;
 use strandline::core::Monotonic;
-use strandline::core::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
+use strandline::core::store::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
 use strandline::core::store::{Cause, Failure};
 use strandline::{OwnedDraft, Position, Query, Seq};
 

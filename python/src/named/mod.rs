@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::BytesMut;
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
-use strandline::core::named::{self, Handled, Last, Matches, Settings};
+use strandline::core::store::named::{self, Handled, Last, Matches, Settings};
 use strandline::core::store::{self, After, Cause};
 use strandline::core::{EventDraft, Timestamp};
 use strandline::{EventFraming, Framing as _, Seq};

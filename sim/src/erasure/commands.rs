@@ -4,8 +4,8 @@ use sha2::{Digest as _, Sha256};
 use strandline::BackupError;
 use strandline::tools::{CopyKind, CopyRequest, Destination, EraseError, ErasePreview, Opened, open_journal};
 use strandline_core::directory::{Accepts, EVENT_JOURNAL, Intent};
-use strandline_core::erase::Choice;
 use strandline_core::side::Identity;
+use strandline_core::store::erase::Choice;
 use strandline_core::{Config, EventFraming, Timestamp, Verify};
 
 use crate::disk::{DiskState, SimDisk};

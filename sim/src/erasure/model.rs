@@ -1,7 +1,7 @@
 //! Predicts the result of an erasure without its planner.
 
-use strandline_core::erase::{Choice, NOTICE_TYPE};
 use strandline_core::names::FileName;
+use strandline_core::store::erase::{Choice, NOTICE_TYPE};
 use strandline_core::{EventDraft, Filter, Links, Query, Seq};
 
 use super::commands::{NOW, identify};

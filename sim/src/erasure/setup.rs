@@ -7,8 +7,8 @@ use strandline::tools::{
 };
 use strandline_core::bus::{BusConfig, SubscribeRequest};
 use strandline_core::directory::EVENT_JOURNAL;
-use strandline_core::erase::Choice;
 use strandline_core::names::FileName;
+use strandline_core::store::erase::Choice;
 use strandline_core::{Config, EventFraming, Filter, OwnedDraft, Seq, Timestamp, Verify};
 
 use super::SECTOR_BYTES;

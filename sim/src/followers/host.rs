@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
 
-use strandline_core::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
+use strandline_core::store::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
 use strandline_core::store::{Cause, Failure};
 use strandline_core::{
     Condition, Event, EventFraming, Framing as _, Monotonic, OwnedDraft, Position, Query, ReadError, Seq,

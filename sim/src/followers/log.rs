@@ -1,6 +1,6 @@
 //! A real journal, and a plain list of its events that no trim shortens.
 
-use strandline_core::named::{CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, Name, NameList, State};
+use strandline_core::store::named::{CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, Name, NameList, State};
 use strandline_core::store::{
     After, Cause, Failure, LookedUp, Place, Read, Request, Stop, StoreAnswer, look_up,
 };

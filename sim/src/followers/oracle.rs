@@ -2,8 +2,8 @@
 //!
 //! A restore keeps a prefix of the batches, so the checks also hold for the history that survives.
 
-use strandline_core::named::{CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, State};
 use strandline_core::store::Cause;
+use strandline_core::store::named::{CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, State};
 use strandline_core::{Condition, OwnedDraft};
 
 use super::log::{Author, Entry, Log, count_of, is_own_type};

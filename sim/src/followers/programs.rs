@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
 
-use strandline_core::named::{self, Name, Names, State, TrimPlan};
+use strandline_core::store::named::{self, Name, Names, State, TrimPlan};
 use strandline_core::store::{Cause, Failure};
 
 use super::host::{Process, SimHost};

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use strandline_core::named::{Names, State};
+use strandline_core::store::named::{Names, State};
 use strandline_core::{OwnedDraft, Seq};
 
 use super::host::Process;

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::named::{Name, Settings};
+use strandline_core::store::named::{Name, Settings};
 use strandline_core::store::{After, Place};
 use strandline_core::{Filter, Query, Seq};
 

@@ -10,8 +10,8 @@ use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline::tools::{CopyKind, CopyRequest, Destination, known_journals, open_journal};
 use strandline::{Disk, DiskLayer, Entry};
-use strandline_core::copy::Clocks;
 use strandline_core::directory::Intent;
+use strandline_core::directory::copy::Clocks;
 use strandline_core::{Config, EventFraming, OwnedDraft, Timestamp};
 
 use super::files::{self, name, shared, text};

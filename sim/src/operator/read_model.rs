@@ -2,7 +2,7 @@
 
 use strandline::tools::{Opened, accept_lost_events, manifest_of, open_journal};
 use strandline_core::directory::{Accepts, EVENT_JOURNAL, Intent};
-use strandline_core::feed::{FeedStep, Feeds, PartStep};
+use strandline_core::store::feed::{FeedStep, Feeds, PartStep};
 use strandline_core::{
     Config, EventFraming, Filter, Framing as _, History, LOST_TYPE, Monotonic, Position, ReadError, Seq,
     Timestamp,

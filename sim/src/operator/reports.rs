@@ -1,8 +1,8 @@
 //! Operations whose result is incomplete, and must say so. They change nothing that the script continues with.
 
 use strandline::tools::{CopyKind, Destination, SalvageSource, known_journals, manifest_of};
-use strandline_core::copy::head_salt;
 use strandline_core::directory::Missing;
+use strandline_core::directory::copy::head_salt;
 use strandline_core::names::FileName;
 use strandline_core::{EventFraming, RecordFraming};
 

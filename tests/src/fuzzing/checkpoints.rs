@@ -1,7 +1,7 @@
 //! Parses the payloads of named followers and the notices of erasures, which any writer can append.
 
-use strandline::core::erase::{NOTICE_TYPE, numbers_in_notice};
-use strandline::core::named::{Checkpoint, NameList};
+use strandline::core::store::erase::{NOTICE_TYPE, numbers_in_notice};
+use strandline::core::store::named::{Checkpoint, NameList};
 use strandline::core::{Event, Seq, Timestamp};
 
 pub(super) fn run(bytes: &[u8]) {

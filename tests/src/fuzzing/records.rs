@@ -8,7 +8,7 @@ use strandline::core::cluster::{
     Features, Health, LogRecord, Membership, Numbered, NumberedCommand, Status, SubscriptionChange,
     continues, decode_event, decode_tagged, encode_in_batch,
 };
-use strandline::core::copy::Switch;
+use strandline::core::directory::copy::Switch;
 use strandline::core::manifest::ManifestFile;
 use strandline::core::sbe::SbeError;
 use strandline::core::session::{Setup, StateRecord};

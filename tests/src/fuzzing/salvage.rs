@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arbitrary::Unstructured;
-use strandline::core::copy::WholeBatches;
+use strandline::core::directory::copy::WholeBatches;
 use strandline::core::{
     Config, EventFraming, FramingKind, RecordFraming, RecoveryPolicy, SalvageStep, SalvagedSegment,
     ScanOptions, SegmentFile, SegmentId, SegmentSalvage, Seq, Timestamp,

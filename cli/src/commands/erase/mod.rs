@@ -10,7 +10,7 @@ use clap::Args;
 use strandline::tools::{EraseError, ErasePreview, check_cluster_gone, manifest_of, read_membership};
 use strandline::{Config, Directory, DirectoryError, Disk, random_seed, timestamp};
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
-use strandline_core::erase::{Choice, Unerasable};
+use strandline_core::store::erase::{Choice, Unerasable};
 use strandline_core::{JournalName, Seq};
 use strandline_http::event_identity;
 

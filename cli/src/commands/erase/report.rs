@@ -6,7 +6,7 @@ use std::ops::Range;
 use indicatif::HumanBytes;
 use strandline::tools::ErasePreview;
 use strandline_core::Seq;
-use strandline_core::erase::{NOTICE_TYPE, Tally};
+use strandline_core::store::erase::{NOTICE_TYPE, Tally};
 
 use crate::output::terminal::printable;
 

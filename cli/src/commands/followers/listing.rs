@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use strandline_core::named::{Checkpoint, PENDING_MAX, Status};
+use strandline_core::store::named::{Checkpoint, PENDING_MAX, Status};
 use strandline_core::{Seq, Timestamp};
 use strandline_http::followers::lag_seconds;
 

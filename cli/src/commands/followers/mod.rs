@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use strandline::tools::{StoreCalls, address_in, check_no_node};
-use strandline_core::named::{self, Name, Names, Store};
+use strandline_core::store::named::{self, Name, Names, Store};
 use strandline_core::{Seq, store};
 use strandline_http::client::Client;
 use strandline_http::connect_with;

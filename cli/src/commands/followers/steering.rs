@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::io::Write as _;
 
 use serde::Serialize;
-use strandline_core::named::{self, Name, State, Status, Steered, Store};
+use strandline_core::store::named::{self, Name, State, Status, Steered, Store};
 use strandline_core::{Seq, store};
 
 use crate::outcome::{Failure, Outcome};

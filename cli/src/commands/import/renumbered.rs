@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use strandline_core::erase::renumbered_notice;
-use strandline_core::named::Name;
+use strandline_core::store::erase::renumbered_notice;
+use strandline_core::store::named::Name;
 use strandline_core::{Event, Seq, Timestamp};
 
 use super::imported::Imported;

@@ -3,7 +3,7 @@
 use strandline::tools::ErasePreview;
 use strandline::{Config, Directory, Filter, OwnedDraft, Timestamp, random_seed, restore_directory};
 use strandline_core::JournalName;
-use strandline_core::erase::Choice;
+use strandline_core::store::erase::Choice;
 use strandline_http::event_identity;
 
 use super::*;

@@ -5,7 +5,7 @@ use std::sync::{Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use strandline::core::named::{self, CHECKPOINT_TYPE, Checkpoint, Name, State, TrimPlan};
+use strandline::core::store::named::{self, CHECKPOINT_TYPE, Checkpoint, Name, State, TrimPlan};
 use strandline::tools::StoreCalls;
 use strandline::{EventStore, Filter, NamedFollower, OwnedDraft, OwnedEvent, Query, Seq, StoreError};
 use strandline_testkit::{PATIENCE, wait_until};

@@ -1,6 +1,6 @@
 //! The limits of checkpoints and settings, and the requests of searches.
 
-use strandline_core::named::{CHECKPOINT_TYPE, Checkpoint, Landmark, Name, Search, Settings, State};
+use strandline_core::store::named::{CHECKPOINT_TYPE, Checkpoint, Landmark, Name, Search, Settings, State};
 use strandline_core::store::{After, Cause, Read};
 use strandline_core::{Event, Seq};
 

@@ -1,6 +1,6 @@
 //! When an instance claims its name, stands by, and releases the name.
 
-use strandline_core::named::{Checkpoint, Landmark, Notice, Settings, State};
+use strandline_core::store::named::{Checkpoint, Landmark, Notice, Settings, State};
 use strandline_core::store::{After, Cause};
 use strandline_core::{Position, Seq};
 

@@ -1,6 +1,6 @@
 //! The names of a store, with their lag and their problems.
 
-use strandline_core::named::{Checkpoint, NAMES_TYPE, NameList, Names, Pending, State, Status, list};
+use strandline_core::store::named::{Checkpoint, NAMES_TYPE, NameList, Names, Pending, State, Status, list};
 use strandline_core::store::{Cause, Failure};
 use strandline_core::{Filter, OwnedDraft, Seq};
 

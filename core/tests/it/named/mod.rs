@@ -13,7 +13,7 @@ mod world;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use strandline_core::named::{Checkpoint, Name, Settings, State};
+use strandline_core::store::named::{Checkpoint, Name, Settings, State};
 use strandline_core::store::{After, Cause, Failure};
 use strandline_core::{Query, Seq};
 

@@ -1,7 +1,7 @@
 //! An instance whose store fails, or is restored.
 
 use strandline_core::Position;
-use strandline_core::named::{Notice, Settings, State};
+use strandline_core::store::named::{Notice, Settings, State};
 use strandline_core::store::{After, Cause, Failure};
 
 use super::{World, assert_fails, checkpoint, failure};

@@ -1,7 +1,7 @@
 //! An operator moves or retires a name.
 
 use strandline_core::Seq;
-use strandline_core::named::{Checkpoint, State, Steered, move_name, retire};
+use strandline_core::store::named::{Checkpoint, State, Steered, move_name, retire};
 use strandline_core::store::{Cause, Failure};
 
 use super::{World, assert_fails, checkpoint, failure, finish, name};

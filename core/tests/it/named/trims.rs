@@ -1,8 +1,8 @@
 //! Which names a trim strands, and which it renews.
 
 use strandline_core::Seq;
-use strandline_core::named::{Checkpoint, State, Stranded, TrimPlan};
 use strandline_core::store::Cause;
+use strandline_core::store::named::{Checkpoint, State, Stranded, TrimPlan};
 
 use super::{World, assert_fails, checkpoint, failure, finish, name};
 

@@ -1,7 +1,7 @@
 //! A program waits until a name has caught up.
 
 use strandline_core::Seq;
-use strandline_core::named::{State, wait_caught_up};
+use strandline_core::store::named::{State, wait_caught_up};
 use strandline_core::store::{After, Cause, Failure};
 
 use super::{World, assert_fails, checkpoint, failure, finish, mailer};

@@ -1,6 +1,6 @@
 //! Which events a holder handles, and which checkpoints cover them.
 
-use strandline_core::named::{CHECKPOINT_TYPE, Last, NAMES_TYPE, Notice, State};
+use strandline_core::store::named::{CHECKPOINT_TYPE, Last, NAMES_TYPE, Notice, State};
 use strandline_core::store::{After, Cause};
 use strandline_core::{Filter, OwnedDraft, Seq};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use strandline_core::named::{
+use strandline_core::store::named::{
     self, CHECKPOINT_TYPE, Checkpoint, Handled, Handler, Host, Last, Matches, NAMES_TYPE, NameList, Notice,
     Search, Settings,
 };

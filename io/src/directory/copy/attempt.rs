@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use strandline_core::copy::{CopyPlan, Switch, blocking_fault, source_faults};
+use strandline_core::directory::copy::{CopyPlan, Switch, blocking_fault, source_faults};
 use strandline_core::directory::{EVENT_JOURNAL, Survey, judge_parts, tie};
 use strandline_core::{JournalName, names};
 

@@ -25,7 +25,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::copy::Clocks;
+use strandline_core::directory::copy::Clocks;
 use strandline_core::{JournalName, Seq, Timestamp, Verify};
 
 use crate::directory::copy::attempt::{CopyAttempt, StagedCopy};

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use strandline_core::copy::{ComparedFile, Copied, CopyPlan, EarlierFile, RecordHash, head_salt};
+use strandline_core::directory::copy::{ComparedFile, Copied, CopyPlan, EarlierFile, RecordHash, head_salt};
 use strandline_core::{Framing, IoFailure, IoOperation, ReadError, ReadUpTo, SegmentFile, Seq};
 
 use crate::directory::copy::error::BackupError;

@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use strandline_core::copy::Switch;
 use strandline_core::directory::EVENT_JOURNAL;
+use strandline_core::directory::copy::Switch;
 use strandline_core::names::{self, FileName};
 use strandline_core::{IoFailure, IoOperation, JournalName};
 

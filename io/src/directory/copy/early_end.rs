@@ -1,7 +1,7 @@
 //! Reports where a restore ends if the backup does not reach the requested event or time.
 
-use strandline_core::copy::end_of;
 use strandline_core::directory::Survey;
+use strandline_core::directory::copy::end_of;
 use strandline_core::{EventFraming, ReadUpTo, Timestamp};
 
 use crate::directory::copy::backup::{CopyKind, CopyRequest};

@@ -1,4 +1,4 @@
-//! Performs the copies that [`strandline_core::copy`] plans, on any disk and without threads.
+//! Performs the copies that [`strandline_core::directory::copy`] plans, on any disk and without threads.
 //!
 //! Start with [`backup`], which lists the steps of a backup or a restore. [`salvage`] and [`split`] are the other
 //! two kinds of copy.

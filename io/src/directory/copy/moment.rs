@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use strandline_core::copy::{Clocks, Cut, Moment};
+use strandline_core::directory::copy::{Clocks, Cut, Moment};
 use strandline_core::{
     EventFraming, Framing, FramingKind, JournalName, ReadUpTo, Report, Scan, ScanOptions, Seq, StartPoint,
     Timestamp, Verify,

@@ -1,8 +1,8 @@
 //! Refuses a corrupt original, and lets the core plan which bytes of each journal are copied.
 
-use strandline_core::copy::{CopyPlan, NotRetained, end_of};
+use strandline_core::directory::copy::{CopyPlan, NotRetained, end_of};
 use strandline_core::directory::{SUBSCRIPTIONS, Survey};
-use strandline_core::erase::notices;
+use strandline_core::store::erase::notices;
 use strandline_core::{EventFraming, Framing, JournalName, Refusal, Seq, Verdict, View, newer_version};
 
 use crate::directory::copy::backup::{CopyKind, CopyRequest};

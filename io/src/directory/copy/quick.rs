@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use strandline_core::JournalName;
-use strandline_core::copy::{FileEnds, sealed_in_both};
+use strandline_core::directory::copy::{FileEnds, sealed_in_both};
 
 use crate::directory::files::listing::listed_once;
 use crate::directory::inspect::Skipped;

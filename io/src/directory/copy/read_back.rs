@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use strandline_core::ScanOptions;
-use strandline_core::copy::{CopyPlan, Switch, blocking_fault};
+use strandline_core::directory::copy::{CopyPlan, Switch, blocking_fault};
 use strandline_core::directory::{Survey, judge};
 
 use crate::directory::copy::destination::Destination;

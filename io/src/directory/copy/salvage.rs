@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use strandline_core::copy::{Copied, Salvage, SalvageSummary, Switch, WholeBatches, salvage_order};
+use strandline_core::directory::copy::{
+    Copied, Salvage, SalvageSummary, Switch, WholeBatches, salvage_order,
+};
 use strandline_core::directory::{EVENTS, Fault, INPUT, Intent, Missing, STATE, Survey};
 use strandline_core::manifest::{Manifest, ManifestError};
 use strandline_core::names::FileName;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use strandline_core::copy::{Split, Switch};
+use strandline_core::directory::copy::{Split, Switch};
 use strandline_core::directory::{Accepts, EVENT_JOURNAL, Intent};
 use strandline_core::{
     Config, EventFraming, IoCause, IoFailure, IoOperation, JournalName, Poison, ReadError, SegmentId, Seq,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use strandline_core::copy::{
+use strandline_core::directory::copy::{
     Conflict, Copied, CopyPlan, Earlier, EarlierFile, Fate, KeptFile, Switch, Update,
 };
 use strandline_core::directory::{Survey, describe_records};

@@ -1,7 +1,7 @@
 //! Finds where each journal of events ends in a restore up to a time.
 
-use strandline_core::copy::Cut;
 use strandline_core::directory::Survey;
+use strandline_core::directory::copy::Cut;
 use strandline_core::{EventFraming, Framing, JournalName, ReadUpTo, Seq, Timestamp};
 
 use crate::directory::copy::error::BackupError;

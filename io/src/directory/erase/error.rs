@@ -1,7 +1,7 @@
 //! The error of an erasure.
 
 use strandline_core::IoFailure;
-use strandline_core::erase::Unerasable;
+use strandline_core::store::erase::Unerasable;
 
 use crate::directory::files::listing::ListingError;
 use crate::directory::inspect::InspectError;

@@ -1,4 +1,4 @@
-//! Performs the erasures that [`strandline_core::erase`] plans, on any disk and without threads.
+//! Performs the erasures that [`strandline_core::store::erase`] plans, on any disk and without threads.
 //!
 //! 1. **[Search](search)** and verify all files. This changes nothing, and needs no lock.
 //! 2. **Recover** the journal, and close it. It then has a manifest, and ends with a mark.

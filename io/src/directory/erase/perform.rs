@@ -3,12 +3,12 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use strandline_core::copy::Switch;
+use strandline_core::directory::copy::Switch;
 use strandline_core::directory::{Accepts, Intent};
-use strandline_core::erase::{Contents, Rewriter, Stamp, Unerasable};
 use strandline_core::manifest::Manifest;
 use strandline_core::names::FileName;
 use strandline_core::side::Identify;
+use strandline_core::store::erase::{Contents, Rewriter, Stamp, Unerasable};
 use strandline_core::{Config, EventFraming, IoCause, IoFailure, IoOperation, SegmentId, Seq, Verify, View};
 
 use super::error::EraseError;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use strandline_core::directory::SUBSCRIPTIONS;
-use strandline_core::erase::{Choice, Contents, OldSegment, Plan, Planner, Unerasable};
 use strandline_core::names::FileName;
+use strandline_core::store::erase::{Choice, Contents, OldSegment, Plan, Planner, Unerasable};
 use strandline_core::{
     Batch, EventFraming, FramingKind, JournalName, RecoveryError, Refusal, Report, Scan, ScanOptions,
     ScanStep, Seq, Verdict,

@@ -1,6 +1,6 @@
 //! Finds out whether a file can keep payloads that are erased in a journal.
 
-use strandline_core::erase::Contents;
+use strandline_core::store::erase::Contents;
 use strandline_core::{FramingKind, IoFailure, IoOperation, JournalName};
 
 use crate::disk::failure::failed;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use strandline_core::copy::Switch;
+use strandline_core::directory::copy::Switch;
 use strandline_core::names::{self, FileName};
 use strandline_core::{IoFailure, IoOperation};
 

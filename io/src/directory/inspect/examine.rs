@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use strandline_core::copy::WholeBatches;
+use strandline_core::directory::copy::WholeBatches;
 use strandline_core::{
     Cause, CorrectedBit, EventFraming, Framing, FramingKind, InvalidBytes, InvalidRange, IoFailure,
     RecordFraming, SalvagedSegment, Seq, cause_of_missing, wrong_header,

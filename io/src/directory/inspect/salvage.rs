@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use strandline_core::copy::first_of_version_1;
+use strandline_core::directory::copy::first_of_version_1;
 use strandline_core::names::may_belong_to;
 use strandline_core::{
     CorrectedBit, EventFraming, FileKind, Framing, FramingKind, InvalidRange, IoCause, IoFailure,

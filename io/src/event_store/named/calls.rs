@@ -1,6 +1,6 @@
 //! The reads and appends of named followers, on any store.
 
-use strandline_core::named::{Matches, Search, Store};
+use strandline_core::store::named::{Matches, Search, Store};
 use strandline_core::store::{Cause, Failure};
 use strandline_core::{OwnedDraft, Position, Query, Seq};
 
@@ -8,7 +8,7 @@ use crate::event_store::error::StoreError;
 use crate::event_store::{Backend, EventStore, read_of};
 use crate::journal::decide::running::Waits;
 
-/// A store for the functions of [`strandline_core::named`].
+/// A store for the functions of [`strandline_core::store::named`].
 pub struct StoreCalls<'a> {
     pub(super) store: &'a EventStore,
     pub(super) waits: Waits,

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::future::pending;
 use std::ops::Range;
 
-use strandline_core::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
+use strandline_core::store::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
 use strandline_core::store::{Cause, Failure};
 use strandline_core::{Monotonic, OwnedDraft, Position, Query, Seq};
 

@@ -1,4 +1,4 @@
-//! Runs a named follower on a store. [`strandline_core::named`] makes all its decisions.
+//! Runs a named follower on a store. [`strandline_core::store::named`] makes all its decisions.
 
 pub(crate) mod calls;
 mod closing;
@@ -10,8 +10,8 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use strandline_core::named::{self, PATIENCE_MS, Settings};
 use strandline_core::store::Read;
+use strandline_core::store::named::{self, PATIENCE_MS, Settings};
 use strandline_core::{OwnedDraft, Scope};
 
 use super::error::StoreError;

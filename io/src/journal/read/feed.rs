@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use strandline_core::feed::{FeedId, FeedStep, Part};
+use strandline_core::store::feed::{FeedId, FeedStep, Part};
 use strandline_core::store::{Source as _, Stop};
 use strandline_core::{EventFraming, Position, Query, ReadError, Scope, Seq};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use rand::Rng as _;
 use strandline_core::SelectionEnd::{self, Newest, Oldest};
-use strandline_core::feed::{FeedStep, Feeds, Part, PartStep};
 use strandline_core::side::IndexNeed;
+use strandline_core::store::feed::{FeedStep, Feeds, Part, PartStep};
 use strandline_core::{
     Condition, EventFraming, Framing as _, Monotonic, OPEN_END, Query, ReadError, SelectionCursor,
     SelectionStep, Seq, Unmet,

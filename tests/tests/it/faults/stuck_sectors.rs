@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use strandline::core::cluster::{ClusterAddress, Membership};
 use strandline::core::directory::EVENT_JOURNAL;
-use strandline::core::erase::Choice;
+use strandline::core::store::erase::Choice;
 use strandline::core::{Config, Effect, JournalName, SegmentId, Seq};
 use strandline::tools::{
     CopyKind, CopyRequest, Destination, ErasePreview, read_membership, write_membership,

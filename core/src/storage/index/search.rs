@@ -1,0 +1,265 @@
+//! Finds the matches of a query in indexes that are in memory or in files.
+//!
+//! A block that is missing or invalid never counts as "no match". The search stops before the first result that
+//! could depend on it, and continues there when the block is read or the index is rebuilt.
+//!
+//! Batch boundaries and lost events always stay in memory, because trims and readers need them under the lock.
+
+use alloc::vec::Vec;
+use core::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+
+use super::blocks::CONTENT_LEN;
+use super::file::{IndexFile, IndexFileId};
+use super::sections::{Excerpt, Fetched, Miss};
+use super::summary::{Narrowed, Probes};
+use super::{EventIndex, SegmentView, SummaryId, SummaryRead, View};
+use crate::storage::query::Wanted;
+use crate::{EventFraming, ReadRequest, SelectionEnd, Seq};
+
+/// The reads of one file double their length after this many. So a wide query needs few of them.
+const READS_OF_ONE_LEN: usize = 16;
+/// Looking up a text takes about as long as this many steps through a list of events.
+const STEPS_OF_A_TEXT: usize = 4;
+/// After this many steps, a search returns at the end of the segment, so that its caller can give up.
+const STEPS_OF_A_RUN: usize = 1 << 15;
+
+/// The work without which a search cannot continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IndexNeed {
+    /// The caller must read these bytes of the segment's index file. If that fails, it passes no bytes.
+    Read(ReadRequest),
+    /// The caller must replace this file with the help of [`View::rebuilder`], and then passes no bytes.
+    Rebuild(IndexFileId),
+    /// The caller must read these bytes of a summary.
+    ReadSummary(SummaryRead),
+    /// The caller should [discard](View::discard_summary) this summary, and then passes no bytes.
+    DiscardSummary(SummaryId),
+    /// The search has taken this many more steps. The caller passes no bytes, unless its thread has no more time.
+    Time(usize),
+}
+
+/// A matching event.
+pub(crate) struct Hit<'a> {
+    pub(crate) seq: Seq,
+    pub(crate) segment: &'a SegmentView,
+    /// The bytes of the event, including the marks between it and the next event.
+    pub(crate) bytes: Range<u64>,
+}
+
+/// The index of some adjacent events of a segment.
+pub(crate) struct IndexPiece<'a> {
+    pub(super) segment: &'a SegmentView,
+    pub(super) events: Range<Seq>,
+    pub(crate) index: &'a EventIndex,
+    /// `None` if the index is completely in memory.
+    pub(super) file: Option<&'a IndexFile>,
+}
+
+/// The reason why a search has stopped in a file.
+#[derive(Debug)]
+enum SearchObstacle {
+    /// This range of the content was not read yet.
+    Unread(Range<usize>),
+    Bad,
+}
+
+/// The state of the search for one query between its reads.
+#[derive(Debug, Default)]
+pub(crate) struct Search {
+    /// The file to which the next two fields refer.
+    file: Option<IndexFileId>,
+    excerpts: Vec<Excerpt>,
+    obstacle: Option<SearchObstacle>,
+    probes: Probes,
+    /// A rough measure of the processor time so far.
+    pub(crate) steps: usize,
+}
+
+impl Search {
+    /// Passes the matches at one end of `left` to `take`, and removes the searched numbers from `left`. Stops if
+    /// `take` breaks, if the search has a [need](Self::need), or if it has taken long.
+    pub(crate) fn run<'a>(
+        &mut self,
+        view: &'a View<EventFraming>,
+        wanted: Wanted<'_>,
+        left: &mut Range<Seq>,
+        end: SelectionEnd,
+        mut take: impl FnMut(Hit<'a>) -> ControlFlow<()>,
+    ) {
+        assert!(self.need().is_none(), "a need is served before the search continues");
+        let last_step = self.steps.saturating_add(STEPS_OF_A_RUN);
+        while left.start < left.end {
+            let searched = match self.probes.narrow(view, wanted, left.clone(), end) {
+                Narrowed::Waits => return,
+                Narrowed::RuledOut(events) => events,
+                Narrowed::Possible(events) => {
+                    let mut pieces = view.pieces(events.start, events.end);
+                    while let Some(piece) = end.next_of(&mut pieces) {
+                        if self.steps > last_step
+                            || self.run_in(&piece, wanted, left, end, &mut take).is_break()
+                        {
+                            return;
+                        }
+                        end.pass(left, piece.events);
+                    }
+                    events
+                }
+            };
+            end.pass(left, searched);
+        }
+    }
+
+    /// Returns up to `count` matches at one end of `left`, and removes the searched numbers from `left`. `serve` does
+    /// what the search needs, or returns `None` if this thread must not wait for that.
+    ///
+    /// # Errors
+    /// Returns a need that was declined, or an index to rebuild. The caller must then start again in a newer view.
+    pub(crate) fn collect(
+        view: &View<EventFraming>,
+        wanted: Wanted<'_>,
+        left: &mut Range<Seq>,
+        end: SelectionEnd,
+        count: usize,
+        mut serve: impl FnMut(IndexNeed) -> Option<Bytes>,
+    ) -> Result<Vec<Seq>, IndexNeed> {
+        let mut search = Self::default();
+        let mut found = Vec::new();
+        while found.len() < count && left.start < left.end {
+            match search.need() {
+                Some(need @ IndexNeed::Rebuild(_)) => return Err(need),
+                Some(need) => search.handle(&serve(need).ok_or(need)?),
+                None if search.steps > STEPS_OF_A_RUN => {
+                    let need = IndexNeed::Time(core::mem::take(&mut search.steps));
+                    serve(need).ok_or(need)?;
+                }
+                None => search.run(view, wanted, left, end, |hit| {
+                    found.push(hit.seq);
+                    if found.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                }),
+            }
+        }
+        Ok(found)
+    }
+
+    fn run_in<'a>(
+        &mut self,
+        piece: &IndexPiece<'a>,
+        wanted: Wanted<'_>,
+        left: &mut Range<Seq>,
+        end: SelectionEnd,
+        take: &mut impl FnMut(Hit<'a>) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let width = wanted.width();
+        self.steps = self.steps.saturating_add(STEPS_OF_A_TEXT * width);
+        if piece.index.rules_out(wanted) {
+            return ControlFlow::Continue(());
+        }
+
+        let file = piece.file.map(IndexFile::id);
+        if self.file != file {
+            self.file = file;
+            self.excerpts.clear();
+        }
+
+        let fetched = Fetched::new(&self.excerpts);
+        let piece_bytes = piece.file.map_or(piece.segment.bytes, |file| file.body.segment.bytes);
+        let mut matches = piece.index.search(wanted, left.start, left.end, Some(&fetched));
+        let steps_max = matches.set.len_max();
+        let obstacle = loop {
+            let at = end.next_of(&mut matches);
+            let bytes = at.and_then(|at| piece.index.bytes_of(at, piece_bytes, Some(&fetched)));
+            if let Some(miss) = fetched.miss() {
+                break SearchObstacle::Unread(read_around(miss, self.excerpts.len(), width));
+            }
+            let Some(at) = at else {
+                self.steps = self.steps.saturating_add(steps_max);
+                return ControlFlow::Continue(());
+            };
+            let Some(bytes) = bytes else { break SearchObstacle::Bad };
+            let seq = piece.index.seq(at);
+            end.pass(left, seq..seq.next());
+            take(Hit { seq, segment: piece.segment, bytes })?;
+        };
+
+        assert!(file.is_some(), "an index in memory is complete and valid");
+        self.obstacle = Some(obstacle);
+        ControlFlow::Break(())
+    }
+
+    /// Returns what the search waits for.
+    pub(crate) fn need(&self) -> Option<IndexNeed> {
+        let Some(obstacle) = &self.obstacle else { return self.probes.need() };
+        match obstacle {
+            SearchObstacle::Unread(range) => Some(IndexNeed::Read(self.file?.request(range))),
+            SearchObstacle::Bad => Some(IndexNeed::Rebuild(self.file?)),
+        }
+    }
+
+    /// Takes the answer to the [need](Self::need). After a rebuild, the search must continue in a newer view.
+    pub(crate) fn handle(&mut self, answer: &[u8]) {
+        let Some(SearchObstacle::Unread(range)) = self.obstacle.take() else {
+            return self.probes.handle(answer);
+        };
+        let Some(file) = self.file else { return };
+        let range = file.blocks.widen(&range);
+        match file.blocks.verify(&range, answer) {
+            Some(bytes) => self.excerpts.push(Excerpt { start: range.start, bytes }),
+            None => self.obstacle = Some(SearchObstacle::Bad),
+        }
+    }
+}
+
+/// Returns the content to read for a miss, after this many earlier reads of the same file. Each read makes the search
+/// look up all `width` texts of its query again, so a wide query begins with longer reads.
+fn read_around(miss: &Miss, reads: usize, width: usize) -> Range<usize> {
+    let head_start = (width / READS_OF_ONE_LEN).checked_ilog2().unwrap_or(0) as usize;
+    let doublings = (head_start + reads / READS_OF_ONE_LEN).min(16);
+    let unit = CONTENT_LEN << doublings;
+    let start = miss.wanted.start / unit * unit;
+    let end = miss.wanted.end.div_ceil(unit).saturating_mul(unit);
+    start.max(miss.section.start)..end.min(miss.section.end)
+}
+
+impl SegmentView {
+    /// Returns the index file, if the first events are indexed only there.
+    pub(super) fn file_in_use(&self) -> Option<&IndexFile> {
+        let file = self.file.as_deref()?;
+        if self.unindexed().is_empty() { None } else { Some(file) }
+    }
+
+    /// Whether each event is in an index, in memory or in a file.
+    pub(crate) fn is_indexed(&self) -> bool {
+        self.file.is_some() || self.events().is_some()
+    }
+}
+
+impl View<EventFraming> {
+    /// Whether a search of the retained events from this number on may have to read an index file.
+    pub(crate) fn needs_index_file(&self, from: Seq) -> bool {
+        let from = from.max(self.first);
+        let mut later = self.segments.iter().rev().take_while(|segment| segment.end > from);
+        later.any(|segment| segment.file_in_use().is_some() && segment.unindexed().end > from)
+    }
+
+    /// Iterates over the indexes that have events of `from..to`.
+    pub(super) fn pieces(&self, from: Seq, to: Seq) -> impl DoubleEndedIterator<Item = IndexPiece<'_>> {
+        self.overlapping(from, to).flat_map(move |segment| {
+            let border = segment.unindexed().end;
+            let mut in_file = None;
+            if border > from.max(self.first).max(segment.first) {
+                let file = segment.file.as_deref().expect("the view has no index of events");
+                let events = segment.first..border;
+                in_file = Some(IndexPiece { segment, events, index: &file.body.events, file: Some(file) });
+            }
+            let mut in_memory = None;
+            if border < to.min(segment.end) {
+                let events = border..segment.end;
+                in_memory =
+                    segment.events.as_deref().map(|index| IndexPiece { segment, events, index, file: None });
+            }
+            in_file.into_iter().chain(in_memory)
+        })
+    }
+}

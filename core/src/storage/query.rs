@@ -1,0 +1,188 @@
+//! Selects events by their tags and fields, as the Dynamic Consistency Boundary specification defines it.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use crate::{Event, Filter, Position, Tags};
+
+/// Selects the events that a read returns, or that a condition covers.
+///
+/// A query has one or more items. An event matches the query if it matches one item. It matches an item if it
+/// passes the item's [`Filter`], and has all the item's tags.
+///
+/// ```
+/// use strandline_core::{Filter, Query};
+///
+/// // Every event of the course, and every course that the student has joined.
+/// let joined = Query::of(Filter::all().event_type("joined")).tag("student:s7");
+/// let query = Query::tagged("course:c1").or(joined);
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Query {
+    first: Item,
+    others: Vec<Item>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Item {
+    filter: Filter,
+    tags: Vec<Box<str>>,
+}
+
+impl Query {
+    /// Creates a query for the events that pass a filter.
+    #[must_use]
+    pub const fn of(filter: Filter) -> Self {
+        Self { first: Item { filter, tags: Vec::new() }, others: Vec::new() }
+    }
+
+    /// Creates a query for the events that have a tag.
+    #[must_use]
+    pub fn tagged(tag: &str) -> Self {
+        Self::of(Filter::all()).tag(tag)
+    }
+
+    /// Keeps only the events that also have this tag. It is added to every item so far.
+    #[must_use]
+    pub fn tag(mut self, tag: &str) -> Self {
+        for item in core::iter::once(&mut self.first).chain(&mut self.others) {
+            item.tags.push(tag.into());
+        }
+        self
+    }
+
+    /// Adds the events that match another query.
+    #[must_use]
+    pub fn or(mut self, other: impl Into<Self>) -> Self {
+        let Self { first, others } = other.into();
+        self.others.extend(core::iter::once(first).chain(others));
+        self
+    }
+
+    /// Leaves out the events up to a position, because a saved state covers them.
+    #[must_use]
+    pub const fn after(self, position: Position) -> Scope {
+        Scope { query: self, after: Some(position) }
+    }
+
+    /// Whether the query matches an event with these tags.
+    #[must_use]
+    pub fn matches(&self, event: &Event<'_>, tags: Tags<'_>) -> bool {
+        self.selects(event.domain, event.source, event.event_type, tags)
+    }
+
+    /// Whether the query matches events with these fields.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn selects(&self, domain: u8, source: &str, event_type: &str, tags: Tags<'_>) -> bool {
+        Wanted::from(self).selects(domain, source, event_type, tags)
+    }
+
+    /// Iterates over the filter and the tags of each item.
+    #[doc(hidden)]
+    pub fn items(&self) -> impl Iterator<Item = (&Filter, &[Box<str>])> {
+        Wanted::from(self).items()
+    }
+
+    /// Returns the number of tags, sources and types. An item without any counts as one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn width(&self) -> usize {
+        Wanted::from(self).width()
+    }
+
+    /// Returns the filter that matches the same events, unless the query has tags or several items.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn as_filter(&self) -> Option<&Filter> {
+        (self.others.is_empty() && self.first.tags.is_empty()).then_some(&self.first.filter)
+    }
+
+    /// Returns a filter that matches at least the same events.
+    pub(crate) const fn wider_filter(&self) -> &Filter {
+        if self.others.is_empty() { &self.first.filter } else { &crate::storage::filter::ALL }
+    }
+}
+
+impl From<Filter> for Query {
+    fn from(filter: Filter) -> Self {
+        Self::of(filter)
+    }
+}
+
+impl From<&Self> for Query {
+    fn from(query: &Self) -> Self {
+        query.clone()
+    }
+}
+
+/// The events that a selection or a decision reads: all that match a [`Query`] or a [`Filter`], or only those
+/// [after](Query::after) a position.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scope {
+    query: Query,
+    after: Option<Position>,
+}
+
+impl Scope {
+    /// Returns the query and the position.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_parts(self) -> (Query, Option<Position>) {
+        (self.query, self.after)
+    }
+}
+
+impl<Q: Into<Query>> From<Q> for Scope {
+    fn from(query: Q) -> Self {
+        Self { query: query.into(), after: None }
+    }
+}
+
+/// A borrowed query or filter.
+#[derive(Clone, Copy)]
+pub(crate) struct Wanted<'a> {
+    first: (&'a Filter, &'a [Box<str>]),
+    others: &'a [Item],
+}
+
+impl<'a> Wanted<'a> {
+    pub(crate) fn selects(self, domain: u8, source: &str, event_type: &str, tags: Tags<'_>) -> bool {
+        self.items().any(|(filter, wanted)| {
+            filter.selects(domain, source, event_type) && wanted.iter().all(|tag| tags.contains(tag))
+        })
+    }
+
+    pub(crate) fn has_tags(self) -> bool {
+        self.items().any(|(_, tags)| !tags.is_empty())
+    }
+
+    /// Returns the number of tags, sources and types. An item without any counts as one.
+    pub(crate) fn width(self) -> usize {
+        let texts = self
+            .items()
+            .map(|(filter, tags)| tags.len() + filter.sources().len() + filter.event_types().len());
+        texts.map(|texts| texts.max(1)).sum()
+    }
+
+    /// Iterates over the items, each as a separate query.
+    pub(crate) fn each(self) -> impl Iterator<Item = Self> {
+        self.items().map(|first| Self { first, others: &[] })
+    }
+
+    pub(crate) fn items(self) -> impl Iterator<Item = (&'a Filter, &'a [Box<str>])> {
+        core::iter::once(self.first).chain(self.others.iter().map(|item| (&item.filter, &item.tags[..])))
+    }
+}
+
+impl<'a> From<&'a Query> for Wanted<'a> {
+    fn from(Query { first, others }: &'a Query) -> Self {
+        Self { first: (&first.filter, &first.tags), others }
+    }
+}
+
+impl<'a> From<&'a Filter> for Wanted<'a> {
+    fn from(filter: &'a Filter) -> Self {
+        Self { first: (filter, &[]), others: &[] }
+    }
+}

@@ -1,0 +1,28 @@
+//! Erases the payloads of events in a stopped directory. All other fields stay, so every query matches the same events.
+//!
+//! **A state is the fold of the events as they are stored now.** Each erasure therefore gives the journal a new
+//! [`Erasure::id`], and whatever was derived under another id is derived again.
+//!
+//! | decision | type |
+//! |---|---|
+//! | which events lose their payloads, and which are refused | [`Planner`] |
+//! | which files can have payloads | [`Contents`] |
+//! | the bytes of the new segments | [`Rewriter`] |
+//! | which files of a backup an update has not reached | [`Erasure::reach_backup`] |
+//!
+//! The new segments and the manifest replace the old ones in one [`Switch`](crate::directory::copy::Switch). Erasing in place would
+//! leave a frame with half a payload after a crash, and recovery would take that for corruption.
+
+mod files;
+mod notice;
+mod numbers;
+mod plan;
+mod rewrite;
+
+pub use files::{Contents, OldSegment};
+pub use notice::{NOTICE_TYPE, notices, numbers_in_notice, renumbered_notice};
+pub use numbers::Numbers;
+pub use plan::{Choice, Plan, Planner, Tally, Unerasable};
+pub use rewrite::{Rewriter, Stamp};
+
+pub use crate::storage::manifest::Erasure;
