@@ -1,7 +1,14 @@
 //! Reads the source of the product, and fails where a layer does the work of another one.
+//!
+//! `.ci/run quick` compiles this file alone, so it uses only the standard library.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+
+/// The folders of `core/src`. Each may import only those of earlier rows.
+const CORE_LAYERS: [&[&str]; 7] =
+    [&["base"], &["storage"], &["bus", "session"], &["directory"], &["store"], &["remote"], &["cluster"]];
 
 /// The modules of `io/src` that `directory/` may use. The names at the crate's root are not among them, because they
 /// include those of `journal`.
@@ -24,24 +31,202 @@ const SUFFIXES: [&str; 13] = [
     ".strandline-removed",
 ];
 
-/// Returns each file below a folder of the repository, without its tests and comments.
-fn product_code(folder: &str) -> Vec<(PathBuf, String)> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
+/// Returns a file of the repository without its comments.
+fn code_of(path: impl AsRef<Path>) -> String {
+    let text = fs::read_to_string(repository().join(path)).unwrap();
+    Vec::from_iter(text.lines().filter(|line| !line.trim().starts_with("//"))).join("\n")
+}
+
+/// Returns each file of Rust below a folder of the repository, without its comments.
+fn all_code(folder: &str) -> Vec<(PathBuf, String)> {
     let (mut waiting, mut files) = (vec![PathBuf::from(folder)], Vec::new());
     while let Some(path) = waiting.pop() {
-        if path.file_stem().unwrap().to_str().unwrap().ends_with("tests") {
+        if path.ends_with("target") {
             continue;
         }
-        if let Ok(entries) = fs::read_dir(root.join(&path)) {
+        if let Ok(entries) = fs::read_dir(repository().join(&path)) {
             waiting.extend(entries.map(|entry| path.join(entry.unwrap().file_name())));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            let text = fs::read_to_string(root.join(&path)).unwrap();
-            let code = text.lines().take_while(|line| *line != "mod tests {");
-            files.push((path, Vec::from_iter(code.filter(|line| !line.trim().starts_with("//"))).join("\n")));
+            let code = code_of(&path);
+            files.push((path, code));
         }
+    }
+    assert!(!files.is_empty(), "{folder} has moved");
+    files
+}
+
+/// Returns the same without the tests.
+fn product_code(folder: &str) -> Vec<(PathBuf, String)> {
+    let is_test =
+        |path: &Path| path.with_extension("").iter().any(|name| name.to_str().unwrap().ends_with("tests"));
+    let mut files = all_code(folder);
+    files.retain(|(path, _)| !is_test(path));
+    for (_, code) in &mut files {
+        code.truncate(code.find("\nmod tests {").unwrap_or(code.len()));
     }
     assert!(files.len() > 10, "{folder} has moved");
     files
+}
+
+fn is_in_name(character: char) -> bool {
+    character.is_alphanumeric() || character == '_'
+}
+
+/// Takes one path from the start of `rest`, and returns it with its groups expanded: `a::{b, c}` gives `a::b` and `a::c`.
+fn take_paths<'a>(rest: &mut &'a str) -> Vec<Vec<&'a str>> {
+    *rest = rest.trim_start();
+    if let Some(group) = rest.strip_prefix('{') {
+        *rest = group;
+        let mut paths = Vec::new();
+        while !rest.trim_start().starts_with('}') {
+            paths.extend(take_paths(rest));
+            // This skips `as` and its name.
+            *rest = rest[rest.find([',', '}']).unwrap()..].trim_start_matches(',');
+        }
+        *rest = &rest.trim_start()[1..];
+        return paths;
+    }
+
+    let (name, after) = rest.split_at(rest.find(|next| !is_in_name(next)).unwrap_or(rest.len()));
+    *rest = after.trim_start_matches("::");
+    let mut paths = if after.starts_with("::") { take_paths(rest) } else { vec![Vec::new()] };
+    if name != "self" {
+        paths.iter_mut().for_each(|path| path.insert(0, name));
+    }
+    paths
+}
+
+/// Returns all paths that follow `start`, in imports and in expressions.
+fn paths_after<'a>(start: &str, code: &'a str) -> Vec<Vec<&'a str>> {
+    let begins_path = |at: &usize| !code[..*at].ends_with(is_in_name) && !code[..*at].ends_with("super::");
+    let places = code.match_indices(start).map(|(at, _)| at).filter(begins_path);
+    places.flat_map(|at| take_paths(&mut &code[at + start.len()..])).collect()
+}
+
+/// Returns the paths into the core, from its root, that one of its files uses.
+fn paths_in_core<'a>(file: &'a Path, code: &'a str) -> Vec<Vec<&'a str>> {
+    let names = file.iter().skip(2).map(|name| name.to_str().unwrap().trim_end_matches(".rs"));
+    let module = Vec::from_iter(names.filter(|name| *name != "mod"));
+    let mut paths = paths_after("crate::", code);
+    for relative in paths_after("super::", code) {
+        let further = relative.iter().take_while(|name| **name == "super").count();
+        let parent = &module[..module.len().saturating_sub(1 + further)];
+        paths.push([parent, &relative[further..]].concat());
+    }
+    paths
+}
+
+/// Returns the paths by which a file of the core reaches a layer that is not below its own.
+fn upward_paths(file: &Path, code: &str) -> Vec<String> {
+    let root = code_of("core/src/lib.rs");
+    let homes =
+        BTreeMap::from_iter(paths_after("use ", &root).iter().map(|path| (path[path.len() - 1], path[0])));
+    let row = |layer: &str| CORE_LAYERS.iter().position(|row| row.contains(&layer));
+    let own = file.iter().nth(2).unwrap().to_str().unwrap();
+    let is_allowed = |name: &str| {
+        let layer = homes.get(name).copied().unwrap_or(name);
+        layer == own || row(layer).is_some_and(|row_of_layer| Some(row_of_layer) < row(own))
+    };
+
+    // A layer may export its old names.
+    let code = code.replace("pub use crate::deprecated::", "");
+    let mut paths = paths_in_core(file, &code);
+    paths.retain(|path| !path.first().is_some_and(|name| is_allowed(name)));
+    paths.iter().map(|path| path.join("::")).collect()
+}
+
+#[test]
+fn the_core_has_only_its_layers() {
+    let entries = fs::read_dir(repository().join("core/src")).unwrap();
+    let mut found = Vec::from_iter(entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()));
+    let mut expected = [&CORE_LAYERS.concat()[..], &["deprecated.rs", "lib.rs"]].concat();
+    found.sort();
+    expected.sort_unstable();
+    assert_eq!(found, expected);
+}
+
+#[test]
+fn both_front_pages_of_the_core_list_its_layers_in_order() {
+    for page in ["core/README.md", "core/src/lib.rs"] {
+        let text = fs::read_to_string(repository().join(page)).unwrap();
+        let table = text.split_once("# Layers").unwrap().1.split_once("|---|---|\n").unwrap().1;
+        let rows = table.lines().take_while(|line| line.ends_with('|'));
+        assert_eq!(
+            Vec::from_iter(rows.map(|row| row.split('`').nth(1).unwrap())),
+            CORE_LAYERS.concat(),
+            "{page}"
+        );
+    }
+}
+
+#[test]
+fn each_layer_of_the_core_imports_only_lower_ones() {
+    for (file, code) in product_code("core/src") {
+        if file.parent() != Some(Path::new("core/src")) {
+            let upward = upward_paths(&file, &code);
+            assert!(upward.is_empty(), "{} imports {upward:?}; move that to a lower layer", file.display());
+        }
+    }
+}
+
+#[test]
+fn every_way_to_import_a_higher_layer_of_the_core_is_noticed() {
+    let upward = |code| upward_paths(Path::new("core/src/bus/gap.rs"), code);
+    assert_eq!(upward("use crate::store::Failure;"), ["store::Failure"]);
+    assert_eq!(upward("use crate::{Seq as S, remote::{self, Limits},\n};"), ["remote", "remote::Limits"]);
+    assert_eq!(upward("let id = crate::Engine::ID;"), ["Engine::ID"]);
+    assert_eq!(upward("use super::super::session::Setup;"), ["session::Setup"]);
+    assert_eq!(upward("use crate::named::Name; use crate::deprecated::Side;").len(), 2);
+    assert_eq!(upward("use crate::*;").len(), 1);
+    assert_eq!(upward("use super::Record; use crate::{Journal, Retention, storage::index};"), [""; 0]);
+}
+
+/// Returns the paths that `core/src/deprecated.rs` keeps for items that have moved.
+fn old_paths(deprecated: &str) -> Vec<Vec<&str>> {
+    let mut paths = Vec::new();
+    for (index, part) in deprecated.split("mod in_").enumerate() {
+        let module = part.split(' ').next().filter(|_| index > 0);
+        for new in paths_after("pub use ", part) {
+            paths.push(Vec::from_iter(module.into_iter().chain(new.last().copied())));
+        }
+    }
+    paths
+}
+
+/// Returns the paths into the core, from its root, that a file of another crate uses.
+fn paths_into_core(code: &str) -> Vec<Vec<&str>> {
+    let mut paths =
+        [paths_after("strandline_core::", code), paths_after("strandline::core::", code)].concat();
+    for module in ["directory", "remote"] {
+        if paths.contains(&vec![module]) {
+            let inside = paths_after(&format!("{module}::"), code);
+            paths.extend(inside.into_iter().map(|path| [vec![module], path].concat()));
+        }
+    }
+    paths
+}
+
+#[test]
+fn the_project_uses_no_old_path_of_the_core() {
+    let deprecated = code_of("core/src/deprecated.rs");
+    let old = old_paths(&deprecated);
+    assert!(old.contains(&vec!["named"]) && old.contains(&vec!["remote", "Failure"]), "{old:?}");
+
+    let folders =
+        ["bench", "cli", "cluster", "core", "examples", "http", "io", "python/src", "sim", "tests", "wire"];
+    for (file, code) in folders.into_iter().flat_map(all_code) {
+        if file.starts_with("tests/releases") || file.ends_with(file!()) {
+            continue;
+        }
+        let used =
+            if file.starts_with("core/src") { paths_in_core(&file, &code) } else { paths_into_core(&code) };
+        let found = used.iter().find(|path| old.iter().any(|old| path.starts_with(old)));
+        assert_eq!(found, None, "{}: core/src/deprecated.rs has the new path", file.display());
+    }
 }
 
 /// Returns the paths that lead out of `directory/` and not to a module below it. The file is `depth` modules inside

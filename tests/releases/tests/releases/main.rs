@@ -4,6 +4,7 @@
 mod batches; // The stored atomic batches.
 mod clients; // The released `pub` and `sub` with this server.
 mod cluster; // The stored records of clusters.
+mod core_paths;
 mod erasure; // Erasures in the data of releases.
 mod followers; // The stored checkpoints.
 mod guides; // The programs of the released guides.
