@@ -31,7 +31,8 @@ host=$(rustc -vV | sed -n 's/^host: //p')
 coverage=(-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-{level=3,inline-8bit-counters,pc-table,trace-compares})
 profile=dev
 ((seconds <= 60)) || profile=long
-RUSTFLAGS="${coverage[*]}" cargo build --profile "$profile" --locked --target "$host" --target-dir "$build" || exit 1
+RUSTFLAGS="${coverage[*]}" cargo build --bin strandline-fuzz --profile "$profile" --locked --target "$host" \
+    --target-dir "$build" || exit 1
 
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT

@@ -4,16 +4,9 @@
 
 #![no_main]
 
-use std::alloc::System;
 use std::sync::LazyLock;
-
-use cap::Cap;
-
-/// Aborts if a parser trusts a length in its input. libFuzzer sees allocations only through a sanitizer.
-#[global_allocator]
-static ALLOCATOR: Cap<System> = Cap::new(System, 64 << 20);
 
 static TARGET: LazyLock<String> =
     LazyLock::new(|| std::env::var("FUZZ_TARGET").expect("FUZZ_TARGET is not set; use fuzz/run.sh"));
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| strandline_tests::fuzzing::run(&TARGET, bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| strandline_fuzz::run(&TARGET, bytes));

@@ -48,6 +48,23 @@ targets! {
 }
 
 #[test]
+fn each_target_has_a_program_for_cargo_fuzz() {
+    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz");
+    let manifest = fs::read_to_string(fuzz.join("Cargo.toml")).unwrap();
+    for name in TARGETS.map(|target| target.name) {
+        let path = format!("fuzz_targets/{name}.rs");
+        assert!(
+            manifest.contains(&format!(r#"name = "{name}", path = "{path}""#)),
+            "{name} is not in fuzz/Cargo.toml"
+        );
+        assert!(
+            fs::read_to_string(fuzz.join(&path)).unwrap().contains(&format!(r#"run("{name}", "#)),
+            "{path}"
+        );
+    }
+}
+
+#[test]
 fn each_target_has_one_folder_and_one_test() {
     let names = TARGETS.map(|target| target.name);
     assert_eq!(TESTED, names);
