@@ -13,6 +13,7 @@ mod layers;
 mod limits;
 mod long_running_session;
 mod long_session;
+mod plain_files;
 mod real_disk;
 mod replaced_directory;
 mod restored;
