@@ -1,10 +1,33 @@
 //! The state machines of Strandline, an event journal that never loses an event after it reported the event
 //! as durable.
 //!
-//! This crate contains no I/O, clock, threads or randomness. A state machine requests disk operations:
-//! [`Effect`]s and [`ReadRequest`]s. The caller performs them and returns the results. The `strandline` crate
-//! drives these machines with real files. The simulator drives the same machines with a fake disk, and
+//! This crate is sans-IO: it contains no I/O, clock, threads or randomness. A state machine requests disk
+//! operations: [`Effect`]s and [`ReadRequest`]s. The caller performs them and returns the results. The `strandline`
+//! crate drives these machines with real files. The simulator drives the same machines with a fake disk, and
 //! crashes them at every byte of each write of up to 16 KiB.
+//!
+//! `examples/plain_files` is a small driver on `std::fs`. This crate's README lists what `strandline` adds to it.
+//!
+//! # Layers
+//!
+//! Each layer is a folder of `src`, and imports only the layers listed before it. `bus` and `session` do not import
+//! each other. For journals, subscribers and replays, you can stop after `directory`.
+//!
+//! | layer | contents |
+//! |---|---|
+//! | `base` | numbers, times, settings, and the effects that a driver performs |
+//! | `storage` | one journal: its bytes, commits, recovery, index and readers |
+//! | [`bus`] | subscriptions, replays, gaps and retention |
+//! | [`session`] | running a deterministic engine, and comparing its events |
+//! | `directory` | whether the journals of a directory may open, and their copies |
+//! | `store` | the request of a store, feeds, named followers and erasure |
+//! | `remote` | what a server answers, and what its clients repeat |
+//! | [`cluster`] | the shared log, and the decisions of a node |
+//!
+//! The items of `base` and `storage` are at the root of the crate. `directory`, `store` and `remote` are hidden from
+//! these pages, because they are meant for Strandline's other crates.
+//!
+//! # One journal
 //!
 //! | task | start with |
 //! |---|---|
@@ -14,8 +37,6 @@
 //! | read records | [`Cursor`] over a [`View`] |
 //! | find the valid records of a corrupt segment | [`SegmentSalvage`] |
 //! | understand how corruption is judged | [`verdict`], the table that decides |
-//!
-//! `ARCHITECTURE.md` describes the folders of the source code.
 //!
 //! Journals, scans and cursors are generic over a [`Framing`]: [`RecordFraming`] for opaque records,
 //! [`EventFraming`] for events. `core/FORMAT.md` describes the bytes.

@@ -1,4 +1,12 @@
-//! Numbers, times, settings and effects, which all layers use.
+//! The lowest layer: the values that all others use.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `effect`, `failure` | the disk operations that the core requests, and how they can fail |
+//! | `seq`, `time` | the numbers of records, segments and commits, and times |
+//! | `config` | the settings and limits of a journal |
+//! | `sbe` | the encoding of the records that Strandline stores for itself |
+//! | `content` | the data inside a CloudEvent |
 
 pub(crate) mod config;
 #[doc(hidden)]

@@ -16,6 +16,25 @@
 //!   `subscriptions` are trimmed.
 //!
 //! [`lifecycle`] documents the states of a subscription.
+//!
+//! When a subscriber connects, `subscribe.rs` applies the replay limit, [`BusConfig::replay_events_max`], with the
+//! rule in `gap.rs`.
+//!
+//! # Design choices
+//!
+//! - **The state machine of a bus does not own its journals.** It receives a view of the events, and requests
+//!   appends and trims from its caller. Publishing therefore costs no more than appending, and the simulator
+//!   can drive the same state machine.
+//! - **The bus records a gap before it trims the events,** so the gap survives a crash. The exception is a
+//!   requested trim on a full disk, where the bus trims first to make room. That is safe because opening the
+//!   bus detects those gaps again. If the journal of subscriptions fails, the whole bus stops, because it can
+//!   no longer record gaps.
+//! - **An event's age counts from when the running process first saw it.** A wrong system clock therefore
+//!   cannot make retention trim events early.
+//! - **A side file is only a cache.** The server reads event ids from side files on demand, because a publish
+//!   can wait for the read or report its failure. A bus *pins* its index in memory, because the core must count
+//!   the events of a gap without a read that could fail. Only the tags stay in the files, because no
+//!   subscription has any.
 
 mod config;
 mod deliver;

@@ -32,6 +32,29 @@
 //! | `contact.rs` | whether a node is cut off from the servers of the log |
 //! | `membership.rs`, `reports.rs` | whether a directory may be written without its cluster |
 //! | `lineage.rs` | which store a log has, and whether joining it would undo a restore |
+//!
+//! # Design choices
+//!
+//! - **Nodes use a shared log, and Strandline has no consensus protocol of its own.** Each append states which
+//!   record it expects to be the last in the log, so a replaced leader cannot append. A node writes a record to
+//!   its local journal only after the log has stored it, so a node never has to roll back.
+//! - **The leader of a session appends up to four blocks of commands as one atomic batch.** If the leader sent
+//!   separate appends, the log could refuse the first block and accept the second.
+//! - **A replicated bus has no leader.** Each node appends after the last record that it has read, and retries
+//!   if another node was faster. An append therefore succeeds only if the node knew all earlier events. This
+//!   lets the node detect duplicates of retained events and check conditions by itself (`judge.rs`). One record
+//!   holds many events, so retries are rare.
+//! - **A node searches its files before it judges.** An event keeps its place in the outbox while other threads
+//!   search the sealed segments for its id and its condition. Each attempt to append then needs only what is in
+//!   memory.
+//! - **A node applies each record of the log once.** The node stores its position in the log together with its
+//!   subscriptions. The effect of a record depends only on the log up to that record (`changes.rs`). If a
+//!   subscription changes while the node runs without its cluster, the node stores the change under the
+//!   subscription's name. When the node rejoins, it appends these changes as ordinary records.
+//! - **Only a successful append proves that a node is up to date.** Any other answer from the log can be stale.
+//!   Before a node reports that an event does not exist, or answers a load, it therefore appends a record that
+//!   changes nothing. The requests of a store share any such proof that began after they arrived
+//!   (`core/src/remote/proofs.rs`). Unlike a lease, this order needs no clock.
 
 mod backlog;
 mod bus_record;

@@ -8,6 +8,24 @@
 //!    that attempt, and if its reason applies to every attempt. An address does not name a node.
 //! 3. A cached state is only a guess. An append checks it, and any other answer needs a fresh read.
 //! 4. A request names the identity that its handle knows, and a server with another one does not execute it.
+//!
+//! # Design choices
+//!
+//! - **A server compares identities, and the handle decides** (`binding.rs`). Only the handle knows what it has
+//!   seen and left. A server with any other identity executes nothing, so a restart costs each handle one more
+//!   request. The identity has a random number for each start, because a copy of the files has the same
+//!   history.
+//! - **One machine repeats every request** of the stores, `pub` and `sub` (`attempts.rs`). They differ only in
+//!   their `Limits`. `Routing` has what a handle knows about its addresses, and `silence.rs` tells a slow node
+//!   from a frozen one. Probes run in a task or a short-lived thread, so that no call waits for a node that it
+//!   does not need.
+//! - **An address is not a node.** A lost answer does not say which node behind a balancer has got the request.
+//!   So on a cluster, no refusal settles an uncertain attempt. Only `stored` and `conflict` do, because they
+//!   come from the shared log.
+//! - **A client keeps its own turn during its requests.** The next caller in that process can then start from
+//!   the updated state, and callers can share a read. After a conflict, the server reserves the entity for the
+//!   client's next request. Plain appends wait for that too, because they could otherwise change the entity
+//!   during every round trip.
 
 mod address;
 mod admission;

@@ -11,6 +11,14 @@
 //! Running, resuming and checking a session all use [`Execution`], which applies the commands and compares
 //! the emitted events with the log. [`Session`] also appends missing events and reports the answered
 //! commands. [`ReplayCheck`] only reads, and computes a digest of the events.
+//!
+//! # Design choices
+//!
+//! - **A session has one code path for executing commands.** Running, resuming, checking and making snapshots
+//!   all use it. It compares the emitted events with those that the journal had when the session was opened.
+//! - **A second engine makes the snapshots,** so the engine that answers commands never waits. The session
+//!   tests each snapshot, because a snapshot allows earlier commands to be trimmed. Without those commands, a
+//!   wrong snapshot could not be corrected.
 
 mod audit;
 mod check;

@@ -1,4 +1,46 @@
-//! The request of a store, and its answer.
+//! A store of events: what its calls return, whether it is in a directory or on a server.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `message`, `failure`, `id` | the one request of a store, its answer, and how it can fail |
+//! | `look_up`, `source`, `cursor` | answering that request from a journal |
+//! | `feed` | following a query in an open journal |
+//! | `named` | when a named follower claims, works and stores a checkpoint, and what a trim means for it |
+//! | `erase` | which payloads an erasure removes, from which files, and the new segments |
+//!
+//! # Requests
+//!
+//! - **There is one request:** return the events after these positions, and if there are none, append. A rule
+//!   runs on the cached state, and this request checks that the state was current. If it was not, the answer
+//!   contains the missing events. Selections of a directory use the same lookup (`look_up.rs`), so that a
+//!   directory and a server return the same pages and errors.
+//! - **One trait drives every selection** (`source.rs`). Selections, feeds, lookups and inspections differ only
+//!   in their `Source`.
+//! - **A tag recognises a repeated append.** It is stored and replicated atomically with the events, and the
+//!   index and conditions already handle it. A table of request ids would need its own file, log record and
+//!   recovery.
+//! - **A cluster names a position by a digest of its event.** The alternative is one history for all nodes. But
+//!   that history would have to survive trims of the log, and older nodes would have to read it. Clients of a
+//!   single server use digests for their cached states too. So they notice if another tool has replaced the
+//!   files of the server with an older copy. A directory checks a digest with the same lookup, and continues
+//!   with its own position of that event (`io/src/journal/read/digests.rs`).
+//!
+//! # Named followers
+//!
+//! - **A follower is a client.** Its checkpoints are ordinary events under a condition, so backups, restores,
+//!   clusters and older servers need nothing new. The subscriptions of a bus do not fit: they lack tags, the
+//!   newest connection evicts the holder, and a plain directory has no bus.
+//! - **Its steps are async functions of the core,** over a trait with reads, appends and waits
+//!   (`named/store.rs`). Rust awaits them. Python polls them, and performs each call that they post. So both
+//!   languages, the commands and the simulator run the same code.
+//! - **Only pending work proves that a holder is gone.** Heartbeats would make an idle store grow, and a lease
+//!   would need clocks that agree.
+//!
+//! # Erasure
+//!
+//! - **An erasure replaces files as a copy does, in a stopped directory.** In a running store, it would have to reach open
+//!   files, caches and reads in flight. In a running cluster, the files of NATS would keep the bytes. It
+//!   removes no event and no tag, because a hole counts as corruption, and a taken name would become free.
 
 mod cursor;
 pub mod erase;

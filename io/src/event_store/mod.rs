@@ -1,4 +1,11 @@
 //! One handle for the events of a directory, a server or a cluster.
+//!
+//! # Design choices
+//!
+//! - **A caller polls its own request.** The thread of a client only reports that a socket is ready, so the
+//!   calls work on any executor, and a cancelled call leaves nothing running. A blocking caller waits for its
+//!   socket itself. The server does not sync a lone append on the thread of its request, because that is no
+//!   faster.
 
 pub(crate) mod error;
 pub(crate) mod feed;

@@ -57,6 +57,16 @@
 //!
 //! The steps are async functions over a [`Host`](host::Host). A thread, a task and the simulator run the same
 //! functions, and differ only in how their host waits. [`strandline_core::decide`] has the checks that make them safe.
+//!
+//! # Design choices
+//!
+//! - **A decision is one async function over a `Host`.** The host determines how the function waits: it blocks
+//!   a thread, suspends a task, or returns to the simulator. So all three run the same steps. `decide` has the
+//!   same host and makes the same offer, but has its own loop, because it confirms no answer and counts no
+//!   defeats.
+//! - **Local and remote decisions use the same loop** (`steps.rs`). Only its steps, such as loading and
+//!   appending, differ on a server. The cache of states and the turns are the same code too. `strandline` knows
+//!   a server only as a `Link`, so it needs no runtime.
 
 mod cache;
 mod calls;
