@@ -72,6 +72,7 @@ impl EventBus {
 #[error(
     "nothing was dropped: this frees no space unless the oldest segment is split, which needs a stopped bus and free space{0}"
 )]
+#[doc(hidden)]
 pub struct FreesNothing(String);
 
 impl TrimLimits {

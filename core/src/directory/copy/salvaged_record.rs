@@ -21,6 +21,7 @@ pub struct RecordHash {
 }
 
 /// A framing whose records can be copied and compared.
+#[doc(hidden)]
 pub trait Copied: Framing {
     /// Calls `append` with the copy of a record. If its fields are no longer allowed, changes them and
     /// describes the change.
