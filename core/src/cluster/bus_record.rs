@@ -11,7 +11,7 @@ use super::support::Features;
 use super::tail::BLOCK_BYTES;
 use crate::base::sbe::{Fields, LEN_MAX, SbeError, Template, put_data, put_long_data};
 use crate::bus::record::{get_filter, put_filter};
-use crate::{DraftError, Event, EventDraft, Filter, Seq, Tags, Timestamp};
+use crate::{DraftError, EventDraft, Filter, Seq, Tags, Timestamp};
 
 pub(crate) const EVENTS: Template = Template { id: 7, block_len: 20 };
 pub(crate) const EVENT: Template = Template { id: 8, block_len: 9 };
@@ -208,13 +208,6 @@ pub fn decode_tagged(bytes: &[u8]) -> Result<(EventDraft<'_>, Tags<'_>), SbeErro
     }
     let payload = rest.long_data("payload")?;
     Ok((EventDraft { domain, event_type, source, payload, timestamp }, tags))
-}
-
-impl<'a> From<Event<'a>> for EventDraft<'a> {
-    fn from(event: Event<'a>) -> Self {
-        let Event { domain, event_type, source, payload, timestamp, .. } = event;
-        Self { domain, event_type, source, payload, timestamp: Some(timestamp) }
-    }
 }
 
 /// A change of a durable subscription, which all nodes apply.

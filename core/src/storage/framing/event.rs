@@ -87,6 +87,13 @@ pub struct Event<'a> {
     pub payload: &'a [u8],
 }
 
+impl<'a> From<Event<'a>> for EventDraft<'a> {
+    fn from(event: Event<'a>) -> Self {
+        let Event { domain, event_type, source, payload, timestamp, .. } = event;
+        Self { domain, event_type, source, payload, timestamp: Some(timestamp) }
+    }
+}
+
 impl EventFraming {
     /// Whether a frame is a mark. Does not verify the frame.
     pub(crate) fn is_mark(frame: &[u8]) -> bool {
