@@ -23,7 +23,7 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Recovers the journal, or creates it. A torn write is removed, and corruption is an error.
+    /// Recovers the journal, or creates it. A torn write is moved to a file of its own, and corruption is an error.
     pub(crate) fn open(directory: PathBuf, config: Config) -> Result<(Self, Journal)> {
         let mut driver = Self { directory, name: JournalName::parse("notes")?, files: BTreeMap::new() };
         let mut step = Recovery::start(config, driver.list()?);
@@ -44,18 +44,17 @@ impl Driver {
     /// Returns the number of the record once it is durable.
     pub(crate) fn append(&mut self, journal: &mut Journal, now: Timestamp, payload: &[u8]) -> Result<Seq> {
         let accepted = journal.append(now, payload)?;
-        while let Some(output) = journal.poll_output() {
-            match output {
-                Output::Effect { id, effect } => {
-                    // A failed effect never completes here, so the journal acknowledges nothing that depends on it.
-                    self.perform(effect)?;
-                    journal.handle_completion(Completion { id, result: Ok(()) });
-                }
-                Output::Durable { commit, .. } if commit == accepted.commit => return Ok(accepted.seq),
-                _ => {}
-            }
-        }
-        Err("the record is not durable; open the journal again".into())
+        self.drive(
+            journal,
+            |output| matches!(output, Output::Durable { commit, .. } if commit == accepted.commit),
+        )?;
+        Ok(accepted.seq)
+    }
+
+    /// Writes a mark that proves the last record. Until then, its corruption would look like a torn write.
+    pub(crate) fn close(mut self, mut journal: Journal) -> Result<()> {
+        journal.close();
+        self.drive(&mut journal, |output| output == Output::Closed)
     }
 
     /// Returns all durable records.
@@ -66,12 +65,25 @@ impl Driver {
             match cursor.poll(journal.view()) {
                 CursorStep::Read(request) => cursor.handle_read(Ok(self.read_bytes(request)?.into()))?,
                 CursorStep::Records(batch) => {
-                    records.extend(batch.records().map(|record| (record.seq, record.payload.to_vec())))
+                    records.extend(batch.records().map(|record| (record.seq, record.payload.to_vec())));
                 }
                 CursorStep::CaughtUp => return Ok(records),
                 step => return Err(format!("records are missing: {step:?}").into()),
             }
         }
+    }
+
+    /// A failed effect never completes here, so the journal acknowledges nothing that depends on it.
+    fn drive(&mut self, journal: &mut Journal, is_awaited: impl Fn(Output) -> bool) -> Result<()> {
+        while let Some(output) = journal.poll_output() {
+            if let Output::Effect { id, effect } = output {
+                self.perform(effect)?;
+                journal.handle_completion(Completion { id, result: Ok(()) });
+            } else if is_awaited(output) {
+                return Ok(());
+            }
+        }
+        Err("an earlier effect has failed; open the journal again".into())
     }
 
     fn perform(&mut self, effect: Effect) -> Result<()> {

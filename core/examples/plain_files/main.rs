@@ -16,7 +16,9 @@ use strandline_core::{Config, Timestamp};
 fn main() -> driver::Result<()> {
     let mut arguments = std::env::args().skip(1);
     let directory = PathBuf::from(arguments.next().ok_or("usage: plain_files DIRECTORY [WORD...]")?);
-    fs::create_dir_all(&directory)?;
+    if !directory.exists() {
+        fs::create_dir(&directory)?;
+    }
     fs::File::open(directory.join(".."))?.sync_all()?;
 
     // The core expects to be the only writer.
@@ -35,5 +37,5 @@ fn main() -> driver::Result<()> {
     for (seq, payload) in driver.read(&journal)? {
         println!("{seq} {}", String::from_utf8_lossy(&payload));
     }
-    Ok(())
+    driver.close(journal)
 }

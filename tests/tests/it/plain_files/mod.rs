@@ -5,7 +5,7 @@ mod driver;
 mod fs;
 
 use driver::{Driver, Journal};
-use strandline_core::{Config, Seq, Timestamp};
+use strandline_core::{Config, RecoveryError, Seq, Timestamp};
 use strandline_sim::disk::{Call, Fault, SimDisk, Survivors};
 use strandline_sim::{Application, Options, Promises, explore_application};
 
@@ -47,6 +47,8 @@ impl Application for Notes {
             for number in numbers {
                 promises.promise(append(&mut log, payload(number)).unwrap());
             }
+            let (driver, journal) = log;
+            driver.close(journal).unwrap();
         }
         assert_eq!(disk.state().files().count(), 2, "the journal has begun a second segment");
     }
@@ -62,6 +64,21 @@ impl Application for Notes {
 fn no_crash_of_the_example_loses_or_invents_a_record() {
     let statistics = explore_application(&Notes, SECTOR_BYTES, Options::default()).unwrap();
     assert!(statistics.states > 500, "{statistics:?}");
+}
+
+#[test]
+fn the_example_refuses_a_corrupt_last_record_after_a_close() {
+    let disk = SimDisk::new(SECTOR_BYTES);
+    let (mut driver, mut journal) = open(&disk).unwrap();
+    driver.append(&mut journal, NOW, b"last").unwrap();
+    driver.close(journal).unwrap();
+
+    let state = disk.state();
+    let (name, bytes) = state.files().next().unwrap();
+    let offset = bytes.windows(4).position(|window| window == b"last").unwrap();
+    assert!(disk.flip_bit(name, offset as u64, 0));
+    let error = records(&disk).unwrap_err();
+    assert!(matches!(error.downcast_ref(), Some(RecoveryError::Refused { .. })), "{error}");
 }
 
 #[test]
