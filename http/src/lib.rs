@@ -45,19 +45,19 @@
 //!
 //! The bus makes all decisions about subscriptions. The server calls the bus through the trait [`Backend`].
 //! [`EventBus`](strandline::bus::EventBus) implements this trait, and so does the bus of the simulator.
-//!
-//! # Design choices
-//!
-//! - **One function decides what a token may do** (`http/src/access/`). A route states its least role, and its
-//!   handler asks again once it has parsed the request, because a read and an append share a route. A request
-//!   keeps only the digest of its token, so each check sees the current tokens.
-//! - **The command adds TLS and reads the files of secrets** (`cli/src/tls/`,
-//!   `cli/src/commands/serve/reload.rs`). The library sees only a `Listener` and an `Access`, so a program with
-//!   its own secrets or TLS needs neither.
-//! - **Servers and nodes recognise a CloudEvent with the same table** (`core/src/storage/published.rs`). It has
-//!   the ids of the newer events, and side files have the others. A node feeds it from its log. Before a
-//!   lookup, a server adds the commits that its own requests have not reported, so a commit itself never waits
-//!   for the table.
+
+// Design choices:
+//
+// - One function decides what a token may do (`http/src/access/`). A route states its least role, and its
+//   handler asks again once it has parsed the request, because a read and an append share a route. A request
+//   keeps only the digest of its token, so each check sees the current tokens.
+// - The command adds TLS and reads the files of secrets (`cli/src/tls/`,
+//   `cli/src/commands/serve/reload.rs`). The library sees only a `Listener` and an `Access`, so a program with
+//   its own secrets or TLS needs neither.
+// - Servers and nodes recognise a CloudEvent with the same table (`core/src/storage/published.rs`). It has
+//   the ids of the newer events, and side files have the others. A node feeds it from its log. Before a
+//   lookup, a server adds the commits that its own requests have not reported, so a commit itself never waits
+//   for the table.
 
 #![forbid(unsafe_code)]
 

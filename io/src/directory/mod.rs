@@ -9,9 +9,10 @@
 //!   continues in the moved directory, and leaves a new directory at the old path alone. Each write and sync
 //!   checks that the file still has its name, so that the journal never acknowledges an event in a deleted
 //!   file.
-//! - **No other file reuses a new block after a failure.** Segments, spares, manifests and the files of copies
-//!   and erasures get their names only after a successful sync, and each attempt creates them anew. A manifest
-//!   is overwritten only in blocks that were synced before. A side file has checksums, and can be rebuilt.
+//! - **On ext4, a new block whose sync has failed can ignore later writes.** Only the newest segment reuses such
+//!   a block, so its recovery writes past the cache. New segments, spares, manifests and the files of
+//!   copies and erasures get their names only after a successful sync, and each attempt creates them anew. A
+//!   manifest is overwritten only in blocks that were synced before. A side file has checksums, and can be rebuilt.
 //! - **On Windows, the code assumes the oldest file system rules** (`disk/sharing.rs`):
 //!   - Files are opened by path, so an open directory cannot be moved.
 //!   - A file is renamed before it is deleted. Otherwise, a reader could keep the name in use, and the file

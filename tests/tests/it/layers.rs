@@ -120,7 +120,8 @@ fn paths_in_core<'a>(file: &'a Path, code: &'a str) -> Vec<Vec<&'a str>> {
     paths
 }
 
-/// Returns the paths by which a file of the core reaches a layer that is not below its own.
+/// Returns the paths by which a file of the core reaches a layer that is not below its own. A path cannot show a call
+/// of a method that a higher layer adds to a type of a lower one.
 fn upward_paths(file: &Path, code: &str) -> Vec<String> {
     let root = code_of("core/src/lib.rs");
     let homes =
@@ -189,6 +190,7 @@ fn every_way_to_import_a_higher_layer_of_the_core_is_noticed() {
 fn old_paths(deprecated: &str) -> Vec<Vec<&str>> {
     let mut paths = Vec::new();
     for (index, part) in deprecated.split("mod in_").enumerate() {
+        let part = part.split("\n}").next().unwrap();
         let module = part.split(' ').next().filter(|_| index > 0);
         for new in paths_after("pub use ", part) {
             paths.push(Vec::from_iter(module.into_iter().chain(new.last().copied())));
@@ -216,8 +218,20 @@ fn the_project_uses_no_old_path_of_the_core() {
     let old = old_paths(&deprecated);
     assert!(old.contains(&vec!["named"]) && old.contains(&vec!["remote", "Failure"]), "{old:?}");
 
-    let folders =
-        ["bench", "cli", "cluster", "core", "examples", "http", "io", "python/src", "sim", "tests", "wire"];
+    let folders = [
+        "bench",
+        "cli",
+        "cluster",
+        "core",
+        "examples",
+        "fuzz/src",
+        "http",
+        "io",
+        "python/src",
+        "sim",
+        "tests",
+        "wire",
+    ];
     for (file, code) in folders.into_iter().flat_map(all_code) {
         if file.starts_with("tests/releases") || file.ends_with(file!()) {
             continue;
