@@ -190,7 +190,7 @@ fn every_way_to_import_a_higher_layer_of_the_core_is_noticed() {
 fn old_paths(deprecated: &str) -> Vec<Vec<&str>> {
     let mut paths = Vec::new();
     for (index, part) in deprecated.split("mod in_").enumerate() {
-        let part = part.split("\n}").next().unwrap();
+        let part = part.split("\n}\n").next().unwrap();
         let module = part.split(' ').next().filter(|_| index > 0);
         for new in paths_after("pub use ", part) {
             paths.push(Vec::from_iter(module.into_iter().chain(new.last().copied())));
