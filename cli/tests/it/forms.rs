@@ -237,7 +237,8 @@ fn after_a_failed_sync_the_error_says_how_to_find_the_last_stored_line() {
         command.args(["-f", "-o", "/dev/null", "-e", "inject=fdatasync:error=EIO", "-P"]);
         command.arg(place.path("event-journal-00000000000000000001.seg"));
         command.arg(env!("CARGO_BIN_EXE_strandline")).args(arguments).arg(&place.journal);
-        feed(&mut command, input.as_bytes()).fails(1, &["may be missing", "strandline tail -n 1"]);
+        feed(&mut command, input.as_bytes())
+            .fails(1, &["may be missing", "some may be stored", "strandline tail -n 1", "--from-line"]);
     }
 }
 

@@ -92,7 +92,9 @@ pub(crate) fn may_be_missing(
     directory: &Path,
 ) -> String {
     format!(
-        "{lines} may be missing: {error}. After that, `strandline tail -n 1 {}` shows the last event that was {stored}",
+        "{lines} may be missing: {error}. Do not repeat all these lines, because some may be stored. \
+         `strandline record` with empty input reopens the journal, and `strandline tail -n 1 {}` then shows the \
+         last event that was {stored}; continue after its line with `--from-line`",
         shell_word(directory)
     )
 }
