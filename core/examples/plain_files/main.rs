@@ -13,7 +13,14 @@ use std::time::UNIX_EPOCH;
 
 use strandline_core::{Config, Timestamp};
 
-fn main() -> driver::Result<()> {
+fn main() {
+    if let Err(error) = run() {
+        eprintln!("plain_files: {error}");
+        std::process::exit(1);
+    }
+}
+
+fn run() -> driver::Result<()> {
     let mut arguments = std::env::args().skip(1);
     let directory = PathBuf::from(arguments.next().ok_or("usage: plain_files DIRECTORY [WORD...]")?);
     if !directory.exists() {

@@ -239,7 +239,13 @@ fn the_project_uses_no_old_path_of_the_core() {
         let used =
             if file.starts_with("core/src") { paths_in_core(&file, &code) } else { paths_into_core(&code) };
         let found = used.iter().find(|path| old.iter().any(|old| path.starts_with(old)));
-        assert_eq!(found, None, "{}: core/src/deprecated.rs has the new path", file.display());
+        if let Some(path) = found {
+            panic!(
+                "{} uses the old path {}; core/src/deprecated.rs shows the new one",
+                file.display(),
+                path.join("::")
+            );
+        }
     }
 }
 
