@@ -30,7 +30,9 @@ def dead_links(page: Path) -> Iterator[str]:
 
 def main(folder: Path) -> int:
     pages = sorted(folder.glob("strandline*/**/*.html"))
-    dead = [f"{page}: {link}" for page in pages for link in sorted(set(dead_links(page)))]
+    dead = [
+        f"{page}: {link}" for page in pages for link in sorted(set(dead_links(page)))
+    ]
     print(*dead, f"{len(dead)} dead links in {len(pages)} pages", sep="\n")
     return int(bool(dead) or not pages)
 
