@@ -48,7 +48,7 @@ pub struct Patience {
 /// The end of a request without an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unanswered {
-    /// The failure to report.
+    /// The failure to report. The refusal of a wrong store has the cause [`Foreign`](Cause::Foreign).
     pub failure: Failure,
     /// Whether an attempt may have stored the events, or may still do so.
     pub may_be_stored: bool,
@@ -149,6 +149,8 @@ pub struct Exchange {
     /// The expectation of the current attempt.
     sent: Option<Expectation>,
     reported: Option<Failure>,
+    /// Whether that failure is the refusal of a store, a history or a cluster that the handle must not use.
+    is_wrong_store: bool,
 }
 
 impl Exchange {
@@ -173,6 +175,7 @@ impl Exchange {
             received: 0,
             sent: None,
             reported: None,
+            is_wrong_store: false,
         }
     }
 
@@ -198,6 +201,9 @@ impl Exchange {
             failure = gave_up(now.since(self.due()).saturating_add(self.purpose.spent_ms), &failure);
         } else if !self.attempts.has_timed_out(now) {
             contact.outage.note_answer(now);
+        }
+        if self.is_wrong_store {
+            failure.cause = Cause::Foreign;
         }
         Next::End(Unanswered { failure, may_be_stored })
     }
@@ -235,6 +241,7 @@ impl Exchange {
             reply = Failure { cause: Cause::Foreign, message, may_take_effect: true }.into();
         }
         let peer = self.peer_of(&reply);
+        let is_unexpected = self.is_unexpected(&reply);
         let name = &contact.names[self.attempts.address()];
         match contact.binding.hear(self.sent.as_ref(), reply) {
             Heard::Answer(answer) => {
@@ -258,7 +265,7 @@ impl Exchange {
                 self.attempts.note(&mut contact.routing, &failure, peer, now, random());
                 if !has_moved {
                     self.cut_wait(now);
-                    self.report(contact, failure);
+                    self.report(contact, failure, is_unexpected);
                 }
             }
         }
@@ -287,6 +294,12 @@ impl Exchange {
         Next::Send { address: self.attempts.address(), expectation: self.sent.clone(), wait_ms, nap_ms }
     }
 
+    /// Whether a refusal of this reply can only concern the identity of the server.
+    fn is_unexpected(&self, reply: &Reply) -> bool {
+        let compared = self.sent.as_ref().zip(reply.statement.as_ref());
+        reply.answer.is_ok() || compared.is_some_and(|(sent, stated)| !sent.is_met_by(&stated.identity))
+    }
+
     fn peer_of(&self, reply: &Reply) -> Peer {
         let is_single = |identity: &StoreIdentity| !matches!(identity.host, StoreHost::Node(_));
         let is_expected = |identity| self.sent.as_ref().is_none_or(|sent| sent.is_met_by(identity));
@@ -302,13 +315,14 @@ impl Exchange {
     }
 
     /// Logs the first failure of an outage, and keeps the failure that says most.
-    fn report(&mut self, contact: &mut Contact, failure: Failure) {
+    fn report(&mut self, contact: &mut Contact, failure: Failure, is_unexpected: bool) {
         let is_outage = is_outage(&failure, contact);
         if is_outage && !contact.is_failing {
             contact.routing.warn(format!("{}; trying again", failure.message));
         }
         contact.is_failing = is_outage;
         if !is_outage || !self.attempts.is_refused_somewhere() {
+            self.is_wrong_store = is_unexpected && failure.cause == Cause::Refused;
             self.reported = Some(failure);
         }
     }
