@@ -23,6 +23,8 @@ pub enum Kind {
     Refused,
     Unavailable,
     ErasedMeanwhile,
+    /// A `Refused` for another store or a wrong certificate.
+    WrongServer,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,8 +38,23 @@ impl Kind {
             Cause::MissingEvents => Self::MissingEvents,
             Cause::Corrupt => Self::Corrupt,
             Cause::Storage => Self::StorageError,
-            Cause::Refused | Cause::Foreign | Cause::Untrusted => Self::Refused,
+            Cause::Refused => Self::Refused,
+            Cause::Foreign | Cause::Untrusted => Self::WrongServer,
             Cause::Temporary => Self::Unavailable,
+        }
+    }
+
+    /// Returns the cause of an exception with this name.
+    pub fn cause_of(exception: &str) -> Cause {
+        match exception {
+            "ValueError" => Cause::Invalid,
+            "StalePosition" => Cause::StalePosition,
+            "MissingEvents" => Cause::MissingEvents,
+            "Corrupt" => Cause::Corrupt,
+            "StorageError" => Cause::Storage,
+            "WrongServer" => Cause::Foreign,
+            "Unavailable" | "Unconfirmed" | "Locked" => Cause::Temporary,
+            _ => Cause::Refused,
         }
     }
 
@@ -51,7 +68,9 @@ impl From<Failure> for PyErr {
         let module = if matches!(kind, Kind::ValueError) { "builtins" } else { "strandline._errors" };
         let created = Python::attach(|py| -> PyResult<Self> {
             let module = py.import(module)?;
-            let exception = module.call_method1(format!("{kind:?}"), (message,))?;
+            let creator =
+                if matches!(kind, Kind::WrongServer) { "wrong_server".into() } else { format!("{kind:?}") };
+            let exception = module.call_method1(creator, (message,))?;
             Ok(Self::from_value(exception))
         });
         created.unwrap_or_else(|error| error)

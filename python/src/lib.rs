@@ -59,6 +59,8 @@ mod _native {
     use crate::standing::{Seen, Standing};
 
     #[pymodule_export]
+    const CLOSING_MS: u64 = strandline::core::store::named::CLOSING_MS;
+    #[pymodule_export]
     const FOLLOW_WAIT_MS: u64 = remote::FOLLOW_WAIT_MS;
     #[pymodule_export]
     const IDLE_MS: u64 = remote::IDLE_MS;

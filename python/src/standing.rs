@@ -6,7 +6,9 @@ use pyo3::prelude::*;
 use strandline::Position;
 use strandline::core::decide;
 use strandline::core::remote;
-use strandline::core::store::{Cause, Page};
+use strandline::core::store::Page;
+
+use crate::failure::Kind;
 
 /// The handles of a process share their cached states, so they also count their requests together.
 static NEXT_REQUEST: AtomicU64 = AtomicU64::new(0);
@@ -53,13 +55,7 @@ impl Standing {
 
     /// `exception` is the name of the refusal's class.
     fn discards_states(&mut self, exception: &str, are_cold: bool) -> bool {
-        let cause = match exception {
-            "StalePosition" => Cause::StalePosition,
-            "MissingEvents" => Cause::MissingEvents,
-            "Corrupt" => Cause::Corrupt,
-            _ => Cause::Refused,
-        };
-        self.0.discards_states(cause, are_cold)
+        self.0.discards_states(Kind::cause_of(exception), are_cold)
     }
 
     #[getter]

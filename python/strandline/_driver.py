@@ -1,7 +1,4 @@
-"""Performs the steps of a named follower. The core makes all decisions, through `src/named/`.
-
-The driver is a coroutine for threads too. There, its waits block, so it never suspends.
-"""
+"""Performs the steps of a named follower. The core makes all decisions, through `src/named/`."""
 
 from __future__ import annotations
 
@@ -10,130 +7,120 @@ import contextlib
 import inspect
 import logging
 import math
+import os
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
-from ._errors import Conflict, Error, Locked, MissingEvents, StalePosition, StorageError, Unavailable, Unconfirmed
+from . import _arguments as check
+from ._errors import Closed, Conflict, Error, Locked, Refused, Unavailable, Unconfirmed, kind_of
 from ._native import FollowerTask
 from ._reading import Follower
 from ._store import PAGE, Cursor, Draft, Item, Page, Scope, Store
 from ._values import Event, StoredEvent, drafts_of, listed, stored_events
+from ._waits import Waits
 
 T = TypeVar("T")
 # The fields of a `Scope`.
 PlainScope = tuple[Sequence[Item], int, str | None]
 
-MAY_PASS = (Unavailable, Unconfirmed, Locked, StorageError)
-NEEDS_LOOP = "handler is async, so run cannot call it; use `await follower.run_async(handler)`"
-
-
-class NeedsLoop(BaseException):
-    """The handler of a blocking run is async. Another attempt is useless, so this ends the run like an interrupt."""
-
-
-class InThread:
-    """The waits of a blocking call."""
-
-    # The seconds for which the handler may run before `give_way` is called.
-    stretch = math.inf
-
-    async def call(self, store: Store, step: Callable[[], T]) -> T:
-        return step()
-
-    async def next_event(self, follower: Follower) -> None:
-        next(follower, None)
-
-    async def sleep(self, seconds: float) -> None:
-        time.sleep(seconds)  # noqa: ASYNC251
-
-    async def give_way(self) -> None:
-        pass
-
-    async def result_of(self, pending: Awaitable[object]) -> object:
-        if inspect.iscoroutine(pending):
-            pending.close()
-        raise NeedsLoop
-
-
-class InTask:
-    """The waits of an async call."""
-
-    stretch = 0.005
-
-    async def call(self, store: Store, step: Callable[[], T]) -> T:
-        return await store.in_thread(step)
-
-    async def next_event(self, follower: Follower) -> None:
-        with contextlib.suppress(StopAsyncIteration):
-            await anext(follower)
-
-    async def sleep(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
-
-    async def give_way(self) -> None:
-        await asyncio.sleep(0)
-
-    async def result_of(self, pending: Awaitable[object]) -> object:
-        return await pending
-
-
-Waits = InThread | InTask
-
-
-def finish(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Returns the result of a coroutine whose waits are `InThread`."""
-    try:
-        coroutine.send(None)
-    except StopIteration as end:
-        result: T = end.value
-        return result
-    raise AssertionError("the waits of a thread never suspend")
+FORKED = "this process was forked during the run, which belongs to its parent; end the child with os._exit"
 
 
 class Driver:
     """One call of `run` or `wait_caught_up`."""
 
     def __init__(
-        self, store: Store, task: FollowerTask, waits: Waits, handler: Callable[[StoredEvent], object] | None = None
+        self,
+        name: str,
+        store: Store,
+        task: FollowerTask,
+        waits: Waits,
+        handler: Callable[[StoredEvent], object] | None = None,
     ) -> None:
+        self._name = name
         self._store = store
         self._task = task
         self._waits = waits
         self._handler = handler
+        self._process = os.getpid()
         self._is_closing = False
+        # Tells whether the caller of an async run is cancelled.
+        self.is_cancelled: Callable[[], bool] = bool
+        # This stays true if an interrupt has left the handler.
+        self.is_in_handler = False
         # All waits share a cursor, so that the owner or the server keeps watching their query.
         self._cursor: Cursor | None = None
         self._follower: Follower | None = None
         # The last page that went forwards, and its events once the handler needs them.
         self._page: Page | None = None
         self._events: list[StoredEvent] = []
-        # The error of the last call of the store, if it may pass.
+        # The error of the last call of the store, until the core has taken it.
         self._outage: Error | None = None
         # The exception of the handler, until the core has logged it.
-        self._failure: Exception | None = None
+        self._failure: BaseException | None = None
 
     def close(self) -> None:
         self._is_closing = True
+        # The time for the store begins now.
+        self._is_overdue()
         if follower := self._follower:
             follower.close()
 
-    async def drive_and_release(self) -> None:
+    def interrupt(self) -> None:
+        """Closes the run without finishing the atomic batch."""
+        self._handler = None
+        self.close()
+
+    async def run(self) -> None:
         """After an interrupt, lets the core store the progress and release the name. A second interrupt ends that."""
         try:
+            self._check_run()
             await self.drive()
-        except (Exception, GeneratorExit):
+        except GeneratorExit:
             raise
-        except BaseException:
-            self.close()
-            self._handler = None
-            # Without a release, another instance takes over after the patience.
-            with contextlib.suppress(Error):
-                await self.drive()
+        except Exception as error:
+            self._log_end(error, is_expected=self._is_closing)
+            raise
+        except BaseException as error:
+            if self._is_surprise(error):
+                self._log_end(error, is_expected=False)
+            self.interrupt()
+            try:
+                await self._perform_steps()
+            except Error as late_error:
+                self._log_end(late_error, is_expected=True)
             raise
 
+    def _check_run(self) -> None:
+        if not self.is_cancelled():
+            check.function("handler", self._handler)
+        self._waits.check_handler(self._handler)
+        self._store.check_open()
+        self._store.check_writable()
+
+    def _is_surprise(self, interrupt: BaseException) -> bool:
+        """Whether the program has not asked for this end. Outside the handler, `SystemExit` comes from a signal."""
+        if isinstance(interrupt, asyncio.CancelledError):
+            return not self.is_cancelled()
+        return self.is_in_handler and not isinstance(interrupt, KeyboardInterrupt)
+
+    def _log_end(self, error: BaseException, is_expected: bool) -> None:
+        if self._process == os.getpid():
+            level = logging.WARNING if is_expected else logging.ERROR
+            message = "a run of the follower %s has ended: %s"
+            logging.getLogger("strandline").log(level, message, self._name, _describe(error))
+
     async def drive(self) -> bool:
+        try:
+            await self._call(self._store.check_current)
+        except Closed:
+            # Otherwise, the follower is closed, and so its first step is the end.
+            self._store.check_open()
+        return await self._perform_steps()
+
+    async def _perform_steps(self) -> bool:
         steps: dict[str, Callable[..., Awaitable[None]]] = {
             "search": self._search,
             "append": self._append,
@@ -149,6 +136,8 @@ class Driver:
             await steps[name](*arguments)
 
     def _next_step(self) -> tuple[Any, ...]:
+        if self._process != os.getpid():
+            raise Refused(f"follower {self._name}: {FORKED}") from self._failure
         outage = self._outage
         self._outage = None
         try:
@@ -156,7 +145,7 @@ class Driver:
         except Unavailable as error:
             if not outage:
                 raise
-            # The core has only one cause for all errors that may pass.
+            # The core has only one cause for all temporary errors.
             raise type(outage)(str(error)) from None
 
     def _write_log(self) -> None:
@@ -168,23 +157,30 @@ class Driver:
             else:
                 log.warning("%s", message)
 
+    def _is_overdue(self) -> bool:
+        return self._task.is_overdue(self._is_closing)
+
+    def _call(self, step: Callable[[], T]) -> Awaitable[T]:
+        return self._waits.call(self._store, step, self._is_overdue)
+
     @contextlib.contextmanager
     def _noting_failures(self) -> Iterator[None]:
-        """Passes the errors of the store to the core, if it has a rule for them."""
+        """Passes the errors of the store to the core, which decides whether the run outlasts them."""
         try:
             yield
-        except (StalePosition, MissingEvents) as error:
-            self._task.note_failure(type(error).__name__, str(error))
-        except MAY_PASS as error:
+        except Error as error:
             self._store.check_open()
-            self._outage = error
-            self._task.note_failure(type(error).__name__, str(error))
+            if isinstance(error, (Closed, Unconfirmed)) and self._is_overdue():
+                self._task.note_overdue()
+            else:
+                self._outage = error
+                self._task.note_failure(kind_of(error), str(error))
 
     async def _search(self, scope: PlainScope, limit: int | None, before: int | None, backwards: bool) -> None:
         limit = PAGE if limit is None else limit
         read = partial(self._store.page, Scope(*scope), limit, before, backwards, links=True)
         with self._noting_failures():
-            page = await self._waits.call(self._store, read)
+            page = await self._call(read)
             if page.rows and page.ends is None:
                 raise Locked(f"the owner of {self._store.location} is too old to state atomic batches; upgrade it")
             if not backwards:
@@ -197,7 +193,7 @@ class Driver:
         append = partial(self._store.append_checkpoint, events, Scope(*condition), previous)
         with self._noting_failures():
             try:
-                await self._waits.call(self._store, append)
+                await self._call(append)
             except Conflict:
                 self._task.note_done(False)
             except ValueError as error:
@@ -215,44 +211,59 @@ class Driver:
         self._cursor.scope = scope
 
         self._follower = Follower(self._cursor, seconds)
+        # Only a close ends a wait without a timeout, and it does that itself.
+        is_overdue = None if seconds == math.inf else self._is_overdue
         with self._noting_failures():
             # A close may have come before the follower existed.
             if not self._is_closing:
-                await self._waits.next_event(self._follower)
+                await self._waits.next_event(self._store, self._follower, is_overdue)
             self._task.note_done(True)
         self._follower = None
 
     async def _handle(self, start: int, end: int, seconds: float) -> None:
+        now = time.monotonic
+        until = now() + seconds
+        await self._waits.give_way()
+        until = min(until, now() + self._waits.stretch)
         handler = self._handler
         if handler is None:
             self._task.note_interrupted(1)
             return
         assert self._page
         self._events = self._events or stored_events(self._page)
-        now = time.monotonic
-        until = now() + seconds
-        await self._waits.give_way()
-        until = min(until, now() + self._waits.stretch)
 
+        events = self._events
+        process = self._process
         count = 0
         drafts: list[Draft] = []
+        self.is_in_handler = True
         try:
-            for count, event in enumerate(self._events[start:end], 1):
-                result = handler(event)
+            for index in range(start, end):
+                count += 1
+                result = handler(events[index])
                 if result is not None:
-                    if inspect.isawaitable(result):
+                    if not isinstance(result, Event) and inspect.isawaitable(result):
                         result = await self._waits.result_of(result)
                     drafts = _drafts_in(result)
-                if drafts or self._is_closing or now() >= until:
+                if drafts or self._is_closing or now() >= until or os.getpid() != process:
                     break
-        except Exception as error:  # noqa: BLE001
-            self._failure = error
-            self._task.note_failed(max(count, 1), _describe(error))
+        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001
+            self._note_error(max(count, 1), error)
         except BaseException:
             self._task.note_interrupted(max(count, 1))
             raise
         else:
             self._task.note_returned(count, drafts)
+        self.is_in_handler = False
+
+    def _note_error(self, count: int, error: BaseException) -> None:
+        """A handler can turn the run's cancellation into another error, and can get that of any other future."""
+        if self.is_cancelled():
+            self.interrupt()
+            self._task.note_interrupted(count)
+        else:
+            self._failure = error
+            self._task.note_failed(count, _describe(error))
 
 
 def _drafts_in(result: object) -> list[Draft]:
@@ -263,12 +274,12 @@ def _drafts_in(result: object) -> list[Draft]:
     if is_plain_value or not isinstance(result, (Event, Iterable)):
         raise TypeError(
             f"the handler must return None, an Event or a list of them, not {type(result).__name__}; "
-            "if that is the result of another call, do not return it"
+            "if that is the result of another call, do not return it, but let that call finish, for example with `await`"
         )
     return drafts_of(listed("the result of handler", result))
 
 
-def _describe(error: Exception) -> str:
+def _describe(error: BaseException) -> str:
     """Returns valid Unicode for any exception."""
     name = type(error).__name__
     try:

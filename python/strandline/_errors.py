@@ -22,6 +22,9 @@ class Unavailable(Error):
 class Refused(Error):
     """The handle is read-only, or the server does not accept such calls, for example because the token is wrong."""
 
+    # Whether another store or a wrong certificate is at the address.
+    _is_wrong_server = False
+
 
 class Locked(Error):
     """Another process has the directory open, and does not share it or does not answer."""
@@ -70,6 +73,19 @@ class Broken(Exception):
         super().__init__(message)
         # Whether another attempt at this server would fail too.
         self.is_lasting = is_lasting
+
+
+def wrong_server(message: str) -> Refused:
+    error = Refused(message)
+    error._is_wrong_server = True
+    return error
+
+
+def kind_of(error: Exception) -> str:
+    """Returns the name by which `src/failure.rs` knows an exception."""
+    if isinstance(error, Refused) and error._is_wrong_server:
+        return "WrongServer"
+    return type(error).__name__
 
 
 def unconfirmed(cause: object) -> Unconfirmed:

@@ -224,18 +224,27 @@ class Journal:
         tags: Texts = (),
         after: int | str = 0,
         patience: float = PATIENCE,
+        checkpoint_every: int | None = None,
     ) -> NamedFollower:
         """Returns a follower that keeps its position in this journal, under a name of letters, digits and `._-`.
 
         `after` applies only to a new name. `patience` is the number of seconds for which an event may be pending before
         another instance takes over, or tries a failed event again. Choose more than the longest run of the handler.
+
+        By default, a checkpoint covers only whole atomic batches, and a failure repeats its batch. With
+        `checkpoint_every`, it covers at most that many matches, and work continues at the failed event. Choose 1 for
+        effects such as mail. A higher number is faster, but the handler then does not yet see its latest returned events
+        in the journal.
         """
         self._store.check_open()
         self._store.warn_if_absent()
         name = check.text("name", name)
         query = _query(query, source, type, tags)
         scope = Scope(query._items, *check.start(after))
-        return NamedFollower(self._store, name, scope, check.seconds("patience", patience))
+        patience = check.seconds("patience", patience)
+        if checkpoint_every is not None:
+            checkpoint_every = check.number("checkpoint_every", checkpoint_every)
+        return NamedFollower(self._store, name, scope, patience, checkpoint_every)
 
     async def append_async(self, events: Events, condition: Condition | None = None) -> range:
         """Works like `append` without blocking the loop. If the task is cancelled, the events may still be stored."""

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-import inspect
+import asyncio
+import contextlib
 import os
 import socket
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import NoReturn, final
 
 from . import _arguments as check
-from ._driver import NEEDS_LOOP, Driver, InTask, InThread, NeedsLoop, Waits, finish
-from ._native import FollowerSettings
+from ._driver import Driver
+from ._native import CLOSING_MS, FollowerSettings
 from ._store import Scope, Store
 from ._values import Event, StoredEvent
+from ._waits import NEEDS_LOOP, InTask, InThread, NeedsLoop, Waits, finish
 
 Reaction = Event | Iterable[Event] | None
 
@@ -25,10 +27,10 @@ class NamedFollower:
     Events that the handler returns are stored exactly once. Its other effects happen at least once.
     """
 
-    def __init__(self, store: Store, name: str, scope: Scope, patience: float) -> None:
+    def __init__(self, store: Store, name: str, scope: Scope, patience: float, checkpoint_every: int | None) -> None:
         self._store = store
         self._name = name
-        self._settings = FollowerSettings(name, scope, round(patience * 1000))
+        self._settings = FollowerSettings(name, scope, round(patience * 1000), checkpoint_every)
         self._is_closed = False
         self._runs: set[Driver] = set()
 
@@ -37,22 +39,27 @@ class NamedFollower:
 
         The handler returns `None`, or the events to store with its progress. If it raises an exception, that is logged,
         and an instance tries the same event again after the patience. The call also outlasts a server that is down.
+        Once it has reached its store, it outlasts a wrong store or a failed check of a certificate for 15 minutes.
         """
-        if inspect.iscoroutinefunction(handler):
-            raise TypeError(NEEDS_LOOP)
         try:
-            finish(self._run(handler, InThread()))
+            with self._new_run(handler, InThread()) as driver:
+                finish(driver.run())
         except NeedsLoop:
             raise TypeError(NEEDS_LOOP) from None
 
     async def run_async(self, handler: Callable[[StoredEvent], Reaction | Awaitable[Reaction]]) -> None:
-        """Works like `run` without blocking the loop. The handler runs in the task, and can be `async`."""
-        await self._run(handler, InTask())
+        """Works like `run` without blocking the loop. The handler runs in one task of the loop, and can be `async`.
+
+        Cancelling this call interrupts the handler, releases the name, and takes at most 15 seconds.
+        """
+        with self._new_run(handler, InTask()) as driver:
+            await _run_in_own_task(driver)
 
     def wait_caught_up(self, timeout: float) -> bool:
         """Waits until any instance has handled all matches that were stored before this call.
 
-        Returns false after `timeout` seconds. This only reads, so any process can call it.
+        Returns false after `timeout` seconds, or a few more if the store is silent. This only reads, so any process
+        can call it.
         """
         return finish(self._wait_caught_up(timeout, InThread()))
 
@@ -63,7 +70,8 @@ class NamedFollower:
     def close(self) -> None:
         """Lets each run finish its atomic batch, release the name, and return. This call does not wait for that.
 
-        Any thread can call it, and so can the handler or a signal handler.
+        With `checkpoint_every`, a run finishes only its current event. It then waits at most 15 seconds for the store.
+        Any thread can call this, and so can the handler or a signal handler.
         """
         self._is_closed = True
         for driver in self._runs.copy():
@@ -75,23 +83,60 @@ class NamedFollower:
     def __repr__(self) -> str:
         return f"<strandline.NamedFollower {self._name!r} of the journal {self._store}>"
 
-    async def _run(self, handler: Callable[[StoredEvent], object], waits: Waits) -> None:
-        check.function("handler", handler)
-        self._store.check_open()
-        self._store.check_writable()
-        await waits.call(self._store, self._store.check_current)
+    @contextlib.contextmanager
+    def _new_run(self, handler: Callable[[StoredEvent], object], waits: Waits) -> Iterator[Driver]:
         holder = f"{socket.gethostname()}:{os.getpid()}:{os.urandom(8).hex()}"
-        driver = Driver(self._store, self._settings.run(holder), waits, handler)
+        driver = Driver(self._name, self._store, self._settings.run(holder), waits, handler)
         try:
             self._runs.add(driver)
             if self._is_closed:
                 driver.close()
-            await driver.drive_and_release()
+            yield driver
         finally:
             self._runs.discard(driver)
 
     async def _wait_caught_up(self, timeout: float, waits: Waits) -> bool:
         seconds = check.seconds("timeout", timeout)
-        await waits.call(self._store, self._store.check_current)
         task = self._settings.wait_caught_up(round(seconds * 1000))
-        return await Driver(self._store, task, waits).drive()
+        return await Driver(self._name, self._store, task, waits).drive()
+
+
+async def _run_in_own_task(driver: Driver) -> None:
+    """In the caller's task, a handler could swallow its cancellation, or raise another one that looks the same."""
+    ended = asyncio.get_running_loop().create_future()
+    # Cancelling the caller cancels this future at once, before any other task runs.
+    driver.is_cancelled = ended.cancelled
+    worker = asyncio.create_task(_error_of(driver))
+    worker.add_done_callback(lambda _: None if ended.done() else ended.set_result(None))
+    try:
+        await ended
+    except asyncio.CancelledError:
+        await _stop(driver, worker)
+        raise
+    error = worker.result()
+    if error is not None:
+        raise error
+
+
+async def _error_of(driver: Driver) -> BaseException | None:
+    """A task would raise `SystemExit` and `KeyboardInterrupt` in the loop, where the caller cannot catch them."""
+    try:
+        await driver.run()
+    except GeneratorExit:
+        raise
+    except BaseException as error:  # noqa: BLE001
+        return error
+    return None
+
+
+async def _stop(driver: Driver, worker: asyncio.Task[BaseException | None]) -> None:
+    driver.interrupt()
+    if driver.is_in_handler:
+        worker.cancel()
+    now = asyncio.get_running_loop().time
+    deadline = now() + CLOSING_MS / 1000
+    while not worker.done() and now() < deadline:
+        # A scope of anyio cancels each further wait too.
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.wait([worker], timeout=deadline - now())
+    worker.cancel()

@@ -123,7 +123,7 @@ impl FollowerTrim {
         let through = first.previous();
         let advice = |name: &Name| {
             format!(
-                "restore a backup, or give up the dropped events with `strandline followers STORE --move {name} --through {through}`"
+                "restore a backup, which repeats the handler's effects since then, or give up the dropped events with `strandline followers STORE --move {name} --through {through}`"
             )
         };
         let stranded = self.describe(losses, advice);

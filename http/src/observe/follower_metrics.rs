@@ -148,7 +148,7 @@ const GAUGES: [(&str, &str, Gauge); 4] = [
         let lag = one.pending_since.map_or(0, |since| lag_seconds(since, strandline::timestamp()));
         (!one.needs_operator).then_some(lag)
     }),
-    ("follower_lag_events", "Events that a follower has not handled, up to 1000", |one| {
+    ("follower_lag_events", "Events that a follower has not handled, up to 1000 or about 2 MiB", |one| {
         if one.needs_operator { None } else { i64::try_from(one.pending).ok() }
     }),
     ("follower_handler_failing", "1 if the handler of a follower fails on an event", |one| {

@@ -41,7 +41,12 @@ pub enum StoreError {
     /// The store does not accept such calls from this program. For example, its token is wrong.
     #[error("{message}")]
     #[non_exhaustive]
-    Refused { message: String },
+    Refused {
+        message: String,
+        /// Whether another store or a wrong certificate is at the address. A named follower waits for that to pass.
+        #[doc(hidden)]
+        is_wrong_server: bool,
+    },
     /// Another handle or process has the directory open, or it belongs to a node of a cluster.
     #[error("{message}")]
     #[non_exhaustive]
@@ -91,7 +96,8 @@ impl From<Failure> for StoreError {
             Cause::MissingEvents => Self::MissingEvents { message },
             Cause::Corrupt => Self::Corrupt { message },
             Cause::Storage => Self::Storage { message },
-            Cause::Refused | Cause::Foreign | Cause::Untrusted => Self::Refused { message },
+            Cause::Refused => Self::refused(message),
+            Cause::Foreign | Cause::Untrusted => Self::Refused { message, is_wrong_server: true },
             Cause::Temporary => Self::Unavailable { message },
         }
     }
@@ -100,6 +106,10 @@ impl From<Failure> for StoreError {
 impl StoreError {
     pub(super) fn invalid(error: InvalidRequest) -> Self {
         Self::Invalid { message: error.to_string() }
+    }
+
+    pub(super) const fn refused(message: String) -> Self {
+        Self::Refused { message, is_wrong_server: false }
     }
 
     pub(super) fn conflict(seq: Seq) -> Self {
@@ -114,7 +124,7 @@ impl StoreError {
         match error {
             AppendError::Conflict { seq } => Self::conflict(seq),
             AppendError::Closed => Self::Closed,
-            AppendError::Poisoned(forked @ Poisoned::Forked) => Self::Refused { message: forked.to_string() },
+            AppendError::Poisoned(forked @ Poisoned::Forked) => Self::refused(forked.to_string()),
             error => match append_failure(error) {
                 Failure { may_take_effect: true, message, .. } => Self::Unconfirmed { message },
                 failure => failure.into(),

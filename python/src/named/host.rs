@@ -8,7 +8,9 @@ use std::time::Instant;
 
 use pyo3::prelude::*;
 use strandline::core::Monotonic;
-use strandline::core::store::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
+use strandline::core::store::named::{
+    Deadline, Handled, Handler, Host, Last, Matches, Notice, Search, Store,
+};
 use strandline::core::store::{Cause, Failure};
 use strandline::{OwnedDraft, Position, Query, Seq};
 
@@ -41,17 +43,36 @@ pub enum Reply {
     Handled(Handled),
 }
 
-#[derive(Default)]
 pub struct Mailbox {
     pub step: Option<Step>,
     pub reply: Option<Reply>,
     pub log: Vec<(bool, String)>,
     pub is_closing: bool,
+    deadline: Deadline,
+    start: Instant,
+}
+
+impl Mailbox {
+    pub fn new() -> Self {
+        let deadline = Deadline::default();
+        Self { step: None, reply: None, log: Vec::new(), is_closing: false, deadline, start: Instant::now() }
+    }
+
+    pub fn is_overdue(&mut self, is_closing: bool) -> bool {
+        let now = self.now();
+        if is_closing {
+            self.deadline.note_close(now);
+        }
+        self.deadline.left_ms(now) == Some(0)
+    }
+
+    fn now(&self) -> Monotonic {
+        Monotonic::from_millis(self.start.elapsed().as_millis() as u64)
+    }
 }
 
 pub struct MailboxHost {
     mailbox: Arc<Mutex<Mailbox>>,
-    start: Instant,
 }
 
 impl MailboxHost {
@@ -68,8 +89,8 @@ impl MailboxHost {
         }
     }
 
-    pub fn new(mailbox: Arc<Mutex<Mailbox>>) -> Self {
-        Self { mailbox, start: Instant::now() }
+    pub const fn new(mailbox: Arc<Mutex<Mailbox>>) -> Self {
+        Self { mailbox }
     }
 
     /// Returns `None` if the step was interrupted.
@@ -118,7 +139,7 @@ impl Store for MailboxHost {
 
 impl Host for MailboxHost {
     fn now(&self) -> Monotonic {
-        Monotonic::from_millis(self.start.elapsed().as_millis() as u64)
+        locked(&self.mailbox).now()
     }
 
     fn is_closing(&self) -> bool {
@@ -135,6 +156,10 @@ impl Host for MailboxHost {
 
     async fn sleep(&mut self, ms: u64) {
         self.ask(Step::Sleep("sleep", seconds_of(ms))).await;
+    }
+
+    fn set_deadline(&mut self, deadline: Deadline) {
+        locked(&self.mailbox).deadline = deadline;
     }
 
     fn log(&mut self, notice: Notice, message: &str) {

@@ -9,12 +9,12 @@ use std::task::{Context, Poll, Waker};
 use bytes::BytesMut;
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
-use strandline::core::store::named::{self, Handled, Last, Matches, Settings};
-use strandline::core::store::{self, After, Cause};
+use strandline::core::store::named::{self, Deadline, Handled, Last, Matches, Settings};
+use strandline::core::store::{self, After};
 use strandline::core::{EventDraft, Timestamp};
 use strandline::{EventFraming, Framing as _, Seq};
 
-use crate::failure::Failure;
+use crate::failure::{Failure, Kind};
 use crate::journals::locked;
 use crate::pages::parse_position;
 use crate::request::{Draft, Scope, query_of};
@@ -41,13 +41,22 @@ pub struct FollowerSettings(Settings);
 #[pymethods]
 impl FollowerSettings {
     #[new]
-    fn new(name: &str, scope: Scope, patience_ms: u64) -> Result<Self, Failure> {
+    fn new(
+        name: &str,
+        scope: Scope,
+        patience_ms: u64,
+        checkpoint_every: Option<u64>,
+    ) -> Result<Self, Failure> {
         let (items, number, position) = scope;
         let after = match position {
             Some(position) => After::Position(parse_position(&position)?),
             None => After::Number(Seq::new(number)),
         };
-        Ok(Self(Settings::new(name, query_of(&items), after, patience_ms)?))
+        let settings = Settings::new(name, query_of(&items), after, patience_ms)?;
+        match checkpoint_every {
+            Some(matches) => Ok(Self(settings.checkpoint_every(matches)?)),
+            None => Ok(Self(settings)),
+        }
     }
 
     fn run(&self, holder: String) -> FollowerTask {
@@ -75,7 +84,7 @@ pub struct FollowerTask {
 
 impl FollowerTask {
     fn new(start: impl FnOnce(MailboxHost) -> Work) -> Self {
-        let mailbox = Arc::default();
+        let mailbox = Arc::new(Mutex::new(Mailbox::new()));
         let work = start(MailboxHost::new(Arc::clone(&mailbox)));
         Self { mailbox, work: Mutex::new(Some(work)) }
     }
@@ -99,6 +108,16 @@ impl FollowerTask {
                 Ok(Step::end(result?))
             }
         }
+    }
+
+    /// Whether the current call of the store must be abandoned.
+    fn is_overdue(&self, is_closing: bool) -> bool {
+        locked(&self.mailbox).is_overdue(is_closing)
+    }
+
+    /// Replies to such a call.
+    fn note_overdue(&self) {
+        self.reply(Reply::Failed(Deadline::failure()));
     }
 
     /// Returns the new lines for the log, and whether each is an error.
@@ -134,15 +153,9 @@ impl FollowerTask {
         self.reply(Reply::Done(is_stored));
     }
 
-    /// Replies to a call of the store. `exception` is the name of a class. All that are not listed here may pass.
+    /// Replies to a call of the store. `exception` is the name of a [`Kind`].
     fn note_failure(&self, exception: &str, message: &str) {
-        let cause = match exception {
-            "StalePosition" => Cause::StalePosition,
-            "MissingEvents" => Cause::MissingEvents,
-            "ValueError" => Cause::Invalid,
-            _ => Cause::Temporary,
-        };
-        self.reply(Reply::Failed(store::Failure::new(cause, message)));
+        self.reply(Reply::Failed(store::Failure::new(Kind::cause_of(exception), message)));
     }
 
     /// States the number of the handler's calls, and the events of the last one. The core checks them.

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use strandline_core::store::named::{Checkpoint, PENDING_MAX, Status};
+use strandline_core::store::named::{Checkpoint, Listed, Status};
 use strandline_core::{Seq, Timestamp};
 use strandline_http::followers::lag_seconds;
 
@@ -26,8 +26,9 @@ struct Follower {
     state: Option<&'static str>,
     holder: Option<String>,
     through: Option<u64>,
-    /// It ends at [`PENDING_MAX`].
     pending: Option<usize>,
+    /// Whether the count has reached its limit of events or bytes.
+    pending_may_be_more: bool,
     oldest_pending: Option<u64>,
     lag_seconds: Option<i64>,
     /// The event on which the handler fails.
@@ -36,12 +37,12 @@ struct Follower {
     problem: Option<String>,
 }
 
-pub(super) fn print(statuses: &[Status], task: &Task) -> Result<Outcome, Failure> {
+pub(super) fn print(listed: &[Listed], task: &Task) -> Result<Outcome, Failure> {
     let now = strandline::timestamp();
-    let followers = statuses.iter().map(|status| Follower::new(status, now, &task.store)).collect();
+    let followers = listed.iter().map(|listed| Follower::new(listed, now, &task.store)).collect();
     let document = Document { followers };
     let mut rows = Vec::new();
-    if statuses.is_empty() {
+    if listed.is_empty() {
         warn(format_args!("{}: there is no named follower", task.store));
     } else {
         rows.push(HEAD.map(str::to_string));
@@ -60,7 +61,8 @@ pub(super) fn print(statuses: &[Status], task: &Task) -> Result<Outcome, Failure
 }
 
 impl Follower {
-    fn new(Status { name, checkpoint, pending, problem }: &Status, now: Timestamp, store: &str) -> Self {
+    fn new(listed: &Listed, now: Timestamp, store: &str) -> Self {
+        let Status { name, checkpoint, pending, problem } = &listed.status;
         let checkpoint = checkpoint.as_ref();
         let query = checkpoint.and_then(query_of);
         let is_lag_known = problem.is_none() && query.is_some();
@@ -70,6 +72,7 @@ impl Follower {
             holder: checkpoint.and_then(|checkpoint| checkpoint.holder.clone()),
             through: checkpoint.map(|checkpoint| checkpoint.through.get()),
             pending: is_lag_known.then(|| pending.map_or(0, |pending| pending.count)),
+            pending_may_be_more: listed.may_have_more,
             oldest_pending: pending.map(|pending| pending.oldest.get()),
             lag_seconds: is_lag_known.then(|| pending.map_or(0, |pending| lag_seconds(pending.since, now))),
             failing: checkpoint.and_then(|checkpoint| checkpoint.failed).map(Seq::get),
@@ -85,7 +88,7 @@ impl Follower {
             state.map(str::to_string),
             self.holder.clone(),
             self.through.map(|seq| seq.to_string()),
-            self.pending.map(|count| format!("{count}{}", if count >= PENDING_MAX { "+" } else { "" })),
+            self.pending.map(|count| format!("{count}{}", if self.pending_may_be_more { "+" } else { "" })),
             self.lag_seconds.map(duration),
             self.failing.map(|seq| seq.to_string()),
             self.query.as_ref().map(Value::to_string),

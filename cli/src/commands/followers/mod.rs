@@ -30,7 +30,7 @@ const HIDDEN_BY_LOSS: &str = "they may hide some names, so there is no list unti
 /// List the named followers of a store with their lag, or move or retire one.
 ///
 /// `through` is the event up to which a follower has handled all matches. `pending` counts its later matches, up to
-/// 1000, and `lag` is the age of the oldest one. `failing` is the event on which its handler fails. `holder` is the
+/// 1000 events or about 2 MiB; a `+` shows that there may be more. `lag` is the age of the oldest one. `failing` is the event on which its handler fails. `holder` is the
 /// instance that has worked last, and it may have crashed since. If a follower cannot continue without an operator, the
 /// command prints the cause, and exits with 1.
 ///
@@ -51,7 +51,8 @@ pub(crate) struct Flags {
     /// Event after which the moved follower continues, instead of its stored position
     ///
     /// A later event skips matches, and an earlier one repeats them. This also starts a new name, and repairs one whose
-    /// checkpoint is trimmed or malformed.
+    /// checkpoint is trimmed or malformed. The event must end its atomic batch, unless the name runs with
+    /// `checkpoint_every`.
     #[arg(long, value_name = "NUMBER", requires = "moved", conflicts_with = "retire")]
     through: Option<u64>,
     /// Follower to end and to remove from the list; --move lets it run again
@@ -150,10 +151,10 @@ impl Task {
     /// `first` is the oldest retained event.
     fn perform(&self, store: &mut impl Store, first: Seq) -> Result<Outcome, Failure> {
         let runtime = runtime()?;
-        let listed = runtime.block_on(named::list(store, &mut Names::default(), first));
+        let listed = runtime.block_on(named::survey(store, &mut Names::default(), first));
         let Some(order) = &self.order else {
             return match listed {
-                Ok(statuses) => listing::print(&statuses, self),
+                Ok(listed) => listing::print(&listed, self),
                 Err(failure) if failure.cause == store::Cause::MissingEvents => {
                     Err(self.failure(failure).followed_by(HIDDEN_BY_LOSS))
                 }

@@ -61,7 +61,7 @@ impl Renumbered {
             names.push(format!("and {} more", self.followers.len() - SHOWN_MAX));
         }
         warn(format_args!(
-            "the checkpoints of these followers have new numbers, so their places may be wrong: {}; before you start one, find the new number of its last handled event, and run `strandline followers {} --move NAME --through NUMBER`",
+            "the checkpoints of these followers have new numbers, so their places may be wrong: {}; before you start one, find the new number of its last handled event (a lower one repeats the handler's effects), and run `strandline followers {} --move NAME --through NUMBER`",
             names.join(", "),
             shell_word(directory)
         ));

@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
+use core::num::NonZeroU64;
 use core::str::FromStr;
 
 use super::names::is_name_list;
@@ -18,10 +19,15 @@ pub const CHECKPOINT_TYPE: &str = "follower.checkpoint";
 /// The source of a checkpoint is this text and the name.
 const SOURCE_PREFIX: &str = "/strandline/follower/";
 const VERSION: u64 = 1;
+/// A reader of version 1 relies on whole atomic batches, so only a place inside one has this version.
+const VERSION_INSIDE_BATCH: u64 = 2;
 const NAME_BYTES_MAX: usize = 128;
 const LANDMARKS_MAX: usize = 8;
 /// A longer payload is not parsed.
 const PAYLOAD_BYTES_MAX: usize = 2 * QUERY_BYTES_MAX;
+
+/// Each message that lets an operator choose a place has this warning.
+pub(super) const REPEATS: &str = "a place before its last handled event repeats the handler's effects";
 
 /// The name of a follower. It needs no quotes in a shell, and no escapes in JSON or in a metric.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -154,7 +160,7 @@ impl Landmark {
 pub struct Checkpoint {
     /// The state of the name.
     pub state: State,
-    /// All matches up to this number are handled. It is never inside an atomic batch.
+    /// All matches up to this number are handled. Its [`Splitting`] says whether that is inside an atomic batch.
     pub through: Seq,
     /// The instance that works, or whose handler has failed.
     pub holder: Option<String>,
@@ -166,6 +172,29 @@ pub struct Checkpoint {
     pub landmarks: Vec<Landmark>,
     /// `None` if an operator has started the name, and no instance has run yet.
     pub query: Option<Query>,
+}
+
+/// What the payload of a checkpoint says about atomic batches. The default is that of a name that never splits them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Splitting {
+    /// The setting of the instance that has claimed the name last. With it, an operator may split a batch too.
+    pub checkpoint_every: Option<NonZeroU64>,
+    /// Whether the atomic batch of the event `through` has later events.
+    pub is_inside_batch: bool,
+}
+
+/// The number up to which all matches are handled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) through: Seq,
+    pub(super) is_inside_batch: bool,
+}
+
+impl Place {
+    pub(super) const fn after_batch(through: Seq) -> Self {
+        Self { through, is_inside_batch: false }
+    }
 }
 
 /// Why a payload is not a checkpoint that this release can use.
@@ -183,16 +212,24 @@ pub enum Malformed {
 }
 
 impl Checkpoint {
-    /// Returns the payload.
+    /// Returns the payload for a name that never splits atomic batches.
     #[must_use]
     pub fn encode(&self) -> String {
+        self.encode_with(Splitting::default())
+    }
+
+    /// Returns the payload.
+    #[must_use]
+    pub fn encode_with(&self, Splitting { checkpoint_every, is_inside_batch }: Splitting) -> String {
         let Self { state, through, holder, patience_ms, failed, landmarks, query } = self;
+        let version = if is_inside_batch { VERSION_INSIDE_BATCH } else { VERSION };
         let mut members = Vec::new();
-        members.push(format!("\"version\":{VERSION}"));
+        members.push(format!("\"version\":{version}"));
         members.push(format!("\"state\":\"{}\"", state.word()));
         members.push(format!("\"through\":{through}"));
         members.extend(holder.iter().map(|holder| format!("\"holder\":{}", quoted(holder))));
         members.push(format!("\"patience_ms\":{patience_ms}"));
+        members.extend(checkpoint_every.map(|count| format!("\"checkpoint_every\":{count}")));
         members.extend(failed.iter().map(|failed| format!("\"failed\":{failed}")));
         let landmarks = landmarks.iter().map(|Landmark { seq, checksum }| format!("[{seq},{checksum}]"));
         members.push(format!("\"landmarks\":{}", list(landmarks)));
@@ -205,13 +242,26 @@ impl Checkpoint {
     /// # Errors
     /// Returns the first fault of the payload.
     pub fn parse(payload: &[u8]) -> Result<Self, Malformed> {
+        Self::parse_with_splitting(payload).map(|(checkpoint, _)| checkpoint)
+    }
+
+    /// Works like [`parse`](Self::parse), and also returns the other part of the payload.
+    ///
+    /// # Errors
+    /// Returns the first fault of the payload.
+    pub fn parse_with_splitting(payload: &[u8]) -> Result<(Self, Splitting), Malformed> {
         let text = str::from_utf8(payload).ok().filter(|text| text.len() <= PAYLOAD_BYTES_MAX);
         let object = Object(text.and_then(members_of).ok_or(Malformed::NoObject)?);
         let version = object.required("version", number_of)?;
-        if version != VERSION {
+        if version != VERSION && version != VERSION_INSIDE_BATCH {
             return Err(Malformed::Version(version));
         }
-        Ok(Self {
+        let splitting = Splitting {
+            // Version 1 has always allowed any value in a member that it did not know.
+            checkpoint_every: object.optional("checkpoint_every", number_of).unwrap_or_default(),
+            is_inside_batch: version == VERSION_INSIDE_BATCH,
+        };
+        let checkpoint = Self {
             state: object.required("state", state_of)?,
             through: object.required("through", seq_of)?,
             holder: object.optional("holder", |holder| Some(holder.text()?.into_owned()))?,
@@ -219,11 +269,26 @@ impl Checkpoint {
             failed: object.optional("failed", seq_of)?,
             landmarks: object.required("landmarks", landmarks_of)?,
             query: object.optional("query", query_text::parse)?,
-        })
+        };
+        Ok((checkpoint, splitting))
+    }
+}
+
+/// All that a writer puts into a checkpoint.
+#[derive(Clone, Debug)]
+pub(super) struct Payload {
+    pub(super) checkpoint: Checkpoint,
+    pub(super) splitting: Splitting,
+}
+
+impl Payload {
+    pub(super) const fn move_to(&mut self, place: Place) {
+        self.checkpoint.through = place.through;
+        self.splitting.is_inside_batch = place.is_inside_batch;
     }
 
     pub(super) fn draft(&self, name: &Name) -> OwnedDraft {
-        OwnedDraft::new(CHECKPOINT_TYPE, name.source(), self.encode())
+        OwnedDraft::new(CHECKPOINT_TYPE, name.source(), self.checkpoint.encode_with(self.splitting))
     }
 }
 

@@ -8,15 +8,16 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::checkpoint::{Checkpoint, State};
+use super::checkpoint::{Checkpoint, Payload, Place, Splitting, State};
+use super::deadline::Deadline;
 use super::look::{Sight, Stored, check_after, first_pending, may_be_outdated, stranded};
 use super::names::NameList;
-use super::patient::Patient;
+use super::patient::{Patient, may_pass};
 use super::settings::Settings;
 use super::store::{Handler, Notice};
 use super::work;
 use crate::Seq;
-use crate::store::{Cause, Failure};
+use crate::store::Failure;
 
 /// The most failures in a row after which an instance looks again. The text of a lasting one can change with each event.
 const DOUBTS_MAX: usize = 16;
@@ -38,7 +39,7 @@ pub async fn run(host: &mut impl Handler, settings: &Settings, holder: String) -
             }
             Err(_) if instance.is_over() => {}
             Err(failure) if deserves_another_look(&failure, &doubted) => doubted.push(failure),
-            Err(failure) if failure.cause == Cause::Temporary => {
+            Err(failure) if instance.store.host.is_closing() && may_pass(failure.cause) => {
                 let context = "it is closed, but could not release its name, so another instance waits for the patience";
                 return Err(settings.name.blame(failure.at(&context)));
             }
@@ -76,6 +77,12 @@ impl<H: Handler> Instance<'_, H> {
         self.store.host.is_closing() && !self.may_hold
     }
 
+    fn set_may_hold(&mut self, may_hold: bool) {
+        if core::mem::replace(&mut self.may_hold, may_hold) != may_hold {
+            self.store.host.set_deadline(if may_hold { Deadline::OF_HOLDER } else { Deadline::default() });
+        }
+    }
+
     /// Takes one step that suits the newest checkpoint, and returns the name as it is afterwards.
     async fn round(&mut self, known: Option<Sight>) -> Result<Sight, Failure> {
         let name = &self.settings.name;
@@ -87,7 +94,7 @@ impl<H: Handler> Instance<'_, H> {
             }
         };
         let holder = sight.newest.as_ref().and_then(|stored| stored.checkpoint.holder.as_ref());
-        self.may_hold = holder == Some(&self.holder);
+        self.set_may_hold(holder == Some(&self.holder));
 
         let end = sight.end;
         match sight.newest.clone() {
@@ -167,35 +174,37 @@ impl<H: Handler> Instance<'_, H> {
     }
 
     async fn register(&mut self, sight: &Sight) -> Result<(), Failure> {
-        let Settings { name, after, patience_ms, .. } = self.settings;
-        let landmark = check_after(&mut self.store, *after, sight.end).await?;
-        let first =
-            Checkpoint { landmarks: Vec::from_iter(landmark), ..self.held(after.seq(), *patience_ms) };
-        self.may_hold = true;
+        let Settings { name, patience_ms, .. } = self.settings;
+        let start = check_after(&mut self.store, self.settings, sight.end).await?;
+        let mut first = self.held(start.place, *patience_ms);
+        first.checkpoint.landmarks.extend(start.landmark);
+        self.set_may_hold(true);
         if sight.append(&mut self.store, name, vec![NameList::one(name)], &first).await? {
-            sight.confirm(&mut self.store, name, &first).await?;
+            sight.confirm(&mut self.store, name, &first.checkpoint).await?;
         }
         Ok(())
     }
 
     async fn claim(&mut self, sight: &Sight, stored: &Stored, patience_ms: u64) -> Result<(), Failure> {
-        let Checkpoint { through, failed, .. } = stored.checkpoint;
-        let claim =
-            Checkpoint { failed, landmarks: vec![stored.landmark], ..self.held(through, patience_ms) };
-        self.may_hold = true;
+        let mut claim = self.held(stored.place(), patience_ms);
+        claim.checkpoint.failed = stored.checkpoint.failed;
+        claim.checkpoint.landmarks.push(stored.landmark);
+        self.set_may_hold(true);
         sight.append(&mut self.store, &self.settings.name, Vec::new(), &claim).await?;
         Ok(())
     }
 
     async fn release(&mut self, sight: &Sight, stored: &Stored) -> Result<(), Failure> {
-        let release = Checkpoint { state: State::Released, holder: None, ..stored.successor() };
+        let mut release = stored.successor();
+        release.checkpoint.state = State::Released;
+        release.checkpoint.holder = None;
         let is_released = sight.append(&mut self.store, &self.settings.name, Vec::new(), &release).await?;
-        self.may_hold = !is_released;
+        self.set_may_hold(!is_released);
         Ok(())
     }
 
-    fn held(&self, through: Seq, patience_ms: u64) -> Checkpoint {
-        Checkpoint {
+    fn held(&self, Place { through, is_inside_batch }: Place, patience_ms: u64) -> Payload {
+        let checkpoint = Checkpoint {
             state: State::Held,
             through,
             holder: Some(self.holder.clone()),
@@ -203,6 +212,8 @@ impl<H: Handler> Instance<'_, H> {
             failed: None,
             landmarks: Vec::new(),
             query: Some(self.settings.query.clone()),
-        }
+        };
+        let splitting = Splitting { checkpoint_every: self.settings.checkpoint_every, is_inside_batch };
+        Payload { checkpoint, splitting }
     }
 }

@@ -5,7 +5,10 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::checkpoint::{Checkpoint, Landmark, Malformed, Name, is_work};
+use bytes::Bytes;
+
+use super::checkpoint::{Checkpoint, Landmark, Malformed, Name, Payload, Place, REPEATS, Splitting, is_work};
+use super::settings::Settings;
 use super::status::Pending;
 use super::store::{Matches, Search, Store};
 use crate::store::{After, Cause, Failure};
@@ -13,6 +16,8 @@ use crate::{Event, OwnedDraft, Position, Query, Seq};
 
 /// The events of followers can come before the first pending one, so a search for it reads this many at once.
 const PROBE_EVENTS: usize = 8;
+/// Counting the pending events reads them, so it ends with the page that reaches this size.
+const COUNTED_BYTES: usize = 2 << 20;
 
 /// A name at one moment.
 #[derive(Clone, Debug)]
@@ -28,23 +33,44 @@ pub(super) struct Sight {
 pub(super) struct Stored {
     pub(super) landmark: Landmark,
     pub(super) checkpoint: Checkpoint,
+    pub(super) splitting: Splitting,
+}
+
+/// The place at which a name starts.
+pub(super) struct Start {
+    pub(super) place: Place,
+    /// The event at that place, if the store still has it.
+    pub(super) landmark: Option<Landmark>,
+}
+
+/// The result of counting the pending events.
+#[derive(Clone, Copy)]
+pub(super) struct Counted {
+    pub(super) pending: Pending,
+    /// Whether the count has ended early.
+    pub(super) may_be_more: bool,
 }
 
 impl Stored {
     fn of(name: &Name, event: &Event<'_>) -> Result<Self, Failure> {
-        let checkpoint =
-            Checkpoint::parse(event.payload).map_err(|fault| malformed(name, event.seq, fault))?;
+        let parsed = Checkpoint::parse_with_splitting(event.payload);
+        let (checkpoint, splitting) = parsed.map_err(|fault| malformed(name, event.seq, fault))?;
         let is_earlier = |seq: Seq| seq < event.seq;
         let mut landmarks = checkpoint.landmarks.iter();
         if !is_earlier(checkpoint.through) || !landmarks.all(|landmark| is_earlier(landmark.seq)) {
             return Err(renumbered(name, event.seq));
         }
-        Ok(Self { landmark: Landmark::of(event), checkpoint })
+        Ok(Self { landmark: Landmark::of(event), checkpoint, splitting })
+    }
+
+    pub(super) const fn place(&self) -> Place {
+        Place { through: self.checkpoint.through, is_inside_batch: self.splitting.is_inside_batch }
     }
 
     /// Returns a checkpoint that follows this one, and changes nothing.
-    pub(super) fn successor(&self) -> Checkpoint {
-        Checkpoint { landmarks: vec![self.landmark], ..self.checkpoint.clone() }
+    pub(super) fn successor(&self) -> Payload {
+        let checkpoint = Checkpoint { landmarks: vec![self.landmark], ..self.checkpoint.clone() };
+        Payload { checkpoint, splitting: self.splitting }
     }
 
     async fn check_landmarks(
@@ -102,10 +128,11 @@ impl Sight {
         store: &mut impl Store,
         name: &Name,
         mut events: Vec<OwnedDraft>,
-        checkpoint: &Checkpoint,
+        payload: &Payload,
     ) -> Result<bool, Failure> {
-        assert!(checkpoint.through <= self.end.seq(), "the condition covers all events that are passed");
-        events.push(checkpoint.draft(name));
+        let through = payload.checkpoint.through;
+        assert!(through <= self.end.seq(), "the condition covers all events that are passed");
+        events.push(payload.draft(name));
         let unmatched = name.checkpoints();
         match &self.newest {
             Some(previous) => {
@@ -162,23 +189,24 @@ pub(super) async fn event_at(
     }
 }
 
-/// Fails unless a name can start after a number. Returns the event with that number, if the store still has it.
+/// Fails unless a name can start after a number.
 pub(super) async fn check_start(
     store: &mut impl Store,
     through: Seq,
     end: Position,
-) -> Result<Option<Landmark>, Failure> {
+    splits_batches: bool,
+) -> Result<Start, Failure> {
     let last = end.seq();
     if through > last {
         let message = format_args!("there is no event {through}; the newest one is {last}");
         return Err(Failure::new(Cause::StalePosition, message));
     }
     let found = event_at(store, through, end).await?;
-    if let Some((_, batch_end)) = found
-        && batch_end > through
-    {
+    let batch_end = found.map_or(through, |(_, batch_end)| batch_end);
+    let is_inside_batch = batch_end > through;
+    if is_inside_batch && !splits_batches {
         let message = format_args!(
-            "event {through} is inside an atomic batch; start after its last event, which is {batch_end}, or before its first"
+            "event {through} is inside an atomic batch; start after its last event, which is {batch_end}, or before its first. Only a name that runs with `checkpoint_every` can start inside"
         );
         return Err(Failure::new(Cause::Invalid, message));
     }
@@ -186,28 +214,30 @@ pub(super) async fn check_start(
         let next = store.search(&Search::event(through.next(), end)).await;
         next.map_err(|failure| too_early(through, failure))?;
     }
-    Ok(found.map(|(landmark, _)| landmark))
+    let landmark = found.map(|(landmark, _)| landmark);
+    Ok(Start { place: Place { through, is_inside_batch }, landmark })
 }
 
 /// Fails unless a new name can start where its program says.
 pub(super) async fn check_after(
     store: &mut impl Store,
-    after: After,
+    settings: &Settings,
     end: Position,
-) -> Result<Option<Landmark>, Failure> {
-    if let After::Position(position) = after {
+) -> Result<Start, Failure> {
+    if let After::Position(position) = settings.after {
         store.search(&Search { anchor: Some(position), ..Search::end() }).await?;
     }
-    check_start(store, after.seq(), end).await
+    check_start(store, settings.after.seq(), end, settings.splits_batches()).await
 }
 
-/// Returns the work after a number, and counts at least `count_max` of its events. `None` if there is none.
+/// Returns the work after a number, and counts up to `count_max` of its events. `None` if there is none.
 pub(super) async fn pending(
     store: &mut impl Store,
     mut search: Search,
     count_max: usize,
-) -> Result<Option<Pending>, Failure> {
+) -> Result<Option<Counted>, Failure> {
     let mut pending: Option<Pending> = None;
+    let mut bytes = 0;
     search.limit = Some(count_max.max(PROBE_EVENTS));
     loop {
         let page = store.search(&search).await?;
@@ -215,9 +245,18 @@ pub(super) async fn pending(
             let first = Pending { oldest: event.seq, since: event.timestamp, count: 0 };
             pending.get_or_insert(first).count += 1;
         }
-        let has_enough = pending.is_some_and(|pending| pending.count >= count_max);
-        if has_enough || !search.continues_after(&page) {
-            return Ok(pending.map(|pending| Pending { count: pending.count.min(count_max), ..pending }));
+        bytes += page.frames.iter().map(Bytes::len).sum::<usize>();
+        let has_more = search.continues_after(&page);
+        match pending {
+            Some(pending) if pending.count >= count_max => {
+                let pending = Pending { count: count_max, ..pending };
+                return Ok(Some(Counted { pending, may_be_more: true }));
+            }
+            Some(pending) if bytes >= COUNTED_BYTES || !has_more => {
+                return Ok(Some(Counted { pending, may_be_more: has_more }));
+            }
+            None if !has_more => return Ok(None),
+            _ => {}
         }
         search.after = last_of(&page)?;
     }
@@ -231,7 +270,7 @@ pub(super) async fn first_pending(
     end: Position,
 ) -> Result<Option<Seq>, Failure> {
     let found = pending(store, Search::between(query.clone(), through, end), 1).await?;
-    Ok(found.map(|pending| pending.oldest))
+    Ok(found.map(|counted| counted.pending.oldest))
 }
 
 /// Returns the number at which the search continues after a page that has more.
@@ -249,7 +288,7 @@ pub(super) fn may_be_outdated(failure: &Failure) -> bool {
 
 fn malformed(name: &Name, seq: Seq, fault: Malformed) -> Failure {
     let repair = format!(
-        "find the last valid checkpoint with `strandline cat`, and repair the name with `{} --through NUMBER`",
+        "find the last valid checkpoint with `strandline cat` ({REPEATS}), and repair the name with `{} --through NUMBER`",
         name.move_command()
     );
     let next_step = if matches!(fault, Malformed::Version(_)) { "upgrade this program" } else { &repair };
@@ -261,7 +300,7 @@ fn malformed(name: &Name, seq: Seq, fault: Malformed) -> Failure {
 
 fn renumbered(name: &Name, seq: Seq) -> Failure {
     let message = format!(
-        "its checkpoint, event {seq}, names other events than the store has, so an import has renumbered them, or another program has written it; find the new number of the last handled event, and run `{} --through NUMBER`",
+        "its checkpoint, event {seq}, names other events than the store has, so an import has renumbered them, or another program has written it; find the new number of the last handled event ({REPEATS}), and run `{} --through NUMBER`",
         name.move_command()
     );
     Failure::new(Cause::StalePosition, message)
@@ -282,7 +321,7 @@ fn without_checkpoint(name: &Name, failure: Failure) -> Failure {
         return failure;
     }
     let message = format!(
-        "its newest checkpoint may be among the trimmed or lost events, so it does not start as a new name; choose the event after which it starts, and run `{} --through NUMBER`. {}",
+        "its newest checkpoint may be among the trimmed or lost events, so it does not start as a new name; choose the event after which it starts ({REPEATS}), and run `{} --through NUMBER`. {}",
         name.move_command(),
         missing_in(&failure)
     );
@@ -295,7 +334,7 @@ pub(super) fn stranded(name: &Name, through: Seq, failure: Failure) -> Failure {
         return failure;
     }
     let message = format!(
-        "some events after its checkpoint at {through} were trimmed or lost, and any of them may have matched; restore a backup, or give them up with `{} --through NUMBER`. {}",
+        "some events after its checkpoint at {through} were trimmed or lost, and any of them may have matched; restore a backup, which repeats the handler's effects since then, or give them up with `{} --through NUMBER`. {}",
         name.move_command(),
         missing_in(&failure)
     );

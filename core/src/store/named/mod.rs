@@ -11,15 +11,17 @@
 //! |---|---|
 //! | claim a name, work, and release it | [`run`] |
 //! | wait until a name has caught up | [`wait_caught_up`] |
-//! | show all names | [`list`] |
+//! | show all names | [`survey`], [`list`] |
 //! | change a name | [`move_name`], [`retire`] |
 //! | keep names usable across a trim | [`TrimPlan`] |
 
 mod checkpoint;
+mod deadline;
 mod instance;
 mod look;
 mod names;
 mod patient;
+mod progress;
 mod query_text;
 mod settings;
 mod status;
@@ -32,11 +34,12 @@ mod watch;
 mod work;
 
 pub(crate) use checkpoint::is_work;
-pub use checkpoint::{CHECKPOINT_TYPE, Checkpoint, Landmark, Malformed, Name, State};
+pub use checkpoint::{CHECKPOINT_TYPE, Checkpoint, Landmark, Malformed, Name, Splitting, State};
+pub use deadline::{CLOSING_MS, Deadline};
 pub use instance::run;
 pub use names::{NAMES_TYPE, NameList, Names};
 pub use settings::{PATIENCE_MS, Settings};
-pub use status::{PENDING_MAX, Pending, Status, list};
+pub use status::{Listed, PENDING_MAX, Pending, Status, list, survey};
 pub use steer::{Steered, move_name, retire};
 pub use store::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
 pub use trim::{Stranded, TrimPlan};

@@ -1,6 +1,7 @@
 //! The settings of a follower, and the times that follow from them.
 
 use alloc::format;
+use core::num::NonZeroU64;
 
 use super::checkpoint::{Checkpoint, Name, State};
 use super::query_text;
@@ -26,6 +27,8 @@ pub struct Settings {
     /// The start of a new name.
     pub(super) after: After,
     pub(super) patience_ms: u64,
+    /// `None` if the handler gets whole atomic batches.
+    pub(super) checkpoint_every: Option<NonZeroU64>,
 }
 
 impl Settings {
@@ -46,7 +49,23 @@ impl Settings {
                 "the query is longer than 16 KiB, and each checkpoint repeats it; follow a wider query, and let the handler ignore some events",
             );
         }
-        Ok(Self { name, query, after, patience_ms })
+        Ok(Self { name, query, after, patience_ms, checkpoint_every: None })
+    }
+
+    /// Lets a checkpoint cover at most this many matches, whatever their atomic batches are.
+    ///
+    /// # Errors
+    /// Fails if the number is 0.
+    pub fn checkpoint_every(self, matches: u64) -> Result<Self, Failure> {
+        if matches == 0 {
+            let message = "checkpoint_every is 0; choose at least 1, or leave it out";
+            return Err(self.name.blame(Failure::new(Cause::Invalid, message)));
+        }
+        Ok(Self { checkpoint_every: NonZeroU64::new(matches), ..self })
+    }
+
+    pub(super) const fn splits_batches(&self) -> bool {
+        self.checkpoint_every.is_some()
     }
 
     /// Returns the pause of an instance that waits for the holder, or for the store.
@@ -79,7 +98,7 @@ impl Settings {
             (State::Moved, _) | (_, None) => return Ok(()),
             _ if self.has_query_of(checkpoint) => return Ok(()),
             (_, Some(stored)) => format!(
-                "the name follows the query {}, but this program has {}; use another name, or stop all instances with the old query and run `{command}`, so that the new query continues after event {through}",
+                "the name follows the query {}, but this program has {}; stop all instances with the old query and run `{command}`, so that the new query continues after event {through}. A new name would instead handle all old events again, and repeat their effects",
                 query_text::encode(stored),
                 query_text::encode(&self.query),
             ),

@@ -19,7 +19,7 @@ pub struct Pending {
     pub oldest: Seq,
     /// Its time.
     pub since: Timestamp,
-    /// Their number, up to [`PENDING_MAX`].
+    /// Their number, up to [`PENDING_MAX`]. Of large events, fewer are counted.
     pub count: usize,
 }
 
@@ -40,18 +40,31 @@ pub struct Status {
 ///
 /// # Errors
 /// Fails if the store does, or if the list could be incomplete.
-pub async fn list(store: &mut impl Store, names: &mut Names, first: Seq) -> Result<Vec<Status>, Failure> {
+pub async fn survey(store: &mut impl Store, names: &mut Names, first: Seq) -> Result<Vec<Listed>, Failure> {
     names.update(store, first).await?;
-    let mut statuses = Vec::new();
+    let mut listed = Vec::new();
     for name in &names.all {
-        let found = inspect(store, name, PENDING_MAX).await?;
-        statuses.extend(found.map(|inspected| inspected.status));
+        listed.extend(inspect(store, name, PENDING_MAX).await?);
     }
-    Ok(statuses)
+    Ok(listed)
 }
 
-pub(super) struct Inspected {
-    pub(super) status: Status,
+/// Returns only the statuses of a [`survey`].
+///
+/// # Errors
+/// Returns the errors of that call.
+pub async fn list(store: &mut impl Store, names: &mut Names, first: Seq) -> Result<Vec<Status>, Failure> {
+    let listed = survey(store, names, first).await?;
+    Ok(listed.into_iter().map(|listed| listed.status).collect())
+}
+
+/// A name in a [`survey`].
+#[derive(Clone, Debug)]
+pub struct Listed {
+    /// Its state and its lag.
+    pub status: Status,
+    /// Whether more events may be pending than were counted.
+    pub may_have_more: bool,
     /// `None` if the checkpoint is missing or unusable.
     pub(super) sight: Option<Sight>,
 }
@@ -61,9 +74,9 @@ pub(super) async fn inspect(
     store: &mut impl Store,
     name: &Name,
     count_max: usize,
-) -> Result<Option<Inspected>, Failure> {
+) -> Result<Option<Listed>, Failure> {
     let found = inspect_once(store, name, count_max).await?;
-    let problem = found.as_ref().and_then(|inspected| inspected.status.problem.as_ref());
+    let problem = found.as_ref().and_then(|listed| listed.status.problem.as_ref());
     if problem.is_some_and(may_be_outdated) { inspect_once(store, name, count_max).await } else { Ok(found) }
 }
 
@@ -71,13 +84,13 @@ async fn inspect_once(
     store: &mut impl Store,
     name: &Name,
     count_max: usize,
-) -> Result<Option<Inspected>, Failure> {
+) -> Result<Option<Listed>, Failure> {
     let mut status = Status { name: name.clone(), checkpoint: None, pending: None, problem: None };
     let sight = match Sight::take(store, name).await {
         Ok(sight) => sight,
         Err(failure) => {
             status.problem = Some(problem_of_name(failure)?);
-            return Ok(Some(Inspected { status, sight: None }));
+            return Ok(Some(Listed { status, may_have_more: false, sight: None }));
         }
     };
     let checkpoint = sight.newest.as_ref().map(|stored| &stored.checkpoint);
@@ -85,17 +98,20 @@ async fn inspect_once(
         return Ok(None);
     };
 
+    let mut counted = None;
     if let Some(query) = &checkpoint.query {
         let search = Search::between(query.clone(), checkpoint.through, sight.end);
         match pending(store, search, count_max).await {
-            Ok(pending) => status.pending = pending,
+            Ok(found) => counted = found,
             Err(failure) => {
                 status.problem = Some(stranded(name, checkpoint.through, problem_of_name(failure)?));
             }
         }
     }
     status.checkpoint = Some(checkpoint.clone());
-    Ok(Some(Inspected { status, sight: Some(sight) }))
+    status.pending = counted.map(|counted| counted.pending);
+    let may_have_more = counted.is_some_and(|counted| counted.may_be_more);
+    Ok(Some(Listed { status, may_have_more, sight: Some(sight) }))
 }
 
 /// Returns a failure that concerns one name as a value, and one that concerns the store as an error. A store that refuses

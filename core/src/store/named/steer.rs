@@ -3,7 +3,7 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::checkpoint::{Checkpoint, Name, State};
+use super::checkpoint::{Checkpoint, Name, Payload, REPEATS, Splitting, State};
 use super::look::{Sight, Stored, check_start};
 use super::names::NameList;
 use super::status::problem_of_name;
@@ -55,25 +55,28 @@ async fn steer(
             Err(failure) => (Sight { newest: None, end }, Some(problem_of_name(failure)?)),
         };
 
-        let mut after = sight.newest.as_ref().map_or_else(without_place, Stored::successor);
-        after.state = state;
-        after.holder = None;
-        after.failed = None;
+        let mut payload = sight.newest.as_ref().map_or_else(without_place, Stored::successor);
+        payload.checkpoint.state = state;
+        payload.checkpoint.holder = None;
+        payload.checkpoint.failed = None;
         match (through, &sight.newest, problem) {
             (Some(through), ..) => {
-                after.through = through;
-                after.landmarks.extend(check_start(store, through, sight.end).await?);
+                let splits_batches = payload.splitting.checkpoint_every.is_some();
+                let start = check_start(store, through, sight.end, splits_batches).await?;
+                payload.move_to(start.place);
+                payload.checkpoint.landmarks.extend(start.landmark);
             }
             (None, None, None) => return Err(unknown()),
             (None, None, Some(problem)) if state == State::Moved => return Err(problem),
-            (None, Some(_), _) if state == State::Moved && after.query.is_none() => {
+            (None, Some(_), _) if state == State::Moved && payload.checkpoint.query.is_none() => {
                 return Err(no_place(name));
             }
             (None, ..) => {}
         }
 
         let registration = Vec::from_iter((state == State::Moved).then(|| NameList::one(name)));
-        if sight.append(store, name, registration, &after).await? {
+        if sight.append(store, name, registration, &payload).await? {
+            let after = payload.checkpoint;
             // The change has taken effect, even if this fails.
             _ = sight.confirm(store, name, &after).await;
             return Ok(Steered { before: sight.newest.map(|stored| stored.checkpoint), after });
@@ -82,8 +85,8 @@ async fn steer(
 }
 
 /// Returns the checkpoint of a name that has no usable one.
-const fn without_place() -> Checkpoint {
-    Checkpoint {
+fn without_place() -> Payload {
+    let checkpoint = Checkpoint {
         state: State::Retired,
         through: Seq::ZERO,
         holder: None,
@@ -91,7 +94,8 @@ const fn without_place() -> Checkpoint {
         failed: None,
         landmarks: Vec::new(),
         query: None,
-    }
+    };
+    Payload { checkpoint, splitting: Splitting::default() }
 }
 
 fn unknown() -> Failure {
@@ -103,7 +107,7 @@ fn unknown() -> Failure {
 
 fn no_place(name: &Name) -> Failure {
     let message = format!(
-        "no instance has stored a place for it; choose the event after which it starts, and run `{} --through NUMBER`",
+        "no instance has stored a place for it; choose the event after which it starts ({REPEATS}), and run `{} --through NUMBER`",
         name.move_command()
     );
     Failure::new(Cause::Invalid, message)

@@ -7,11 +7,13 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
+use super::deadline::Deadline;
 use crate::store::{After, Failure, Read, Request, StoreAnswer};
 use crate::{Event, EventFraming, Filter, Framing as _, Monotonic, OwnedDraft, Position, Query, Seq};
 
 /// The reads and conditional appends of a store. A failure that may pass has the cause
-/// [`Temporary`](crate::store::Cause::Temporary), also if an append may be stored.
+/// [`Temporary`](crate::store::Cause::Temporary), also if an append may be stored. The answer of a wrong store has the
+/// cause [`Foreign`](crate::store::Cause::Foreign).
 pub trait Store {
     /// Returns the first matches of a search. They reflect all events that were acknowledged before the call.
     fn search(&mut self, search: &Search) -> impl Future<Output = Result<Matches, Failure>>;
@@ -57,6 +59,9 @@ pub trait Host: Store {
 
     /// Waits for some milliseconds.
     fn sleep(&mut self, ms: u64) -> impl Future<Output = ()>;
+
+    /// Replaces the deadline of the searches, appends and waits. A host whose calls can take long must abandon them then.
+    fn set_deadline(&mut self, _deadline: Deadline) {}
 
     /// Writes to the program's log.
     fn log(&mut self, notice: Notice, message: &str);

@@ -78,7 +78,7 @@ fn a_malformed_checkpoint_names_its_fault() {
     let edited =
         |old: &str, new: &str| Checkpoint::parse(example("\"through\"").replacen(old, new, 1).as_bytes());
     assert_eq!(edited("{", r#"{"later":[{}],"#), Ok(checkpoint()));
-    assert_eq!(edited("\"version\":1", "\"version\":2"), Err(Malformed::Version(2)));
+    assert_eq!(edited("\"version\":1", "\"version\":3"), Err(Malformed::Version(3)));
     assert_eq!(edited("{", "["), Err(Malformed::NoObject));
     assert_eq!(edited("{", &format!("{{{}", " ".repeat(40_000))), Err(Malformed::NoObject));
 

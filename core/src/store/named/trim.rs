@@ -4,10 +4,10 @@
 
 use alloc::vec::Vec;
 
-use super::checkpoint::{Checkpoint, Name, State};
+use super::checkpoint::{Name, Payload, Place, State};
 use super::look::Sight;
 use super::names::{NameList, Names};
-use super::status::{Inspected, inspect};
+use super::status::{Listed, inspect};
 use super::store::Store;
 use crate::store::Failure;
 use crate::{Position, Seq};
@@ -40,7 +40,7 @@ pub struct TrimPlan {
 struct Renewal {
     name: Name,
     sight: Sight,
-    checkpoint: Checkpoint,
+    payload: Payload,
 }
 
 impl TrimPlan {
@@ -80,8 +80,8 @@ impl TrimPlan {
     /// Fails if the store does. The caller can repeat the call, also after the trim if a full disk needs that first.
     pub async fn renew(&mut self, store: &mut impl Store) -> Result<(), Failure> {
         loop {
-            while let Some(Renewal { name, sight, checkpoint }) = self.due.last() {
-                let is_stored = sight.append(store, name, Vec::new(), checkpoint).await?;
+            while let Some(Renewal { name, sight, payload }) = self.due.last() {
+                let is_stored = sight.append(store, name, Vec::new(), payload).await?;
                 let name = name.clone();
                 let index = self.due.len() - 1;
                 if is_stored {
@@ -120,7 +120,7 @@ impl TrimPlan {
 
     /// Decides what the trim means for one name. Returns false if it is retired.
     async fn add(&mut self, store: &mut impl Store, name: &Name) -> Result<bool, Failure> {
-        let Some(Inspected { status, sight }) = inspect(store, name, 1).await? else { return Ok(false) };
+        let Some(Listed { status, sight, .. }) = inspect(store, name, 1).await? else { return Ok(false) };
         let stored = sight.as_ref().and_then(|sight| sight.newest.clone());
         let (Some(sight), Some(stored), None) = (sight, stored, &status.problem) else {
             self.stranded.push(Stranded { name: name.clone(), event: None });
@@ -128,24 +128,26 @@ impl TrimPlan {
         };
 
         let last_dropped = self.first.previous();
-        let mut checkpoint = stored.successor();
+        let checkpoint = &stored.checkpoint;
         let keeps_its_events = checkpoint.through >= last_dropped;
         let oldest_pending = status.pending.map(|pending| pending.oldest);
         // A moved name may get another query, which may match other events.
         let has_final_query = checkpoint.query.is_some() && checkpoint.state != State::Moved;
-        match oldest_pending {
-            None if has_final_query => checkpoint.through = sight.end.seq(),
+        let through = match oldest_pending {
+            None if has_final_query => sight.end.seq(),
             // A checkpoint comes after its place, so the trim keeps it too.
             _ if keeps_its_events => return Ok(true),
-            Some(event) if event > last_dropped && has_final_query => checkpoint.through = last_dropped,
+            Some(event) if event > last_dropped && has_final_query => last_dropped,
             _ => {
                 let event = oldest_pending.filter(|event| *event <= last_dropped);
                 self.stranded.push(Stranded { name: name.clone(), event });
                 return Ok(true);
             }
-        }
-        assert!(oldest_pending.is_none_or(|event| checkpoint.through < event), "a renewal passes no match");
-        self.due.push(Renewal { name: name.clone(), sight, checkpoint });
+        };
+        assert!(oldest_pending.is_none_or(|event| through < event), "a renewal passes no match");
+        let mut payload = stored.successor();
+        payload.move_to(Place::after_batch(through));
+        self.due.push(Renewal { name: name.clone(), sight, payload });
         Ok(true)
     }
 }

@@ -1,17 +1,26 @@
 //! Decides which events the holder of a name handles, and when it stores a checkpoint.
 //!
-//! A checkpoint follows the last pending event, each atomic batch for which the handler has returned events, and each
-//! tenth of a second of work. Returned events share its atomic batch, so they are stored exactly once.
+//! A checkpoint follows the last pending event, each tenth of a second of work, a failure and a close. Returned events
+//! share its atomic batch, so they are stored exactly once.
+//!
+//! | | by default | with `checkpoint_every` |
+//! |---|---|---|
+//! | a checkpoint passes | only whole atomic batches | all handled events |
+//! | it also follows | each batch for which the handler has returned events | that many matches, or 64 KiB of returned events |
 
 use alloc::format;
 use alloc::vec::Vec;
+use core::cmp::max_by_key;
 use core::ops::Range;
 
-use super::checkpoint::{Checkpoint, Landmark, State, is_work, may_match_own_events};
+use super::checkpoint::{Checkpoint, Landmark, Payload, Place, State, is_work, may_match_own_events};
+use super::deadline::Deadline;
 use super::look::{Sight, Stored, event_at, last_of, pending, stranded};
 use super::patient::Patient;
+use super::progress::{Progress, Reaction, check_returned};
 use super::store::{Handled, Handler, Last, Matches, Notice, Search, Store as _};
-use crate::store::{Cause, Failure, InvalidRequest, check_own_tags};
+use crate::store::erase::notices;
+use crate::store::{Cause, Failure};
 use crate::{EventFraming, Framing as _, Monotonic, OwnedDraft, Seq};
 
 /// The work that one checkpoint covers, and that a crash can repeat.
@@ -20,6 +29,10 @@ const WORK_MS: u64 = 100;
 const PATIENCE_FACTOR: u64 = 4;
 /// The search for the start of an atomic batch reads this many events at once.
 const EVENTS_AT_ONCE: usize = 64;
+/// With `checkpoint_every`, a page has this limit, because only then does it state the ends of all atomic batches.
+const PAGE_EVENTS: usize = 1_000;
+/// With `checkpoint_every`, returned events of this size are stored at once. That is far below the limit of any store.
+const RETURNED_BYTES: usize = 64 * 1024;
 
 /// Handles the events between the holder's checkpoint and the end of a sight. Returns earlier if the name is lost, the
 /// handler fails, or the follower is closed. Returns whether there was an event for the handler.
@@ -29,10 +42,11 @@ pub(super) async fn work(
     stored: &Stored,
 ) -> Result<bool, Failure> {
     let through = stored.checkpoint.through;
-    let search = Search::between(store.settings.query.clone(), through, sight.end);
+    let limit = store.settings.splits_batches().then_some(PAGE_EVENTS);
+    let search = Search { limit, ..Search::between(store.settings.query.clone(), through, sight.end) };
     let page = Matches { frames: Vec::new(), batch_ends: Vec::new(), has_more: true, end: sight.end };
     let since = store.host.now();
-    let progress = Progress::after(through);
+    let progress = Progress::new(through);
     let mut work = Work { store, sight, stored: stored.clone(), search, page, index: 0, since, progress };
     if work.next_event().await?.is_none() {
         return Ok(false);
@@ -62,24 +76,6 @@ struct Work<'a, 'host, H> {
     progress: Progress,
 }
 
-/// The work that no checkpoint covers yet.
-struct Progress {
-    /// The end of the atomic batch of the last handled event. More of its events may match.
-    open: Seq,
-    /// The first handled event.
-    first: Option<Seq>,
-    /// The last handled event.
-    last: Option<Landmark>,
-    /// The events that the handler has returned for the open batch.
-    returned: Vec<OwnedDraft>,
-}
-
-impl Progress {
-    const fn after(through: Seq) -> Self {
-        Self { open: through, first: None, last: None, returned: Vec::new() }
-    }
-}
-
 impl<H: Handler> Work<'_, '_, H> {
     async fn step(&mut self) -> Result<Flow, Failure> {
         let next = match self.next_event().await {
@@ -92,29 +88,34 @@ impl<H: Handler> Work<'_, '_, H> {
         };
         let Some(next) = next else {
             let end = self.search.before.map_or(self.progress.open, Seq::previous);
-            if self.progress.first.is_some() {
-                self.complete(end).await?;
-            }
-            return Ok(Flow::Stop);
+            return self.stop_at(Place::after_batch(end)).await;
         };
 
         let now = self.store.host.now();
-        if next <= self.progress.open {
+        let checkpoint_every = self.store.settings.checkpoint_every;
+        if checkpoint_every.is_none() && next <= self.progress.open {
             // Without a sign of progress, the other instances would take over during each attempt at a long batch.
             let until = self.since.after(self.store.settings.patience_ms / PATIENCE_FACTOR);
             if now >= until {
                 return self.show_progress().await;
             }
-            return self.handle(self.progress.open, until).await;
+            return self.handle(self.run_up_to(self.progress.open), until).await;
         }
 
+        let count_max = checkpoint_every.and_then(|count| usize::try_from(count.get()).ok());
+        let room = count_max.unwrap_or(usize::MAX) - self.progress.count;
+        let bytes_max = if checkpoint_every.is_some() { RETURNED_BYTES } else { 1 };
         let until = self.since.after(WORK_MS);
         let is_closing = self.store.host.is_closing();
-        let is_due = now >= until || is_closing || !self.progress.returned.is_empty();
+        let is_due = now >= until || is_closing || room == 0 || self.progress.bytes >= bytes_max;
         if is_due && self.progress.first.is_some() {
-            return self.complete(self.progress.open).await;
+            return self.complete(self.place_before(next)).await;
         }
-        if is_closing { Ok(Flow::Stop) } else { self.handle(Seq::LAST, until).await }
+        if is_closing {
+            return Ok(Flow::Stop);
+        }
+        let Range { start, end } = self.run_up_to(Seq::LAST);
+        self.handle(start..end.min(start.saturating_add(room)), until).await
     }
 
     /// Moves to the next event for the handler, and returns its number.
@@ -141,6 +142,7 @@ impl<H: Handler> Work<'_, '_, H> {
             );
             return Err(Failure::new(Cause::Refused, message));
         }
+        self.page.has_more = self.search.continues_after(&self.page);
         if self.page.has_more {
             self.search.after = last_of(&self.page).map_err(|failure| self.stranded(failure))?;
         }
@@ -159,28 +161,29 @@ impl<H: Handler> Work<'_, '_, H> {
         self.index..(self.index..end).find(is_own).unwrap_or(end)
     }
 
-    async fn handle(&mut self, last: Seq, until: Monotonic) -> Result<Flow, Failure> {
-        let indexes = self.run_up_to(last);
+    async fn handle(&mut self, indexes: Range<usize>, until: Monotonic) -> Result<Flow, Failure> {
         let Handled { count, last } = self.store.host.handle(&self.page, indexes.clone(), until).await;
         assert!((1..=indexes.len()).contains(&count), "the handler gets at least one event, and no other");
-        self.index += count;
+        // The time of the handler does not count against the store.
+        self.store.host.set_deadline(Deadline::OF_HOLDER);
 
-        let first = self.page.get(indexes.start).expect("the page has the handled events");
-        let event = self.page.get(self.index - 1).expect("the page has the handled events");
-        let seq = event.seq;
-        self.progress.first.get_or_insert(first.seq);
-        self.progress.last = Some(Landmark::of(&event));
-        self.enter_batch(seq).await?;
+        let seq = self.page.get(indexes.start + count - 1).expect("the page has the handled events").seq;
+        let splits_batches = self.store.settings.splits_batches();
+        // A last event that has failed becomes part of the progress only if the checkpoint will leave out its batch.
+        self.pass(if splits_batches { count - 1 } else { count }).await?;
+        let before = self.place_before(seq);
 
         match last {
             Last::Returned(events) => match check_returned(&events) {
-                Ok(()) => {
-                    self.progress.returned.extend(events);
+                Ok(bytes) => {
+                    self.pass(usize::from(splits_batches)).await?;
+                    self.progress.add_reaction(Reaction { cause: seq, before, events }, bytes);
                     Ok(Flow::Continue)
                 }
                 Err(error) => self.fail(seq, &format!("it has returned an invalid event: {error}")).await,
             },
             Last::Failed(message) => self.fail(seq, &message).await,
+            Last::Interrupted if splits_batches => self.stop_at(before).await,
             Last::Interrupted => {
                 self.show_progress().await?;
                 Ok(Flow::Stop)
@@ -188,12 +191,31 @@ impl<H: Handler> Work<'_, '_, H> {
         }
     }
 
+    /// Adds the next events of the page to the progress.
+    async fn pass(&mut self, count: usize) -> Result<(), Failure> {
+        if count == 0 {
+            return Ok(());
+        }
+        let first = self.page.get(self.index).expect("the page has the handled events");
+        self.index += count;
+        let last = self.page.get(self.index - 1).expect("the page has the handled events");
+        self.progress.count += count;
+        self.progress.first.get_or_insert(first.seq);
+        self.progress.last = Some(Landmark::of(&last));
+        self.enter_batch(last.seq).await
+    }
+
+    fn place_before(&self, next: Seq) -> Place {
+        self.progress.before(next).unwrap_or_else(|| self.stored.place())
+    }
+
     /// Notes the atomic batch of the last handled event. Only here does its end matter, so a page need not state any.
     async fn enter_batch(&mut self, seq: Seq) -> Result<(), Failure> {
         if seq <= self.progress.open {
             return Ok(());
         }
-        assert!(self.progress.returned.is_empty(), "returned events are stored before the next batch begins");
+        let may_share = self.store.settings.splits_batches() || self.progress.reactions.is_empty();
+        assert!(may_share, "returned events are stored before the next batch begins");
         let mut batch_end = self.page.batch_end(self.index - 1);
         if batch_end.is_none() {
             let found = event_at(self.store, seq, self.sight.end).await?;
@@ -204,8 +226,8 @@ impl<H: Handler> Work<'_, '_, H> {
         Ok(())
     }
 
-    /// Returns the end of the last handled batch before the open one.
-    async fn before_open_batch(&mut self) -> Result<Seq, Failure> {
+    /// Returns the end of the last handled batch before the open one, or else the stored place.
+    async fn before_open_batch(&mut self) -> Result<Place, Failure> {
         let through = self.stored.checkpoint.through;
         let mut search = Search {
             before: self.progress.last.map(|last| last.seq),
@@ -217,10 +239,10 @@ impl<H: Handler> Work<'_, '_, H> {
             let found = self.store.search(&search).await;
             let page = found.map_err(|failure| self.stranded(failure))?;
             if let Some(closed) = page.batch_ends.iter().find(|batch_end| **batch_end < self.progress.open) {
-                return Ok(*closed);
+                return Ok(Place::after_batch(*closed));
             }
             if !search.continues_after(&page) {
-                return Ok(through);
+                return Ok(self.stored.place());
             }
             search.before = Some(last_of(&page)?);
         }
@@ -230,32 +252,31 @@ impl<H: Handler> Work<'_, '_, H> {
         stranded(&self.store.settings.name, self.stored.checkpoint.through, failure)
     }
 
-    /// Stores that all matches up to the end of an atomic batch are handled.
-    async fn complete(&mut self, through: Seq) -> Result<Flow, Failure> {
-        let returned = core::mem::take(&mut self.progress.returned);
-        let has_returned = !returned.is_empty();
-        let checkpoint = Checkpoint { failed: None, ..self.checkpoint(through) };
-        match self.commit(returned, &checkpoint).await {
-            Err(Failure { cause: Cause::Invalid | Cause::TooLong, message, .. }) if has_returned => {
-                let seq = self.progress.last.map_or(through, |landmark| landmark.seq);
-                self.fail(seq, &format!("the store has refused the events that it has returned: {message}"))
-                    .await
-            }
-            flow => {
-                self.progress = Progress::after(through);
-                flow
-            }
+    async fn stop_at(&mut self, place: Place) -> Result<Flow, Failure> {
+        if self.progress.first.is_some() {
+            self.complete(place).await?;
         }
+        Ok(Flow::Stop)
+    }
+
+    /// Stores that all matches up to a place are handled.
+    async fn complete(&mut self, place: Place) -> Result<Flow, Failure> {
+        let mut payload = self.payload(place);
+        payload.checkpoint.failed = None;
+        let flow = self.commit_reactions(&payload).await;
+        self.progress = Progress::new(self.progress.open.max(place.through));
+        flow
     }
 
     /// Stores the work before some missing events, because an operator who skips those would skip its returned events too.
     async fn keep_progress(&mut self) -> Result<(), Failure> {
-        let Some(last) = self.progress.last else { return Ok(()) };
+        let Some(after_last) = self.progress.after_last() else { return Ok(()) };
         let open = self.progress.open;
-        let unread = Search::between(self.search.query.clone(), last.seq, self.sight.end);
+        let unread = Search::between(self.search.query.clone(), after_last.through, self.sight.end);
         let rest_of_batch = pending(self.store, Search { before: Some(open.next()), ..unread }, 1).await;
         match rest_of_batch {
-            Ok(None) => self.complete(open).await.map(drop),
+            Ok(None) => self.complete(Place::after_batch(open)).await.map(drop),
+            _ if self.store.settings.splits_batches() => self.complete(after_last).await.map(drop),
             _ => self.show_progress().await.map(drop),
         }
     }
@@ -263,50 +284,118 @@ impl<H: Handler> Work<'_, '_, H> {
     /// Stores a checkpoint in the middle of an atomic batch. It passes only the earlier batches.
     async fn show_progress(&mut self) -> Result<Flow, Failure> {
         let closed = self.before_open_batch().await?;
-        let checkpoint = self.checkpoint(closed);
-        self.commit(Vec::new(), &checkpoint).await
+        let payload = self.payload(closed);
+        self.commit(Vec::new(), &payload).await
     }
 
-    /// Stores the progress before the open batch, and lets all instances wait for the patience.
+    /// Stores the progress before a failed event or its batch, and lets all instances wait for the patience.
     async fn fail(&mut self, seq: Seq, error: &str) -> Result<Flow, Failure> {
-        let settings = self.store.settings;
-        let open = self.progress.open;
-        let closed = self.before_open_batch().await?;
-        let mut checkpoint =
-            Checkpoint { state: State::Failed, failed: Some(seq), ..self.checkpoint(closed) };
-        if closed == self.stored.checkpoint.through {
-            checkpoint.patience_ms = settings.patience_near(self.stored.checkpoint.patience_ms);
-        }
-        let message = format!(
-            "the handler has failed on event {seq}: {error}; nothing is skipped, and an instance tries again in {} ms. If the event cannot be handled, let the handler ignore it. `{} --through {open}` would skip it too, but with every other match of its atomic batch",
-            checkpoint.patience_ms,
-            settings.name.move_command()
-        );
-        self.store.log(Notice::Error, &message);
-        self.commit(Vec::new(), &checkpoint).await?;
+        let place = if self.store.settings.splits_batches() {
+            self.place_before(seq)
+        } else {
+            self.progress.reactions.clear();
+            self.before_open_batch().await?
+        };
+        let payload = self.report(seq, place, error);
+        self.commit_reactions(&payload).await?;
         Ok(Flow::Stop)
     }
 
-    fn checkpoint(&self, through: Seq) -> Checkpoint {
+    /// Logs a failure, and returns its checkpoint.
+    fn report(&mut self, seq: Seq, place: Place, error: &str) -> Payload {
+        let settings = self.store.settings;
+        let mut payload = self.payload(place);
+        payload.checkpoint.state = State::Failed;
+        payload.checkpoint.failed = Some(seq);
+        if place.through == self.stored.checkpoint.through {
+            payload.checkpoint.patience_ms = settings.patience_near(self.stored.checkpoint.patience_ms);
+        }
+
+        let command = settings.name.move_command();
+        let way_out = if settings.splits_batches() {
+            format!("`{command} --through {seq}` would skip it too")
+        } else {
+            format!(
+                "`{command} --through {}` would skip it too, but with every other match of its atomic batch. Each attempt repeats the effects for that batch, unless you set the option `checkpoint_every`",
+                self.progress.open
+            )
+        };
+        let message = format!(
+            "the handler has failed on event {seq}: {error}; nothing is skipped, and an instance tries again in {} ms. If the event cannot be handled, let the handler ignore it. {way_out}",
+            payload.checkpoint.patience_ms
+        );
+        self.store.log(Notice::Error, &message);
+        payload
+    }
+
+    fn payload(&self, place: Place) -> Payload {
         let spent_ms = self.store.host.now().since(self.since);
         let mut wanted_ms = spent_ms.saturating_mul(PATIENCE_FACTOR);
-        let mut checkpoint = self.stored.successor();
-        if through == checkpoint.through {
+        let mut payload = self.stored.successor();
+        if place.through == payload.checkpoint.through {
             // Otherwise, the quick events of a batch would undo each doubling before its slow event is reached.
-            wanted_ms = wanted_ms.max(checkpoint.patience_ms);
+            wanted_ms = wanted_ms.max(payload.checkpoint.patience_ms);
         }
-        checkpoint.through = through;
-        checkpoint.patience_ms = self.store.settings.patience_near(wanted_ms);
-        checkpoint.landmarks.extend(self.progress.last);
-        checkpoint
+        payload.move_to(place);
+        payload.checkpoint.patience_ms = self.store.settings.patience_near(wanted_ms);
+        payload.checkpoint.landmarks.extend(self.progress.last);
+        payload
+    }
+
+    /// Stores the returned events with a checkpoint that passes their causes.
+    async fn commit_reactions(&mut self, payload: &Payload) -> Result<Flow, Failure> {
+        let reactions = core::mem::take(&mut self.progress.reactions);
+        let events = reactions.iter().flat_map(|reaction| &reaction.events).cloned().collect();
+        let refusal = match self.commit(events, payload).await {
+            Err(failure) if is_refusal_of_events(&failure) && !reactions.is_empty() => failure,
+            result => return result,
+        };
+        if self.store.settings.splits_batches() {
+            return self.commit_one_by_one(reactions, payload).await;
+        }
+        let seq = self.progress.last.map_or(payload.checkpoint.through, |landmark| landmark.seq);
+        let closed = self.before_open_batch().await?;
+        self.fail_to_store(seq, closed, &refusal).await
+    }
+
+    /// Gives each reaction its own checkpoint. Only one that the store refuses alone is a failure of the handler.
+    async fn commit_one_by_one(&mut self, reactions: Vec<Reaction>, last: &Payload) -> Result<Flow, Failure> {
+        let mut rest = reactions.into_iter().peekable();
+        while let Some(Reaction { cause, before, events }) = rest.next() {
+            let mut payload = match rest.peek() {
+                Some(next) => self.payload(next.before),
+                None => last.clone(),
+            };
+            payload.checkpoint.failed.take_if(|failed| *failed <= cause);
+            payload.checkpoint.landmarks = self.payload(before).checkpoint.landmarks;
+            match self.commit(events, &payload).await {
+                Ok(Flow::Continue) => {}
+                Err(failure) if is_refusal_of_events(&failure) => {
+                    // A renewal can have passed that place in the meantime.
+                    let place = max_by_key(before, self.stored.place(), |place| place.through);
+                    return self.fail_to_store(cause, place, &failure).await;
+                }
+                result => return result,
+            }
+        }
+        Ok(Flow::Continue)
+    }
+
+    async fn fail_to_store(&mut self, seq: Seq, place: Place, refusal: &Failure) -> Result<Flow, Failure> {
+        let error = format!("the store has refused the events that it has returned: {}", refusal.message);
+        let payload = self.report(seq, place, &error);
+        self.commit(Vec::new(), &payload).await?;
+        Ok(Flow::Stop)
     }
 
     /// Appends a checkpoint, and finds out whether this instance still holds the name at its place.
-    async fn commit(&mut self, returned: Vec<OwnedDraft>, checkpoint: &Checkpoint) -> Result<Flow, Failure> {
+    async fn commit(&mut self, returned: Vec<OwnedDraft>, payload: &Payload) -> Result<Flow, Failure> {
         let name = &self.store.settings.name;
+        let checkpoint = &payload.checkpoint;
         assert!(checkpoint.through >= self.stored.checkpoint.through, "a holder never moves back");
+        let known = self.sight.end.seq();
         loop {
-            let is_stored = self.sight.append(self.store, name, returned.clone(), checkpoint).await?;
+            let is_stored = self.sight.append(self.store, name, returned.clone(), payload).await?;
             self.sight.renew(self.store, name).await?;
             self.since = self.store.host.now();
             let is_own = |newest: &Stored| newest.checkpoint.holder == checkpoint.holder;
@@ -315,6 +404,10 @@ impl<H: Handler> Work<'_, '_, H> {
             let Checkpoint { through, state, .. } = newest.checkpoint;
             self.stored = newest;
             if (through, state) == (checkpoint.through, checkpoint.state) {
+                let own_events = if is_stored { returned.len() as u64 + 1 } else { 0 };
+                if known.until(self.sight.end.seq()) > own_events {
+                    self.drop_page_after_erasure(known).await?;
+                }
                 return Ok(Flow::Continue);
             }
             // Before a trim, `compact` renews the checkpoint of a holder. That passes no match, so the work still counts.
@@ -324,11 +417,24 @@ impl<H: Handler> Work<'_, '_, H> {
             }
         }
     }
+
+    /// If the notice of an erasure has come after the event `known`, the rest of the page is read again.
+    async fn drop_page_after_erasure(&mut self, known: Seq) -> Result<(), Failure> {
+        let Some(next) = self.page.get(self.index).map(|event| event.seq) else { return Ok(()) };
+        let all_notices = Search::between(notices(), known, self.sight.end);
+        let search = Search { limit: Some(1), is_backwards: true, ..all_notices };
+        match self.store.search(&search).await {
+            Ok(found) if found.frames.is_empty() && !found.has_more => return Ok(()),
+            Ok(_) | Err(Failure { cause: Cause::MissingEvents, .. }) => {}
+            Err(failure) => return Err(failure),
+        }
+        self.search.after = next.previous();
+        self.page.frames.clear();
+        self.page.has_more = true;
+        Ok(())
+    }
 }
 
-fn check_returned(events: &[OwnedDraft]) -> Result<(), InvalidRequest> {
-    for event in events {
-        event.check()?;
-    }
-    check_own_tags(events)
+const fn is_refusal_of_events(failure: &Failure) -> bool {
+    matches!(failure.cause, Cause::Invalid | Cause::TooLong)
 }

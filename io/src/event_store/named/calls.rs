@@ -9,6 +9,7 @@ use crate::event_store::{Backend, EventStore, read_of};
 use crate::journal::decide::running::Waits;
 
 /// A store for the functions of [`strandline_core::store::named`].
+#[derive(Clone, Copy)]
 pub struct StoreCalls<'a> {
     pub(super) store: &'a EventStore,
     pub(super) waits: Waits,
@@ -71,6 +72,7 @@ pub(super) fn failure_of(error: &StoreError) -> Failure {
         StoreError::Corrupt { .. } => Cause::Corrupt,
         StoreError::Storage { .. } => Cause::Storage,
         StoreError::Invalid { .. } => Cause::Invalid,
+        StoreError::Refused { is_wrong_server: true, .. } => Cause::Foreign,
         _ => Cause::Refused,
     };
     Failure::new(cause, error)

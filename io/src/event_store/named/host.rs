@@ -4,7 +4,7 @@ use std::error::Error;
 use std::future::pending;
 use std::ops::Range;
 
-use strandline_core::store::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
+use strandline_core::store::named::{Deadline, Handled, Handler, Host, Last, Matches, Notice, Search, Store};
 use strandline_core::store::{Cause, Failure};
 use strandline_core::{Monotonic, OwnedDraft, Position, Query, Seq};
 
@@ -19,6 +19,7 @@ pub(super) struct FollowerHost<'a, H> {
     calls: StoreCalls<'a>,
     closing: &'a Closing,
     handler: H,
+    deadline: Deadline,
     /// The error of the last call, if its [`Failure`] has lost its kind.
     exact: Option<StoreError>,
 }
@@ -30,13 +31,35 @@ enum Call {
 }
 
 impl<'a, H> FollowerHost<'a, H> {
-    pub(super) const fn new(store: &'a EventStore, closing: &'a Closing, handler: H, waits: Waits) -> Self {
-        Self { calls: StoreCalls { store, waits }, closing, handler, exact: None }
+    pub(super) fn new(store: &'a EventStore, closing: &'a Closing, handler: H, waits: Waits) -> Self {
+        // A request that blocks its thread could not be abandoned at the deadline.
+        let waits = if matches!(store.backend, Backend::Remote(_)) { Waits::AsTask } else { waits };
+        Self {
+            calls: StoreCalls { store, waits },
+            closing,
+            handler,
+            deadline: Deadline::default(),
+            exact: None,
+        }
     }
 
     /// Returns the error for the program.
     pub(super) fn error_of(&mut self, failure: Failure) -> StoreError {
         self.exact.take().unwrap_or_else(|| failure.into())
+    }
+
+    /// Performs a call, unless the deadline comes first.
+    async fn in_time<T>(
+        &mut self,
+        kind: Call,
+        call: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, Failure> {
+        let overdue = until(&mut self.deadline, self.calls.store, self.closing);
+        let Some(result) = unless(overdue, call).await else {
+            self.exact = None;
+            return Err(Deadline::failure());
+        };
+        self.sorted(kind, result)
     }
 
     fn sorted<T>(&mut self, call: Call, result: Result<T, StoreError>) -> Result<T, Failure> {
@@ -48,7 +71,8 @@ impl<'a, H> FollowerHost<'a, H> {
         // A server can restart. But a journal of this process stays stopped after any failure other than a full disk.
         let is_remote = matches!(self.calls.store.backend, Backend::Remote(_));
         let cause = match error {
-            StoreError::Storage { .. } if is_remote || call == Call::Append => Cause::Temporary,
+            StoreError::Storage { .. } if is_remote || call == Call::Append => Cause::Storage,
+            StoreError::Storage { .. } => Cause::Refused,
             StoreError::Unconfirmed { .. } if is_remote => Cause::Temporary,
             StoreError::Unconfirmed { .. } | StoreError::Closed | StoreError::Locked { .. } => Cause::Refused,
             _ => return Err(failure_of(&error)),
@@ -61,8 +85,8 @@ impl<'a, H> FollowerHost<'a, H> {
 
 impl<H> Store for FollowerHost<'_, H> {
     async fn search(&mut self, search: &Search) -> Result<Matches, Failure> {
-        let result = self.calls.read(search).await;
-        self.sorted(Call::Read, result)
+        let calls = self.calls;
+        self.in_time(Call::Read, calls.read(search)).await
     }
 
     async fn append_if(
@@ -71,8 +95,8 @@ impl<H> Store for FollowerHost<'_, H> {
         after: Position,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
-        let result = self.calls.append(unmatched, after, None, events).await;
-        self.sorted(Call::Append, result)
+        let calls = self.calls;
+        self.in_time(Call::Append, calls.append(unmatched, after, None, events)).await
     }
 
     async fn append_successor(
@@ -82,17 +106,14 @@ impl<H> Store for FollowerHost<'_, H> {
         previous: Seq,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
-        let result = self.calls.append(unmatched, after, Some(previous), events).await;
-        self.sorted(Call::Append, result)
+        let calls = self.calls;
+        self.in_time(Call::Append, calls.append(unmatched, after, Some(previous), events)).await
     }
 }
 
 impl<H> Host for FollowerHost<'_, H> {
     fn now(&self) -> Monotonic {
-        match &self.calls.store.backend {
-            Backend::Local(local) => local.journal.shared().clock.monotonic(),
-            Backend::Remote(remote) => remote.timer().now(),
-        }
+        now(self.calls.store)
     }
 
     fn is_closing(&self) -> bool {
@@ -114,6 +135,10 @@ impl<H> Host for FollowerHost<'_, H> {
 
     async fn sleep(&mut self, ms: u64) {
         unless(self.closing.wait(), sleep(self.calls.store, ms)).await;
+    }
+
+    fn set_deadline(&mut self, deadline: Deadline) {
+        self.deadline = deadline;
     }
 
     fn log(&mut self, notice: Notice, message: &str) {
@@ -139,6 +164,21 @@ impl<H: FnMut(OwnedEvent) -> F, F: Future<Output: Into<Outcome>>> Handler for Fo
         }
         Handled { count, last: Last::Returned(Vec::new()) }
     }
+}
+
+fn now(store: &EventStore) -> Monotonic {
+    match &store.backend {
+        Backend::Local(local) => local.journal.shared().clock.monotonic(),
+        Backend::Remote(remote) => remote.timer().now(),
+    }
+}
+
+async fn until(deadline: &mut Deadline, store: &EventStore, closing: &Closing) {
+    if deadline.left_ms(now(store)).is_none() {
+        closing.wait().await;
+        deadline.note_close(now(store));
+    }
+    sleep(store, deadline.left_ms(now(store)).unwrap_or_default()).await;
 }
 
 async fn sleep(store: &EventStore, ms: u64) {

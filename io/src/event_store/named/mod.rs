@@ -39,7 +39,8 @@ type Reaction = Result<Vec<OwnedDraft>, Box<dyn Error + Send + Sync>>;
 /// let store = EventStore::open(root.path())?;
 /// store.append(&[OwnedDraft::new("invoice.issued", "/billing", "{}").tag("invoice:7")])?;
 ///
-/// let mailer = store.named_follower("mailer", Filter::all().event_type("invoice.issued"));
+/// let invoices = Filter::all().event_type("invoice.issued");
+/// let mailer = store.named_follower("mailer", invoices).checkpoint_every(1);
 /// let instance = mailer.clone();
 /// let thread = std::thread::spawn(move || {
 ///     instance.run(|invoice| Ok(vec![OwnedDraft::new("mail.sent", "/mailer", "{}").tagged(invoice.tags().iter())]))
@@ -63,6 +64,7 @@ pub struct NamedFollower {
     /// The query, and the start of a new name.
     read: Read,
     patience_ms: u64,
+    checkpoint_every: Option<u64>,
     closing: Arc<Closing>,
 }
 
@@ -76,6 +78,7 @@ impl EventStore {
             name: name.into(),
             read: read_of(query),
             patience_ms: PATIENCE_MS,
+            checkpoint_every: None,
             closing: Arc::default(),
         }
     }
@@ -88,14 +91,25 @@ impl NamedFollower {
         Self { patience_ms: millis(patience), ..self }
     }
 
+    /// Lets a checkpoint cover at most this many matches, whatever their atomic batches are. After a failure, work then
+    /// continues at the failed event. By default, a checkpoint covers only whole batches, and a failure repeats its batch.
+    ///
+    /// Choose 1 for effects such as mail. A higher number is faster, because the returned events of several matches share
+    /// one append. But the handler then does not yet see its latest returned events in the store.
+    pub fn checkpoint_every(self, matches: u64) -> Self {
+        Self { checkpoint_every: Some(matches), ..self }
+    }
+
     /// Calls `handler` with each match while this instance holds the name, until [`close`](Self::close).
     ///
     /// An error of the handler is logged through `tracing`, with the number of its event. Nothing is skipped: an instance
-    /// tries again after the patience. The call also outlasts a server that is down, and a full disk.
+    /// tries again after the patience. The call also outlasts a server that is down, and a full disk. Once it has
+    /// reached its store, it outlasts a wrong store or a failed check of a certificate for 15 minutes.
     ///
     /// # Errors
     /// Fails if the follower needs an operator, for example because [its events were trimmed](StoreError::MissingEvents),
-    /// or because the name [has another query](StoreError::Refused). Also fails if the store is closed first.
+    /// or because the name [has another query](StoreError::Refused). Also fails if the store is closed first. Each such
+    /// end is logged too.
     pub fn run(&self, mut handler: impl FnMut(&OwnedEvent) -> Reaction) -> Result<(), StoreError> {
         block_on(self.run_with(|event| ready(handler(&event)), Waits::AsThread))
     }
@@ -112,11 +126,12 @@ impl NamedFollower {
         self.run_with(handler, Waits::AsTask).await
     }
 
-    /// Waits until any instance has handled all matches that were stored before this call. Returns false after `timeout`.
+    /// Waits until any instance has handled all matches that were stored before this call. Returns false after `timeout`,
+    /// or a few seconds later if the store is silent.
     /// This only reads, so any process can call it.
     ///
     /// # Errors
-    /// Returns the errors of [`run`](Self::run), and fails if no server answers.
+    /// Returns the errors of [`run`](Self::run), and fails if a call of the store times out first.
     pub fn wait_caught_up(&self, timeout: Duration) -> Result<bool, StoreError> {
         block_on(self.wait_with(timeout, Waits::AsThread))
     }
@@ -131,11 +146,29 @@ impl NamedFollower {
 
     /// Lets the runs of this follower and its clones finish their atomic batch, release the name, and return. This call
     /// does not wait for that. Close the store only after they have returned.
+    ///
+    /// With [`checkpoint_every`](Self::checkpoint_every), a run finishes only its current event. It then waits at most 15
+    /// seconds for the store.
     pub fn close(&self) {
         self.closing.begin();
     }
 
     async fn run_with<F: Future<Output = Reaction>>(
+        &self,
+        handler: impl FnMut(OwnedEvent) -> F,
+        waits: Waits,
+    ) -> Result<(), StoreError> {
+        let _panic = PanicLog(&self.name);
+        let result = self.run_instance(handler, waits).await;
+        match &result {
+            Ok(()) => {}
+            Err(error) if self.closing.has_begun() => tracing::warn!("{}: {error}", ended(&self.name)),
+            Err(error) => tracing::error!("{}: {error}", ended(&self.name)),
+        }
+        result
+    }
+
+    async fn run_instance<F: Future<Output = Reaction>>(
         &self,
         handler: impl FnMut(OwnedEvent) -> F,
         waits: Waits,
@@ -157,7 +190,26 @@ impl NamedFollower {
     }
 
     fn settings(&self) -> Result<Settings, StoreError> {
-        Ok(Settings::new(&self.name, self.read.query.clone(), self.read.after, self.patience_ms)?)
+        let settings = Settings::new(&self.name, self.read.query.clone(), self.read.after, self.patience_ms)?;
+        match self.checkpoint_every {
+            Some(matches) => Ok(settings.checkpoint_every(matches)?),
+            None => Ok(settings),
+        }
+    }
+}
+
+fn ended(name: &str) -> String {
+    format!("a run of the follower {} has ended", name.escape_debug())
+}
+
+/// Logs a panic of the handler, because nobody may be waiting for its thread or task.
+struct PanicLog<'a>(&'a str);
+
+impl Drop for PanicLog<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            tracing::error!("{} with a panic; correct the handler, and start it again", ended(self.0));
+        }
     }
 }
 

@@ -186,9 +186,8 @@ impl Remote {
 
     /// A fork lacks the thread of the link, and would repeat the ids of its parent.
     fn check_process(&self) -> Result<(), StoreError> {
-        self.process.check().map_err(|_| StoreError::Refused {
-            message: "this process was forked after the store was connected; connect after the fork".into(),
-        })
+        let message = "this process was forked after the store was connected; connect after the fork";
+        self.process.check().map_err(|_| StoreError::refused(message.into()))
     }
 
     /// Returns a number that is higher than all earlier ones.

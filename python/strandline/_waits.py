@@ -1,0 +1,118 @@
+"""The waits of a named follower, in a thread and in a task.
+
+The driver is a coroutine for threads too. There, its waits block, so it never suspends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import math
+import time
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
+from typing import Any, TypeVar
+
+from ._connection import cancellation
+from ._errors import Closed
+from ._notices import SLICE
+from ._reading import Follower
+from ._store import Store
+
+T = TypeVar("T")
+# Tells whether a call of the store must be abandoned. The call then raises `Closed`, or `Unconfirmed` for an append.
+IsOverdue = Callable[[], bool]
+
+NEEDS_LOOP = "handler is async, so run cannot call it; use `await follower.run_async(handler)`"
+
+
+class NeedsLoop(BaseException):
+    """The handler of a blocking run is async. Another attempt is useless, so this ends the run like an interrupt."""
+
+
+class InThread:
+    """The waits of a blocking call."""
+
+    # The seconds for which the handler may run before `give_way` is called.
+    stretch = math.inf
+
+    def check_handler(self, handler: object) -> None:
+        if inspect.iscoroutinefunction(handler):
+            raise TypeError(NEEDS_LOOP)
+
+    async def call(self, store: Store, step: Callable[[], T], is_overdue: IsOverdue) -> T:
+        token = cancellation.set(is_overdue)
+        try:
+            return step()
+        finally:
+            cancellation.reset(token)
+
+    async def next_event(self, store: Store, follower: Follower, is_overdue: IsOverdue | None) -> None:
+        await self.call(store, partial(next, follower, None), is_overdue or bool)
+
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)  # noqa: ASYNC251
+
+    async def give_way(self) -> None:
+        pass
+
+    async def result_of(self, pending: Awaitable[object]) -> object:
+        if inspect.iscoroutine(pending):
+            pending.close()
+        raise NeedsLoop(NEEDS_LOOP)
+
+
+class InTask:
+    """The waits of an async call."""
+
+    stretch = 0.005
+
+    def check_handler(self, handler: object) -> None:
+        pass
+
+    async def call(self, store: Store, step: Callable[[], T], is_overdue: IsOverdue) -> T:
+        return await _in_time(store.in_thread(step), is_overdue)
+
+    async def next_event(self, store: Store, follower: Follower, is_overdue: IsOverdue | None) -> None:
+        async def wait() -> None:
+            with contextlib.suppress(StopAsyncIteration):
+                await anext(follower)
+
+        await (_in_time(wait(), is_overdue) if is_overdue else wait())
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def give_way(self) -> None:
+        await asyncio.sleep(0)
+
+    async def result_of(self, pending: Awaitable[object]) -> object:
+        return await pending
+
+
+Waits = InThread | InTask
+
+
+async def _in_time(call: Coroutine[Any, Any, T], is_overdue: IsOverdue) -> T:
+    """Cancelling also ends a wait for a free thread, which the thread itself could not do."""
+    task = asyncio.create_task(call)
+    try:
+        while True:
+            await asyncio.wait([task], timeout=SLICE)
+            if task.done():
+                return task.result()
+            if is_overdue():
+                raise Closed("the call was abandoned")
+    finally:
+        task.cancel()
+
+
+def finish(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Returns the result of a coroutine whose waits are `InThread`."""
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    raise AssertionError("the waits of a thread never suspend")
