@@ -8,7 +8,7 @@ use crate::Monotonic;
 use crate::store::Failure;
 
 /// The time that the store gets for one look, even after the timeout.
-const LOOK_MS: u64 = 2_000;
+const LOOK_MS: u64 = 3_000;
 /// The time between two looks is the wait so far, divided by this. A look after each checkpoint would slow the holder.
 const PAUSE_DIVISOR: u64 = 32;
 const PAUSE_MS_MAX: u64 = 1_000;
