@@ -127,3 +127,26 @@ def test_an_older_guest_is_refused_only_in_an_erased_journal(tmp_path, release):
         assert "has erased events" in refusal
         assert "upgrade strandline" in refusal
     assert other == "range(1, 2)"
+
+
+OLDER_FOLLOWER = """
+import sys, strandline
+try:
+    print(strandline.open(sys.argv[1]).named_follower("mailer", type="invoice").wait_caught_up(0))
+except strandline.Refused as error:
+    print(error)
+"""
+
+
+def test_an_older_follower_refuses_only_a_checkpoint_inside_a_batch(tmp_path):
+    settings = os.environ | {"PYTHONPATH": str(folder_of("328475e2"))}
+    outputs = []
+    with strandline.open(tmp_path) as journal:
+        journal.append([strandline.Event("invoice", "/billing")] * 2)
+        for _ in range(2):
+            mailer = journal.named_follower("mailer", type="invoice", checkpoint_every=1)
+            mailer.run(lambda _, mailer=mailer: mailer.close())
+            command = [sys.executable, "-c", OLDER_FOLLOWER, tmp_path]
+            outputs.append(subprocess.check_output(command, env=settings, text=True))
+    assert "it has the version 2, so a later release has written it; upgrade this program" in outputs[0]
+    assert outputs[1] == "True\n"

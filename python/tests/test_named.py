@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import itertools
 import os
 import re
 import socket
@@ -68,10 +69,15 @@ def test_the_arguments_are_checked_at_once(journal):
     for name, options in ("a b", {}), ("", {}), ("a", {"patience": 0.1}), ("a", {"after": "7"}), ("a", {"after": -1}):
         with pytest.raises(ValueError):
             journal.named_follower(name, **options)
+    for every in 0, -1:
+        with pytest.raises(ValueError, match="checkpoint_every"):
+            mailer_of(journal, checkpoint_every=every)
     for call in (
         lambda: journal.named_follower(INVOICES),
         lambda: journal.named_follower("a", INVOICES, tags="b"),
         lambda: journal.named_follower("a", patience="1"),
+        lambda: journal.named_follower("a", checkpoint_every=1.5),
+        lambda: journal.named_follower("a", checkpoint_every=True),
         lambda: mailer_of(journal).run(None),
         lambda: mailer_of(journal).wait_caught_up(None),
     ):
@@ -136,6 +142,31 @@ def test_a_failing_handler_skips_nothing_and_splits_no_batch(journal, caplog):
     (record,) = errors_in(caplog)
     assert "follower mailer: the handler has failed on event 3: OSError: no mail server" in record.message
     assert "in fail_once" in record.exc_text
+
+
+@pytest.mark.parametrize("every", [1, 3])
+def test_with_the_option_work_continues_at_the_failed_event(journal, every):
+    journal.append([INVOICE] * 7)
+    calls = []
+
+    def fail_sometimes(invoice):
+        calls.append(invoice.seq)
+        if len(calls) % 5 == 0:
+            raise OSError("too many requests")
+        return send(invoice)
+
+    catch_up(mailer_of(journal, patience=0.5, checkpoint_every=every), fail_sometimes)
+    assert calls == [1, 2, 3, 4, 5, 5, 6, 7]
+    assert mailed(journal) == [1, 2, 3, 4, 5, 6, 7]
+    places = [min(it["through"], 7) for it in checkpoints(journal)]
+    assert max(later - earlier for earlier, later in itertools.pairwise(places)) <= every
+    assert [it["version"] for it in checkpoints(journal)] == [2 if 0 < place < 7 else 1 for place in places]
+
+
+def test_with_the_option_the_events_of_a_batch_need_not_fit_together(journal):
+    journal.append([INVOICE] * 24)
+    catch_up(mailer_of(journal, checkpoint_every=100), lambda _: Event("page", "/python", b"x" * 750_000))
+    assert sum(1 for _ in journal.select(type="page")) == 24
 
 
 def test_any_other_result_is_a_failure(journal, caplog):

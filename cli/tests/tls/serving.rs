@@ -4,10 +4,13 @@ use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
 
-use strandline::{OwnedDraft, StoreError};
+use strandline::{Filter, OwnedDraft, StoreError};
 use strandline_http::client::Client;
-use strandline_testkit::{Authority, PATIENCE, need, wait_until};
+use strandline_testkit::{Authority, PATIENCE, ReservedPort, need, wait_until};
 
 use crate::program::{Place, Ran, Running, feed, program, write_private};
 
@@ -36,7 +39,11 @@ impl Site {
 
     /// Returns a server, and its address with the name in the certificate.
     fn serve(&self, flags: &[&str]) -> (Running, String) {
-        let mut serve = self.command("serve", &["journal", "--listen", "127.0.0.1:0", "--max-size", "none"]);
+        self.serve_at("127.0.0.1:0", flags)
+    }
+
+    fn serve_at(&self, listen: &str, flags: &[&str]) -> (Running, String) {
+        let mut serve = self.command("serve", &["journal", "--listen", listen, "--max-size", "none"]);
         serve.args(HTTPS).args(flags).stdout(Stdio::piped());
         let server = Running::start_with_stderr(&mut serve, File::create(self.place.sibling("log")).unwrap());
         let port = server.line().strip_prefix("listening on https://127.0.0.1:").unwrap().to_string();
@@ -119,6 +126,38 @@ fn a_client_trusts_only_its_own_file_and_only_over_tls() {
 }
 
 #[test]
+fn a_named_follower_outlasts_a_certificate_that_it_does_not_trust() {
+    with_site(|site| {
+        let port = ReservedPort::take();
+        let (server, url) = site.serve_at(&port.to_string(), &[]);
+        site.copy("first.pem", "trusted.pem");
+        let client = Client::new(&url).unwrap().with_ca_file(site.place.sibling("trusted.pem")).unwrap();
+        let store = strandline_http::connect_with(client, Duration::from_secs(1)).unwrap();
+        let mailer = store.named_follower("mailer", Filter::all());
+        let instance = mailer.clone();
+        let (has_handled, handled) = mpsc::channel();
+        let run = thread::spawn(move || instance.run(|_| Ok(has_handled.send(()).map(|()| Vec::new())?)));
+        site.publish(&url, "first.pem").succeeds();
+        handled.recv_timeout(PATIENCE).unwrap();
+
+        server.stop();
+        site.second.issue("server", "DNS:localhost");
+        let _server = site.serve_at(&port.to_string(), &[]);
+        // Meanwhile, the calls of the follower time out too.
+        for _ in 0..3 {
+            let is_refused = || matches!(store.select(Filter::all()).load(), Err(StoreError::Refused { .. }));
+            wait_until("the certificate is refused", is_refused);
+        }
+        site.copy("second.pem", "trusted.pem");
+        site.publish(&url, "second.pem").succeeds();
+        handled.recv_timeout(PATIENCE).unwrap();
+        mailer.close();
+        // On a busy machine, the short timeout can end the release.
+        assert!(matches!(run.join().unwrap(), Ok(()) | Err(StoreError::Unavailable { .. })));
+    });
+}
+
+#[test]
 fn a_new_certificate_applies_once_its_key_matches_and_a_handle_follows_its_file() {
     with_site(|site| {
         let (_server, url) = site.serve(&[]);
@@ -178,7 +217,7 @@ fn tokens_that_change_during_a_slow_start_apply_to_the_first_request() {
         write_private(&path("access"), "old write 0123456789abcdef");
         write_private(&path("token"), "fedcba9876543210");
 
-        let (_server, url) = std::thread::scope(|scope| {
+        let (_server, url) = thread::scope(|scope| {
             let starts = scope.spawn(|| site.serve(&["--access-file", "access"]));
             // This waits until the server has read its tokens, and wants its key.
             let mut key = File::options().write(true).open(path("server.key")).unwrap();

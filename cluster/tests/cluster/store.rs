@@ -52,6 +52,8 @@ everywhere! {
     named::a_closed_follower_hands_over_at_once,
     named::a_standby_takes_over_from_a_stalled_holder,
     named::a_failing_handler_skips_nothing_and_splits_no_batch,
+    named::with_the_option_passing_failures_repeat_nothing_and_one_event_can_be_skipped,
+    named::with_the_option_the_events_of_a_batch_need_not_fit_together,
     named::events_that_the_store_refuses_count_as_a_failure,
     named::followers_of_all_events_get_no_checkpoints,
     named::only_a_new_name_starts_after_its_position,

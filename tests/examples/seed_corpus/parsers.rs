@@ -31,7 +31,11 @@ pub(super) fn checkpoints(folder: &Path) -> Outcome {
             "moved",
             r#"{"version":1,"state":"moved","through":0,"patience_ms":0,"landmarks":[],"unknown":{"a":[null]}}"#,
         ),
-        ("later-version", r#"{"version":2}"#),
+        (
+            "inside-batch",
+            r#"{"version":2,"state":"released","through":8,"patience_ms":500,"checkpoint_every":100,"landmarks":[]}"#,
+        ),
+        ("later-version", r#"{"version":3}"#),
         ("names", r#"{"version":1,"names":["mailer","a.b-c_9"],"complete":true}"#),
     ];
     inputs.iter().try_for_each(|(name, input)| write(folder, name, &[input.as_bytes()]))

@@ -1,12 +1,12 @@
 //! Parses the payloads of named followers and the notices of erasures, which any writer can append.
 
 use strandline::core::store::erase::{NOTICE_TYPE, numbers_in_notice};
-use strandline::core::store::named::{Checkpoint, NameList};
+use strandline::core::store::named::{Checkpoint, NameList, Splitting};
 use strandline::core::{Event, Seq, Timestamp};
 
 pub(super) fn run(bytes: &[u8]) {
-    if let Ok(checkpoint) = Checkpoint::parse(bytes) {
-        encodes_again(checkpoint);
+    if let Ok((checkpoint, splitting)) = Checkpoint::parse_with_splitting(bytes) {
+        encodes_again(checkpoint, splitting);
     }
     if let Some(list) = NameList::parse(bytes) {
         assert_eq!(NameList::parse(list.draft().as_draft().payload), Some(list), "a list keeps its names");
@@ -29,10 +29,12 @@ fn check_notice(payload: &[u8]) {
     assert_eq!(expected.to_string().as_bytes(), payload, "a notice has nothing but its numbers");
 }
 
-fn encodes_again(checkpoint: Checkpoint) {
-    let payload = checkpoint.encode();
-    let parsed = Checkpoint::parse(payload.as_bytes()).expect("an encoded checkpoint is valid");
-    assert_eq!(parsed.encode(), payload, "a checkpoint keeps its payload");
+fn encodes_again(checkpoint: Checkpoint, splitting: Splitting) {
+    let payload = checkpoint.encode_with(splitting);
+    let (parsed, parsed_splitting) =
+        Checkpoint::parse_with_splitting(payload.as_bytes()).expect("an encoded checkpoint is valid");
+    assert_eq!(parsed_splitting, splitting, "a checkpoint keeps its splitting");
+    assert_eq!(parsed.encode_with(splitting), payload, "a checkpoint keeps its payload");
     // The encoding sorts the parts of a query, so only the payloads show that two queries are equal.
     assert_eq!(parsed.query.is_some(), checkpoint.query.is_some(), "a checkpoint keeps its query");
     let without_query = |checkpoint| Checkpoint { query: None, ..checkpoint };

@@ -2,6 +2,8 @@
 
 mod copying;
 mod listing;
+mod outages;
+mod splitting;
 mod steering;
 mod trimming;
 

@@ -158,6 +158,39 @@ pub(super) fn a_failing_handler_skips_nothing_and_splits_no_batch(place: &Place)
     assert!(inside.contains("inside an atomic batch; start after its last event, which is 6"), "{inside}");
 }
 
+pub(super) fn with_the_option_passing_failures_repeat_nothing_and_one_event_can_be_skipped(place: &Place) {
+    let store = place.handle();
+    store.append(&Vec::from_iter((1..=7).map(invoice))).unwrap();
+    let mut calls = Vec::new();
+    let failing = |event: &OwnedEvent| {
+        calls.push(id_of(event));
+        if calls.len() == 3 || id_of(event) == 6 { Err("too many requests".into()) } else { mail(event) }
+    };
+    let follower = mailer(&store, SHORT).checkpoint_every(100);
+    let is_stuck = || checkpoints(&store).pop().is_some_and(|newest| newest.failed == Some(Seq::new(6)));
+    running(&follower, failing, || {
+        wait_until("the bad event fails", is_stuck);
+        move_mailer(place, Some(Seq::new(6))).unwrap();
+        assert!(follower.wait_caught_up(PATIENCE).unwrap());
+    });
+    calls.retain(|id| *id != 6);
+    assert_eq!(calls, [1, 2, 3, 3, 4, 5, 7]);
+    assert_eq!(mails(&store, Seq::ZERO), [1, 2, 3, 4, 5, 7]);
+}
+
+pub(super) fn with_the_option_the_events_of_a_batch_need_not_fit_together(place: &Place) {
+    let store = place.handle();
+    store.append(&Vec::from_iter((1..=18).map(invoice))).unwrap();
+    let mut calls = 0;
+    let rendering = |_: &OwnedEvent| {
+        calls += 1;
+        Ok(vec![OwnedDraft::new("page", "/printer", vec![b'x'; 100_000])])
+    };
+    catch_up(&mailer(&store, ENDLESS).checkpoint_every(100), rendering);
+    assert_eq!((calls, store.select(of_type("page")).count()), (18, 18));
+    assert!(checkpoints(&store).len() > 18, "each large event has its own checkpoint");
+}
+
 pub(super) fn events_that_the_store_refuses_count_as_a_failure(place: &Place) {
     let store = place.handle();
     let stored = store.append(&[invoice(1)]).unwrap();
@@ -310,7 +343,8 @@ pub(super) fn a_malformed_checkpoint_stops_the_name_until_it_is_moved(place: &Pl
 
 pub(super) fn a_run_ends_with_its_store_and_checks_its_settings(place: &Place) {
     let store = place.handle();
-    for follower in [store.named_follower("a b", Filter::all()), mailer(&store, Duration::ZERO)] {
+    let never = mailer(&store, ENDLESS).checkpoint_every(0);
+    for follower in [store.named_follower("a b", Filter::all()), mailer(&store, Duration::ZERO), never] {
         assert!(matches!(follower.run(mail), Err(StoreError::Invalid { .. })));
     }
     let closed = mailer(&store, ENDLESS);

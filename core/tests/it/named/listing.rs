@@ -1,6 +1,8 @@
 //! The names of a store, with their lag and their problems.
 
-use strandline_core::store::named::{Checkpoint, NAMES_TYPE, NameList, Names, Pending, State, Status, list};
+use strandline_core::store::named::{
+    Checkpoint, NAMES_TYPE, NameList, Names, Pending, State, Status, list, survey,
+};
 use strandline_core::store::{Cause, Failure};
 use strandline_core::{Filter, OwnedDraft, Seq};
 
@@ -154,4 +156,20 @@ fn kept_names_are_read_again_if_trimmed_events_return() {
     assert_eq!(names(&mut world, &mut known), ["b"]);
     world.restore(4);
     assert_eq!(names(&mut world, &mut known), ["a", "b"]);
+}
+
+#[test]
+fn counting_large_events_ends_early_and_says_so() {
+    let survey_of = |events: usize| {
+        let mut world = World::new("");
+        world.register("mailer", &checkpoint(State::Held, 0));
+        for _ in 0..events {
+            world.append(vec![OwnedDraft::new("t", "a", vec![0; 1 << 18])]);
+        }
+        let first = world.first();
+        let listed = finish(survey(&mut world, &mut Names::default(), first));
+        let listed = listed.unwrap().remove(0);
+        (listed.status.pending.unwrap().count, listed.may_have_more)
+    };
+    assert_eq!([7, 20].map(survey_of), [(7, false), (8, true)]);
 }

@@ -1,9 +1,11 @@
 //! Named followers, one decision at a time. The simulator runs them together with random faults.
 
+mod erasures;
 mod formats;
 mod instances;
 mod listing;
 mod outages;
+mod splitting;
 mod steering;
 mod trims;
 mod watching;

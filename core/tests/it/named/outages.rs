@@ -1,7 +1,7 @@
 //! An instance whose store fails, or is restored.
 
 use strandline_core::Position;
-use strandline_core::store::named::{Notice, Settings, State};
+use strandline_core::store::named::{Host as _, Notice, Settings, State};
 use strandline_core::store::{After, Cause, Failure};
 
 use super::{World, assert_fails, checkpoint, failure};
@@ -146,4 +146,86 @@ fn an_unfinished_search_does_not_make_a_name_new() {
     });
     assert_fails(world.run(), Cause::Temporary, "the store has ended a search without a result");
     assert_eq!(world.written(), "");
+}
+
+const WRONG_SERVERS: [Cause; 2] = [Cause::Foreign, Cause::Untrusted];
+
+#[test]
+fn each_kind_of_call_outlasts_a_wrong_server_once_the_store_was_reached() {
+    for cause in WRONG_SERVERS {
+        for call in ["append name", "find work", "append r+held", "wait"] {
+            let mut world = World::new("a");
+            world.is_replying = true;
+            world.fail("find", failure(Cause::Storage));
+            world.fail(call, failure(cause));
+            world.run().unwrap();
+            assert_eq!(world.written(), "name+held 0, r+held 3, released 3", "{call}");
+            assert!(
+                world.log[1].1.ends_with("tries again for up to 15 minutes: injected"),
+                "{:?}",
+                world.log
+            );
+        }
+    }
+}
+
+#[test]
+fn a_wrong_server_at_the_start_and_any_refusal_end_an_instance_at_once() {
+    let cases = [("find", Cause::Foreign), ("find", Cause::Untrusted), ("append held", Cause::Refused)];
+    for (call, cause) in cases {
+        let mut world = World::new("a");
+        world.fail(call, failure(cause));
+        assert_eq!(world.run(), Err(Failure::new(cause, "follower mailer: injected")));
+        assert_eq!(world.now_ms, 0);
+    }
+}
+
+#[test]
+fn a_wrong_server_is_final_after_fifteen_minutes_in_a_row() {
+    const LIMIT_MS: u64 = 15 * 60_000;
+    for cause in WRONG_SERVERS {
+        let twice = |waited_ms: u64, between: Option<Cause>, second_call: &str| {
+            let mut world = World::new("a");
+            world.fail("find work", failure(cause));
+            world.before("sleep", move |world| world.now_ms += waited_ms - 100);
+            between.into_iter().for_each(|cause| world.fail("find work", failure(cause)));
+            world.fail(second_call, failure(cause));
+            world.run()
+        };
+        assert_eq!(twice(LIMIT_MS, None, "find work"), Err(Failure::new(cause, "follower mailer: injected")));
+        assert_eq!(twice(LIMIT_MS - 1, None, "find work"), Ok(()));
+        assert_eq!(twice(LIMIT_MS, Some(Cause::Temporary), "find work"), Ok(()));
+        assert_eq!(twice(LIMIT_MS, None, "append held"), Ok(()));
+    }
+}
+
+/// Returns the time that the store gets if the follower is closed now.
+fn time_after_close(world: &mut World) -> Option<u64> {
+    let now = world.now();
+    world.is_closing = true;
+    world.deadline.note_close(now);
+    world.deadline.left_ms(now)
+}
+
+#[test]
+fn only_a_holder_waits_for_the_store_after_a_close() {
+    for (call, left_ms) in [("find checkpoint 0..", 0), ("append name", 15_000), ("wait", 15_000)] {
+        let mut world = World::new("a");
+        world.before(call, move |world| assert_eq!(time_after_close(world), Some(left_ms), "{call}"));
+        world.run().unwrap();
+    }
+}
+
+#[test]
+fn all_calls_after_the_last_event_share_the_time_of_a_close() {
+    let mut world = World::new("aa");
+    world.handler_ms = 20_000;
+    world.before("handle 1", |world| _ = time_after_close(world));
+    world.before("handle 2", |_| {});
+    world.before("append held", |world| {
+        assert_eq!(time_after_close(world), Some(15_000));
+        world.now_ms += 14_000;
+    });
+    world.before("append released", |world| assert_eq!(time_after_close(world), Some(1_000)));
+    world.run().unwrap();
 }

@@ -1,7 +1,7 @@
 //! A program waits until a name has caught up.
 
 use strandline_core::Seq;
-use strandline_core::store::named::{State, wait_caught_up};
+use strandline_core::store::named::{Deadline, Host as _, State, wait_caught_up};
 use strandline_core::store::{After, Cause, Failure};
 
 use super::{World, assert_fails, checkpoint, failure, finish, mailer};
@@ -55,4 +55,24 @@ fn a_wait_starts_again_only_after_a_failure_that_a_restore_can_cause() {
     assert_eq!(wait(&mut world), Ok(true));
     world.fail("find", failure(Cause::Temporary));
     assert_fails(wait(&mut world), Cause::Temporary, "injected");
+}
+
+#[test]
+fn a_silent_store_delays_the_result_only_by_three_seconds() {
+    let mut world = World::new("a");
+    for (call, left_ms) in [("find checkpoint", 3_000), ("wait", 3_700)] {
+        world.before(call, move |world| assert_eq!(world.deadline.left_ms(world.now()), Some(left_ms)));
+    }
+    world.fail("find checkpoint", Deadline::failure());
+    assert_eq!(wait(&mut world), Ok(false));
+}
+
+#[test]
+fn a_long_wait_does_not_look_after_each_checkpoint() {
+    let mut world = World::new("a a");
+    world.before("find work", |world| world.now_ms += 640);
+    world.before("wait", |world| world.register("mailer", &checkpoint(State::Held, 1)));
+    world.before("sleep", |world| world.renew(2));
+    assert_eq!((wait(&mut world), world.now_ms), (Ok(true), 660));
+    assert_eq!(world.calls_of("wait").len(), 1);
 }

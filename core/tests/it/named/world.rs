@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
+use strandline_core::store::erase::NOTICE_TYPE;
 use strandline_core::store::named::{
-    self, CHECKPOINT_TYPE, Checkpoint, Handled, Handler, Host, Last, Matches, NAMES_TYPE, NameList, Notice,
-    Search, Settings,
+    self, CHECKPOINT_TYPE, Checkpoint, Deadline, Handled, Handler, Host, Last, Matches, NAMES_TYPE, NameList,
+    Notice, Search, Settings,
 };
 use strandline_core::store::{
-    After, Failure, LookedUp, Place, Read, Request, Source, Stop, StoreAnswer, look_up,
+    After, Cause, Failure, LookedUp, Place, Read, Request, Source, Stop, StoreAnswer, look_up,
 };
 use strandline_core::{
     EventFraming, Framing as _, History, IoFailure, Monotonic, OwnedDraft, Position, Query, ReadRequest, Seq,
@@ -44,6 +45,9 @@ pub(super) struct World {
     pub(super) next_page: Option<fn(&mut Matches)>,
     /// Whether the next append is stored, but fails.
     pub(super) loses_answer: bool,
+    /// The most events in an append.
+    pub(super) append_max: usize,
+    pub(super) deadline: Deadline,
 
     /// The time that the handler needs for an event.
     pub(super) handler_ms: u64,
@@ -72,6 +76,8 @@ impl World {
             page_max: usize::MAX,
             next_page: None,
             loses_answer: false,
+            append_max: usize::MAX,
+            deadline: Deadline::default(),
             handler_ms: 0,
             is_replying: false,
             results: BTreeMap::new(),
@@ -229,8 +235,9 @@ impl Drop for World {
 
 fn describe_event(event: &OwnedDraft) -> String {
     let event = event.as_draft();
-    if let Ok(checkpoint) = Checkpoint::parse(event.payload) {
-        return format!("{} {}", checkpoint.state.word(), checkpoint.through);
+    if let Ok((checkpoint, splitting)) = Checkpoint::parse_with_splitting(event.payload) {
+        let inside = if splitting.is_inside_batch { " inside" } else { "" };
+        return format!("{} {}{inside}", checkpoint.state.word(), checkpoint.through);
     }
     match NameList::parse(event.payload) {
         Some(NameList { names, is_complete: true }) => {
@@ -250,6 +257,7 @@ fn describe_search(search: &Search) -> String {
         [CHECKPOINT_TYPE] if has_source => "checkpoint",
         [CHECKPOINT_TYPE] => "all checkpoints",
         [NAMES_TYPE] => "names",
+        [NOTICE_TYPE] => "notice",
         [] if !has_source => "any",
         _ => "work",
     };
@@ -296,6 +304,9 @@ impl named::Store for World {
     ) -> Result<bool, Failure> {
         let batch = Vec::from_iter(events.iter().map(describe_event)).join("+");
         self.enter(format!("append {batch}"))?;
+        if events.len() > self.append_max {
+            return Err(Failure::new(Cause::TooLong, "too long"));
+        }
         if self.has_match(unmatched, after)? {
             return Ok(false);
         }
@@ -331,6 +342,10 @@ impl Host for World {
     async fn sleep(&mut self, ms: u64) {
         self.enter(format!("sleep at {}", self.now_ms)).unwrap();
         self.now_ms += ms;
+    }
+
+    fn set_deadline(&mut self, deadline: Deadline) {
+        self.deadline = deadline;
     }
 
     fn log(&mut self, notice: Notice, message: &str) {
