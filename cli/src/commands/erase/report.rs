@@ -14,13 +14,14 @@ use crate::output::terminal::printable;
 const SHOWN_MAX: usize = 20;
 
 /// The places that no erasure reaches.
-const ELSEWHERE: [&str; 7] = [
+const ELSEWHERE: [&str; 8] = [
     "the tags, types and sources of these events",
     "other events that repeat their data, including trimmed ones that `cat` no longer shows",
     "backups, until `strandline backup` updates each one",
     "off-site snapshots, other copies of the directory, and trimmed segments that were moved away",
     "exports, logs and the streams of relays",
     "read models, subscribers and saved states",
+    "payloads that a running program has already fetched, which a follower can still handle and copy into new events",
     "the freed blocks of the disk, and snapshots of its file system",
 ];
 
@@ -45,7 +46,10 @@ pub(super) fn print_plan(preview: &ErasePreview, out: &mut impl Write) -> io::Re
         writeln!(out, "to finish: an interrupted command, whose old files may still have the payloads")?;
     }
     for (name, count) in &plan.pending {
-        writeln!(out, "follower {name}: has not passed {count} of these events, and will get them erased")?;
+        writeln!(
+            out,
+            "follower {name}: has not passed {count} of these events, and will get them erased, unless it is running and has already fetched them; stop its program first"
+        )?;
     }
 
     if preview.files > 0 {

@@ -64,7 +64,7 @@ fn a_dry_run_shows_types_other_tags_and_lagging_followers_beside_a_writer() {
         "to erase: 2 events (1, 3)",
         "types: moved (1), registered (1)",
         "other tags: room:1 (1)",
-        "follower late: has not passed 1 of these events, and will get them erased",
+        "follower late: has not passed 1 of these events, and will get them erased, unless it is running and has already fetched them; stop its program first",
     ];
     assert_eq!(ran.succeeds().lines()[..4], expected);
     assert!(ran.lines()[4].starts_with("to rewrite: 2 segments") && !ran.text().contains(SECRET), "{ran:?}");
