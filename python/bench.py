@@ -34,6 +34,7 @@ ROUNDS_MIN = 9
 ROUNDS_MAX = 45
 SECONDS = 0.5
 BACKLOG = 100_000
+REACTIONS = 3_000
 
 SCHEMA = """
     CREATE TABLE balances (account bigint PRIMARY KEY, balance bigint NOT NULL);
@@ -346,6 +347,56 @@ def compare_backlogs(name: str, place: contextlib.AbstractContextManager[str]) -
     print(f"| {name} | {rate_cell(named)} | {rate_cell(plain)} | {ratio_cell(named, plain)} |", flush=True)
 
 
+def react_in_strandline(folder: str, at_once: int) -> float:
+    """Includes the claim and the release of a new name."""
+    with strandline.open(f"{folder}/data") as journal:
+        for _ in range(REACTIONS):
+            journal.append(strandline.Event("due", "/bank", STATE, "account:1"))
+        mailer = journal.named_follower("mailer", type="due", checkpoint_every=at_once)
+
+        def handle(event: strandline.StoredEvent) -> strandline.Event:
+            if event.seq == REACTIONS:
+                mailer.close()
+            return strandline.Event("sent", "/mailer", tags=event.tags)
+
+        start = time.monotonic()
+        mailer.run(handle)
+        seconds = time.monotonic() - start
+        assert len(list(journal.select(type="sent"))) == REACTIONS
+    return REACTIONS / seconds
+
+
+def react_in_sqlite(folder: str, at_once: int) -> float:
+    """Stores the reactions to some rows in one transaction with the new position."""
+    insert = "INSERT INTO events VALUES (NULL, ?, ?, ?, ?)"
+    pending = "SELECT seq, tag, data FROM events WHERE type = 'due' AND seq > ? ORDER BY seq LIMIT ?"
+    with contextlib.closing(sqlite3.connect(f"{folder}/db")) as database:
+        database.executescript(
+            "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL; CREATE TABLE positions (name PRIMARY KEY, seq);"
+            "CREATE TABLE events (seq INTEGER PRIMARY KEY, type, source, tag, data); CREATE INDEX by_type ON events (type)"
+        )
+        for _ in range(REACTIONS):
+            with database:
+                database.execute(insert, ["due", "/bank", "account:1", STATE])
+
+        position = 0
+        start = time.monotonic()
+        while rows := database.execute(pending, [position, at_once]).fetchall():
+            position = rows[-1][0]
+            with database:
+                database.executemany(insert, [("sent", "/mailer", tag, b"") for _, tag, _ in rows])
+                database.execute("REPLACE INTO positions VALUES ('mailer', ?)", [position])
+        seconds = time.monotonic() - start
+        assert database.execute("SELECT count(*) FROM events WHERE type = 'sent'").fetchone() == (REACTIONS,)
+    return REACTIONS / seconds
+
+
+def reaction_rate(at_once: int, store: str) -> float:
+    react = react_in_strandline if store == STORES[0] else react_in_sqlite
+    with tempfile.TemporaryDirectory(dir=".") as folder:
+        return react(folder, at_once)
+
+
 def main() -> None:
     print(f"| Calls in a second | Strandline | SQLite {sqlite3.sqlite_version} | Ratio |\n|---|---|---|---|")
     for work, versions in ("save a new aggregate", 1), ("save its next event", 100):
@@ -365,6 +416,9 @@ def main() -> None:
         compare_backlogs(name, tempfile.TemporaryDirectory(dir="."))
     if is_chosen(name := "a backlog on a server"):
         compare_backlogs(name, strandline_server())
+    print("\n| Events in a second | Named follower | SQLite worker | Ratio |\n|---|---|---|---|")
+    for at_once in 1, 100:
+        compare(f"reactions to a backlog, {at_once} for each commit", functools.partial(reaction_rate, at_once))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-//! The speed of a named follower on old events, compared with a plain feed.
+//! The speed of a named follower on old events, compared with a plain feed and with a worker on SQLite.
 
 use std::hint::black_box;
 use std::path::Path;
@@ -10,10 +10,12 @@ use strandline::{EventStore, Filter, OwnedDraft, OwnedEvent, Query};
 use crate::rounds::{Row, Sample};
 use crate::served::Setup;
 use crate::served::servers::Servers;
-use crate::stores::record;
+use crate::stores::{record, sqlite};
 
 const EVENTS: usize = 500_000;
 const BATCH_EVENTS: usize = 500;
+/// The backlog of a handler that returns events.
+const REACTIONS: usize = 3_000;
 
 type Reader = fn(&EventStore) -> Result<()>;
 
@@ -25,6 +27,11 @@ pub fn rows() -> Vec<Row> {
             measure(&servers.connect()?, reader)
         }
     };
+    let reactions = |at_once: u32| {
+        Row::new(format!("reactions to a backlog, {at_once} for each commit"), "events/s")
+            .with("Strandline", move |path: &Path| react(path, at_once))
+            .with("SQLite", move |path: &Path| react_in_sqlite(path, at_once))
+    };
     vec![
         Row::new("backlog of a named follower, directory", "events/s")
             .with("Strandline", in_directory(named))
@@ -32,6 +39,8 @@ pub fn rows() -> Vec<Row> {
         Row::new("backlog of a named follower, server", "events/s")
             .with("Strandline", on_server(named))
             .with("plain follow", on_server(plain)),
+        reactions(1),
+        reactions(100),
     ]
 }
 
@@ -80,4 +89,62 @@ fn plain(store: &EventStore) -> Result<()> {
         batch.iter().for_each(|event| handle(event, &mut count));
     }
     Ok(())
+}
+
+/// Returns an event for each match. Each match is its own atomic batch.
+fn react(path: &Path, at_once: u32) -> Result<Sample> {
+    let store = EventStore::open(path)?;
+    for _ in 0..REACTIONS {
+        store.append(&[OwnedDraft::new("invoice", "/billing", record()).tag("shop:1")])?;
+    }
+    let follower = store.named_follower("mailer", invoices()).checkpoint_every(at_once.into());
+    let mut count = 0;
+    let start = Instant::now();
+    follower.run(|event| {
+        handle(event, &mut count);
+        if count == REACTIONS {
+            follower.close();
+        }
+        Ok(vec![OwnedDraft::new("sent", "/mailer", "").tag("shop:1")])
+    })?;
+    let sample = Sample::new(REACTIONS as f64, start.elapsed(), Vec::new());
+    let stored = store.select(Filter::all().event_type("sent")).count();
+    ensure!(stored == REACTIONS, "the follower has not stored each reaction once");
+    store.close()?;
+    Ok(sample)
+}
+
+/// Stores the reactions to some rows in one transaction with the new position.
+fn react_in_sqlite(path: &Path, at_once: u32) -> Result<Sample> {
+    const INSERT: &str = "INSERT INTO events VALUES (NULL, ?, ?, 'shop:1', ?)";
+    const PENDING: &str =
+        "SELECT seq, data FROM events WHERE type = 'invoice' AND seq > ? ORDER BY seq LIMIT ?";
+
+    let mut database = sqlite(path)?;
+    database.execute_batch(
+        "CREATE TABLE events (seq INTEGER PRIMARY KEY, type, source, tag, data);
+         CREATE INDEX by_type ON events (type);
+         CREATE TABLE positions (name PRIMARY KEY, seq)",
+    )?;
+    for _ in 0..REACTIONS {
+        database.execute(INSERT, ("invoice", "/billing", record()))?;
+    }
+
+    let (mut position, mut count) = (0_i64, 0);
+    let start = Instant::now();
+    while count < REACTIONS {
+        let transaction = database.transaction()?;
+        let rows: Vec<(i64, Vec<u8>)> = transaction
+            .prepare_cached(PENDING)?
+            .query_map((position, at_once), |row| Ok((row.get(0)?, row.get(1)?)))?
+            .collect::<rusqlite::Result<_>>()?;
+        position = rows.last().context("the backlog has ended early")?.0;
+        for (_, data) in &rows {
+            black_box(data);
+            count += transaction.prepare_cached(INSERT)?.execute(("sent", "/mailer", ""))?;
+        }
+        transaction.prepare_cached("REPLACE INTO positions VALUES ('mailer', ?)")?.execute([position])?;
+        transaction.commit()?;
+    }
+    Ok(Sample::new(REACTIONS as f64, start.elapsed(), Vec::new()))
 }
