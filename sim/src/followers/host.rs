@@ -1,18 +1,21 @@
 //! The connection, the clock and the handler of one process, with their faults.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 
-use strandline_core::store::named::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
+use strandline_core::store::erase::NOTICE_TYPE;
+use strandline_core::store::named::{Deadline, Handled, Handler, Host, Last, Matches, Notice, Search, Store};
 use strandline_core::store::{Cause, Failure};
 use strandline_core::{
     Condition, Event, EventFraming, Framing as _, Monotonic, OwnedDraft, Position, Query, ReadError, Seq,
 };
 
-use super::log::{Author, count_of, is_own_type};
+use super::log::{Author, Entry, count_of, is_own_type};
 use super::oracle::Job;
-use super::world::{Follower, NEVER, PATIENCE_MS, World};
+use super::programs;
+use super::world::{Follower, NEVER, PATIENCE_MS, World, unless};
 
 /// The store refuses a longer payload.
 const PAYLOAD_BYTES_MAX: usize = 2000;
@@ -25,22 +28,62 @@ pub(super) struct Process {
     /// The holder in the checkpoints of its current run.
     pub(super) holder: RefCell<String>,
     pub(super) is_killed: Cell<bool>,
-    pub(super) is_closing: Cell<bool>,
+    pub(super) closed_at: Cell<Option<u64>>,
     pub(super) stalled_until: Cell<u64>,
     pub(super) cut_off_until: Cell<u64>,
+    /// Until then, its calls neither end nor fail.
+    pub(super) silent_until: Cell<u64>,
+    /// The cause with which a wrong server refuses all its calls, and until when.
+    pub(super) wrong_server: Cell<Option<(Cause, u64)>>,
+}
+
+impl Process {
+    pub(super) fn close(&self, now: u64) {
+        self.closed_at.set(self.closed_at.get().or(Some(now)));
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        self.closed_at.get().is_some()
+    }
+
+    pub(super) fn stall(&self, end: u64) {
+        self.stalled_until.set(self.stalled_until.get().max(end));
+    }
+}
+
+/// What a host has met, for the checks of its run.
+#[derive(Default)]
+pub(super) struct Experience {
+    /// The problems that the name has had during its reads.
+    pub(super) problems: RefCell<Vec<Cause>>,
+    pub(super) has_reached_store: Cell<bool>,
+    /// The time of the first refusal by a wrong server since the last answer.
+    pub(super) wrong_since: Cell<Option<u64>>,
+    /// The end of the last call of the handler.
+    pub(super) handled_at: Cell<u64>,
+    /// The numbers of the replacements and of the entries of the log, at the last search that went forwards.
+    page_read_at: Cell<(u64, usize)>,
+    /// Whether the store has refused a group of returned events since the last call of the handler.
+    is_dividing_group: Cell<bool>,
 }
 
 pub(super) struct SimHost {
     world: Rc<World>,
     process: Rc<Process>,
     author: Author,
-    /// The problems that the name has had during the reads of this host.
-    pub(super) problems: Vec<Cause>,
+    deadline: Cell<Deadline>,
+    pub(super) experience: Experience,
 }
 
 impl SimHost {
     pub(super) fn new(world: &Rc<World>, process: Rc<Process>, author: Author) -> Self {
-        Self { world: world.clone(), process, author, problems: Vec::new() }
+        Self {
+            world: world.clone(),
+            process,
+            author,
+            deadline: Cell::default(),
+            experience: Experience::default(),
+        }
     }
 
     /// Returns the host of a short command.
@@ -58,9 +101,59 @@ impl SimHost {
         self.world.outlast(&self.process.stalled_until).await;
     }
 
+    /// Performs a call, unless the deadline comes first.
+    async fn in_time<T>(&self, call: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        if let Some(result) = unless(self.until_deadline(), call).await {
+            return result;
+        }
+        self.world.count("abandoned calls");
+        self.spend(0).await;
+        Err(Deadline::failure())
+    }
+
+    async fn until_deadline(&self) {
+        let mut deadline = self.deadline.get();
+        if deadline.left_ms(self.now()).is_none() {
+            self.world.until(NEVER, || self.is_closing()).await;
+            deadline.note_close(self.now());
+            self.deadline.set(deadline);
+        }
+        self.world.sleep(deadline.left_ms(self.now()).expect("a close sets an end")).await;
+    }
+
+    /// Performs a search or an append, and notes whether the store has answered.
+    async fn ask<T>(&self, call: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        let answer = self.in_time(call).await?;
+        self.experience.has_reached_store.set(true);
+        if self.experience.wrong_since.take().is_some() {
+            self.world.count("outlasted wrong servers");
+        }
+        Ok(answer)
+    }
+
+    /// Carries a request, which may meet a wrong server.
+    async fn connect(&self) -> Result<(), Failure> {
+        let Experience { has_reached_store, wrong_since, .. } = &self.experience;
+        assert!(
+            has_reached_store.get() || wrong_since.get().is_none(),
+            "W16: {} tries again, although it has started with a wrong server",
+            self.process.holder.borrow()
+        );
+        self.travel().await?;
+        let Some(cause) = self.refusal_of_wrong_server() else { return Ok(()) };
+        wrong_since.set(wrong_since.get().or(Some(self.world.now())));
+        Err(Failure::new(cause, "another server has answered"))
+    }
+
+    fn refusal_of_wrong_server(&self) -> Option<Cause> {
+        let (cause, end) = self.process.wrong_server.get()?;
+        (self.world.now() < end).then_some(cause)
+    }
+
     /// Carries a request or an answer.
     async fn travel(&self) -> Result<(), Failure> {
         let world = &self.world;
+        world.outlast(&self.process.silent_until).await;
         self.spend(1 + world.below(5)).await;
         let is_timeout = world.now() < world.frozen_until.get() && world.strikes(20);
         if is_timeout || world.now() < self.process.cut_off_until.get() {
@@ -70,9 +163,37 @@ impl SimHost {
         Ok(())
     }
 
-    fn note_problem(&mut self) {
+    fn note_problem(&self) {
         let problem = self.world.log.borrow().problem(&self.follower().name);
-        self.problems.extend(problem.filter(|problem| !self.problems.contains(problem)));
+        let problems = &mut *self.experience.problems.borrow_mut();
+        problems.extend(problem.filter(|problem| !problems.contains(problem)));
+    }
+
+    async fn read(&self, search: &Search) -> Result<Matches, Failure> {
+        self.connect().await?;
+        self.world.outlast(&self.world.frozen_until).await;
+        self.note_problem();
+        let answer = self.world.log.borrow_mut().read(&search.request());
+        if !search.is_backwards {
+            let log = self.world.log.borrow();
+            self.experience.page_read_at.set((log.replacements, log.entries.len()));
+        }
+        self.travel().await?;
+        if self.world.strikes(self.world.scenario.failed_calls / 3) {
+            return Err(Failure::new(Cause::Temporary, "the answer is lost"));
+        }
+
+        let mut page = Matches::from(answer?);
+        let len = 1 + self.world.index_below(self.world.scenario.page_events_max);
+        if len < page.frames.len() {
+            if EventFraming::continues(&page.frames[len - 1]) {
+                self.world.count("split pages");
+            }
+            page.frames.truncate(len);
+            page.batch_ends.truncate(len);
+            page.has_more = true;
+        }
+        Ok(page)
     }
 
     /// Sends an append, which arrives even if its sender is gone by then.
@@ -109,8 +230,11 @@ impl SimHost {
         previous: Option<Seq>,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
-        self.travel().await?;
+        self.connect().await?;
         let world = &self.world;
+        if has_several_causes(events) && world.strikes(world.scenario.refused_groups) {
+            return Err(self.refuse_group());
+        }
         if world.strikes(world.scenario.failed_calls) {
             self.send(
                 world.below(2 * PATIENCE_MS) >> world.below(6),
@@ -128,7 +252,62 @@ impl SimHost {
             world.count("lost answers");
             return Err(Failure::uncertain("the answer is lost"));
         }
-        outcome.take().expect("the append has ended")
+        let result = outcome.take().expect("the append has ended");
+        if result == Ok(false) && self.experience.is_dividing_group.get() && self.is_renewed() {
+            world.count("renewals in divided groups");
+        }
+        result
+    }
+
+    fn refuse_group(&self) -> Failure {
+        let world = &self.world;
+        world.say(format_args!("the store refuses a group of {}", self.process.holder.borrow()));
+        world.count("refused groups");
+        if self.author.checkpoint_every().is_some() {
+            self.experience.is_dividing_group.set(true);
+            world.count("divided groups");
+            if world.strikes(70) {
+                world.spawn(programs::compact_during_stall(world.clone(), self.process.clone()));
+            }
+        }
+        Failure::new(Cause::TooLong, "the request is too long")
+    }
+
+    fn is_renewed(&self) -> bool {
+        let log = self.world.log.borrow();
+        let newest = log.newest(&self.follower().name);
+        newest.is_some_and(|(index, _)| log.entries[index].author == Author::Compactor)
+    }
+
+    async fn wait_for_match(&self, query: &Query, after: Position, deadline: u64) -> Result<(), Failure> {
+        let world = &self.world;
+        self.connect().await?;
+        world.log.borrow_mut().has_match(query, after)?;
+        let replacements = world.log.borrow().replacements;
+        let has_news = || {
+            let log = world.log.borrow();
+            log.replacements != replacements
+                || log.entries[count_of(after.seq())..].iter().any(|entry| entry.matches(query))
+        };
+        world.until(deadline, || self.refusal_of_wrong_server().is_some() || has_news()).await;
+        self.travel().await
+    }
+
+    /// Checks that the page is not older than an erasure that a checkpoint of this instance has followed.
+    fn check_page(&self) {
+        let log = self.world.log.borrow();
+        let (replacements, len) = self.experience.page_read_at.get();
+        if replacements != log.replacements {
+            return;
+        }
+        let holder = self.process.holder.borrow();
+        let is_own = |entry: &Entry| {
+            let stated = entry.checkpoint.as_ref().and_then(|(_, checkpoint)| checkpoint.holder.as_ref());
+            entry.author.is_instance() && stated == Some(&holder)
+        };
+        let later = log.entries[len..].iter();
+        let mut since_notice = later.skip_while(|entry| entry.draft.as_draft().event_type != NOTICE_TYPE);
+        assert!(!since_notice.any(is_own), "W18: {holder} handles a page from before an erasure");
     }
 
     async fn call_handler(&self, event: &Event<'_>) -> Last {
@@ -146,6 +325,12 @@ impl SimHost {
             world.count("slow calls");
         }
         self.spend(job.duration_ms).await;
+        self.experience.handled_at.set(world.now());
+        follower.calls.set(follower.calls.get() + 1);
+        if world.failure_period.get().is_some_and(|period| follower.calls.get().is_multiple_of(period)) {
+            world.count("periodic failures");
+            return Last::Failed("the provider has rejected the call".to_owned());
+        }
         if world.strikes(world.scenario.failed_handlers) {
             return self.misbehave();
         }
@@ -164,7 +349,7 @@ impl SimHost {
             0 => ("invalid events", returning(&"x".repeat(1 << 16), 0)),
             1 => ("oversized events", returning("out", PAYLOAD_BYTES_MAX + 1)),
             2 => {
-                self.process.is_closing.set(true);
+                self.process.close(self.world.now());
                 ("interrupts", Last::Interrupted)
             }
             _ => ("handler errors", Last::Failed("the handler has a bug".to_owned())),
@@ -172,6 +357,13 @@ impl SimHost {
         self.world.count(situation);
         last
     }
+}
+
+/// Whether several calls of a handler have returned these events.
+fn has_several_causes(events: &[OwnedDraft]) -> bool {
+    let returned = events.iter().map(OwnedDraft::as_draft).filter(|event| !is_own_type(event.event_type));
+    let causes = returned.map(|event| event.source.rsplit_once('/').map(|(cause, _)| cause));
+    BTreeSet::from_iter(causes).len() > 1
 }
 
 fn check_kept(world: &World, event: Option<Seq>) -> Result<(), Failure> {
@@ -202,26 +394,7 @@ fn append(
 
 impl Store for SimHost {
     async fn search(&mut self, search: &Search) -> Result<Matches, Failure> {
-        self.travel().await?;
-        self.world.outlast(&self.world.frozen_until).await;
-        self.note_problem();
-        let answer = self.world.log.borrow_mut().read(&search.request());
-        self.travel().await?;
-        if self.world.strikes(self.world.scenario.failed_calls / 3) {
-            return Err(Failure::new(Cause::Temporary, "the answer is lost"));
-        }
-
-        let mut page = Matches::from(answer?);
-        let len = 1 + self.world.index_below(self.world.scenario.page_events_max);
-        if len < page.frames.len() {
-            if EventFraming::continues(&page.frames[len - 1]) {
-                self.world.count("split pages");
-            }
-            page.frames.truncate(len);
-            page.batch_ends.truncate(len);
-            page.has_more = true;
-        }
-        Ok(page)
+        self.ask(self.read(search)).await
     }
 
     async fn append_if(
@@ -230,7 +403,7 @@ impl Store for SimHost {
         after: Position,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
-        self.append(unmatched, after, None, events).await
+        self.ask(self.append(unmatched, after, None, events)).await
     }
 
     async fn append_successor(
@@ -240,7 +413,7 @@ impl Store for SimHost {
         previous: Seq,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
-        self.append(unmatched, after, Some(previous), events).await
+        self.ask(self.append(unmatched, after, Some(previous), events)).await
     }
 }
 
@@ -250,27 +423,25 @@ impl Host for SimHost {
     }
 
     fn is_closing(&self) -> bool {
-        self.process.is_closing.get()
+        self.process.is_closing()
     }
 
     async fn wait(&mut self, query: &Query, after: Position, timeout_ms: Option<u64>) -> Result<(), Failure> {
         let world = &self.world;
         let deadline = timeout_ms.map_or(NEVER, |ms| world.now() + ms);
-        self.travel().await?;
-        world.log.borrow_mut().has_match(query, after)?;
-        let replacements = world.log.borrow().replacements;
-        let has_news = || {
-            let log = world.log.borrow();
-            log.replacements != replacements
-                || log.entries[count_of(after.seq())..].iter().any(|entry| entry.matches(query))
-        };
-        world.until(deadline, || self.is_closing() || has_news()).await;
-        self.travel().await
+        let closed = world.until(NEVER, || self.is_closing());
+        let result = unless(closed, self.in_time(self.wait_for_match(query, after, deadline))).await;
+        self.spend(0).await;
+        result.unwrap_or(Ok(()))
     }
 
     async fn sleep(&mut self, ms: u64) {
         self.world.until(self.world.now() + ms, || self.is_closing()).await;
         self.spend(0).await;
+    }
+
+    fn set_deadline(&mut self, deadline: Deadline) {
+        self.deadline.set(deadline);
     }
 
     fn log(&mut self, notice: Notice, message: &str) {
@@ -280,6 +451,8 @@ impl Host for SimHost {
 
 impl Handler for SimHost {
     async fn handle(&mut self, matches: &Matches, indexes: Range<usize>, until: Monotonic) -> Handled {
+        self.check_page();
+        self.experience.is_dividing_group.set(false);
         let mut count = 0;
         for frame in &matches.frames[indexes] {
             count += 1;

@@ -1,6 +1,8 @@
 //! A real journal, and a plain list of its events that no trim shortens.
 
-use strandline_core::store::named::{CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, Name, NameList, State};
+use strandline_core::store::named::{
+    CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, Name, NameList, Splitting, State,
+};
 use strandline_core::store::{
     After, Cause, Failure, LookedUp, Place, Read, Request, Stop, StoreAnswer, look_up,
 };
@@ -15,12 +17,27 @@ use crate::journal::driven::Driven;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Author {
     Writer,
-    Instance,
+    Instance {
+        checkpoint_every: Option<u64>,
+    },
     /// An operator who states the place of a name, or retires it.
     Operator,
     /// An operator who moves a name without a number.
     Resumer,
     Compactor,
+}
+
+impl Author {
+    pub(super) const fn is_instance(self) -> bool {
+        matches!(self, Self::Instance { .. })
+    }
+
+    pub(super) const fn checkpoint_every(self) -> Option<u64> {
+        match self {
+            Self::Instance { checkpoint_every } => checkpoint_every,
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -45,6 +62,12 @@ impl Entry {
 
     pub(super) fn is_checkpoint_of(&self, name: &Name) -> bool {
         self.checkpoint.as_ref().is_some_and(|(owner, _)| owner == name)
+    }
+
+    /// Returns what the payload of a checkpoint says about atomic batches.
+    pub(super) fn splitting(&self) -> Splitting {
+        let parsed = Checkpoint::parse_with_splitting(self.draft.as_draft().payload);
+        parsed.expect("a checkpoint is valid").1
     }
 
     pub(super) fn is_work_of(&self, follower: &Follower) -> bool {
@@ -187,6 +210,11 @@ impl Log {
     /// Returns the index of the first match that a name has not passed.
     pub(super) fn pending(&self, follower: &Follower) -> Option<usize> {
         let passed = self.newest(&follower.name).map_or(0, |(_, checkpoint)| count_of(checkpoint.through));
+        self.next_match(follower, passed)
+    }
+
+    /// Returns the index of the first match after so many events.
+    pub(super) fn next_match(&self, follower: &Follower, passed: usize) -> Option<usize> {
         (passed..self.entries.len()).find(|index| self.entries[*index].is_work_of(follower))
     }
 

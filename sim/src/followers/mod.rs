@@ -6,7 +6,7 @@
 //! |---|---|
 //! | W1 | a checkpoint passes only handled matches, and only an operator moves it back |
 //! | W2 | a checkpoint comes with exactly the events that the handler returns for the matches that it passes |
-//! | W3 | no checkpoint splits an atomic batch |
+//! | W3 | only an instance with `checkpoint_every`, or an operator of its name, splits an atomic batch; exactly the checkpoints inside one have version 2 |
 //! | W4 | the handler gets no event of a follower |
 //! | W5 | idle followers append nothing |
 //! | W6 | without faults, each name catches up, even if its handler is slower than the patience |
@@ -17,6 +17,11 @@
 //! | W11 | only an operator continues a retired or renumbered name, and no name starts as a new one twice |
 //! | W12 | `wait_caught_up` never succeeds early |
 //! | W13 | the list has every name, except in [two cases after a raw trim](log::Log::has_lost_its_list) |
+//! | W14 | with `checkpoint_every`, a checkpoint passes at most that many matches, and a failed event is the first pending one |
+//! | W15 | if all instances have `checkpoint_every`, each name catches up, even if every few calls of its handler fail |
+//! | W16 | an instance that has reached its store outlasts a wrong server for 15 minutes; any other one ends at once |
+//! | W17 | a closed instance ends within `CLOSING_MS` of its close or its last call of the handler, unless it is stalled |
+//! | W18 | after its next checkpoint, a holder handles no page that it has read before the notice of an erasure |
 
 mod host;
 mod log;
@@ -77,7 +82,10 @@ mod tests {
     const SITUATIONS: &str = "crashes, stalls, closes, interrupts, partitions, freezes, full disks, lost answers, \
         late appends, restores, imports, raw trims, planned trims, renewals, reported names, moves, retirements, \
         handler errors, invalid events, oversized events, slow calls, split pages, returned events, takeovers, \
-        handovers, stranded runs, renumbered runs, retired runs, successful waits, expired waits, lists";
+        handovers, stranded runs, renumbered runs, retired runs, successful waits, expired waits, lists, \
+        split batches, inherited splits, kept splits, moves into a batch, failures with the option, refused groups, \
+        divided groups, renewals in divided groups, periodic failures, wrong servers, outlasted wrong servers, \
+        refused starts, lasting wrong servers, silences, abandoned calls, expired closes, erasures";
 
     #[test]
     fn followers_keep_their_promises_under_every_fault() {

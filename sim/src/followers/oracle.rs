@@ -2,11 +2,13 @@
 //!
 //! A restore keeps a prefix of the batches, so the checks also hold for the history that survives.
 
+use std::num::NonZeroU64;
+
 use strandline_core::store::Cause;
 use strandline_core::store::named::{CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, State};
 use strandline_core::{Condition, OwnedDraft};
 
-use super::log::{Author, Entry, Log, count_of, is_own_type};
+use super::log::{Author, Entry, Log, count_of, is_own_type, seq_of};
 use super::world::{Follower, World};
 
 /// The behaviour of a handler for one event. The event's source states it.
@@ -77,7 +79,7 @@ impl World {
             let follower = self.followers.iter().find(|follower| follower.name == *name);
             self.check(log, follower.expect("a checkpoint has a known name"), checkpoint, &batch);
         }
-        assert!(author != Author::Instance || checkpoint.is_some(), "W2: events come without a checkpoint");
+        assert!(!author.is_instance() || checkpoint.is_some(), "W2: events come without a checkpoint");
         log.append(batch, condition);
         self.notify();
     }
@@ -87,14 +89,13 @@ impl World {
         let through = count_of(checkpoint.through);
         self.count("checkpoints");
         assert!(through <= log.entries.len(), "W1: {name} passes event {through}, which does not exist");
-        assert!(log.is_batch_end(through), "W3: {name} stops at event {through}, inside a batch");
+        self.check_splitting(log, follower, through, batch.last().expect("a batch has a checkpoint"));
         if batch[0].author == Author::Operator {
             return;
         }
 
         let previous = log.newest(name);
-        let registers =
-            batch[0].author == Author::Instance && batch[0].draft.as_draft().event_type == NAMES_TYPE;
+        let registers = batch[0].author.is_instance() && batch[0].draft.as_draft().event_type == NAMES_TYPE;
         assert!(!registers || previous.is_none(), "W11: {name} starts as a new name again");
         assert!(log.problem(name) != Some(Cause::StalePosition), "W11: {name} continues after an import");
         if let Some((index, previous)) = previous {
@@ -110,9 +111,10 @@ impl World {
 
         let from = previous.map_or(0, |(_, previous)| count_of(previous.through));
         assert!(from <= through, "W1: {name} moves back from {from} to {through}");
+        let passed = Vec::from_iter((from..through).filter(|index| log.entries[*index].is_work_of(follower)));
         let mut expected = Vec::new();
-        for index in (from..through).filter(|index| log.entries[*index].is_work_of(follower)) {
-            let entry = &log.entries[index];
+        for index in &passed {
+            let entry = &log.entries[*index];
             let source = entry.draft.as_draft().source;
             let is_handled = self.handled.borrow().contains(&(name.clone(), entry.time, source.to_owned()));
             assert!(is_handled, "W1: {name} passes event {}, which no handler has completed", index + 1);
@@ -122,6 +124,51 @@ impl World {
         let returned = Vec::from_iter(drafts.filter(|draft| !is_own_type(draft.as_draft().event_type)));
         assert!(returned == expected, "W2: {name} stores {returned:?} instead of {expected:?}");
         returned.iter().for_each(|_| self.count("returned events"));
+        if let Some(count_max) = batch[0].author.checkpoint_every() {
+            let count = passed.len() as u64;
+            assert!(count <= count_max, "W14: {name} passes {count} matches instead of at most {count_max}");
+            self.check_failure(log, follower, checkpoint);
+        }
+    }
+
+    fn check_splitting(&self, log: &Log, follower: &Follower, through: usize, entry: &Entry) {
+        let name = &follower.name;
+        let author = entry.author;
+        let splitting = entry.splitting();
+        let is_inside_batch = !log.is_batch_end(through);
+        assert!(
+            splitting.is_inside_batch == is_inside_batch,
+            "W3: {name} stops at event {through}, and wrongly states {splitting:?}"
+        );
+        let is_own_setting = splitting.checkpoint_every.map(NonZeroU64::get) == author.checkpoint_every();
+        assert!(is_own_setting || !author.is_instance(), "W3: {author:?} of {name} states {splitting:?}");
+        if !is_inside_batch {
+            return;
+        }
+
+        let previous = log.newest(name);
+        let keeps_place = previous.is_some_and(|(_, previous)| count_of(previous.through) == through);
+        let name_has_option =
+            previous.is_some_and(|(index, _)| log.entries[index].splitting().checkpoint_every.is_some());
+        self.count(match author {
+            Author::Instance { checkpoint_every: Some(_) } => "split batches",
+            Author::Instance { .. } if keeps_place => "inherited splits",
+            _ if keeps_place => "kept splits",
+            Author::Operator if name_has_option => "moves into a batch",
+            _ => panic!("W3: {author:?} moves {name} to event {through}, inside a batch"),
+        });
+    }
+
+    /// Checks a checkpoint of an instance that has the option `checkpoint_every`.
+    fn check_failure(&self, log: &Log, follower: &Follower, checkpoint: &Checkpoint) {
+        if checkpoint.state != State::Failed {
+            return;
+        }
+        let name = &follower.name;
+        let failed = checkpoint.failed;
+        let next = log.next_match(follower, count_of(checkpoint.through)).map(|index| seq_of(index + 1));
+        assert!(failed == next, "W14: {name} has failed on {failed:?}, but continues at {next:?}");
+        self.count("failures with the option");
     }
 
     fn check_takeover(&self, log: &Log, follower: &Follower, previous: usize, patience_ms: u64) {

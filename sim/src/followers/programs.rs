@@ -1,25 +1,27 @@
 //! The programs that call the core: instances, observers, and the commands of an operator.
 
-use std::future::poll_fn;
-use std::pin::pin;
 use std::rc::Rc;
-use std::task::Poll;
 
-use strandline_core::store::named::{self, Name, Names, State, TrimPlan};
+use strandline_core::store::named::{self, CLOSING_MS, Name, Names, State, TrimPlan};
 use strandline_core::store::{Cause, Failure};
 
-use super::host::{Process, SimHost};
+use super::host::{Experience, Process, SimHost};
 use super::log::{Author, Log, seq_of};
-use super::world::{Follower, NEVER, PATIENCE_MS, World};
+use super::world::{Follower, NEVER, PATIENCE_MS, World, unless};
+
+/// How long an instance that has reached its store waits for a wrong server.
+pub(super) const WRONG_SERVER_MS: u64 = 15 * 60_000;
 
 /// Starts an instance again whenever it has ended.
 pub(super) async fn supervise(world: Rc<World>, process: Rc<Process>) {
     loop {
         world.sleep(world.below(2 * PATIENCE_MS)).await;
         process.is_killed.set(false);
-        process.is_closing.set(false);
+        process.closed_at.set(None);
         run_instance(&world, &process, NEVER).await;
         process.holder.take();
+        // The next run has a new connection.
+        process.silent_until.set(0);
         world.notify();
     }
 }
@@ -29,35 +31,49 @@ pub(super) async fn run_instance(world: &Rc<World>, process: &Rc<Process>, deadl
     let follower = &world.followers[process.follower];
     let holder = format!("{}-{}", follower.name, world.new_id());
     process.holder.replace(holder.clone());
-    let mut host = SimHost::new(world, process.clone(), Author::Instance);
+    let checkpoint_every = world.pick(world.scenario.checkpoint_every);
+    let mut settings = follower.settings.clone();
+    if let Some(matches) = checkpoint_every {
+        settings = settings.checkpoint_every(matches).expect("the option is valid");
+    }
+    let mut host = SimHost::new(world, process.clone(), Author::Instance { checkpoint_every });
     let killed = world.until(deadline, || process.is_killed.get());
-    let result = unless(killed, named::run(&mut host, &follower.settings, holder.clone())).await;
+    let result = unless(killed, named::run(&mut host, &settings, holder.clone())).await;
     world.say(format_args!("{holder} ends with {result:?}"));
+    check_closing_time(world, process, &host.experience);
 
-    let Failure { cause, message, .. } = result?.err()?;
-    let could_not_release = process.is_closing.get() && cause == Cause::Temporary;
-    assert!(
-        could_not_release || host.problems.contains(&cause),
-        "W7: {holder} fails with {cause:?}: {message}"
-    );
-    world.count(match cause {
-        Cause::MissingEvents => "stranded runs",
-        Cause::StalePosition => "renumbered runs",
-        Cause::Refused => "retired runs",
-        _ => "failed releases",
-    });
-    Some(cause)
+    let failure = result?.err()?;
+    world.count(explain(world, process, &host.experience, &failure));
+    Some(failure.cause)
 }
 
-/// Returns the result of `work`, or `None` if `limit` ends first.
-async fn unless<T>(limit: impl Future, work: impl Future<Output = T>) -> Option<T> {
-    let mut limit = pin!(limit);
-    let mut work = pin!(work);
-    let first = poll_fn(|context| match limit.as_mut().poll(context) {
-        Poll::Ready(_) => Poll::Ready(None),
-        Poll::Pending => work.as_mut().poll(context).map(Some),
-    });
-    first.await
+fn check_closing_time(world: &World, process: &Process, experience: &Experience) {
+    let Some(closed_at) = process.closed_at.get() else { return };
+    let since = closed_at.max(experience.handled_at.get()).max(process.stalled_until.get());
+    let spent_ms = world.now().saturating_sub(since);
+    assert!(spent_ms <= CLOSING_MS, "W17: {} needs {spent_ms} ms to close", process.holder.borrow());
+    if spent_ms == CLOSING_MS {
+        world.count("expired closes");
+    }
+}
+
+/// Checks that a run has a reason to fail, and returns its situation.
+fn explain(world: &World, process: &Process, experience: &Experience, failure: &Failure) -> &'static str {
+    let holder = process.holder.borrow();
+    let Failure { cause, message, .. } = failure;
+    let has_problem = experience.problems.borrow().contains(cause);
+    let is_wrong_server = matches!(cause, Cause::Foreign | Cause::Untrusted);
+    let wrong_ms = experience.wrong_since.get().map_or(0, |since| world.now() - since);
+    match cause {
+        Cause::MissingEvents if has_problem => "stranded runs",
+        Cause::StalePosition if has_problem => "renumbered runs",
+        Cause::Refused if has_problem => "retired runs",
+        Cause::Temporary | Cause::Foreign | Cause::Untrusted if process.is_closing() => "failed releases",
+        _ if is_wrong_server && !experience.has_reached_store.get() => "refused starts",
+        _ if is_wrong_server && wrong_ms >= WRONG_SERVER_MS => "lasting wrong servers",
+        _ if is_wrong_server => panic!("W16: {holder} gives up after {wrong_ms} ms: {message}"),
+        _ => panic!("W7: {holder} fails with {cause:?}: {message}"),
+    }
 }
 
 /// The state of the log when a command began.
@@ -149,20 +165,29 @@ pub(super) async fn retire(world: Rc<World>, index: usize) {
     }
 }
 
-/// Trims some events with a plan, while the instances work. Only one such command runs at a time.
-pub(super) async fn compact(world: Rc<World>) {
+/// Stalls a holder soon, and meanwhile trims the events before its first pending match. That can renew its checkpoint.
+pub(super) async fn compact_during_stall(world: Rc<World>, process: Rc<Process>) {
+    world.sleep(world.pick(&[0, 0, 20, 40])).await;
+    process.stall(world.now() + PATIENCE_MS);
+    let pending = world.log.borrow().pending(&world.followers[process.follower]);
+    compact(world, pending).await;
+}
+
+/// Trims up to `count_max` events with a plan, or else a random number, while the instances work. Only one such command
+/// runs at a time.
+pub(super) async fn compact(world: Rc<World>, count_max: Option<usize>) {
     if !world.is_compacting.replace(true) {
         // The command has the directory open, so it cannot outlive a restore or an import.
         let replacements = world.log.borrow().replacements;
         let replaced = world.until(NEVER, || world.log.borrow().replacements != replacements);
-        unless(replaced, plan_and_trim(world.clone())).await;
+        unless(replaced, plan_and_trim(world.clone(), count_max)).await;
         world.is_compacting.set(false);
     }
 }
 
-async fn plan_and_trim(world: Rc<World>) {
+async fn plan_and_trim(world: Rc<World>, count_max: Option<usize>) {
     let start = Start::of(&world);
-    let Some(count) = trim_point(&world) else { return };
+    let Some(count) = trim_point(&world, count_max) else { return };
     let oldest = world.log.borrow().first();
     let mut host = SimHost::of_command(&world, 0, Author::Compactor);
     let Ok(mut plan) = TrimPlan::new(&mut host, oldest, seq_of(count + 1)).await else { return };
@@ -201,12 +226,13 @@ async fn plan_and_trim(world: Rc<World>) {
 }
 
 /// Returns a number of events to trim, which ends with an atomic batch.
-pub(super) fn trim_point(world: &World) -> Option<usize> {
+pub(super) fn trim_point(world: &World, count_max: Option<usize>) -> Option<usize> {
     let log = world.log.borrow();
     // A trim can remove the landmarks that show the renumbering.
     if world.followers.iter().any(|follower| log.problem(&follower.name) == Some(Cause::StalePosition)) {
         return None;
     }
-    let wish = log.trimmed + world.index_below(log.entries.len() - log.trimmed + 1);
+    let any = || log.trimmed + world.index_below(log.entries.len() - log.trimmed + 1);
+    let wish = count_max.unwrap_or_else(any);
     (log.trimmed + 1..=wish).rev().find(|count| log.is_batch_end(*count))
 }

@@ -2,13 +2,15 @@
 
 use std::rc::Rc;
 
-use strandline_core::store::named::{Names, State};
+use strandline_core::store::Cause;
+use strandline_core::store::erase::NOTICE_TYPE;
+use strandline_core::store::named::{CLOSING_MS, Names, State};
 use strandline_core::{OwnedDraft, Seq};
 
 use super::host::Process;
 use super::log::Author;
 use super::oracle::Job;
-use super::programs::{self, run_instance, trim_point};
+use super::programs::{self, WRONG_SERVER_MS, run_instance, trim_point};
 use super::world::{Follower, PATIENCE_MS, TICK_MS, World};
 
 /// Every fault, late append and call of a handler ends within this time.
@@ -39,16 +41,28 @@ pub(super) async fn play(world: Rc<World>, steps: usize) {
 
     world.say("the faults end");
     world.has_faults.set(false);
+    for process in &script.processes {
+        world.until(process.silent_until.get(), || process.silent_until.get() == 0).await;
+    }
     world.sleep(SETTLING_MS).await;
     for index in 0..world.followers.len() {
         script.repair(index).await;
     }
     script.write();
-    script.catch_up().await;
+    script.catch_up("W6").await;
+    // A follower of all events must pass the checkpoints of its backlog, or reading them would delay the handover.
+    script.write_for_all("/before-rest");
+    script.catch_up("W6").await;
     script.rest().await;
     assert!(programs::list(&world, &mut Names::default()).await, "W13: the list fails without a fault");
     script.hand_over().await;
-    script.catch_up().await;
+    script.catch_up("W6").await;
+    if world.below(16) == 0 {
+        script.keep_wrong_server().await;
+    }
+    if world.scenario.checkpoint_every.iter().all(Option::is_some) {
+        script.keep_failing().await;
+    }
 }
 
 impl Script {
@@ -56,14 +70,15 @@ impl Script {
         let world = &self.world;
         let index = world.index_below(world.followers.len());
         match world.below(100) {
-            0..42 => self.write(),
-            42..60 => self.disturb_process(),
+            0..38 => self.write(),
+            38..41 => self.announce_erasure(),
+            41..60 => self.disturb_process(),
             60..64 => self.freeze(),
             64..66 => world.full_until.set(world.now() + world.below(3 * PATIENCE_MS)),
             66..73 => self.restore(),
             73 => self.import(),
             74 => self.trim(),
-            75..81 => world.spawn(programs::compact(world.clone())),
+            75..81 => world.spawn(programs::compact(world.clone(), None)),
             81 => world.spawn(programs::retire(world.clone(), index)),
             82..85 => self.move_name(index),
             85..93 if world.log.borrow().problem(&world.followers[index].name).is_some() => {
@@ -87,20 +102,61 @@ impl Script {
         world.store(Author::Writer, &Vec::from_iter((0..len).map(draft)), None);
     }
 
+    /// Writes a short batch that has a match of each query.
+    fn write_for_all(&self, source: &str) {
+        let drafts = ["a", "b"].map(|event_type| OwnedDraft::new(event_type, source, "").tag("rare"));
+        self.world.store(Author::Writer, &drafts, None);
+    }
+
+    fn announce_erasure(&self) {
+        let world = &self.world;
+        // All notices have the same source, so a landmark tells them apart only by their times.
+        if world.log.borrow().entries.last().is_some_and(|entry| entry.time == world.now()) {
+            return;
+        }
+        let notice = OwnedDraft::new(NOTICE_TYPE, "strandline", r#"{"events":[]}"#);
+        world.store(Author::Writer, &[notice], None);
+        world.count("erasures");
+    }
+
     fn disturb_process(&self) {
         let world = &self.world;
         let any = &self.processes[world.index_below(self.processes.len())];
         let process = self.holder_of(any.follower).filter(|_| world.below(3) > 0).unwrap_or(any);
         let end = world.now() + world.below(4 * PATIENCE_MS);
-        let fault = world.pick(&["crashes", "closes", "stalls", "partitions"]);
+        let usual = world.pick(&["crashes", "closes", "stalls", "partitions", "wrong servers"]);
+        let fault = if world.below(12) == 0 { "silences" } else { usual };
         match fault {
             "crashes" => process.is_killed.set(true),
-            "closes" => process.is_closing.set(true),
-            "stalls" => process.stalled_until.set(end),
+            "closes" => process.close(world.now()),
+            "stalls" => process.stall(end),
+            "wrong servers" => self.misroute(process, end),
+            "silences" => self.silence(process),
             _ => process.cut_off_until.set(end),
         }
         world.say(format_args!("{fault}: {}", process.holder.borrow()));
         world.count(fault);
+    }
+
+    fn misroute(&self, process: &Process, end: u64) {
+        let cause = self.world.pick(&[Cause::Foreign, Cause::Untrusted]);
+        process.wrong_server.set(Some((cause, end)));
+    }
+
+    /// Lets the calls of a process hang for much longer than a close may take, and usually closes it.
+    fn silence(&self, process: &Rc<Process>) {
+        let world = self.world.clone();
+        let process = process.clone();
+        process.silent_until.set(world.now() + 3 * CLOSING_MS);
+        if world.below(4) == 0 {
+            return;
+        }
+        self.world.spawn(async move {
+            world.sleep(world.below(PATIENCE_MS)).await;
+            world.say(format_args!("closes: {}", process.holder.borrow()));
+            process.close(world.now());
+            world.notify();
+        });
     }
 
     fn holder_of(&self, index: usize) -> Option<&Rc<Process>> {
@@ -155,7 +211,7 @@ impl Script {
     }
 
     fn trim(&self) {
-        let Some(count) = trim_point(&self.world) else { return };
+        let Some(count) = trim_point(&self.world, None) else { return };
         self.world.log.borrow_mut().trim(count);
         self.world.say(format_args!("a raw trim removes {count} events"));
         self.world.count("raw trims");
@@ -181,13 +237,13 @@ impl Script {
         assert!(programs::move_name(world, index, Some(trimmed)).await, "W7: no move repairs {name}");
     }
 
-    async fn catch_up(&self) {
+    async fn catch_up(&self, invariant: &str) {
         let world = &self.world;
         let pending = |follower| world.log.borrow().pending(follower);
         while let Some((follower, index)) = world.followers.iter().find_map(|it| Some((it, pending(it)?))) {
             let has_passed =
                 world.until(world.now() + PROGRESS_MS, || pending(follower) != Some(index)).await;
-            assert!(has_passed, "W6: {} never passes event {}", follower.name, index + 1);
+            assert!(has_passed, "{invariant}: {} never passes event {}", follower.name, index + 1);
         }
     }
 
@@ -208,13 +264,12 @@ impl Script {
         };
         let name = &world.followers[process.follower].name;
         let holder = process.holder.borrow().clone();
-        process.is_closing.set(true);
+        process.close(world.now());
         world.notify();
         let has_ended = world.until(world.now() + TICK_MS, || *process.holder.borrow() != holder).await;
         assert!(has_ended, "W9: {holder} does not end");
 
-        let drafts = ["a", "b"].map(|event_type| OwnedDraft::new(event_type, "/last", "").tag("rare"));
-        world.store(Author::Writer, &drafts, None);
+        self.write_for_all("/last");
         let is_claimed = || {
             let log = world.log.borrow();
             log.newest(name).is_some_and(|(_, newest)| {
@@ -226,5 +281,33 @@ impl Script {
             "W9: nobody follows {holder} at once"
         );
         world.count("handovers");
+    }
+
+    /// Checks that a holder does not wait for a wrong server for ever.
+    async fn keep_wrong_server(&self) {
+        let world = &self.world;
+        let Some(process) = self.holder_of(0) else { return };
+        let holder = process.holder.borrow().clone();
+        let end = world.now() + WRONG_SERVER_MS + PATIENCE_MS;
+        world.say(format_args!("{holder} has a wrong server until {end}"));
+        self.misroute(process, end);
+        world.notify();
+        let has_ended = world.until(end, || *process.holder.borrow() != holder).await;
+        assert!(has_ended, "W16: {holder} still waits for a wrong server");
+        process.wrong_server.set(None);
+    }
+
+    /// Lets the handlers fail regularly from now on, and writes a batch that no attempt can complete.
+    async fn keep_failing(&self) {
+        let world = &self.world;
+        let period = 2 + world.below(4);
+        world.say(format_args!("one of {period} calls of each handler fails"));
+        world.failure_period.set(Some(period));
+        let draft = |_| {
+            let job = Job { id: world.new_id(), duration_ms: 0, results: world.pick(&[0, 0, 1]) };
+            OwnedDraft::new(world.pick(&["a", "b"]), job.source(), "").tag("rare")
+        };
+        world.store(Author::Writer, &Vec::from_iter((0..6 * period).map(draft)), None);
+        self.catch_up("W15").await;
     }
 }

@@ -22,6 +22,14 @@ pub(super) const PATIENCE_MS: u64 = 1000;
 pub(super) const TICK_MS: u64 = 100;
 pub(super) const NEVER: u64 = u64::MAX;
 
+const CHECKPOINT_EVERY: [&[Option<u64>]; 5] = [
+    &[None],
+    &[None, Some(1), Some(3), Some(100)],
+    &[None, None, Some(2), Some(100)],
+    &[Some(1), Some(3), Some(100)],
+    &[Some(100)],
+];
+
 /// The parameters that a seed decides.
 #[derive(Debug)]
 pub(super) struct Scenario {
@@ -34,6 +42,10 @@ pub(super) struct Scenario {
     pub(super) slow_events: u64,
     pub(super) failed_handlers: u64,
     pub(super) failed_calls: u64,
+    /// The share of the appends with the events of several handler calls that are too long for the store.
+    pub(super) refused_groups: u64,
+    /// The values of the option, from which each run of an instance draws one.
+    pub(super) checkpoint_every: &'static [Option<u64>],
 }
 
 /// A name and its query.
@@ -41,6 +53,8 @@ pub(super) struct Follower {
     pub(super) name: Name,
     pub(super) query: Query,
     pub(super) settings: Settings,
+    /// The calls of its handler in all instances.
+    pub(super) calls: Cell<u64>,
 }
 
 pub(super) struct World {
@@ -50,6 +64,8 @@ pub(super) struct World {
     /// The name, the time and the source of each event for which a handler has succeeded.
     pub(super) handled: RefCell<BTreeSet<(Name, u64, String)>>,
     pub(super) has_faults: Cell<bool>,
+    /// Of so many calls of the handler of a name, the last one fails, even after the faults have ended.
+    pub(super) failure_period: Cell<Option<u64>>,
     pub(super) is_compacting: Cell<bool>,
     pub(super) frozen_until: Cell<u64>,
     /// The time of all freezes that no standby may count.
@@ -82,6 +98,8 @@ impl World {
             slow_events: pick(&mut random, &[0, 0, 4, 20]),
             failed_handlers: pick(&mut random, &[0, 2, 10]),
             failed_calls: pick(&mut random, &[0, 3, 15]),
+            refused_groups: pick(&mut random, &[0, 50, 90]),
+            checkpoint_every: pick(&mut random, &CHECKPOINT_EVERY),
         };
         let of_type = |event_type| Query::of(Filter::all().event_type(event_type));
         let all = Query::of(Filter::all());
@@ -94,6 +112,7 @@ impl World {
             scenario,
             handled: RefCell::default(),
             has_faults: Cell::new(true),
+            failure_period: Cell::new(None),
             is_compacting: Cell::new(false),
             frozen_until: Cell::new(0),
             frozen_ms: Cell::new(0),
@@ -209,8 +228,19 @@ impl Follower {
         let name = format!("f{index}");
         let settings = Settings::new(&name, query.clone(), After::Number(Seq::ZERO), PATIENCE_MS);
         let settings = settings.expect("the settings are valid");
-        Self { name: Name::new(&name).expect("the name is valid"), query, settings }
+        Self { name: Name::new(&name).expect("the name is valid"), query, settings, calls: Cell::new(0) }
     }
+}
+
+/// Returns the result of `work`, or `None` if `limit` ends first.
+pub(super) async fn unless<T>(limit: impl Future, work: impl Future<Output = T>) -> Option<T> {
+    let mut limit = pin!(limit);
+    let mut work = pin!(work);
+    let first = poll_fn(|context| match limit.as_mut().poll(context) {
+        Poll::Ready(_) => Poll::Ready(None),
+        Poll::Pending => work.as_mut().poll(context).map(Some),
+    });
+    first.await
 }
 
 fn pick<T: Copy>(random: &mut ChaCha8Rng, choices: &[T]) -> T {
