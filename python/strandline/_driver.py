@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import inspect
 import logging
-import math
 import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
@@ -46,8 +45,7 @@ class Driver:
         self._handler = handler
         self._process = os.getpid()
         self._is_closing = False
-        # Tells whether the caller of an async run is cancelled.
-        self.is_cancelled: Callable[[], bool] = bool
+        self._is_store_checked = False
         # This stays true if an interrupt has left the handler.
         self.is_in_handler = False
         # All waits share a cursor, so that the owner or the server keeps watching their query.
@@ -88,13 +86,13 @@ class Driver:
                 self._log_end(error, is_expected=False)
             self.interrupt()
             try:
-                await self._perform_steps()
+                await self.drive()
             except Error as late_error:
                 self._log_end(late_error, is_expected=True)
             raise
 
     def _check_run(self) -> None:
-        if not self.is_cancelled():
+        if not self._waits.is_cancelled():
             check.function("handler", self._handler)
         self._waits.check_handler(self._handler)
         self._store.check_open()
@@ -103,7 +101,7 @@ class Driver:
     def _is_surprise(self, interrupt: BaseException) -> bool:
         """Whether the program has not asked for this end. Outside the handler, `SystemExit` comes from a signal."""
         if isinstance(interrupt, asyncio.CancelledError):
-            return not self.is_cancelled()
+            return not self._waits.is_cancelled()
         return self.is_in_handler and not isinstance(interrupt, KeyboardInterrupt)
 
     def _log_end(self, error: BaseException, is_expected: bool) -> None:
@@ -113,14 +111,6 @@ class Driver:
             logging.getLogger("strandline").log(level, message, self._name, _describe(error))
 
     async def drive(self) -> bool:
-        try:
-            await self._call(self._store.check_current)
-        except Closed:
-            # Otherwise, the follower is closed, and so its first step is the end.
-            self._store.check_open()
-        return await self._perform_steps()
-
-    async def _perform_steps(self) -> bool:
         steps: dict[str, Callable[..., Awaitable[None]]] = {
             "search": self._search,
             "append": self._append,
@@ -176,7 +166,20 @@ class Driver:
                 self._outage = error
                 self._task.note_failure(kind_of(error), str(error))
 
+    async def _check_store(self) -> bool:
+        """Any error here ends the call, because it has not reached its store. Returns false if the check is overdue."""
+        try:
+            await self._call(self._store.check_current)
+        except Closed:
+            self._store.check_open()
+            self._task.note_overdue()
+        else:
+            self._is_store_checked = True
+        return self._is_store_checked
+
     async def _search(self, scope: PlainScope, limit: int | None, before: int | None, backwards: bool) -> None:
+        if not self._is_store_checked and not await self._check_store():
+            return
         limit = PAGE if limit is None else limit
         read = partial(self._store.page, Scope(*scope), limit, before, backwards, links=True)
         with self._noting_failures():
@@ -211,12 +214,10 @@ class Driver:
         self._cursor.scope = scope
 
         self._follower = Follower(self._cursor, seconds)
-        # Only a close ends a wait without a timeout, and it does that itself.
-        is_overdue = None if seconds == math.inf else self._is_overdue
         with self._noting_failures():
             # A close may have come before the follower existed.
             if not self._is_closing:
-                await self._waits.next_event(self._store, self._follower, is_overdue)
+                await self._waits.next_event(self._store, self._follower, self._is_overdue)
             self._task.note_done(True)
         self._follower = None
 
@@ -258,7 +259,7 @@ class Driver:
 
     def _note_error(self, count: int, error: BaseException) -> None:
         """A handler can turn the run's cancellation into another error, and can get that of any other future."""
-        if self.is_cancelled():
+        if self._waits.is_cancelled():
             self.interrupt()
             self._task.note_interrupted(count)
         else:

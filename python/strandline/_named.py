@@ -52,8 +52,10 @@ class NamedFollower:
 
         Cancelling this call interrupts the handler, releases the name, and takes at most 15 seconds.
         """
-        with self._new_run(handler, InTask()) as driver:
-            await _run_in_own_task(driver)
+        # Cancelling this call cancels the future at once, before any other task runs.
+        ended = asyncio.get_running_loop().create_future()
+        with self._new_run(handler, InTask(ended.cancelled)) as driver:
+            await _run_in_own_task(driver, ended)
 
     def wait_caught_up(self, timeout: float) -> bool:
         """Waits until any instance has handled all matches that were stored before this call.
@@ -101,11 +103,8 @@ class NamedFollower:
         return await Driver(self._name, self._store, task, waits).drive()
 
 
-async def _run_in_own_task(driver: Driver) -> None:
+async def _run_in_own_task(driver: Driver, ended: asyncio.Future[None]) -> None:
     """In the caller's task, a handler could swallow its cancellation, or raise another one that looks the same."""
-    ended = asyncio.get_running_loop().create_future()
-    # Cancelling the caller cancels this future at once, before any other task runs.
-    driver.is_cancelled = ended.cancelled
     worker = asyncio.create_task(_error_of(driver))
     worker.add_done_callback(lambda _: None if ended.done() else ended.set_result(None))
     try:

@@ -24,6 +24,9 @@ T = TypeVar("T")
 # Tells whether a call of the store must be abandoned. The call then raises `Closed`, or `Unconfirmed` for an append.
 IsOverdue = Callable[[], bool]
 
+# The seconds between two looks at the deadline while a follower is idle.
+IDLE_SLICE = 1
+
 NEEDS_LOOP = "handler is async, so run cannot call it; use `await follower.run_async(handler)`"
 
 
@@ -37,6 +40,9 @@ class InThread:
     # The seconds for which the handler may run before `give_way` is called.
     stretch = math.inf
 
+    def is_cancelled(self) -> bool:
+        return False
+
     def check_handler(self, handler: object) -> None:
         if inspect.iscoroutinefunction(handler):
             raise TypeError(NEEDS_LOOP)
@@ -48,8 +54,8 @@ class InThread:
         finally:
             cancellation.reset(token)
 
-    async def next_event(self, store: Store, follower: Follower, is_overdue: IsOverdue | None) -> None:
-        await self.call(store, partial(next, follower, None), is_overdue or bool)
+    async def next_event(self, store: Store, follower: Follower, is_overdue: IsOverdue) -> None:
+        await self.call(store, partial(next, follower, None), is_overdue)
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251
@@ -64,48 +70,57 @@ class InThread:
 
 
 class InTask:
-    """The waits of an async call."""
+    """The waits of an async call. They ignore a cancellation of their task unless `is_cancelled` confirms it."""
 
     stretch = 0.005
+
+    def __init__(self, is_cancelled: Callable[[], bool] = lambda: True) -> None:
+        self.is_cancelled = is_cancelled
 
     def check_handler(self, handler: object) -> None:
         pass
 
     async def call(self, store: Store, step: Callable[[], T], is_overdue: IsOverdue) -> T:
-        return await _in_time(store.in_thread(step), is_overdue)
+        return await self._in_time(store.in_thread(step), is_overdue, SLICE)
 
-    async def next_event(self, store: Store, follower: Follower, is_overdue: IsOverdue | None) -> None:
+    async def next_event(self, store: Store, follower: Follower, is_overdue: IsOverdue) -> None:
         async def wait() -> None:
             with contextlib.suppress(StopAsyncIteration):
                 await anext(follower)
 
-        await (_in_time(wait(), is_overdue) if is_overdue else wait())
+        await self._in_time(wait(), is_overdue, IDLE_SLICE)
 
     async def sleep(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
+        await self._outlast(asyncio.sleep(seconds))
 
     async def give_way(self) -> None:
-        await asyncio.sleep(0)
+        await self.sleep(0)
 
     async def result_of(self, pending: Awaitable[object]) -> object:
         return await pending
 
+    async def _outlast(self, wait: Awaitable[object]) -> None:
+        try:
+            await wait
+        except asyncio.CancelledError:
+            if self.is_cancelled():
+                raise
+
+    async def _in_time(self, call: Coroutine[Any, Any, T], is_overdue: IsOverdue, seconds: float) -> T:
+        """Cancelling also ends a wait for a free thread, which the thread itself could not do."""
+        task = asyncio.create_task(call)
+        try:
+            while True:
+                await self._outlast(asyncio.wait([task], timeout=seconds))
+                if task.done():
+                    return task.result()
+                if is_overdue():
+                    raise Closed("the call was abandoned")
+        finally:
+            task.cancel()
+
 
 Waits = InThread | InTask
-
-
-async def _in_time(call: Coroutine[Any, Any, T], is_overdue: IsOverdue) -> T:
-    """Cancelling also ends a wait for a free thread, which the thread itself could not do."""
-    task = asyncio.create_task(call)
-    try:
-        while True:
-            await asyncio.wait([task], timeout=SLICE)
-            if task.done():
-                return task.result()
-            if is_overdue():
-                raise Closed("the call was abandoned")
-    finally:
-        task.cancel()
 
 
 def finish(coroutine: Coroutine[Any, Any, T]) -> T:

@@ -2,6 +2,8 @@
 
 import asyncio
 import logging
+import os
+import signal
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
@@ -140,6 +142,33 @@ def test_any_other_cancellation_is_a_failure_of_the_handler(journal, caplog, hic
     asyncio.run(main())
     assert mailed(journal) == [1]
     assert logged(caplog, logging.ERROR, "the handler has failed on event 1: CancelledError")
+
+
+def test_a_cancellation_that_misses_the_handler_changes_nothing(journal, caplog):
+    def handler(invoice):
+        asyncio.current_task().cancel()
+        return send(invoice)
+
+    async def main():
+        mailer = mailer_of(journal, checkpoint_every=2)
+        run = asyncio.create_task(mailer.run_async(handler))
+        assert await mailer.wait_caught_up_async(LONG)
+        mailer.close()
+        await run
+
+    journal.append([INVOICE] * 3)
+    asyncio.run(main())
+    assert mailed(journal) == [1, 2, 3]
+    assert not logged(caplog, logging.ERROR, "")
+
+
+def test_the_first_wait_of_a_guest_ends_although_the_owner_is_frozen(path, spawn):
+    owner = spawn()
+    with strandline.open(path, timeout=86_400) as journal:
+        owner.send_signal(signal.SIGSTOP)
+        os.waitpid(owner.pid, os.WUNTRACED)
+        assert not mailer_of(journal).wait_caught_up(0)
+        owner.kill()
 
 
 @pytest.mark.parametrize("reaction", ["returns", "raises", "waits on"])

@@ -256,6 +256,14 @@ pub(super) async fn pending(
                 return Ok(Some(Counted { pending, may_be_more: has_more }));
             }
             None if !has_more => return Ok(None),
+            // Only a count can end without a result. It assumes that the next event is pending.
+            None if bytes >= COUNTED_BYTES && count_max > 1 => {
+                let unread =
+                    |last: Event<'_>| Pending { oldest: last.seq.next(), since: last.timestamp, count: 0 };
+                if let Some(pending) = page.events().next_back().map(unread) {
+                    return Ok(Some(Counted { pending, may_be_more: true }));
+                }
+            }
             _ => {}
         }
         search.after = last_of(&page)?;

@@ -2,6 +2,7 @@
 
 use alloc::format;
 use alloc::vec::Vec;
+use core::num::NonZeroU64;
 
 use super::checkpoint::{Checkpoint, Name, Payload, REPEATS, Splitting, State};
 use super::look::{Sight, Stored, check_start};
@@ -10,6 +11,9 @@ use super::status::problem_of_name;
 use super::store::{Search, Store};
 use crate::Seq;
 use crate::store::{Cause, Failure};
+
+/// A repair looks at this many checkpoints for the settings of a name.
+const CHECKPOINTS_MAX: usize = 16;
 
 /// The effect of a command.
 #[derive(Clone, Debug)]
@@ -59,15 +63,18 @@ async fn steer(
         payload.checkpoint.state = state;
         payload.checkpoint.holder = None;
         payload.checkpoint.failed = None;
-        match (through, &sight.newest, problem) {
+        match (through, &sight.newest, &problem) {
             (Some(through), ..) => {
+                if problem.is_some() {
+                    payload.splitting.checkpoint_every = last_known_setting(store, name).await?;
+                }
                 let splits_batches = payload.splitting.checkpoint_every.is_some();
                 let start = check_start(store, through, sight.end, splits_batches).await?;
                 payload.move_to(start.place);
                 payload.checkpoint.landmarks.extend(start.landmark);
             }
             (None, None, None) => return Err(unknown()),
-            (None, None, Some(problem)) if state == State::Moved => return Err(problem),
+            (None, None, Some(problem)) if state == State::Moved => return Err(problem.clone()),
             (None, Some(_), _) if state == State::Moved && payload.checkpoint.query.is_none() => {
                 return Err(no_place(name));
             }
@@ -82,6 +89,17 @@ async fn steer(
             return Ok(Steered { before: sight.newest.map(|stored| stored.checkpoint), after });
         }
     }
+}
+
+/// Returns `checkpoint_every` for a name whose newest checkpoint is unusable. Its repair may need to split a batch.
+async fn last_known_setting(store: &mut impl Store, name: &Name) -> Result<Option<NonZeroU64>, Failure> {
+    let search = Search { limit: Some(CHECKPOINTS_MAX), ..Search::newest(name.checkpoints(), Seq::ZERO) };
+    let page = match store.search(&search).await {
+        Ok(page) => page,
+        Err(failure) => return problem_of_name(failure).map(|_| None),
+    };
+    let newest_valid = page.events().find_map(|event| Checkpoint::parse_with_splitting(event.payload).ok());
+    Ok(newest_valid.and_then(|(_, splitting)| splitting.checkpoint_every))
 }
 
 /// Returns the checkpoint of a name that has no usable one.

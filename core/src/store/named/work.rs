@@ -29,13 +29,15 @@ const WORK_MS: u64 = 100;
 const PATIENCE_FACTOR: u64 = 4;
 /// The search for the start of an atomic batch reads this many events at once.
 const EVENTS_AT_ONCE: usize = 64;
+/// An idle holder passes this many events of followers with a checkpoint, because each look would read them again.
+const LEFT_OUT_MAX: usize = 256;
 /// With `checkpoint_every`, a page has this limit, because only then does it state the ends of all atomic batches.
 const PAGE_EVENTS: usize = 1_000;
 /// With `checkpoint_every`, returned events of this size are stored at once. That is far below the limit of any store.
 const RETURNED_BYTES: usize = 64 * 1024;
 
 /// Handles the events between the holder's checkpoint and the end of a sight. Returns earlier if the name is lost, the
-/// handler fails, or the follower is closed. Returns whether there was an event for the handler.
+/// handler fails, or the follower is closed. Returns whether there was anything to do.
 pub(super) async fn work(
     store: &mut Patient<'_, impl Handler>,
     sight: &mut Sight,
@@ -47,9 +49,26 @@ pub(super) async fn work(
     let page = Matches { frames: Vec::new(), batch_ends: Vec::new(), has_more: true, end: sight.end };
     let since = store.host.now();
     let progress = Progress::new(through);
-    let mut work = Work { store, sight, stored: stored.clone(), search, page, index: 0, since, progress };
+    let end = sight.end.seq();
+    let stored = stored.clone();
+    let mut work = Work {
+        store,
+        sight,
+        stored,
+        search,
+        page,
+        index: 0,
+        erasures_known: end,
+        left_out: 0,
+        since,
+        progress,
+    };
     if work.next_event().await?.is_none() {
-        return Ok(false);
+        let is_due = work.left_out >= LEFT_OUT_MAX;
+        if is_due {
+            work.complete(Place::after_batch(end)).await?;
+        }
+        return Ok(is_due);
     }
     while work.step().await? == Flow::Continue {}
     Ok(true)
@@ -71,6 +90,10 @@ struct Work<'a, 'host, H> {
     page: Matches,
     /// The next event of the page.
     index: usize,
+    /// No notice of an erasure up to this number is newer than the page.
+    erasures_known: Seq,
+    /// The events of followers that were left out.
+    left_out: usize,
     /// The time of the last checkpoint.
     since: Monotonic,
     progress: Progress,
@@ -123,7 +146,10 @@ impl<H: Handler> Work<'_, '_, H> {
         loop {
             match self.page.get(self.index) {
                 Some(event) if is_work(&event) => return Ok(Some(event.seq)),
-                Some(_) => self.index += 1,
+                Some(_) => {
+                    self.index += 1;
+                    self.left_out += 1;
+                }
                 None if self.page.has_more => self.read_page().await?,
                 None => return Ok(None),
             }
@@ -393,7 +419,6 @@ impl<H: Handler> Work<'_, '_, H> {
         let name = &self.store.settings.name;
         let checkpoint = &payload.checkpoint;
         assert!(checkpoint.through >= self.stored.checkpoint.through, "a holder never moves back");
-        let known = self.sight.end.seq();
         loop {
             let is_stored = self.sight.append(self.store, name, returned.clone(), payload).await?;
             self.sight.renew(self.store, name).await?;
@@ -405,8 +430,10 @@ impl<H: Handler> Work<'_, '_, H> {
             self.stored = newest;
             if (through, state) == (checkpoint.through, checkpoint.state) {
                 let own_events = if is_stored { returned.len() as u64 + 1 } else { 0 };
+                let known = core::mem::replace(&mut self.erasures_known, self.sight.end.seq());
                 if known.until(self.sight.end.seq()) > own_events {
                     self.drop_page_after_erasure(known).await?;
+                    self.since = self.store.host.now();
                 }
                 return Ok(Flow::Continue);
             }

@@ -60,3 +60,24 @@ fn a_search_that_cannot_rule_a_notice_out_counts_as_one() {
     assert_fails(world.run(), Cause::Corrupt, "injected");
     assert_eq!(world.handled, [1]);
 }
+
+#[test]
+fn a_slow_search_for_a_notice_does_not_count_as_work() {
+    let mut world = World::new("aaa");
+    world.before("handle 1", |world| world.now_ms += 250);
+    world.before("append held", |world| world.write("x"));
+    world.before("find notice", |world| world.now_ms += 250);
+    world.run().unwrap();
+    assert_eq!(world.written(), "name+held 0, held 0, held 5, released 5");
+}
+
+#[test]
+fn a_notice_is_found_after_an_append_that_was_repeated_and_refused() {
+    let mut world = replying("x a a");
+    world.settings = world.settings.clone().checkpoint_every(1).unwrap();
+    world.before("handle 2", erase);
+    world.before("append r+held", |world| world.renew(1));
+    world.fail("append r+held", failure(Cause::TooLong));
+    world.run().unwrap();
+    assert_eq!(world.calls_of("find work 2..").len(), 1);
+}

@@ -173,3 +173,15 @@ fn counting_large_events_ends_early_and_says_so() {
     };
     assert_eq!([7, 20].map(survey_of), [(7, false), (8, true)]);
 }
+
+#[test]
+fn counting_also_ends_among_the_events_of_followers() {
+    let mut world = World::new("");
+    world.register("mailer", &Checkpoint { query: Some(Filter::all().into()), ..checkpoint(State::Held, 0) });
+    for _ in 0..12 {
+        world.put_payload("audit", &" ".repeat(1 << 18));
+    }
+    let first = world.first();
+    let listed = finish(survey(&mut world, &mut Names::default(), first)).unwrap().remove(0);
+    assert_eq!((listed.status.pending.unwrap().count, listed.may_have_more), (0, true));
+}

@@ -176,6 +176,14 @@ fn an_operator_can_skip_one_event_of_a_batch() {
 }
 
 #[test]
+fn the_repair_of_a_name_can_return_into_its_batch() {
+    let mut world = stopped_inside("aaa");
+    world.put_payload("mailer", "{}");
+    move_to(&mut world, 1).unwrap();
+    assert!(world.written().starts_with("name+moved 1 inside"));
+}
+
+#[test]
 fn a_new_name_can_start_inside_a_batch() {
     let mut world = World::new("aa");
     world.settings = mailer(source("a"), After::Number(Seq::new(1))).checkpoint_every(1).unwrap();

@@ -257,3 +257,17 @@ fn a_query_that_excludes_the_events_of_followers_is_handled_in_whole_pages() {
         assert_eq!(world.calls_of("offer"), offers);
     }
 }
+
+#[test]
+fn an_idle_holder_passes_many_events_of_other_followers() {
+    for (count, written) in [(254, "name+held 0, released 0"), (255, "name+held 0, held 256, released 256")] {
+        let mut world = World::new("");
+        world.settings = mailer(Filter::all().into(), After::START);
+        // The first two events of its own count too.
+        for _ in 1..count {
+            world.put("audit", &checkpoint(State::Held, 0));
+        }
+        world.run().unwrap();
+        assert_eq!(world.written(), written);
+    }
+}
