@@ -270,13 +270,14 @@ class Driver:
 def _drafts_in(result: object) -> list[Draft]:
     if result is None:
         return []
-    if isinstance(result, Event):
-        return drafts_of(listed("the result of handler", result))
+    # This is the usual result. The core checks its size.
+    if isinstance(result, Event) and result.data.__class__ is bytes:
+        return drafts_of([result])
     if inspect.isawaitable(result):
         raise TypeError(f"the handler has returned a {type(result).__name__} without waiting for it; add `await`")
     # These are iterable too, so an empty one would otherwise count as no events.
     is_plain_value = isinstance(result, (str, bytes, bytearray, Mapping))
-    if is_plain_value or not isinstance(result, Iterable):
+    if is_plain_value or not isinstance(result, (Event, Iterable)):
         raise TypeError(
             f"the handler must return None, an Event or a list of them, not {type(result).__name__}; "
             "if that is the result of another call, let that call finish, and do not return it"

@@ -12,6 +12,8 @@ const LOOK_MS: u64 = 3_000;
 /// The time between two looks is the wait so far, divided by this. A look after each checkpoint would slow the holder.
 const PAUSE_DIVISOR: u64 = 32;
 const PAUSE_MS_MAX: u64 = 1_000;
+/// The shortest such time once a checkpoint has not sufficed.
+const BACKLOG_PAUSE_MS: u64 = 5;
 
 /// Returns whether a checkpoint has passed, in time, all matches that were stored before the call.
 ///
@@ -50,6 +52,7 @@ impl<H: Host> Watch<'_, H> {
         if sight.newest.is_none() {
             check_after(self.host, self.settings, goal).await?;
         }
+        let mut pause_ms_min = 0;
         loop {
             let mut through = after.seq();
             if let Some(stored) = &sight.newest {
@@ -68,7 +71,8 @@ impl<H: Host> Watch<'_, H> {
             if self.host.now() >= self.timeout {
                 return Ok(false);
             }
-            self.wait_for_checkpoint(&sight).await?;
+            self.wait_for_checkpoint(&sight, pause_ms_min).await?;
+            pause_ms_min = BACKLOG_PAUSE_MS;
             self.begin_look();
             sight.renew(self.host, name).await?;
         }
@@ -79,9 +83,9 @@ impl<H: Host> Watch<'_, H> {
         self.host.set_deadline(Deadline::at(end));
     }
 
-    async fn wait_for_checkpoint(&mut self, sight: &Sight) -> Result<(), Failure> {
+    async fn wait_for_checkpoint(&mut self, sight: &Sight, pause_ms_min: u64) -> Result<(), Failure> {
         let now = self.host.now();
-        let pause_ms = (now.since(self.began) / PAUSE_DIVISOR).min(PAUSE_MS_MAX);
+        let pause_ms = (now.since(self.began) / PAUSE_DIVISOR).clamp(pause_ms_min, PAUSE_MS_MAX);
         let next_look = now.after(pause_ms).min(self.timeout);
 
         self.host.set_deadline(Deadline::at(self.timeout.after(LOOK_MS)));
