@@ -119,11 +119,11 @@ def warn_if_meant_as_address(path: str) -> None:
     )
 
 
-def number(name: str, value: object) -> int:
+def number(name: str, value: object, least: int = 0) -> int:
     if not isinstance(value, int) or isinstance(value, bool):
         raise wrong(name, "int", value)
-    if not 0 <= value <= NUMBER_MAX:
-        raise ValueError(f"{name} must be between 0 and {NUMBER_MAX}")
+    if not least <= value <= NUMBER_MAX:
+        raise ValueError(f"{name} must be between {least} and {NUMBER_MAX}")
     return value
 
 

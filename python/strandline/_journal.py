@@ -243,7 +243,7 @@ class Journal:
         scope = Scope(query._items, *check.start(after))
         patience = check.seconds("patience", patience)
         if checkpoint_every is not None:
-            checkpoint_every = check.number("checkpoint_every", checkpoint_every)
+            checkpoint_every = check.number("checkpoint_every", checkpoint_every, least=1)
         return NamedFollower(self._store, name, scope, patience, checkpoint_every)
 
     async def append_async(self, events: Events, condition: Condition | None = None) -> range:

@@ -132,10 +132,17 @@ async def _stop(driver: Driver, worker: asyncio.Task[BaseException | None]) -> N
     driver.interrupt()
     if driver.is_in_handler:
         worker.cancel()
+    await _wait_for(worker, CLOSING_MS / 1000)
+    # The run gives up its store after the same time, and then logs that it has not released the name.
+    if not driver.is_in_handler:
+        await _wait_for(worker, 1)
+    worker.cancel()
+
+
+async def _wait_for(worker: asyncio.Task[BaseException | None], seconds: float) -> None:
     now = asyncio.get_running_loop().time
-    deadline = now() + CLOSING_MS / 1000
+    deadline = now() + seconds
     while not worker.done() and now() < deadline:
         # A scope of anyio cancels each further wait too.
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.wait([worker], timeout=deadline - now())
-    worker.cancel()
