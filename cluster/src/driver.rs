@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use crate::clients::Clients;
 use crate::executor::newest_digest;
 use crate::link::{Link, LinkEvent};
-use crate::local::{self, LocalSession};
+use crate::local::{LocalSession, rejoin};
 use crate::network::Network;
 
 /// The longest time between two polls of the replica.
@@ -63,9 +63,17 @@ impl<E: Engine + Send + 'static> Driver<E> {
         if is_first {
             replica.lead_soon();
         }
+        self.follow(&mut replica, &mut link).await;
 
+        let status = Status { journal_end: self.journal_end(), ..replica.status() };
+        // This ends the thread that executes the commands.
+        drop(self);
+        link.finish(&status, &activity(&replica)).await;
+    }
+
+    async fn follow<L: SharedLog, N: Network>(&mut self, replica: &mut Replica, link: &mut Link<L, N>) {
         while self.clients.stopped().is_none() {
-            self.perform(&mut replica, &mut link).await;
+            self.perform(replica, link).await;
             let next_record = replica.reads().then(|| replica.log_end().position.next());
             link.read(next_record);
 
@@ -80,13 +88,12 @@ impl<E: Engine + Send + 'static> Driver<E> {
                 return;
             }
 
-            let Err(error) = self.handle(&mut replica, event, link.now()) else { continue };
-            let ReplicaError::Lost(_) = error else { return self.stop(&error) };
+            let Err(error) = self.handle(replica, event, link.now()) else { continue };
+            let (ReplicaError::Lost(_) | ReplicaError::Closed(_)) = error else { return self.stop(&error) };
             tracing::warn!("{error}; finding the position in the log again");
-            let Some(end) = self.find_position(&mut link, &replica).await else { return };
-            let unrecorded = replica.into_unrecorded();
-            replica = self.replica(end, link.now());
-            for command in unrecorded {
+            let Some(end) = self.find_position(link, replica).await else { return };
+            let earlier = std::mem::replace(replica, self.replica(end, link.now()));
+            for command in earlier.into_unrecorded() {
                 replica.submit(link.now(), command);
             }
         }
@@ -123,20 +130,13 @@ impl<E: Engine + Send + 'static> Driver<E> {
         link: &mut Link<L, N>,
         replica: &Replica,
     ) -> Option<LogEnd> {
-        let log = &link.log.clone();
-        let session = &self.session;
-        let find = |first: Result<Seq, _>| async move {
-            // The commands that were read are final.
-            while self.journal_end() < replica.log_end().next_command {
-                sleep(TICK).await;
-            }
-            let setup = LocalSession(session).setup()?;
-            let replaces_log = true;
-            local::begin(log, Some(session), &setup, first, replaces_log).await?;
-            LocalSession(session).find_in(log).await
-        };
+        // The commands that were read are final.
+        while self.journal_end() < replica.log_end().next_command {
+            link.meanwhile(sleep(TICK), &mut || self.while_waiting(replica)).await?;
+        }
 
-        match link.search(find, || self.while_waiting(replica)).await {
+        let replaces_log = true;
+        match rejoin(link, &self.session, replaces_log, || self.while_waiting(replica)).await {
             Ok(end) => Some(end),
             Err(error) => {
                 self.stop(&error);
@@ -165,6 +165,7 @@ impl<E: Engine + Send + 'static> Driver<E> {
                     replica.handle_appended(now, (after, &records), &outcome)?;
                 }
                 LinkEvent::Record(position, record) => replica.handle_record(now, position, &record)?,
+                LinkEvent::Closed(position) => return Err(ReplicaError::Closed(position)),
                 LinkEvent::Unavailable => {}
                 LinkEvent::Reread(position, record) => replica.handle_reread(position, record.as_ref())?,
                 LinkEvent::Last(last) => replica.handle_last(now, last),
@@ -191,9 +192,7 @@ impl<E: Engine + Send + 'static> Driver<E> {
                 ReplicaStep::Execute(block) => self.execute(block, replica, link).await,
                 ReplicaStep::Forward(command) => link.send(command).await,
                 ReplicaStep::Announce(status) => {
-                    let read_end = replica.log_end().next_command;
-                    let appends = replica.appends();
-                    link.announce(status, Activity { read_end, appends, is_joined: true, full: None }).await;
+                    link.announce(status, activity(replica)).await;
                     self.clients.expire(Instant::now());
                 }
                 ReplicaStep::Recall { from, end } => {
@@ -217,6 +216,15 @@ impl<E: Engine + Send + 'static> Driver<E> {
                 }
             }
         }
+    }
+}
+
+fn activity(replica: &Replica) -> Activity {
+    Activity {
+        read_end: replica.log_end().next_command,
+        appends: replica.appends(),
+        is_joined: true,
+        full: None,
     }
 }
 

@@ -47,7 +47,7 @@ pub enum ClusterOpenError {
     /// The cluster was closed.
     #[error("the cluster was closed")]
     Closed,
-    /// The directory belongs to another cluster that runs, or the file with its cluster cannot be used.
+    /// The directory may not use this log, or the file with its cluster cannot be used.
     #[error("{0}")]
     Membership(Box<str>),
     /// The journal is longer than the log, and the log cannot get the rest.
@@ -88,6 +88,7 @@ impl From<JoinError> for ClusterOpenError {
             JoinError::CannotAppend(number, why) => Self::CannotAppend { number, why },
             JoinError::Salvaged(number) => Self::Salvaged { number },
             JoinError::ChangesTrimmed => Self::ChangesTrimmed,
+            JoinError::Refused(why) => Self::Membership(why.into()),
             JoinError::Read(error) => Self::Session(Box::new(error)),
         }
     }

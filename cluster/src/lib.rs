@@ -57,16 +57,20 @@ mod membership;
 pub mod nats;
 mod network;
 mod patient;
+mod seat;
 mod session;
 mod source;
+mod takeover;
 mod vitals;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use strandline::session::SessionSettings;
-use strandline::{Directory, Engine};
+use strandline::{Directory, Disk, Engine, Seq};
 use strandline_core::cluster::SharedLog;
 use tokio::runtime::Runtime;
+
+use crate::seat::Seat;
 
 pub use alone::{LocalLog, NoNetwork};
 #[cfg(feature = "http")]
@@ -82,6 +86,7 @@ pub use session::{COMMAND_BYTES_MAX, ReplicatedSession};
 // Otherwise, the documentation would also show the hidden items of this module.
 #[doc(no_inline)]
 pub use strandline_core::cluster as core;
+pub use takeover::TakenOver;
 
 /// A connection of this node to the others. Clones use the same connection.
 #[derive(Clone)]
@@ -90,7 +95,11 @@ pub struct Cluster<L, N> {
     log: L,
     network: N,
     runtime: Arc<Background>,
+    waiting: WaitingReason,
 }
+
+/// The reason why a node cannot find its position in the log, while it tries.
+type WaitingReason = Arc<Mutex<Option<Box<str>>>>;
 
 /// The name of the threads that exchange messages with the log and the other nodes.
 const RUNTIME_THREAD: &str = "strandline-cluster";
@@ -148,7 +157,18 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     /// # Errors
     /// Returns an error if no threads can be started.
     pub fn new(node: &str, log: L, network: N) -> std::io::Result<Self> {
-        Ok(Self { node: node.into(), log, network, runtime: Background::new()? })
+        Ok(Self::on(node, log, network, Background::new()?))
+    }
+
+    fn on(node: &str, log: L, network: N, runtime: Arc<Background>) -> Self {
+        Self { node: node.into(), log, network, runtime, waiting: Arc::default() }
+    }
+
+    /// Returns the reason why a bus or a session is not open yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiting_reason(&self) -> Option<Box<str>> {
+        self.waiting.lock().ok()?.clone()
     }
 
     /// Whether no other node can use the log.
@@ -156,20 +176,20 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         std::any::TypeId::of::<L>() == std::any::TypeId::of::<LocalLog>()
     }
 
-    /// Connects a node to the log and the others.
-    fn link(&self) -> Result<link::Link<L, N>, ClusterOpenError> {
-        let node = Arc::clone(&self.node);
-        let log = self.log.clone();
-        let network = self.network.clone();
-
-        self.runtime
-            .run(async move { link::Link::new(node, log, network, Self::is_alone()) })
-            .ok_or(ClusterOpenError::Closed)
+    /// Connects a directory to the log and the other nodes, unless it belongs elsewhere. `end` is the end of its journal.
+    fn link(&self, disk: &Arc<dyn Disk>, end: Seq) -> Result<link::Link<L, N>, ClusterOpenError> {
+        let is_renamed = self.check_membership(&**disk, end)?;
+        let mut seat = Seat::open(&self.node, Arc::clone(disk))?;
+        if is_renamed {
+            seat.registrar.allow_new_name();
+        }
+        let cluster = self.clone();
+        self.runtime.run(async move { link::Link::new(&cluster, seat) }).ok_or(ClusterOpenError::Closed)
     }
 
     /// Opens the session in this directory, or creates it. The first node of the cluster decides the setup.
     ///
-    /// Blocks until the log answers. Up to `settings.unanswered_max` commands of this node wait for answers,
+    /// Blocks until the log answers. If the log was lost, that takes until all nodes run. Up to `settings.unanswered_max` commands of this node wait for answers,
     /// but never more than 10,000.
     ///
     /// # Errors

@@ -6,17 +6,22 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use strandline_core::cluster::{
-    Activity, AppendFailure, Features, Health, LogReader as _, LogState, LogUnavailable, Monitor,
-    PositionError, RecordId, SharedLog, Status, find_position, reread,
+    Activity, Admitted, AppendFailure, Beginning, Features, Health, Label, LogReader as _, LogState,
+    LogUnavailable, Monitor, PositionError, RecordId, Report, SharedLog, Standing, Status, reread,
 };
+use strandline_core::remote::StoreIdentity;
 use strandline_core::{Monotonic, Seq};
-use tokio::time::{sleep, sleep_until};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::error::ClusterOpenError;
-use crate::network::{Network, Receiver as _};
+use crate::membership::refused;
+use crate::network::{Network, Receiver as _, read_label, write_label};
 use crate::patient::{Patient, RETRY};
+use crate::seat::Seat;
 use crate::source::Source;
 use crate::vitals::Vitals;
+use crate::{Cluster, WaitingReason};
 
 /// The time between two requests for the state of the log.
 const STATE_EVERY: Duration = Duration::from_secs(1);
@@ -24,8 +29,30 @@ const STATE_EVERY: Duration = Duration::from_secs(1);
 /// The time between two reports of a node that waits.
 const REPORT_EVERY: Duration = Duration::from_millis(200);
 
+/// The time between two checks whether a node that has joined may serve.
+const JOINED_TICK: Duration = Duration::from_millis(10);
+
+/// The pause after a label could not be written. A missing permission would otherwise fill the logs.
+const LABEL_RETRY: Duration = Duration::from_secs(30);
+
+/// The longest time for which a node that stops tries to write the label.
+const LAST_LABEL_WITHIN: Duration = Duration::from_secs(1);
+
 type Outstanding<T> = Option<Pin<Box<dyn Future<Output = T> + Send>>>;
 type Appended = (RecordId, Vec<Bytes>, Result<(), AppendFailure>);
+
+/// The state of the log and its label, which are requested together.
+struct Polled {
+    state: Result<LogState, LogUnavailable>,
+    label: Result<Option<Label>, LogUnavailable>,
+}
+
+/// What one search for the position in the log starts from.
+pub(crate) struct Attempt {
+    /// The beginning of an empty log, or the reason to wait.
+    pub(crate) first: Result<Beginning, LogUnavailable>,
+    pub(crate) standing: Standing,
+}
 
 /// Everything that a node has requested from the log and the network, and has not received yet.
 pub(crate) struct Link<L, N> {
@@ -43,8 +70,12 @@ pub(crate) struct Link<L, N> {
     /// The first record of the last append without an answer.
     unconfirmed: Option<Bytes>,
     monitor: Monitor,
+    seat: Seat,
+    waiting: WaitingReason,
+    /// The task that writes the label.
+    label_writer: Option<JoinHandle<()>>,
     messages: Source<Bytes>,
-    states: Source<Result<LogState, LogUnavailable>>,
+    states: Source<Polled>,
     records: Option<Source<Result<(Seq, Bytes), LogUnavailable>>>,
     append: Outstanding<Appended>,
     reread: Outstanding<(Seq, Result<Option<Bytes>, LogUnavailable>)>,
@@ -56,6 +87,8 @@ pub(crate) enum LinkEvent {
     Appended(RecordId, Vec<Bytes>, Result<(), AppendFailure>),
     /// The next record of the log.
     Record(Seq, Bytes),
+    /// The next record, which has this number, closes the log.
+    Closed(Seq),
     /// The log does not answer.
     Unavailable,
     /// A record that was read again. `None` if the log no longer has it.
@@ -74,31 +107,40 @@ pub(crate) enum LinkEvent {
 
 impl<L: SharedLog, N: Network> Link<L, N> {
     /// Begins to receive messages. Must be called in a task.
-    pub(crate) fn new(node: Arc<str>, log: L, network: N, is_alone: bool) -> Self {
+    pub(crate) fn new(cluster: &Cluster<L, N>, seat: Seat) -> Self {
+        let network = cluster.network.clone();
         let other = network.clone();
         let messages = Source::spawn(|sender| async move {
             let mut receiver = other.receive().await;
             while sender.send(receiver.next().await).await.is_ok() {}
         });
 
-        let log = Patient(log);
+        let log = Patient(cluster.log.clone());
         let asked = log.clone();
+        let labelled = network.clone();
         let states = Source::spawn(|sender| async move {
-            while sender.send(asked.state().await).await.is_ok() {
+            loop {
+                let (state, label) = tokio::join!(asked.state(), read_label(&labelled));
+                if sender.send(Polled { state, label }).await.is_err() {
+                    return;
+                }
                 sleep(STATE_EVERY).await;
             }
         });
         Self {
             log,
             vitals: Vitals::new(),
-            is_alone,
-            node,
+            is_alone: Cluster::<L, N>::is_alone(),
+            node: Arc::clone(&cluster.node),
             network,
             started: Instant::now(),
             reported: None,
             activity: Activity::default(),
             unconfirmed: None,
             monitor: Monitor::default(),
+            seat,
+            waiting: Arc::clone(&cluster.waiting),
+            label_writer: None,
             messages,
             states,
             records: None,
@@ -149,12 +191,41 @@ impl<L: SharedLog, N: Network> Link<L, N> {
 
     /// Updates the health of this node, and sends it to the others with the status.
     pub(crate) async fn announce(&mut self, status: Status, activity: Activity) {
-        self.activity = Activity { full: self.vitals.full(), ..activity };
-        let health = self.monitor.assess(self.now(), &status, &self.activity);
-        let message = health.encode_after(&status);
+        let now = self.now();
+        self.update_register(&status, &activity);
+        let is_joined = activity.is_joined && !self.seat.registrar.is_replacing(now);
+        self.activity = Activity { full: self.vitals.full(), is_joined, ..activity };
+        let mut health = self.monitor.assess(now, &status, &self.activity);
+        let message = self.seat.registrar.report(now, &status, &mut health);
         self.vitals.update(status, &health);
         self.reported = Some(Instant::now());
         self.send(message).await;
+    }
+
+    fn update_register(&mut self, status: &Status, activity: &Activity) {
+        let now = self.now();
+        if !self.seat.registrar.is_joined() {
+            return;
+        }
+        self.seat.registrar.handle_progress(now, status, activity);
+        self.seat.store_news();
+
+        let is_idle = self.label_writer.as_ref().is_none_or(JoinHandle::is_finished);
+        if let Some(label) = self.seat.registrar.poll_label().filter(|_| is_idle) {
+            let network = self.network.clone();
+            self.label_writer = Some(tokio::spawn(async move {
+                if !write_label(&network, Some(label)).await {
+                    sleep(LABEL_RETRY).await;
+                }
+            }));
+        }
+    }
+
+    /// Leaves the end of the events in the label, for the nodes that have stopped earlier.
+    pub(crate) async fn finish(mut self, status: &Status, activity: &Activity) {
+        let now = self.now();
+        self.seat.registrar.handle_progress(now, status, activity);
+        let _ = timeout(LAST_LABEL_WITHIN, write_label(&self.network, self.seat.registrar.label())).await;
     }
 
     /// Updates the health without waiting for the next report, if the node has lost or regained its servers.
@@ -194,29 +265,28 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         }
     }
 
-    /// Repeats a search for the position until the log answers. `attempt` gets the number with which to begin
-    /// an empty log, or the reason to wait.
+    /// Repeats a search for the position until the log answers. The node must have recorded all that it has read.
     pub(crate) async fn search<T, F: Future<Output = Result<T, ClusterOpenError>>>(
         &mut self,
-        attempt: impl Fn(Result<Seq, LogUnavailable>) -> F,
+        attempt: impl Fn(Attempt) -> F,
         mut status: impl FnMut() -> Option<Status>,
     ) -> Result<T, ClusterOpenError> {
         self.records = None;
         self.append = None;
         self.reread = None;
+        self.seat.registrar.leave_log();
 
         let mut logged = LogUnavailable::empty().0;
         loop {
             let own = status().ok_or(ClusterOpenError::Closed)?;
-            let first =
-                if self.is_alone { Ok(own.journal_end) } else { self.monitor.first_number(self.now(), &own) };
-            let found = self.meanwhile(attempt(first), &mut status).await.ok_or(ClusterOpenError::Closed)?;
+            let searched = attempt(self.prepare_attempt(&own)?);
+            let found = self.meanwhile(searched, &mut status).await.ok_or(ClusterOpenError::Closed)?;
             let Err(ClusterOpenError::Position(PositionError::Unavailable(error))) = found else {
-                self.monitor.handle_read(None);
+                self.note_waiting(None);
                 return found;
             };
 
-            self.monitor.handle_read(Some(&error));
+            self.note_waiting(Some(&error));
             if error.0 != logged {
                 tracing::warn!("waiting for the log: {}", error.0);
                 logged = error.0;
@@ -225,32 +295,52 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         }
     }
 
-    /// Waits until this node may return to its cluster, after it ran alone from `left_at` on. It sends no
-    /// reports meanwhile.
-    pub(crate) async fn await_return(mut self, left_at: Seq) {
-        let takes_records = false;
-        loop {
-            // The requests for the state set the pace.
-            let (LinkEvent::Last(_) | LinkEvent::Unavailable) = self.next(takes_records).await else {
-                continue;
-            };
-            let Some(needed) = self.monitor.end_before_return(self.now(), left_at) else { continue };
-            match find_position(&self.log, Seq::new(u64::MAX)).await {
-                Ok(end) if end.unwrap_or_default().next_command < needed => {
-                    tracing::warn!(
-                        "waiting until the other nodes have appended their records; if they wait for this node, stop it, because its events differ from theirs. If they are lost for good, restart it"
-                    );
-                }
-                Err(PositionError::Unavailable(error)) => tracing::warn!("waiting for the log: {}", error.0),
-                // The search reports the other errors.
-                _ => return,
-            }
+    fn prepare_attempt(&mut self, own: &Status) -> Result<Attempt, ClusterOpenError> {
+        let now = self.now();
+        let first =
+            if self.is_alone { Ok(own.journal_end.into()) } else { self.seat.registrar.beginning(now, own) };
+        if first.is_ok() && !self.is_alone {
+            self.seat.store().map_err(refused)?;
+        }
+        Ok(Attempt { first, standing: self.seat.registrar.standing().clone() })
+    }
+
+    fn note_waiting(&mut self, error: Option<&LogUnavailable>) {
+        self.monitor.handle_read(error);
+        if let Ok(mut waiting) = self.waiting.lock() {
+            *waiting = error.map(|error| error.0.clone());
         }
     }
 
-    fn take_state(&mut self, state: Result<LogState, LogUnavailable>) -> LinkEvent {
+    /// Makes this directory a node of the log that has admitted it, and waits until the running nodes know that.
+    pub(crate) async fn enter(
+        &mut self,
+        admitted: Admitted,
+        identity: Option<StoreIdentity>,
+        mut status: impl FnMut() -> Option<Status>,
+    ) -> Result<(), ClusterOpenError> {
+        let now = self.now();
+        let own = status().ok_or(ClusterOpenError::Closed)?;
+        let label = self.seat.registrar.join(now, admitted, own.journal_end);
+        self.seat.adopt(self.network.address(), identity)?;
+        self.announce(own, Activity::default()).await;
+
+        let network = self.network.clone();
+        self.meanwhile(write_label(&network, label), &mut status).await.ok_or(ClusterOpenError::Closed)?;
+        while !self.seat.registrar.may_serve(self.now()) {
+            self.meanwhile(sleep(JOINED_TICK), &mut status).await.ok_or(ClusterOpenError::Closed)?;
+        }
+        Ok(())
+    }
+
+    fn take_state(&mut self, Polled { state, label }: Polled) -> LinkEvent {
+        let now = self.now();
+        match (&state, label) {
+            (Ok(state), Ok(label)) => self.seat.registrar.handle_log(now, state.last, label),
+            _ => self.seat.registrar.handle_unavailable(),
+        }
         let event = state.as_ref().map_or(LinkEvent::Unavailable, |state| LinkEvent::Last(state.last));
-        self.monitor.handle_state(self.now(), state);
+        self.monitor.handle_state(now, state);
         event
     }
 
@@ -259,7 +349,11 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         if *status.node == *self.node {
             self.monitor.handle_echo();
         } else {
-            self.monitor.handle_status(self.now(), &status);
+            let now = self.now();
+            self.monitor.handle_status(now, &status);
+            if let Some(report) = Report::decode(&message) {
+                self.seat.registrar.handle_report(now, report);
+            }
             if let Ok(health) = Health::decode_after_status(&message) {
                 self.monitor.handle_health(&status, &health);
             }
@@ -290,6 +384,9 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                 record = wait_for(self.records.as_mut().map(Source::next)), if takes_records => {
                     self.monitor.handle_read(record.as_ref().err());
                     let Ok((position, record)) = record else { return LinkEvent::Unavailable };
+                    if self.seat.registrar.is_closed_by(position, &record) {
+                        return LinkEvent::Closed(position);
+                    }
                     if self.unconfirmed.take_if(|own| *own == record).is_some() {
                         self.monitor.handle_late_record();
                     }

@@ -6,11 +6,13 @@ use bytes::Bytes;
 use strandline::session::{Session, SessionJournal};
 use strandline::{Engine, ReadError, ReadStep, Seq};
 use strandline_core::cluster::{
-    JoinError, LogEnd, LogUnavailable, Numbered, OwnCommands, PositionError, SharedLog, begin_session_log,
-    compare_commands, join_session, recall_commands,
+    Admitted, Beginning, Candidate, JoinError, LogEnd, LogUnavailable, Numbered, OwnCommands, PositionError,
+    SharedLog, Standing, Status, begin_session_log, compare_commands, join_session, recall_commands,
 };
 
 use crate::error::ClusterOpenError;
+use crate::link::{Attempt, Link};
+use crate::network::{Network, read_label};
 
 /// The session of this node.
 pub(crate) struct LocalSession<'a, E: Engine>(pub(crate) &'a Session<Numbered<E>>);
@@ -21,9 +23,23 @@ impl<E: Engine + Send + 'static> LocalSession<'_, E> {
         compare_commands(self, first, commands).map_err(about_commands)
     }
 
-    /// Finds the position of the session in the log.
-    pub(crate) async fn find_in(self, log: &impl SharedLog) -> Result<LogEnd, ClusterOpenError> {
-        join_session(log, &self).await.map_err(about_commands)
+    /// Finds the position of the session in the log, and checks that it may join.
+    async fn find_in(
+        self,
+        log: &impl SharedLog,
+        network: &impl Network,
+        standing: Standing,
+    ) -> Result<(LogEnd, Admitted), ClusterOpenError> {
+        let end = join_session(log, &self).await.map_err(about_commands)?;
+        let label = read_label(network).await.map_err(PositionError::from)?;
+        let candidate = Candidate {
+            standing: &standing,
+            label: label.as_ref(),
+            position: end.position,
+            is_from_other_log: false,
+        };
+        let admitted = candidate.admit_session(log, &self).await.map_err(about_commands)?;
+        Ok((end, admitted))
     }
 
     /// Reads commands that the log lacks.
@@ -86,11 +102,32 @@ pub(crate) async fn begin<E: Engine + Send + 'static, L: SharedLog>(
     log: &L,
     session: Option<&Session<Numbered<E>>>,
     setup: &[u8],
-    first: Result<Seq, LogUnavailable>,
+    first: Result<Beginning, LogUnavailable>,
     replaces: bool,
 ) -> Result<Begun, ClusterOpenError> {
     let own = session.map(LocalSession);
     let begun = begin_session_log(log, (own.as_ref(), setup), first, replaces).await;
     let (is_first, oldest_record) = begun.map_err(PositionError::from)?;
     Ok(Begun { is_first, oldest_record })
+}
+
+/// Joins the log with a session that has recorded all that it has read. Returns the record after which it continues.
+pub(crate) async fn rejoin<E: Engine + Send + 'static, L: SharedLog, N: Network>(
+    link: &mut Link<L, N>,
+    session: &Session<Numbered<E>>,
+    replaces: bool,
+    mut status: impl FnMut() -> Option<Status>,
+) -> Result<LogEnd, ClusterOpenError> {
+    let log = &link.log.clone();
+    let network = &link.network.clone();
+    let setup = &LocalSession(session).setup()?;
+    let find = |Attempt { first, standing }| async move {
+        begin(log, Some(session), setup, first, replaces).await?;
+        LocalSession(session).find_in(log, network, standing).await
+    };
+    let (end, admitted) = link.search(find, &mut status).await?;
+    if !link.is_alone {
+        link.enter(admitted, None, status).await?;
+    }
+    Ok(end)
 }

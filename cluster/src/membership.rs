@@ -1,7 +1,7 @@
 //! Refuses to run a directory alone while its cluster runs.
 
-use strandline::tools::{check_not_renamed, read_membership, write_membership};
-use strandline::{Disk, Seq};
+use strandline::tools::{check_not_renamed, read_membership, rival_nodes, sight_log, write_membership};
+use strandline::{Disk, Seq, random_seed};
 use strandline_core::cluster::{ClusterAddress, Membership, SharedLog};
 
 use crate::patient::Patient;
@@ -27,34 +27,40 @@ fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
 }
 
 impl<L: SharedLog, N: Network> Cluster<L, N> {
-    /// Refuses a directory of another cluster while that one runs. `end` is the end of its journal.
-    pub(crate) fn check_membership(&self, disk: &dyn Disk, end: Seq) -> Result<(), ClusterOpenError> {
-        let Some(mut stored) = read_membership(disk).map_err(refused)? else { return Ok(()) };
+    /// Refuses a directory of another cluster while that one runs. `end` is the end of its journal. Returns whether
+    /// the cluster only gets a new name.
+    pub(crate) fn check_membership(&self, disk: &dyn Disk, end: Seq) -> Result<bool, ClusterOpenError> {
+        let Some(mut stored) = read_membership(disk).map_err(refused)? else { return Ok(false) };
+        let running = |stored: &Membership| rival_nodes(stored, running_nodes(&stored.address));
+        if Self::is_alone() {
+            let warning = stored.go_alone(running(&stored), &sight_log(&stored), end, random_seed());
+            let warning = warning.map_err(refused)?;
+            check_not_renamed(&stored).map_err(refused)?;
+            tracing::warn!("{warning}");
+            write_membership(disk, &stored).map_err(refused)?;
+            return Ok(false);
+        }
+
         let log = Patient(self.log.clone());
         let last = self.runtime.run(async move { log.last().await });
         let is_empty = matches!(last, Some(Ok(Seq::ZERO)));
-        if self.network.address().is_none_or(|joined| stored.is_left_for(&joined, is_empty)) {
-            let warning = stored.leave(running_nodes(&stored.address), end).map_err(refused)?;
-            match self.network.address() {
-                Some(joined) => tracing::warn!(
-                    "moving the directory from the cluster `{}` to `{}` at {}, with the numbers before {end}",
-                    stored.address.name.escape_debug(),
-                    joined.name.escape_debug(),
-                    joined.servers.join(",")
-                ),
-                None => {
-                    check_not_renamed(&stored).map_err(refused)?;
-                    tracing::warn!("{warning}");
-                }
+        let joined = self.network.address().unwrap_or_default();
+        if !stored.is_left_for(&joined, is_empty) {
+            if let Some(left_at) = stored.left_at.filter(|left_at| *left_at < end) {
+                tracing::info!("the directory ran alone from number {left_at}, and returns to its cluster");
             }
-            return write_membership(disk, &stored).map_err(refused);
+            return Ok(false);
         }
 
-        if let Some(left_at) = stored.left_at.filter(|left_at| *left_at < end) {
-            tracing::info!("the directory ran alone from number {left_at}, and returns to its cluster");
-            self.runtime.run(self.link()?.await_return(left_at));
-        }
-        Ok(())
+        stored.check_stopped(&running(&stored).unwrap_or_default()).map_err(refused)?;
+        let is_renamed = is_empty && stored.check_move(&joined, &sight_log(&stored), end).map_err(refused)?;
+        tracing::warn!(
+            "moving the directory from the cluster `{}` to `{}` at {}, with the numbers before {end}",
+            stored.address.name.escape_debug(),
+            joined.name.escape_debug(),
+            joined.servers.join(",")
+        );
+        Ok(is_renamed)
     }
 
     /// If the refusal shows that the journal differs from the log, stores the number at which the directory
@@ -74,15 +80,9 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
 
         let is_log_empty = true;
         if !stored.is_left_for(&address, is_log_empty) {
-            stored.left_at = Some(stored.first_own(*number));
+            stored.note_difference(*number);
             // The refusal is the more important error.
             let _ = write_membership(disk, &stored);
         }
-    }
-
-    /// Stores this cluster in the directory of a session that belongs to its log.
-    pub(crate) fn store_membership(&self, disk: &dyn Disk) -> Result<(), ClusterOpenError> {
-        let Some(address) = self.network.address() else { return Ok(()) };
-        write_membership(disk, &Membership::new(address)).map_err(refused)
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use strandline_core::HistoryId;
-use strandline_core::cluster::{ClusterAddress, Contact, LogLabel, LogUnavailable, OtherLog};
+use strandline_core::cluster::{ClusterAddress, Contact, Label, LogLabel, LogUnavailable, OtherLog};
 use strandline_core::remote::StoreIdentity;
 
 /// Sends messages to all other nodes. Messages may get lost, or arrive late or twice.
@@ -36,7 +36,7 @@ pub trait Network: Clone + Send + Sync + 'static {
     }
 }
 
-/// The identities that the servers of a log keep for it and for their other logs.
+/// What the servers of a log keep beside it, and beside their other logs.
 pub trait Labels: Sync {
     /// Returns the label of this cluster's log.
     fn read(&self) -> BoxFuture<'_, Result<LogLabel, LogUnavailable>>;
@@ -44,8 +44,33 @@ pub trait Labels: Sync {
     /// Stores the identity of this cluster's log.
     fn write(&self, identity: StoreIdentity) -> BoxFuture<'_, Result<(), LogUnavailable>>;
 
+    /// Returns the register and the mark of this cluster's log.
+    fn read_register(&self) -> BoxFuture<'_, Result<Label, LogUnavailable>>;
+
+    /// Stores them, together with what another node has added meanwhile.
+    fn write_register(&self, label: Label) -> BoxFuture<'_, Result<(), LogUnavailable>>;
+
+    /// Whether the servers say that this cluster has no log.
+    fn is_deleted(&self) -> BoxFuture<'_, bool>;
+
     /// Returns the other logs that are known to have this store.
     fn others_with(&self, store: HistoryId) -> BoxFuture<'_, Vec<OtherLog>>;
+}
+
+/// Returns the label of the log, if its servers can keep one.
+pub(crate) async fn read_label(network: &impl Network) -> Result<Option<Label>, LogUnavailable> {
+    let Some(labels) = network.labels() else { return Ok(None) };
+    labels.read_register().await.map(Some)
+}
+
+/// Writes the label of the log. The nodes work without it, so a failure is only logged.
+pub(crate) async fn write_label(network: &impl Network, label: Option<Label>) -> bool {
+    let Some((labels, label)) = network.labels().zip(label) else { return true };
+    let written = labels.write_register(label).await;
+    if let Err(error) = &written {
+        tracing::warn!("the roster cannot be kept with the stream: {}; check the permissions", error.0);
+    }
+    written.is_ok()
 }
 
 /// Receives the messages of a [`Network`].

@@ -20,8 +20,8 @@ use crate::clients::Ticket;
 use crate::driver::Driver;
 use crate::error::{ClusterOpenError, SubmitError};
 use crate::executor::Executor;
-use crate::link::Link;
-use crate::local::{Begun, LocalSession, begin};
+use crate::link::{Attempt, Link};
+use crate::local::{Begun, LocalSession, begin, rejoin};
 use crate::network::Network;
 use crate::{Background, Cluster, RUNTIME_THREAD};
 
@@ -195,20 +195,19 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
         None => Setup { engine: Numbered::<E>::ID, setup }.encode(),
     };
 
-    cluster.check_membership(&**directory.disk(), next_command)?;
+    let mut link = cluster.link(directory.disk(), next_command)?;
     let was_node =
         !Cluster::<L, N>::is_alone() && matches!(read_membership(&**directory.disk()), Ok(Some(_)));
     let status =
         Replica::new(&cluster.node, instance(), LogEnd::default(), next_command, Monotonic::default())
             .status();
 
-    let mut link = cluster.link()?;
     let opened = existing.clone();
     let setup = own_setup.clone();
     let waiting = status.clone();
     let begun = cluster.runtime.run(async move {
         let log = link.log.clone();
-        let attempt = |first| begin(&log, opened.as_ref(), &setup, first, was_node);
+        let attempt = |attempt: Attempt| begin(&log, opened.as_ref(), &setup, attempt.first, was_node);
         let begun = link.search(attempt, || Some(waiting.clone())).await;
         begun.map(|begun| (link, begun))
     });
@@ -231,16 +230,14 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
         None => create::<E>(directory, log_setup.unwrap_or(&own_setup), settings)?,
     };
 
-    let log = link.log.clone();
     let opened = session.clone();
     let instance = status.instance;
     let found = cluster.runtime.run(async move {
-        let found = link.search(|_| LocalSession(&opened).find_in(&log), || Some(status.clone())).await;
+        let found = rejoin(&mut link, &opened, was_node, || Some(status.clone())).await;
         found.map(|end| (link, end))
     });
     let (link, end) = found.ok_or(ClusterOpenError::Closed)??;
 
-    cluster.store_membership(&**directory.disk())?;
     start_node(cluster, session, instance, link, end, is_first, waiting_max)
 }
 

@@ -199,4 +199,46 @@
     <!-- The first number that a restore to an earlier point has left out. The largest number if there is none. -->
     <field name="restoredEnd" id="5" type="uint64" offset="32"/>
   </sbe:message>
+  <!-- Follows Standing and Mark. Can also follow Lineage in the first record of a log, of a session too. -->
+  <sbe:message name="Register" id="18" blockLength="0">
+    <!-- From the oldest one on. -->
+    <group name="epochs" id="1" blockLength="17" dimensionType="groupSizeEncoding">
+      <!-- A later log has a higher id. An epoch with the id 0 equals no other one. -->
+      <field name="id" id="2" type="uint64" offset="0"/>
+      <!-- The first number that was given out in the epoch, or 0 if that is unknown. -->
+      <field name="first" id="3" type="uint64" offset="8"/>
+      <!-- 0: a log. 1: a directory that continues the cluster alone. 2: any other directory. -->
+      <field name="origin" id="4" type="uint8" offset="16"/>
+    </group>
+    <!-- Of two entries for a seat, the one with the higher generation counts, and then the higher `retired`. -->
+    <group name="seats" id="5" blockLength="24" dimensionType="groupSizeEncoding">
+      <!-- With bit 63, the seat stands for a node of an earlier release, and the rest is the CRC of its name. -->
+      <field name="seat" id="6" type="uint64" offset="0"/>
+      <field name="generation" id="7" type="uint64" offset="8"/>
+      <!-- 0 while the seat is listed. Later retirements have higher numbers. -->
+      <field name="retired" id="8" type="uint64" offset="16"/>
+      <data name="name" id="9" type="varString"/>
+    </group>
+  </sbe:message>
+  <!-- Can follow Lineage in the file of a membership, and follows Answer. Earlier releases ignore it. -->
+  <sbe:message name="Standing" id="19" blockLength="8">
+    <!-- 0 if the directory has none. -->
+    <field name="seat" id="1" type="uint64" offset="0"/>
+  </sbe:message>
+  <!-- With its Register in hexadecimal digits, the metadata `strandline.register` of a stream. -->
+  <sbe:message name="Mark" id="20" blockLength="16">
+    <!-- The log has at least the events or commands before this number. -->
+    <field name="end" id="1" type="uint64" offset="0"/>
+    <!-- The seat that has closed the log, or 0. -->
+    <field name="closedBy" id="2" type="uint64" offset="8"/>
+  </sbe:message>
+  <!-- Follows Features in the same message between nodes. Nothing stores it. -->
+  <sbe:message name="Answer" id="21" blockLength="8">
+    <!-- The creation of the empty log for which the node waits, in microseconds. 1 if that is unknown, 0 if it waits for none. -->
+    <field name="log" id="1" type="uint64" offset="0"/>
+  </sbe:message>
+  <!-- A record of the log, together with the empty Block or Events that follows it. Only this seat may append the next record. -->
+  <sbe:message name="Closed" id="22" blockLength="8">
+    <field name="seat" id="1" type="uint64" offset="0"/>
+  </sbe:message>
 </sbe:messageSchema>

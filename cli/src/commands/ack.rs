@@ -8,7 +8,7 @@ use strandline::bus::{BusConfig, SubscriptionStatus};
 use strandline_core::{Filter, Seq};
 use strandline_http::Gap;
 
-use crate::input::membership::leave_cluster;
+use crate::input::membership::{Writes, leave_cluster};
 use crate::input::offline_bus::{OfflineBus, StartedBus, open_to_maintain};
 use crate::input::running_server::BusAccess;
 use crate::outcome::{Failure, Outcome};
@@ -72,7 +72,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     match BusAccess::open(directory)? {
         BusAccess::Files(locked) => {
             let bus = open_to_maintain(&locked)?;
-            let _departure = leave_cluster(&locked, directory, bus.events())?;
+            let _departure = leave_cluster(&locked, directory, bus.events(), Writes::Subscriptions)?;
             let acknowledged = bus.force_acknowledge(name, sequence);
             bus.close().map_err(Failure::problem)?;
             acknowledged.map_err(Failure::problem)?;

@@ -4,8 +4,10 @@ use std::path::Path;
 
 #[cfg(not(feature = "nats"))]
 use strandline::tools::connected_nodes as running_nodes;
-use strandline::tools::{check_not_renamed, lift_node_refusal, read_membership, write_membership};
-use strandline::{Directory, EventJournal, Seq};
+use strandline::tools::{
+    check_not_renamed, lift_node_refusal, read_membership, rival_nodes, sight_log, write_membership,
+};
+use strandline::{Directory, EventJournal, Seq, random_seed};
 #[cfg(feature = "nats")]
 use strandline_cluster::running_nodes;
 use strandline_core::cluster::Membership;
@@ -40,19 +42,33 @@ impl Drop for Departure {
     }
 }
 
-/// Refuses the directory of a node while others are seen running. Otherwise, warns and records that the
-/// next numbers of the journal are given out without the cluster.
+/// What a command changes without the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Writes {
+    Events,
+    /// The node shares these changes when it returns, even if it is behind.
+    Subscriptions,
+}
+
+/// Refuses the directory of a node while others are seen running, or if it lacks events of the stream. Otherwise,
+/// warns and records that the next numbers of the journal are given out without the cluster.
 pub(crate) fn leave_cluster(
     directory: &Directory,
     path: &Path,
     journal: &EventJournal,
+    writes: Writes,
 ) -> Result<Departure, Failure> {
     let refused = |why| Failure::cannot_run(anyhow::anyhow!("{}: {why}", path.display()));
     let end = journal.durable_end();
     let earlier = read_membership(&**directory.disk()).map_err(refused)?;
     if let Some(mut stored) = earlier.clone() {
         check_not_renamed(&stored).map_err(refused)?;
-        let warning = stored.leave(running_nodes(&stored.address), end).map_err(refused)?;
+        let running = rival_nodes(&stored, running_nodes(&stored.address));
+        let left = match writes == Writes::Events && Membership::covers(journal.name()) {
+            true => stored.go_alone(running, &sight_log(&stored), end, random_seed()),
+            false => stored.leave(running, end),
+        };
+        let warning = left.map_err(refused)?;
         warn(format_args!("{}: {warning}", path.display()));
         write_membership(&**directory.disk(), &stored).map_err(refused)?;
         lift_node_refusal(journal);
@@ -62,5 +78,6 @@ pub(crate) fn leave_cluster(
 
 /// Refuses a directory while nodes of its cluster are seen running.
 pub(crate) fn check_stopped(membership: &Membership) -> Result<(), String> {
-    membership.check_stopped(&running_nodes(&membership.address).unwrap_or_default())
+    let running = rival_nodes(membership, running_nodes(&membership.address));
+    membership.check_stopped(&running.unwrap_or_default())
 }

@@ -1,16 +1,78 @@
-//! Gives a node the identity of the log that it joins. [`Applicant`] decides whether it may.
+//! Finds out whether a bus may join a log, and with which identity. [`Applicant`] and [`Candidate`] decide that.
 
 use strandline::bus::EventBus;
-use strandline::tools::{history_of, read_membership, state_identity, write_membership};
-use strandline_core::cluster::{Applicant, JoinError, Joining, Membership, Past, PositionError};
+use strandline::tools::{history_of, read_membership};
+use strandline_core::Seq;
+use strandline_core::cluster::{
+    Admitted, Applicant, Candidate, JoinError, Joining, Past, PositionError, SharedLog, join_bus,
+};
 use strandline_core::remote::StoreIdentity;
 
+use super::own::LocalBus;
 use crate::error::ClusterOpenError;
+use crate::link::Attempt;
 use crate::membership::refused;
-use crate::network::Network;
+use crate::network::{Network, read_label};
+
+/// The permission of a bus to join a log.
+pub(super) struct Entry {
+    pub(super) joining: Joining,
+    pub(super) identity: Option<StoreIdentity>,
+    pub(super) admitted: Admitted,
+}
+
+/// Begins the log if it is empty and the attempt allows that, and checks that the bus may join.
+pub(super) async fn find_entry(
+    log: &impl SharedLog,
+    network: &impl Network,
+    bus: &EventBus,
+    Attempt { first, standing }: Attempt,
+) -> Result<Entry, ClusterOpenError> {
+    let applicant = applicant_of(bus)?;
+    let earlier = applicant.lineage.identity;
+    // A log that is begun gives up the events that it lacks, even if its first node is then refused.
+    if first.is_ok()
+        && let Some((labels, earlier)) = network.labels().zip(earlier)
+    {
+        applicant.check_successor(earlier, &labels.others_with(earlier.store).await).map_err(refused)?;
+    }
+
+    let joining = match join_bus(log, &LocalBus(bus), first).await {
+        Ok(joining) => joining,
+        Err(error) => return Err(explain(network, bus, error).await),
+    };
+    let identity = admit(network, bus, &joining).await?;
+
+    let label = read_label(network).await.map_err(PositionError::from)?;
+    let candidate = Candidate {
+        standing: &standing,
+        label: label.as_ref(),
+        position: joining.position(),
+        is_from_other_log: earlier.zip(identity).is_some_and(|(earlier, logged)| earlier != logged),
+    };
+    let admitted = candidate.admit_bus(log, &LocalBus(bus)).await?;
+    Ok(Entry { joining, identity, admitted })
+}
+
+/// Refuses a node that has missed a move, and has created its deleted stream again. It would wait for the others.
+pub(super) async fn check_not_moved(
+    log: &impl SharedLog,
+    network: &impl Network,
+    bus: &EventBus,
+) -> Result<(), ClusterOpenError> {
+    let Some((labels, own)) = network.labels().zip(identity_under_this_name(network, bus)) else {
+        return Ok(());
+    };
+    if matches!(log.last().await, Ok(Seq::ZERO)) {
+        for other in labels.others_with(own.store).await {
+            applicant_of(bus)?.check_other(own, &other).map_err(refused)?;
+        }
+    }
+    Ok(())
+}
 
 /// Checks that a bus may join a log. Returns the identity of the log, if its servers can keep one.
-pub(super) async fn admit(
+async fn admit(
     network: &impl Network,
     bus: &EventBus,
     joining: &Joining,
@@ -48,7 +110,7 @@ pub(super) async fn admit(
 }
 
 /// Returns the error of a bus that does not fit its log. The advice for other events would mix two stores.
-pub(super) async fn explain(network: &impl Network, bus: &EventBus, error: JoinError) -> ClusterOpenError {
+async fn explain(network: &impl Network, bus: &EventBus, error: JoinError) -> ClusterOpenError {
     if matches!(error, JoinError::Differs(_) | JoinError::Position(PositionError::OtherErasure { .. }))
         && let Some(labels) = network.labels()
         && let Ok(label) = labels.read().await
@@ -82,19 +144,4 @@ fn applicant_of(bus: &EventBus) -> Result<Applicant<'_>, ClusterOpenError> {
     };
     let lineage = stored.map(|stored| stored.lineage).unwrap_or_default();
     Ok(Applicant { lineage, history: history_of(bus), end: bus.events().durable_end(), past })
-}
-
-/// Stores the cluster and its identity in the directory, and lets the servers of the bus state that identity.
-pub(super) fn adopt(
-    network: &impl Network,
-    bus: &EventBus,
-    identity: Option<StoreIdentity>,
-) -> Result<(), ClusterOpenError> {
-    if let Some(address) = network.address() {
-        let mut membership = Membership::new(address);
-        membership.lineage.identity = identity;
-        write_membership(&**bus.disk(), &membership).map_err(refused)?;
-    }
-    state_identity(bus, identity);
-    Ok(())
 }

@@ -30,6 +30,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use crate::error::ClusterOpenError;
+use crate::link::Link;
 use crate::network::Network;
 use crate::session::{COMMAND_BYTES_MAX, can_wait, instance};
 use crate::vitals::{DEADLINE, Vitals};
@@ -376,7 +377,8 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     /// Shares an event bus with the other nodes. `bus` is the open bus of this node. If the log is empty, it
     /// continues after the events of this bus.
     ///
-    /// Blocks until the log answers, and then for up to 10 seconds while the node catches up.
+    /// Blocks until the log answers, and then for up to 10 seconds while the node catches up. A lost log answers only
+    /// once all nodes run, or after a [takeover](Self::take_over).
     ///
     /// # Errors
     /// Returns a [`ClusterOpenError`] if the bus does not belong to the log.
@@ -388,7 +390,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         }
 
         let journal_end = bus.events().durable_end();
-        self.check_membership(&**bus.disk(), journal_end)?;
+        let link = self.link(bus.disk(), journal_end)?;
         let replica = BusReplica::new(
             (&self.node, instance()),
             event_identity,
@@ -400,7 +402,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         member.handle_older(Seq::ZERO..journal_end);
         bus.with_core(|_, events| member.remember_features(events));
 
-        let bus = self.start_bus(bus, member, guard)?;
+        let bus = self.start_bus(bus, member, link, guard)?;
         let began = Instant::now();
         while bus.health().condition == Condition::CatchingUp && began.elapsed() < JOIN_WITHIN {
             thread::sleep(Duration::from_millis(5));
@@ -412,11 +414,11 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         &self,
         bus: EventBus,
         member: BusMember,
+        mut link: Link<L, N>,
         guard: Arc<NodeGuard<EventFraming>>,
     ) -> Result<ReplicatedBus, ClusterOpenError> {
         let older = OlderIds::of_node(&bus);
         let stop = Arc::<Stop>::default();
-        let mut link = self.link()?;
         let (work, received) = mpsc::unbounded_channel();
         let (requests, incoming) = mpsc::unbounded_channel();
         let (signal, applied) = mpsc::unbounded_channel();

@@ -7,15 +7,16 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use strandline::bus::EventBus;
+use strandline::tools::state_identity;
 use strandline_core::Monotonic;
 use strandline_core::cluster::{
-    BusMember, GroupStep, MemberStep, OwnBus as _, ReplicaError, SharedLog, Status, join_bus, recall,
+    BusMember, GroupStep, MemberStep, OwnBus as _, ReplicaError, SharedLog, Status, recall,
 };
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::Stop;
-use super::identity::{admit, adopt, explain};
+use super::identity::{Entry, check_not_moved, find_entry};
 use super::lookups::Lookups;
 use super::own::LocalBus;
 use super::recorder::Work;
@@ -45,13 +46,22 @@ pub(super) struct Node {
 impl Node {
     /// Runs until the node stops.
     pub(super) async fn run<L: SharedLog, N: Network>(mut self, mut link: Link<L, N>) {
+        self.follow(&mut link).await;
+        let status = self.member.replica.status();
+        let activity = self.member.activity();
+        // This ends the waiting requests and the recorder.
+        drop(self);
+        link.finish(&status, &activity).await;
+    }
+
+    async fn follow<L: SharedLog, N: Network>(&mut self, link: &mut Link<L, N>) {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut renewal = pin!(self.lookups.older.clone().next_renewal());
         while self.stop.get().is_none() {
             self.requests.cancel_abandoned(&mut self.member);
             self.begin_lookups();
-            self.perform(&mut link).await;
+            self.perform(link).await;
             if self.requests.release(&mut self.member, &self.bus) {
                 continue;
             }
@@ -80,9 +90,11 @@ impl Node {
             }
 
             let Err(error) = handled else { continue };
-            let ReplicaError::Lost(_) = error else { return self.stop.fail(&error) };
+            let (ReplicaError::Lost(_) | ReplicaError::Closed(_)) = error else {
+                return self.stop.fail(&error);
+            };
             tracing::warn!("{error}; finding the position in the log again");
-            if let Err(error) = self.join(&mut link).await {
+            if let Err(error) = self.join(link).await {
                 return self.stop.fail(&error);
             }
         }
@@ -109,17 +121,13 @@ impl Node {
         let log = &link.log.clone();
         let bus = &self.bus.clone();
         let network = &link.network.clone();
-        let find = |first| async move {
-            let joining = match join_bus(log, &LocalBus(bus), first).await {
-                Ok(joining) => joining,
-                Err(error) => return Err(explain(network, bus, error).await),
-            };
-            let identity = admit(network, bus, &joining).await?;
-            Ok((joining, identity))
-        };
-        let (joining, identity) = link.search(find, || self.while_waiting()).await?;
+        let checked = link.meanwhile(check_not_moved(log, network, bus), &mut || self.while_waiting()).await;
+        checked.ok_or(ClusterOpenError::Closed)??;
+        let find = |attempt| find_entry(log, network, bus, attempt);
+        let Entry { joining, identity, admitted } = link.search(find, || self.while_waiting()).await?;
         if !link.is_alone {
-            adopt(network, bus, identity)?;
+            link.enter(admitted, identity, || self.while_waiting()).await?;
+            state_identity(bus, identity);
         }
         bus.with_core(|core, events| match link.is_alone {
             true => self.member.run_alone(joining, core, events.durable_end()),
@@ -181,6 +189,7 @@ impl Node {
                 replica.handle_appended(now, (after, &records), &outcome)?;
             }
             LinkEvent::Record(position, record) => replica.handle_record(now, position, &record)?,
+            LinkEvent::Closed(position) => return Err(ReplicaError::Closed(position)),
             LinkEvent::Unavailable => replica.handle_unavailable(now),
             LinkEvent::Last(last) => replica.handle_last(now, last),
             LinkEvent::Reread(position, record) => replica.handle_reread(position, record.as_ref())?,

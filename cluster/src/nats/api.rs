@@ -20,8 +20,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::address::Addresses;
 use super::{NatsError, TIMEOUT};
 
-/// The remedy for a deleted stream. A stopped node may have events that no other node has, so it starts first.
-pub(super) const RECREATE: &str = "leave the running nodes running, and start the stopped ones, first the one with the most events, but none that was refused or ran alone while the cluster continued; only if there is none to start, restart one node, which creates the stream again";
+/// The remedy for a deleted stream.
+pub(super) const RECREATE: &str = "leave the running nodes running, and start the stopped ones; if there is none to start, restart one node, which creates the stream again";
 /// The silence after which a server counts as missing. Servers begin an election no earlier.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// The time after which a question is repeated, because servers drop it during an election.
@@ -134,10 +134,16 @@ impl StreamApi {
         .await
     }
 
-    /// Sets one entry of the stream's metadata.
-    pub(super) async fn set_metadata(&self, key: &str, value: String) -> Result<(), ApiError> {
+    /// Sets one entry of the stream's metadata, unless `value` returns none for the present state.
+    pub(super) async fn set_metadata(
+        &self,
+        key: &str,
+        value: impl FnOnce(&Info) -> Option<String>,
+    ) -> Result<(), ApiError> {
         // As JSON, the settings keep the members that this client does not know.
         let mut info = self.request(format!("STREAM.INFO.{}", self.name), &json!({})).await?;
+        let found = serde_json::from_value(info.clone()).map_err(|_| ApiError::Invalid)?;
+        let Some(value) = value(&found) else { return Ok(()) };
         let config = info.get_mut("config").and_then(|config| config.as_object_mut());
         let config = config.ok_or(ApiError::Invalid)?;
         let metadata = config.entry("metadata").or_insert(json!({})).as_object_mut();

@@ -1,16 +1,17 @@
-//! Keeps the identity of a store in the metadata of its stream, where no trim removes it.
+//! Keeps the identity of a store and the register of its cluster in the metadata of the stream, where no trim removes them.
 
 use std::sync::Arc;
 
+use async_nats::jetstream::stream::Info;
 use futures_util::future::BoxFuture;
 use strandline::tools::other_logs;
-use strandline_core::cluster::{LogLabel, LogRecord, LogUnavailable, OtherLog};
+use strandline_core::cluster::{Label, LogLabel, LogRecord, LogUnavailable, OtherLog};
 use strandline_core::remote::StoreIdentity;
 use strandline_core::{HistoryId, Seq};
 use tokio::task::spawn_blocking;
 
 use super::NatsNetwork;
-use super::api::StreamApi;
+use super::api::{ApiError, StreamApi};
 use crate::network::Labels;
 
 impl Labels for NatsNetwork {
@@ -24,9 +25,28 @@ impl Labels for NatsNetwork {
 
     fn write(&self, identity: StoreIdentity) -> BoxFuture<'_, Result<(), LogUnavailable>> {
         Box::pin(async move {
-            let written = self.api.set_metadata(LogLabel::KEY, identity.to_string()).await;
+            let written = self.api.set_metadata(LogLabel::KEY, |_| Some(identity.to_string())).await;
             written.map_err(|error| self.api.unavailable(&error))
         })
+    }
+
+    fn read_register(&self) -> BoxFuture<'_, Result<Label, LogUnavailable>> {
+        Box::pin(async {
+            let info = self.api.info().await.map_err(|error| self.api.unavailable(&error))?;
+            Ok(label_of(&info))
+        })
+    }
+
+    fn write_register(&self, label: Label) -> BoxFuture<'_, Result<(), LogUnavailable>> {
+        Box::pin(async move {
+            let text = |info: &Info| label.written_over(&label_of(info)).map(|label| label.text());
+            let written = self.api.set_metadata(Label::KEY, text).await;
+            written.map_err(|error| self.api.unavailable(&error))
+        })
+    }
+
+    fn is_deleted(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { matches!(self.api.info().await, Err(ApiError::Deleted)) })
     }
 
     fn others_with(&self, store: HistoryId) -> BoxFuture<'_, Vec<OtherLog>> {
@@ -39,6 +59,11 @@ impl Labels for NatsNetwork {
             others
         })
     }
+}
+
+pub(super) fn label_of(info: &Info) -> Label {
+    let created = u64::try_from(info.created.unix_timestamp_nanos() / 1_000).unwrap_or_default();
+    Label::parse(created, info.config.metadata.get(Label::KEY).map(String::as_str))
 }
 
 impl NatsNetwork {

@@ -117,7 +117,7 @@ pub fn connect(
     let name = name.to_owned();
     let opened = runtime.run(async move { open(&servers, options, &name, &settings).await });
     let (log, network) = opened.ok_or(NatsError::Closed)??;
-    Ok(Cluster { node: node.into(), log, network, runtime })
+    Ok(Cluster::on(node, log, network, runtime))
 }
 
 /// Connects to the servers, and opens or creates the stream.
@@ -133,25 +133,8 @@ pub async fn open(
     let addresses = Addresses::parse(servers)?;
     let monitors = Monitors::new(&settings.monitors, &addresses.servers)?;
     let api = StreamApi::connect(&addresses, options, name).await?;
-    let client = api.client();
-
-    let config = stream::Config {
-        name: name.to_owned(),
-        subjects: vec![format!("{name}.log.*")],
-        num_replicas: settings.replicas,
-        discard: match settings.drops_old {
-            true => stream::DiscardPolicy::Old,
-            false => stream::DiscardPolicy::New,
-        },
-        max_bytes: settings.max_bytes.unwrap_or(-1),
-        deny_delete: true,
-        allow_atomic_publish: true,
-        ..stream::Config::default()
-    };
-    let mut address = ClusterAddress::default();
-    address.name = name.into();
-    address.servers = addresses.servers;
-    address.monitors = monitors.addresses(&client);
+    let config = stream_config(name, settings);
+    let network = NatsNetwork::new(api.clone(), addresses, monitors.addresses(&api.client()));
 
     let monitors = if settings.skip_sync_check { None } else { Some(monitors) };
     let guard = Guard::new(api.clone(), config.clone(), monitors);
@@ -168,10 +151,47 @@ pub async fn open(
     guard.check_start(info.clone()).await?;
     guard.warn_without_login();
     create::allow_batches(&api, info.config).await?;
-
-    let network =
-        NatsNetwork { client, api: api.clone(), subject: nodes_subject(name), address: Arc::new(address) };
     Ok((JetStreamLog::new(api, guard), network))
+}
+
+/// Connects to the cluster of a stopped directory for a takeover. Neither creates a stream, nor checks the servers.
+///
+/// # Errors
+/// Returns a [`NatsError`] if no server answers.
+#[doc(hidden)]
+pub fn attach(
+    servers: &str,
+    options: ConnectOptions,
+    stored: ClusterAddress,
+    node: &str,
+) -> Result<Cluster<JetStreamLog, NatsNetwork>, NatsError> {
+    let runtime = Background::new().map_err(NatsError::Thread)?;
+    let addresses = Addresses::parse(servers)?;
+    let opened = runtime.run(async move {
+        let api = StreamApi::connect(&addresses, options, &stored.name).await?;
+        let found = create::find(&api).await?;
+        let config = found.map(|info| info.config).unwrap_or_default();
+        let network = NatsNetwork::new(api.clone(), addresses, stored.monitors);
+        Ok((JetStreamLog::new(api.clone(), Guard::new(api, config, None)), network))
+    });
+    let (log, network) = opened.ok_or(NatsError::Closed)??;
+    Ok(Cluster::on(node, log, network, runtime))
+}
+
+fn stream_config(name: &str, settings: &NatsSettings) -> stream::Config {
+    stream::Config {
+        name: name.to_owned(),
+        subjects: vec![format!("{name}.log.*")],
+        num_replicas: settings.replicas,
+        discard: match settings.drops_old {
+            true => stream::DiscardPolicy::Old,
+            false => stream::DiscardPolicy::New,
+        },
+        max_bytes: settings.max_bytes.unwrap_or(-1),
+        deny_delete: true,
+        allow_atomic_publish: true,
+        ..stream::Config::default()
+    }
 }
 
 /// Returns the subject of the messages between the nodes.
@@ -186,6 +206,16 @@ pub struct NatsNetwork {
     api: StreamApi,
     subject: String,
     address: Arc<ClusterAddress>,
+}
+
+impl NatsNetwork {
+    fn new(api: StreamApi, addresses: Addresses, monitors: Vec<String>) -> Self {
+        let mut address = ClusterAddress::default();
+        address.name = api.name.to_string();
+        address.servers = addresses.servers;
+        address.monitors = monitors;
+        Self { client: api.client(), subject: nodes_subject(&api.name), api, address: Arc::new(address) }
+    }
 }
 
 impl Network for NatsNetwork {

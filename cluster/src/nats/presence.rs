@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_nats::Client;
 use futures_util::StreamExt as _;
 use strandline::tools::connected_nodes;
-use strandline_core::cluster::{ClusterAddress, Health, Status};
+use strandline_core::cluster::{ClusterAddress, Health, Report, Status};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::instrument::WithSubscriber as _;
 use tracing::subscriber::NoSubscriber;
@@ -29,6 +29,9 @@ pub struct NodeReport {
     pub status: Status,
     /// The health of the node. `None` if its release reports none.
     pub health: Option<Health>,
+    /// The seat and the register of the node.
+    #[doc(hidden)]
+    pub report: Option<Report>,
 }
 
 /// Returns the nodes that run, within a few seconds and without credentials. A node that only a monitor
@@ -72,7 +75,8 @@ pub(super) async fn listen<T>(
     {
         if let Ok(status) = Status::decode(&message.payload) {
             let health = Health::decode_after_status(&message.payload).ok();
-            nodes.insert(status.node.clone(), NodeReport { status, health });
+            let report = Report::decode(&message.payload);
+            nodes.insert(status.node.clone(), NodeReport { status, health, report });
         }
     }
     Ok((nodes.into_values().collect(), answer))

@@ -133,7 +133,10 @@ impl Relay {
     /// Returns a [`NatsError`] if the stream cannot be changed.
     #[doc(hidden)]
     pub async fn set_history(&self, history: HistoryId) -> Result<(), NatsError> {
-        self.api.set_metadata(HISTORY, history.to_string()).await.map_err(|error| self.failed(&error))
+        self.api
+            .set_metadata(HISTORY, |_| Some(history.to_string()))
+            .await
+            .map_err(|error| self.failed(&error))
     }
 
     /// Returns the number of the next event.

@@ -2,10 +2,11 @@
 
 use async_nats::{ConnectOptions, jetstream};
 use strandline_core::Seq;
-use strandline_core::cluster::{LogRecord, Role, Status};
+use strandline_core::cluster::{Label, LogRecord, Role, Status};
 
 use super::address::Addresses;
 use super::api::{ApiError, StreamApi, followers};
+use super::label::label_of;
 use super::presence::{NodeReport, OBSERVER, listen};
 use super::{NatsError, checks, copies};
 
@@ -34,6 +35,9 @@ pub struct ClusterReport {
     pub servers: usize,
     /// The problems of the stream, each with its remedy.
     pub problems: Vec<String>,
+    /// The register in the stream's metadata.
+    #[doc(hidden)]
+    pub label: Option<Label>,
 }
 
 /// Reports the health of the cluster `name`. Waits up to about three seconds for a server that is behind.
@@ -56,7 +60,8 @@ pub async fn inspect(servers: &str, options: ConnectOptions, name: &str) -> Resu
         let edit = checks::command("nats stream edit", name, "--replicas 3");
         problems.push(format!("stream {name}: only one server stores it; correct it with `{edit}`"));
     }
-    Ok(ClusterReport { nodes, end, stream: stream.ok(), servers, problems })
+    let label = stream.as_ref().ok().map(label_of);
+    Ok(ClusterReport { nodes, end, stream: stream.ok(), servers, problems, label })
 }
 
 /// Listens to the nodes of the cluster `name`.
@@ -154,7 +159,9 @@ async fn observe(api: StreamApi) -> Result<Observation, NatsError> {
     let end = match &stream {
         Ok(info) => end_at(&api, info.state.last_sequence).await.ok().flatten(),
         Err(ApiError::Deleted) if nodes.is_empty() => {
-            return Err(api.failed(&"it does not exist, and no node runs; check the name, or start the node with the longest journal first"));
+            return Err(
+                api.failed(&"it does not exist, and no node runs; check the name, or start all nodes")
+            );
         }
         Err(_) => None,
     };

@@ -76,7 +76,7 @@ pub struct Health {
     /// How many known events or commands the node has not recorded yet.
     pub behind: u64,
     /// The nodes that this process has heard, and that are silent now. A new node replaces one of them. While the log
-    /// is empty or does not answer, this also has the nodes that only the others have heard.
+    /// is empty, this also has all other nodes for which it waits.
     pub missing: Vec<Box<str>>,
     /// The last [`LogState::covered_ms`](super::LogState::covered_ms) that this node has got. Reports to other nodes
     /// leave it out.
@@ -140,13 +140,14 @@ impl Health {
     #[doc(hidden)]
     #[must_use]
     pub fn features(message: &[u8]) -> Features {
-        Self::decode_features(message).unwrap_or(Features::NONE)
+        Self::decode_features(message).map_or(Features::NONE, |(features, _)| features)
     }
 
-    fn decode_features(message: &[u8]) -> Result<Features, SbeError> {
+    /// Also returns the bytes after the features.
+    pub(super) fn decode_features(message: &[u8]) -> Result<(Features, &[u8]), SbeError> {
         let (_, rest) = Self::decode_with_rest(message)?;
-        let (_, mut block, _) = SCHEMA.open(rest, &[FEATURES])?;
-        block.u64("features").map(Features)
+        let (_, mut block, rest) = SCHEMA.open(rest, &[FEATURES])?;
+        Ok((Features(block.u64("features")?), rest.rest))
     }
 
     fn decode_with_rest(message: &[u8]) -> Result<(Self, &[u8]), SbeError> {

@@ -1,16 +1,18 @@
 //! Decides whether the journal of a bus belongs to a log, and where its node continues.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::bus_record::{EventBlock, continues};
 use super::lineage::Lineage;
 use super::log::{LogUnavailable, SharedLog};
 use super::position::{LogEnd, PositionError, begin_log, confirm_end, end_of, find_bus_position};
 use super::record::{Block, LogRecord, checksum};
+use super::register::Beginning;
 use super::tail::BLOCK_BYTES;
 use crate::base::sbe::SbeError;
 use crate::bus::record::LogPlace;
@@ -84,6 +86,8 @@ pub enum JoinError {
     ChangesTrimmed,
     /// The journal cannot be read.
     Read(ReadError),
+    /// The log is closed, or older than the directory's last one.
+    Refused(String),
 }
 
 impl<E: Into<PositionError>> From<E> for JoinError {
@@ -110,19 +114,26 @@ pub struct Joining {
     pub(super) is_unproven: bool,
 }
 
-/// Finds out where a node continues. If the log is empty, `first` is the number with which it should begin,
-/// or the reason to wait.
+impl Joining {
+    /// Returns the record after which the node reads.
+    #[must_use]
+    pub const fn position(&self) -> Seq {
+        self.after.position
+    }
+}
+
+/// Finds out where a node continues. If the log is empty, `first` is its beginning, or the reason to wait.
 ///
 /// # Errors
 /// Returns a [`JoinError`] if the bus does not belong to the log, or the log does not answer.
 pub async fn join_bus<L: SharedLog>(
     log: &L,
     own: &impl OwnBus,
-    first: Result<Seq, LogUnavailable>,
+    first: Result<Beginning, LogUnavailable>,
 ) -> Result<Joining, JoinError> {
     let journal_end = own.retained().end;
     let (place, recorded_end) = own.place();
-    let (has_begun, oldest) = begin_log(log, || first.map(|first| start_record(own, first))).await?;
+    let (has_begun, oldest) = begin_log(log, || first.map(|first| start_record(own, &first))).await?;
     let OldestRecord { first: log_first, is_trimmed, lineage } = check_oldest(&oldest, own)?;
     let find =
         async |end| Ok::<_, JoinError>(find_bus_position(log, end).await?.ok_or_else(LogUnavailable::empty)?);
@@ -176,7 +187,7 @@ pub async fn join_bus<L: SharedLog>(
     Ok(Joining { after, resumes_at: Some(resumes_at), has_begun, log_end, log_start, lineage, is_unproven })
 }
 
-fn compare_record(own: &impl OwnBus, record: &LogRecord<'_>) -> Result<(), JoinError> {
+pub(super) fn compare_record(own: &impl OwnBus, record: &LogRecord<'_>) -> Result<(), JoinError> {
     match record {
         LogRecord::Events(block) => compare(own, block).map(drop),
         _ => Ok(()),
@@ -285,17 +296,16 @@ async fn find_place<L: SharedLog>(
     Ok(is_same.then_some(end))
 }
 
-/// Returns the first record of a log that begins with `first`, or else after the journal.
-fn start_record(own: &impl OwnBus, first: Seq) -> Bytes {
+/// Returns the first record of a log. If the journal cannot repeat its events, the log begins after them.
+fn start_record(own: &impl OwnBus, beginning: &Beginning) -> Bytes {
+    let first = beginning.first;
     let next_command = if check_appendable(own, first).is_ok() { first } else { own.retained().end };
     let mut past = checksum_before(own, next_command);
     if let Some(erasure) = own.erasure() {
         past.extend(erasure.to_le_bytes());
     }
     let setup = Setup { engine: ID, setup: &past }.encode();
-    let mut record = BytesMut::from(LogRecord::Start { next_command, setup: &setup }.encode());
-    own.lineage_of_new_log().encode(&mut record);
-    record.freeze()
+    beginning.record(&LogRecord::Start { next_command, setup: &setup }, own.lineage_of_new_log())
 }
 
 /// Returns the checksum of the event before `end`, or nothing if there is none. The first record of the log
@@ -342,7 +352,8 @@ fn check_oldest(oldest: &Bytes, own: &impl OwnBus) -> Result<OldestRecord, JoinE
     }
 
     let start_len = LogRecord::Start { next_command: next, setup }.encode().len();
-    let lineage = Lineage::decode(oldest.get(start_len..).unwrap_or_default()).map_err(JoinError::Start)?;
+    let (lineage, _) =
+        Lineage::decode(oldest.get(start_len..).unwrap_or_default()).map_err(JoinError::Start)?;
     Ok(OldestRecord { first: next, is_trimmed: false, lineage })
 }
 

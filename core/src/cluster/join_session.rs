@@ -6,11 +6,13 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::join::{JoinError, earliest_difference};
+use super::lineage::Lineage;
 use super::log::{LogUnavailable, SharedLog};
 use super::position::{
     LogEnd, PositionError, begin_log, confirm_end, find_bus_position, find_position, reread,
 };
 use super::record::LogRecord;
+use super::register::Beginning;
 use crate::{ReadError, Seq};
 
 /// The journal `input` of a node.
@@ -35,11 +37,14 @@ pub async fn join_session<L: SharedLog>(log: &L, own: &impl OwnCommands) -> Resu
         Err(found) => found,
         end => return end,
     };
-    let compare = |record: &LogRecord<'_>| match record {
+    Err(earliest_difference(log, found, Seq::new(1), |record| compare_block(own, record)).await)
+}
+
+pub(super) fn compare_block(own: &impl OwnCommands, record: &LogRecord<'_>) -> Result<(), JoinError> {
+    match record {
         LogRecord::Block(block) => compare_commands(own, block.first, &block.commands),
         _ => Ok(()),
-    };
-    Err(earliest_difference(log, found, Seq::new(1), compare).await)
+    }
 }
 
 async fn find_and_compare<L: SharedLog>(log: &L, own: &impl OwnCommands) -> Result<LogEnd, JoinError> {
@@ -126,16 +131,17 @@ pub fn recall_commands(own: &impl OwnCommands, range: Range<Seq>) -> Result<Vec<
 pub async fn begin_session_log<L: SharedLog>(
     log: &L,
     (own, setup): (Option<&impl OwnCommands>, &[u8]),
-    first: Result<Seq, LogUnavailable>,
+    first: Result<Beginning, LogUnavailable>,
     replaces: bool,
 ) -> Result<(bool, Bytes), LogUnavailable> {
-    let start = |first: Seq| {
+    let start = |beginning: Beginning| {
+        let first = beginning.first;
         let first = if replaces { first.previous().max(Seq::new(1)) } else { first };
         let next_command = match own {
             Some(own) if recall_commands(own, first..first.next()).is_err() => own.end(),
             _ => first,
         };
-        LogRecord::Start { next_command, setup }.encode()
+        beginning.record(&LogRecord::Start { next_command, setup }, Lineage::default())
     };
     begin_log(log, || first.map(start)).await
 }

@@ -33,11 +33,8 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// Appends the message, unless it would be empty. Earlier releases ignore bytes after the messages that they know.
+    /// Appends the message. Earlier releases ignore bytes after the messages that they know.
     pub(super) fn encode(&self, out: &mut BytesMut) {
-        if *self == Self::default() {
-            return;
-        }
         let identity = match self.identity {
             Some(StoreIdentity { store, history, run, host: StoreHost::Node(cluster) }) => {
                 [store.0, history.0, run, cluster]
@@ -51,21 +48,22 @@ impl Lineage {
         out.put_u64_le(self.restored_end.map_or(u64::MAX, Seq::get));
     }
 
-    /// Decodes the bytes after another message.
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, SbeError> {
+    /// Decodes the bytes after another message. Also returns those that follow.
+    pub(super) fn decode(bytes: &[u8]) -> Result<(Self, &[u8]), SbeError> {
         if bytes.is_empty() {
-            return Ok(Self::default());
+            return Ok((Self::default(), bytes));
         }
-        let (_, mut block, _) = SCHEMA.open(bytes, &[LINEAGE])?;
+        let (_, mut block, rest) = SCHEMA.open(bytes, &[LINEAGE])?;
         let store = HistoryId(block.u64("store")?);
         let history = HistoryId(block.u64("history")?);
         let run = block.u64("run")?;
         let host = StoreHost::Node(block.u64("cluster")?);
         let restored_end = block.u64("restored end")?;
-        Ok(Self {
+        let lineage = Self {
             identity: (store.0 != 0).then_some(StoreIdentity { store, history, run, host }),
             restored_end: (restored_end != u64::MAX).then_some(Seq::new(restored_end)),
-        })
+        };
+        Ok((lineage, rest.rest))
     }
 
     /// Returns the id of the store in a directory that has this lineage and this history.

@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-use super::Lineage;
 use super::record::{SCHEMA, checksum};
+use super::{Lineage, Standing};
 use crate::base::sbe::{Template, put_data};
 use crate::bus::record::{group, put_group};
 use crate::directory::{EVENT_JOURNAL, INPUT};
@@ -17,7 +17,7 @@ use crate::{JournalName, Seq};
 
 pub(super) const MEMBERSHIP: Template = Template { id: 13, block_len: 8 };
 
-const ERASURE_STEPS: &str = "stop the clients, wait until `strandline cluster status` shows that no node is behind, and stop all nodes. Then delete the stream (`nats stream rm`), erase in the node with the most events (`strandline stat`), start that node first, and give the others copies of its directory";
+const ERASURE_STEPS: &str = "stop the clients and all nodes, and run `strandline cluster takeover` on one directory. Then delete the stream (`nats stream rm`), erase in that directory, start that node first, and give the others copies of its directory";
 
 /// The address of a cluster. It is stored, so it must contain no secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +31,12 @@ pub struct ClusterAddress {
     pub monitors: Vec<String>,
 }
 
+impl ClusterAddress {
+    pub(super) fn shares_server(&self, other: &Self) -> bool {
+        self.servers.iter().any(|server| other.servers.contains(server))
+    }
+}
+
 /// The contents of the file [`FILE`](Self::FILE).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -42,6 +48,8 @@ pub struct Membership {
     pub left_at: Option<Seq>,
     /// The store of a bus.
     pub lineage: Lineage,
+    /// The stored seat and register. Read them with [`standing`](Self::standing).
+    pub standing: Standing,
 }
 
 impl Membership {
@@ -51,7 +59,14 @@ impl Membership {
     /// Returns the membership of a node that has joined a cluster.
     #[must_use]
     pub const fn new(address: ClusterAddress) -> Self {
-        Self { address, left_at: None, lineage: Lineage { identity: None, restored_end: None } }
+        let lineage = Lineage { identity: None, restored_end: None };
+        Self { address, left_at: None, lineage, standing: Standing::NONE }
+    }
+
+    /// Whether the membership has only a standing. Nobody can ask such a cluster, so it blocks no writer.
+    #[must_use]
+    pub fn is_of_custom_log(&self) -> bool {
+        self.address == ClusterAddress::default() && self.standing != Standing::NONE
     }
 
     /// Whether the log of a cluster numbers the records of this journal.
@@ -64,7 +79,7 @@ impl Membership {
     /// refused only while nodes are seen.
     #[must_use]
     pub fn of_copy(&self, end: Seq) -> Self {
-        Self { left_at: Some(self.first_own(end)), ..self.clone() }
+        Self { left_at: Some(self.first_own(end)), standing: self.standing_of_copy(end), ..self.clone() }
     }
 
     /// Checks that the directory is a copy, or has left its cluster. A writer then only needs [stopped](Self::check_stopped)
@@ -77,7 +92,7 @@ impl Membership {
             return Ok(());
         }
         Err(format!(
-            "the directory belongs to a node of the cluster `{}`, whose other nodes may have newer events; connect to the addresses of the nodes instead, or start it as a node (`--servers`, `--node`). To leave the cluster, stop all nodes, and run `strandline serve` on it once, or delete the file `{}`, which also has the id of the store",
+            "the directory belongs to a node of the cluster `{}`, whose other nodes may have newer events; connect to the addresses of the nodes instead, or start it as a node (`--servers`, `--node`). To leave the cluster, stop all nodes, and run `strandline cluster takeover` and then `strandline serve` on it, or delete the file `{}`, which also has the id of the store",
             self.address.name.escape_debug(),
             Self::FILE
         ))
@@ -125,8 +140,7 @@ impl Membership {
     /// servers, so they count only if the log there is empty.
     #[must_use]
     pub fn is_left_for(&self, joined: &ClusterAddress, is_empty: bool) -> bool {
-        let shares_server = joined.servers.iter().any(|server| self.address.servers.contains(server));
-        joined.name != self.address.name || is_empty && !shares_server
+        joined.name != self.address.name || is_empty && !self.address.shares_server(joined)
     }
 
     /// Decides whether a writer may use the directory without the cluster, and notes the branch. `running`
@@ -179,7 +193,7 @@ impl Membership {
         let have_all_answered = running.is_ok() && !streams.is_empty() && streams.iter().all(Option::is_some);
         if have_all_answered {
             return Ok(format!(
-                "the other directories of the cluster `{name}` keep the payloads, and cannot join this one afterwards; check with `strandline stat` that none has later events. After the erasure, start this node first, and give the others copies of its directory"
+                "the other directories of the cluster `{name}` keep the payloads, and cannot join this one afterwards. Unless `strandline cluster takeover` has run on this one, they may also have later events. After the erasure, start this node first, and give the others copies of its directory"
             ));
         }
         let unknown = format!(
@@ -206,7 +220,13 @@ impl Membership {
             put_group(addresses.iter().map(String::as_str), &mut out);
         }
         put_data(self.address.name.as_bytes(), &mut out);
-        self.lineage.encode(&mut out);
+        let has_standing = self.standing != Standing::NONE;
+        if has_standing || self.lineage != Lineage::default() {
+            self.lineage.encode(&mut out);
+        }
+        if has_standing {
+            self.standing.encode(&mut out);
+        }
         out.put_u32_le(checksum(&out));
         out.freeze()
     }
@@ -227,8 +247,9 @@ impl Membership {
         let servers = group(&mut rest, "servers").ok()?;
         let monitors = group(&mut rest, "monitors").ok()?;
         let name = rest.text("name").ok()?.into();
-        let lineage = Lineage::decode(rest.rest).ok()?;
-        Some(Self { address: ClusterAddress { name, servers, monitors }, left_at, lineage })
+        let (lineage, rest) = Lineage::decode(rest.rest).ok()?;
+        let standing = if rest.is_empty() { Standing::NONE } else { Standing::decode(rest).ok()? };
+        Some(Self { address: ClusterAddress { name, servers, monitors }, left_at, lineage, standing })
     }
 }
 

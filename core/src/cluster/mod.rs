@@ -28,7 +28,8 @@
 //! | `join_session.rs` | whether a session belongs to a log |
 //! | `backlog.rs` | which records of the log share the syncs of a node |
 //! | `changes.rs` | what a record does to the subscriptions |
-//! | `health.rs`, `monitor.rs` | the health of a node, and which node begins an empty log |
+//! | `health.rs`, `monitor.rs` | the health of a node |
+//! | `register/` | which directory may begin, join or leave a log: seats, epochs and takeovers |
 //! | `contact.rs` | whether a node is cut off from the servers of the log |
 //! | `membership.rs`, `reports.rs` | whether a directory may be written without its cluster |
 //! | `lineage.rs` | which store a log has, and whether joining it would undo a restore |
@@ -76,6 +77,7 @@ mod outbox;
 mod peers;
 mod position;
 mod record;
+mod register;
 #[doc(hidden)]
 pub mod relay;
 mod replica;
@@ -114,5 +116,10 @@ pub use {
     monitor::{Activity, Monitor},
     outbox::Lookup,
     position::{begin_log, reread},
+    register::{
+        Admitted, Beginning, Candidate, Claim, Label, Register, Registrar, Report, Seat, Sighting, Standing,
+        Takeover,
+    },
+    reports::next_page,
     support::Features,
 };

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::bus_record::{EVENTS, EventBlock};
+use super::register::split_closing;
 use crate::Seq;
 use crate::base::sbe::{Fields, LEN_MAX, SbeError, Schema, Template, put_data, put_long_data};
 
@@ -112,7 +113,9 @@ impl<'a> LogRecord<'a> {
     /// # Errors
     /// Returns an [`SbeError`] if the bytes are not a record of a log.
     pub fn decode(record: &'a Bytes) -> Result<Self, SbeError> {
-        let (template, mut block, mut rest) = SCHEMA.open(record, &[START, LEAD, BLOCK, EVENTS])?;
+        // Once a closed log is open again, its closing record counts as the empty one inside it.
+        let bytes = split_closing(record).map_or(&record[..], |(_, empty)| empty);
+        let (template, mut block, mut rest) = SCHEMA.open(bytes, &[START, LEAD, BLOCK, EVENTS])?;
         Ok(match template {
             START => Self::Start {
                 next_command: Seq::new(block.u64("next command")?),

@@ -136,6 +136,11 @@ fn ids_offsets_and_lengths_match_the_schema() {
         ("Features", super::super::health::FEATURES),
         ("TaggedEvent", super::super::bus_record::TAGGED_EVENT),
         ("Lineage", super::super::lineage::LINEAGE),
+        ("Register", super::super::register::REGISTER),
+        ("Standing", super::super::register::STANDING),
+        ("Mark", super::super::register::MARK),
+        ("Answer", super::super::register::ANSWER),
+        ("Closed", super::super::register::CLOSED),
     ];
     let messages: Vec<_> = root.children().filter(|node| node.tag_name().name() == "message").collect();
     assert_eq!(messages.len(), templates.len());

@@ -1,12 +1,24 @@
 //! Finds the nodes and the logs of a store in the reports of a NATS server's monitoring port.
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{ClusterAddress, LogLabel, Membership, OtherLog};
+use super::{ClusterAddress, Label, LogLabel, Membership, OtherLog, Sighting};
 use crate::base::content::json::{Members, Value};
+
+/// The account of a server without accounts. A list of connections does not name it.
+const GLOBAL_ACCOUNT: &str = "$G";
+
+/// Returns the offset of the next page, if this answer to `/connz` or `/jsz` was not the last one.
+#[must_use]
+pub fn next_page(answer: &str, offset: u64) -> Option<u64> {
+    let count = items(answer, "connections").len() + items(answer, "account_details").len();
+    let next = offset.saturating_add(count as u64);
+    (offset < next && next < number(answer, "total")?).then_some(next)
+}
 
 impl ClusterAddress {
     /// The name of a connection that listens to the nodes without being one.
@@ -16,8 +28,19 @@ impl ClusterAddress {
     /// if the text is no such answer.
     #[must_use]
     pub fn nodes_in(&self, answer: &str) -> Option<Vec<Box<str>>> {
+        self.nodes_outside(&[], answer)
+    }
+
+    /// Works like [`nodes_in`](Self::nodes_in), but leaves out these accounts. The request also needs `auth=true`.
+    #[must_use]
+    pub fn nodes_outside(&self, accounts: &[String], answer: &str) -> Option<Vec<Box<str>>> {
+        let is_outside = |connection: &&str| {
+            let account = member(connection, "account").and_then(Value::text);
+            !accounts.iter().any(|other| other == account.as_deref().unwrap_or(GLOBAL_ACCOUNT))
+        };
         let connections = member(answer, "connections")?.items()?;
-        Some(connections.iter().filter_map(|connection| self.node_of(connection.json())).collect())
+        let connections = connections.into_iter().map(Value::json).filter(is_outside);
+        Some(connections.filter_map(|connection| self.node_of(connection)).collect())
     }
 
     fn node_of(&self, connection: &str) -> Option<Box<str>> {
@@ -47,17 +70,41 @@ impl Membership {
         if member(answer, "disabled").is_some_and(|disabled| disabled.json() == "true") {
             return None;
         }
-        Some(streams(answer).filter_map(|stream| self.name_if_own(stream.json())).collect())
+        let own = streams(answer).map(Value::json).filter(|stream| self.owns(stream));
+        Some(own.filter_map(|stream| Some(member(stream, "name")?.text()?.into())).collect())
     }
 
-    fn name_if_own(&self, stream: &str) -> Option<String> {
-        let name = member(stream, "name")?.text()?;
-        let is_own = match (self.lineage.identity, OtherLog::of_stream(stream)) {
+    /// Returns the accounts in such an answer in which the name of this cluster belongs to another one.
+    #[must_use]
+    pub fn foreign_accounts_in(&self, answer: &str) -> Vec<String> {
+        let is_foreign = |stream: &Value<'_>| self.has_name_of(stream.json()) && !self.owns(stream.json());
+        let accounts = items(answer, "account_details").into_iter().map(Value::json);
+        let foreign = accounts.filter(|account| items(account, "stream_detail").iter().any(is_foreign));
+        foreign.filter_map(|account| Some(member(account, "id")?.text()?.into())).collect()
+    }
+
+    /// Returns what such answers show of this cluster's log. Each server reports its own copy, and the longest one counts.
+    #[must_use]
+    pub fn sighting_in(&self, answers: &[String]) -> Sighting {
+        let all = answers.iter().flat_map(|answer| streams(answer)).map(Value::json);
+        let copies = all.filter(|stream| self.has_name_of(stream) && self.owns(stream));
+        match copies.max_by_key(|stream| last_record(stream)) {
+            Some(stream) if last_record(stream) > Some(0) => Sighting::Found(label_of(stream)),
+            _ if answers.iter().any(|answer| self.streams_in(answer).is_some()) => Sighting::Lost,
+            _ => Sighting::Unknown,
+        }
+    }
+
+    fn has_name_of(&self, stream: &str) -> bool {
+        member(stream, "name").and_then(Value::text).is_some_and(|name| *name == *self.address.name)
+    }
+
+    fn owns(&self, stream: &str) -> bool {
+        match (self.lineage.identity, OtherLog::of_stream(stream)) {
             (Some(own), Some(log)) => own.store == log.identity.store,
-            // Earlier releases have stored no identity.
-            _ => *name == *self.address.name,
-        };
-        is_own.then(|| name.into())
+            // Sessions and earlier releases have no identity.
+            _ => self.has_name_of(stream) && !self.is_foreign(&label_of(stream)),
+        }
     }
 }
 
@@ -69,17 +116,32 @@ impl OtherLog {
     }
 
     fn of_stream(stream: &str) -> Option<Self> {
-        let metadata = member(member(stream, "config")?.json(), "metadata")?;
-        let label = member(metadata.json(), LogLabel::KEY)?.text()?;
-        let last = member(member(stream, "state")?.json(), "last_seq")?;
         Some(Self {
             name: member(stream, "name")?.text()?.into(),
-            identity: label.parse().ok()?,
-            last_record: last.json().parse::<u64>().ok()?.into(),
+            identity: metadata(stream, LogLabel::KEY)?.parse().ok()?,
+            last_record: last_record(stream)?.into(),
             end: None,
             running: Vec::new(),
         })
     }
+}
+
+fn metadata<'a>(stream: &'a str, key: &str) -> Option<Cow<'a, str>> {
+    let metadata = member(member(stream, "config")?.json(), "metadata")?;
+    member(metadata.json(), key)?.text()
+}
+
+/// Returns the label of a stream, without the time of its creation.
+fn label_of(stream: &str) -> Label {
+    Label::parse(0, metadata(stream, Label::KEY).as_deref())
+}
+
+fn last_record(stream: &str) -> Option<u64> {
+    number(member(stream, "state")?.json(), "last_seq")
+}
+
+fn number(object: &str, name: &str) -> Option<u64> {
+    member(object, name)?.json().parse().ok()
 }
 
 fn streams(answer: &str) -> impl Iterator<Item = Value<'_>> {

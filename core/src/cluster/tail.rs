@@ -73,6 +73,10 @@ pub enum ReplicaError {
     /// Another node with the same name has started later.
     #[error("another node with the name `{0}` has started since; give each node its own name")]
     SameName(Box<str>),
+    /// A takeover has closed the log with this record. The node may continue only if it can join again.
+    #[doc(hidden)]
+    #[error("a takeover has closed the log with record {0}")]
+    Closed(Seq),
 }
 
 impl Status {

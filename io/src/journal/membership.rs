@@ -9,8 +9,8 @@ use std::time::Duration;
 use strandline_core::cluster::Membership;
 use strandline_core::{Framing, Seq};
 
-use crate::directory::files::membership::{check_no_node, read_membership};
-use crate::directory::files::monitors::{check_not_renamed, connected_nodes};
+use crate::directory::files::membership::{check_no_node, check_not_behind, read_membership};
+use crate::directory::files::monitors::{check_not_renamed, connected_nodes, rival_nodes};
 use crate::journal::Journal;
 use crate::journal::shared::Shared;
 use crate::sync::{Locked as _, thread};
@@ -25,7 +25,8 @@ impl<F: Framing> Journal<F> {
         if !Membership::covers(self.name()) || self.durable_end() == Seq::ZERO {
             return;
         }
-        match check_no_node(&**self.shared().performer.disk()) {
+        let disk = &**self.shared().performer.disk();
+        match check_no_node(disk).and_then(|()| check_not_behind(disk, self.durable_end())) {
             Ok(()) => self.watch_cluster(),
             Err(refusal) => self.shared().refuse_writers(refusal),
         }
@@ -77,7 +78,7 @@ fn watch<F: Framing>(journal: &Weak<Shared<F>>) -> Option<()> {
     loop {
         std::thread::sleep(WATCH_EVERY);
         let membership = journal.upgrade()?.lone_membership()?;
-        let running = connected_nodes(&membership.address).unwrap_or_default();
+        let running = rival_nodes(&membership, connected_nodes(&membership.address)).unwrap_or_default();
         let checked = membership.check_stopped(&running).and_then(|()| check_not_renamed(&membership));
         let Err(refusal) = checked else { continue };
 

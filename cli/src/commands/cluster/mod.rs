@@ -1,5 +1,6 @@
-//! `cluster`: shows the nodes of a session or an event bus that runs on several machines.
+//! `cluster`: the commands for a session or an event bus that runs on several machines.
 
+mod takeover;
 #[cfg(feature = "nats")]
 mod view;
 
@@ -8,7 +9,7 @@ use clap::{Args, Subcommand};
 use crate::commands::relay::NatsFlags;
 use crate::outcome::{Failure, Outcome};
 
-/// Show the nodes of a session or an event bus that runs on several machines.
+/// Show, trim or take over a session or an event bus that runs on several machines.
 #[derive(Args)]
 pub(crate) struct Flags {
     #[command(subcommand)]
@@ -19,6 +20,7 @@ pub(crate) struct Flags {
 enum ClusterCommand {
     Status(StatusFlags),
     Trim(TrimFlags),
+    Takeover(takeover::Flags),
 }
 
 /// Remove old records from the log of a session.
@@ -47,6 +49,8 @@ pub(crate) struct TrimFlags {
 /// An event bus has no leader. It needs no digests, because all nodes copy the same events. Nodes that do not
 /// run are not shown. A NATS server counts only if it has all records from before the command.
 ///
+/// `roster` has the nodes for which a new stream would wait if this one were lost.
+///
 /// The exit code is 1 if no node leads, or if a node is missing, is not ready, warns or has another digest.
 /// It is also 1 if the stream is deleted or over 80% full, has one replica, or lacks a leader or a server.
 #[derive(Args)]
@@ -66,7 +70,7 @@ pub(crate) struct StatusFlags {
     nats: NatsFlags,
 }
 
-/// Fails, because both commands need NATS.
+/// Fails, because all these commands need NATS.
 #[cfg(not(feature = "nats"))]
 pub(crate) fn run(_: &Flags) -> Result<Outcome, Failure> {
     Err(super::relay::missing())
@@ -78,6 +82,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     match &flags.command {
         ClusterCommand::Status(flags) => status(flags),
         ClusterCommand::Trim(flags) => trim(flags),
+        ClusterCommand::Takeover(flags) => takeover::run(flags),
     }
 }
 

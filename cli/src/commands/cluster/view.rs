@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use serde::Serialize;
-use strandline_cluster::core::Role;
+use strandline_cluster::core::{Label, Register, Report, Role, Seat};
 use strandline_cluster::nats::{ClusterReport, NodeReport};
 
 use crate::output::terminal::{print_table, printable};
@@ -13,8 +13,9 @@ use crate::output::terminal::{print_table, printable};
 #[derive(Serialize)]
 pub(super) struct StatusDocument {
     nodes: Vec<Node>,
-    /// The nodes that others have heard, and that are silent now.
+    /// The nodes that others have heard or wait for, and that are silent now.
     missing: BTreeSet<Box<str>>,
+    roster: Roster,
     stream: Stream,
     pub(super) problems: Vec<String>,
 }
@@ -42,6 +43,42 @@ struct Checked {
     /// The last command that the digest covers.
     executed: u64,
     digest: String,
+}
+
+/// The nodes for which a new stream would wait.
+#[derive(Serialize)]
+struct Roster {
+    nodes: BTreeSet<String>,
+    /// Whether all of them remember that after a full stop.
+    protected: bool,
+    /// The nodes whose release remembers nothing.
+    earlier_releases: BTreeSet<String>,
+}
+
+impl Roster {
+    fn new(view: &ClusterReport) -> Self {
+        let reports = view.nodes.iter().filter_map(|node| node.report.as_ref());
+        let register = Register::merged(view.label.as_ref(), reports.clone());
+        let mut earlier_releases =
+            BTreeSet::from_iter(reports.filter_map(Report::of_earlier_release).map(String::from));
+        earlier_releases.extend(register.seats().filter(Seat::is_provisional).map(|seat| seat.name.into()));
+
+        let mut nodes = earlier_releases.clone();
+        nodes.extend(register.seats().map(|seat| seat.name.into()));
+        Self { protected: !nodes.is_empty() && earlier_releases.is_empty(), nodes, earlier_releases }
+    }
+
+    fn print(&self, out: &mut impl Write) -> io::Result<()> {
+        let list = |names: &BTreeSet<String>| printable(&Vec::from_iter(names.iter().cloned()).join(", "));
+        if self.protected {
+            writeln!(out, "roster: {}; protected", list(&self.nodes))
+        } else if self.nodes.is_empty() {
+            writeln!(out, "roster: unknown")
+        } else {
+            let earlier = list(&self.earlier_releases);
+            writeln!(out, "roster: {}; not protected until you upgrade {earlier}", list(&self.nodes))
+        }
+    }
 }
 
 #[derive(Default, Serialize)]
@@ -92,8 +129,13 @@ impl StatusDocument {
             view.nodes.iter().flat_map(|node| &node.health).flat_map(|health| health.missing.clone());
         let missing = missed.filter(|name| nodes.iter().all(|node| node.name != **name)).collect();
         let mut problems = problems(&nodes, &view.problems);
+        if let Some(node) = view.label.as_ref().and_then(Label::closer) {
+            problems.push(format!(
+                "node {node} has taken over and closed the stream; to open it again, start that node first"
+            ));
+        }
         problems.extend(absences(nodes.len(), &missing, expected));
-        Self { nodes, missing, stream, problems }
+        Self { nodes, missing, roster: Roster::new(view), stream, problems }
     }
 
     pub(super) fn print(&self, out: &mut impl Write) -> io::Result<()> {
@@ -125,6 +167,11 @@ impl StatusDocument {
             print_table(&rows, out)?;
         }
 
+        self.print_stream(out)?;
+        self.roster.print(out)
+    }
+
+    fn print_stream(&self, out: &mut impl Write) -> io::Result<()> {
         let Stream { records, bytes, leader, servers, replicas, available, .. } = &self.stream;
         if !available {
             return writeln!(out, "log: unavailable");
@@ -156,7 +203,10 @@ fn problems(nodes: &[Node], of_stream: &[String]) -> Vec<String> {
     }
 
     for Node { name, reason, warning, .. } in nodes {
-        if let Some(reason) = reason {
+        // While the stream is empty, all nodes have the same reason.
+        if let Some(reason) = reason
+            && !problems.iter().any(|problem| problem.ends_with(&**reason))
+        {
             problems.push(format!("node {name} is not ready: {reason}"));
         }
         // Usually, all nodes have the same warning.

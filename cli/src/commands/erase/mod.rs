@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use strandline::tools::{EraseError, ErasePreview, check_cluster_gone, manifest_of, read_membership};
+use strandline::tools::{
+    EraseError, ErasePreview, check_cluster_gone, manifest_of, read_membership, read_standing, write_standing,
+};
 use strandline::{Config, Directory, DirectoryError, Disk, random_seed, timestamp};
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
 use strandline_core::store::erase::{Choice, Unerasable};
@@ -80,6 +82,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     if !flags.yes {
         confirm()?;
     }
+    claim_cluster(path, &**directory.disk(), &journal, preview.end)?;
 
     // Each file is read, and then read back.
     let progress = CopyProgress::of_bytes("erasing", preview.bytes.saturating_mul(2));
@@ -118,6 +121,17 @@ fn check_cluster(path: &Path, disk: &dyn Disk, journal: &JournalName) -> Result<
     let warning = check_cluster_gone(&membership).map_err(refused)?;
     warn(format_args!("{}: {warning}", path.display()));
     Ok(())
+}
+
+/// Lets the directory of a node begin the next stream alone. No other directory could join it anyway.
+fn claim_cluster(path: &Path, disk: &dyn Disk, journal: &JournalName, end: Seq) -> Result<(), Failure> {
+    if journal.as_str() != EVENT_JOURNAL {
+        return Ok(());
+    }
+    let refused = |why| Failure::cannot_run(anyhow::anyhow!("{}: nothing was erased: {why}", path.display()));
+    let Some(mut standing) = read_standing(disk).map_err(refused)? else { return Ok(()) };
+    standing.claim(end, random_seed());
+    write_standing(disk, &standing).map_err(refused)
 }
 
 fn lock(path: &Path) -> Result<Directory, Failure> {

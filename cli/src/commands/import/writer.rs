@@ -12,7 +12,7 @@ use strandline_core::{Config, EventDraft, EventFraming, JournalName, OwnedDraft,
 use super::imported::Imported;
 use super::renumbered::Renumbered;
 use crate::input::lock_flags::LockFlags;
-use crate::input::membership::{Departure, leave_cluster};
+use crate::input::membership::{Departure, Writes, leave_cluster};
 use crate::input::values::place::InputPlace;
 use crate::outcome::Failure;
 use crate::output::extent::Extent;
@@ -175,7 +175,7 @@ impl Writer {
         let (journal, _) =
             EventJournal::open_as_stored(&directory, self.name.as_str(), config, Accepts::Nothing)
                 .map_err(|error| Failure::from(error).context(self.directory.display().to_string()))?;
-        self.departure = Some(leave_cluster(&directory, &self.directory, &journal)?);
+        self.departure = Some(leave_cluster(&directory, &self.directory, &journal, Writes::Events)?);
         self.next = journal.durable_end();
         self.journal = Some(journal);
         Ok(())

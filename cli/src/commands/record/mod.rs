@@ -22,7 +22,7 @@ use strandline_core::{Config, EventFraming, FramingKind, JournalName, Report, Sy
 
 use crate::input::event_lines::Defaults;
 use crate::input::lock_flags::LockFlags;
-use crate::input::membership::{Departure, leave_cluster};
+use crate::input::membership::{Departure, Writes, leave_cluster};
 use crate::input::units::{parse_duration, parse_size};
 use crate::input::values::options::Options;
 use crate::input::values::place::may_be_missing;
@@ -185,7 +185,7 @@ fn open(
     let (journal, report) = EventJournal::open_as_stored(&directory, name.as_str(), config, Accepts::Nothing)
         .map_err(|error| Failure::from(error).context(path.display().to_string()))?;
     report_recovery(name, &report);
-    let departure = leave_cluster(&directory, path, &journal)?;
+    let departure = leave_cluster(&directory, path, &journal, Writes::Events)?;
     Ok((journal, departure))
 }
 

@@ -274,9 +274,10 @@ async fn serve(
         return Err(Failure::cannot_run(anyhow::anyhow!("cannot handle signals")));
     };
 
+    let waiting = joining::Waiting::default();
     let server = tokio::select! {
-        never = joining::refuse_clients(&mut listening), if flags.nodes.servers.is_some() => match never {},
-        server = nodes::server(bus.clone(), settings, &flags.nodes) => server?.allow_origins(flags.allow_origin.clone()),
+        never = joining::refuse_clients(&mut listening, Arc::clone(&waiting)), if flags.nodes.servers.is_some() => match never {},
+        server = nodes::server(bus.clone(), settings, &flags.nodes, waiting) => server?.allow_origins(flags.allow_origin.clone()),
         () = &mut end => return Ok(Outcome::Sound),
     };
     let passes_tokens_on = security.protect(&server);

@@ -9,8 +9,9 @@ use strandline::tools::read_membership;
 use strandline_core::cluster::Membership;
 use strandline_http::{Server, ServerSettings};
 
+use super::joining::Waiting;
 use crate::commands::relay::NatsFlags;
-use crate::input::membership::{check_stopped, leave_cluster};
+use crate::input::membership::{Writes, check_stopped, leave_cluster};
 use crate::input::units::parse_size;
 use crate::outcome::{Failure, warn};
 
@@ -56,7 +57,7 @@ impl NodeFlags {
                 "{}: the bus comes from a node of a cluster, and runs alone now; to make it a node, stop it before the first event, and add `--servers` and `--node`",
                 path.display()
             )),
-            _ => leave_cluster(directory, path, bus.events())?.keep(),
+            _ => leave_cluster(directory, path, bus.events(), Writes::Events)?.keep(),
         }
         Ok(())
     }
@@ -107,6 +108,7 @@ pub(super) async fn server(
     bus: EventBus,
     settings: ServerSettings,
     flags: &NodeFlags,
+    waiting: Waiting,
 ) -> Result<Server, Failure> {
     use strandline_cluster::nats::{NatsSettings, connect};
 
@@ -125,7 +127,11 @@ pub(super) async fn server(
     // Not a thread of the runtime, because the program can end while this one still waits for the log.
     std::thread::spawn(move || {
         let joined = connect(&servers, options, (&cluster, &node), nats).map_err(Failure::from);
-        let joined = joined.and_then(|cluster| cluster.bus(bus).map_err(Failure::cannot_run));
+        let joined = joined.and_then(|cluster| {
+            let asked = cluster.clone();
+            let _ = waiting.set(Box::new(move || asked.waiting_reason()));
+            cluster.bus(bus).map_err(Failure::cannot_run)
+        });
         // The receiver is gone if the program ends.
         let _ = sender.send(joined);
     });
@@ -138,6 +144,7 @@ pub(super) async fn server(
     bus: EventBus,
     settings: ServerSettings,
     flags: &NodeFlags,
+    _: Waiting,
 ) -> Result<Server, Failure> {
     if flags.servers.is_some() {
         return Err(crate::commands::relay::missing());

@@ -50,7 +50,7 @@ pub struct ErasePreview {
     /// The segments, including the trimmed ones that were kept, oldest first.
     pub(super) scanned: Vec<OldSegment>,
     /// The end of the events (exclusive).
-    pub(super) end: Seq,
+    pub end: Seq,
     pub(super) has_torn_tail: bool,
 }
 

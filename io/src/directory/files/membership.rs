@@ -1,11 +1,11 @@
 //! The file in which a directory remembers its cluster.
 
-use strandline_core::cluster::{Lineage, Membership};
+use strandline_core::cluster::{Lineage, Membership, Standing};
 use strandline_core::directory::EVENT_JOURNAL;
-use strandline_core::{HistoryId, IoFailure, JournalName};
+use strandline_core::{HistoryId, IoFailure, JournalName, Seq};
 
 use crate::directory::files::manifest::{manifest_of, unless_short};
-use crate::directory::files::monitors::{check_not_renamed, connected_nodes};
+use crate::directory::files::monitors::{check_not_renamed, connected_nodes, rival_nodes, sight_log};
 use crate::disk::Disk;
 use crate::disk::whole_file::{read_whole, replace_whole, sync_directory};
 
@@ -16,7 +16,41 @@ const FILE: &str = Membership::FILE;
 /// # Errors
 /// Returns a message if the file cannot be read.
 pub fn read_membership(disk: &dyn Disk) -> Result<Option<Membership>, String> {
-    let bytes = read_file(disk).map_err(|failure| format!("{FILE}: {failure}; {}", failure.remedy()))?;
+    Ok(read_any(disk)?.filter(|membership| !membership.is_of_custom_log()))
+}
+
+/// Returns the standing of a directory, also on a custom log. `None` if it has never had a cluster.
+///
+/// # Errors
+/// Returns a message if the file cannot be read.
+pub fn read_standing(disk: &dyn Disk) -> Result<Option<Standing>, String> {
+    Ok(read_any(disk)?.map(|membership| membership.standing()))
+}
+
+/// Stores the standing of a directory, unless it has never had a cluster.
+///
+/// # Errors
+/// Returns a message if the file cannot be written.
+pub fn write_standing(disk: &dyn Disk, standing: &Standing) -> Result<(), String> {
+    let Some(mut membership) = read_any(disk)? else { return Ok(()) };
+    membership.standing = standing.clone();
+    replace_membership(disk, &membership)
+}
+
+/// Works like [`write_membership`], but a full disk is an error too.
+///
+/// # Errors
+/// Returns a message if the file cannot be written.
+pub fn replace_membership(disk: &dyn Disk, membership: &Membership) -> Result<(), String> {
+    replace_whole(disk, FILE, &membership.encode()).map_err(explain)
+}
+
+fn explain(failure: IoFailure) -> String {
+    format!("{FILE}: {failure}; {}", failure.remedy())
+}
+
+fn read_any(disk: &dyn Disk) -> Result<Option<Membership>, String> {
+    let bytes = read_file(disk).map_err(explain)?;
     let corrupt = || {
         format!(
             "{FILE}: the file is corrupt, so the cluster of the directory is unknown; delete the file, and start the node with its servers, or alone if no other node runs"
@@ -54,7 +88,7 @@ pub fn check_no_node(disk: &dyn Disk) -> Result<(), String> {
     let Some(membership) = read_membership(disk)? else { return Ok(()) };
     membership.check_left()?;
     check_not_renamed(&membership)?;
-    match connected_nodes(&membership.address) {
+    match rival_nodes(&membership, connected_nodes(&membership.address)) {
         Ok(running) => membership.check_stopped(&running),
         Err(why) => {
             let name = membership.address.name.escape_debug();
@@ -66,17 +100,23 @@ pub fn check_no_node(disk: &dyn Disk) -> Result<(), String> {
     }
 }
 
+/// Checks that the log of a directory's cluster has no events after `end`, and that no other directory has closed it.
+pub(crate) fn check_not_behind(disk: &dyn Disk, end: Seq) -> Result<(), String> {
+    let Some(membership) = read_membership(disk)? else { return Ok(()) };
+    membership.check_departure(&sight_log(&membership), end)
+}
+
 /// Stores the cluster of a directory. A full disk is ignored if the file already has the same address.
 ///
 /// # Errors
 /// Returns a message if the file cannot be written.
 pub fn write_membership(disk: &dyn Disk, membership: &Membership) -> Result<(), String> {
     let write = || replace_whole(disk, FILE, &membership.encode());
-    let written = match read_membership(disk)? {
+    let written = match read_any(disk)? {
         // An earlier call may have renamed the file, and then failed or been killed.
         Some(stored) if stored == *membership => sync_directory(disk),
         Some(stored) if stored.address == membership.address => unless_short(write()),
         _ => write(),
     };
-    written.map_err(|failure| format!("{FILE}: {failure}; {}", failure.remedy()))
+    written.map_err(explain)
 }

@@ -6,22 +6,32 @@ use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
 use strandline_core::HistoryId;
-use strandline_core::cluster::{ClusterAddress, Membership, OtherLog};
+use strandline_core::cluster::{ClusterAddress, Membership, OtherLog, Sighting, next_page};
 
 /// The time for a connection, and for each part of an answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// The length of the longest list of connections.
+/// The length of the longest page.
 const ANSWER_BYTES_MAX: u64 = 32 << 20;
 /// The request for all streams of a server.
 const STREAMS: &str = "/jsz?streams=true&config=true";
+/// The request for all connections of a server.
+const CONNECTIONS: &str = "/connz?subs=true&auth=true&limit=65536";
 
 /// Returns the nodes that are connected to the servers.
 ///
 /// # Errors
 /// Returns the reason if no node is seen, but not all monitors answer.
 pub fn connected_nodes(cluster: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
-    let answers = cluster.monitors.iter().filter_map(|monitor| get(monitor, "/connz?subs=true&limit=65536"));
-    let lists: Vec<_> = answers.filter_map(|answer| cluster.nodes_in(&answer)).collect();
+    nodes_outside(cluster, &[])
+}
+
+fn nodes_outside(cluster: &ClusterAddress, accounts: &[String]) -> Result<Vec<Box<str>>, String> {
+    let ask = |monitor: &String| {
+        let pages = get_all(monitor, CONNECTIONS)?;
+        let nodes = pages.iter().map(|page| cluster.nodes_outside(accounts, page));
+        Some(nodes.collect::<Option<Vec<_>>>()?.concat())
+    };
+    let lists: Vec<_> = cluster.monitors.iter().filter_map(ask).collect();
     let have_all_answered = lists.len() == cluster.monitors.len().max(1);
     let nodes: BTreeSet<_> = lists.into_iter().flatten().collect();
     if nodes.is_empty() && !have_all_answered {
@@ -30,11 +40,53 @@ pub fn connected_nodes(cluster: &ClusterAddress) -> Result<Vec<Box<str>>, String
     Ok(nodes.into_iter().collect())
 }
 
+/// Returns those of the running nodes that could give out the numbers of this directory. The others belong to another
+/// account, or wait for this directory.
+///
+/// # Errors
+/// Returns the error of `running`.
+pub fn rival_nodes(
+    membership: &Membership,
+    running: Result<Vec<Box<str>>, String>,
+) -> Result<Vec<Box<str>>, String> {
+    let mut running = running?;
+    if running.is_empty() {
+        return Ok(running);
+    }
+    let pages = pages_of_streams(&membership.address);
+    if membership.has_shut_out(&membership.sighting_in(&pages)) {
+        return Ok(Vec::new());
+    }
+
+    let foreign = foreign_accounts(membership, &pages);
+    if !foreign.is_empty()
+        && let Ok(all) = connected_nodes(&membership.address)
+        && let Ok(own) = nodes_outside(&membership.address, &foreign)
+    {
+        running.retain(|node| own.contains(node) || !all.contains(node));
+    }
+    Ok(running)
+}
+
+/// Returns what the monitors show of the log that a directory has last followed.
+#[must_use]
+pub fn sight_log(membership: &Membership) -> Sighting {
+    membership.sighting_in(&pages_of_streams(&membership.address))
+}
+
+fn pages_of_streams(cluster: &ClusterAddress) -> Vec<String> {
+    cluster.monitors.iter().filter_map(|monitor| get_all(monitor, STREAMS)).flatten().collect()
+}
+
+fn foreign_accounts(membership: &Membership, pages: &[String]) -> Vec<String> {
+    pages.iter().flat_map(|page| membership.foreign_accounts_in(page)).collect()
+}
+
 /// Returns the logs that a store has under other names on the same servers, with their nodes.
 #[must_use]
 pub fn other_logs(cluster: &ClusterAddress, store: HistoryId) -> Vec<OtherLog> {
-    let answers = cluster.monitors.iter().filter_map(|monitor| get(monitor, STREAMS));
-    let mut copies: Vec<_> = answers.flat_map(|answer| OtherLog::all_in(&answer)).collect();
+    let mut copies: Vec<_> =
+        pages_of_streams(cluster).iter().flat_map(|page| OtherLog::all_in(page)).collect();
     copies.retain(|log| log.identity.store == store && log.name != cluster.name);
     // Each server reports its own copy of a stream, and the longest one counts.
     copies.sort_by_key(|log| log.last_record);
@@ -67,10 +119,29 @@ pub fn check_not_renamed(membership: &Membership) -> Result<(), String> {
 /// # Errors
 /// Returns the refusal, which names the steps for a cluster.
 pub fn check_cluster_gone(membership: &Membership) -> Result<String, String> {
-    let running = connected_nodes(&membership.address);
-    let answers = membership.address.monitors.iter().map(|monitor| get(monitor, STREAMS));
-    let streams: Vec<_> = answers.map(|answer| membership.streams_in(&answer?)).collect();
+    let answers: Vec<_> =
+        membership.address.monitors.iter().map(|monitor| get_all(monitor, STREAMS)).collect();
+    let own_streams = |pages: &Option<Vec<String>>| {
+        let streams = pages.as_ref()?.iter().map(|page| membership.streams_in(page));
+        Some(streams.collect::<Option<Vec<_>>>()?.concat())
+    };
+    let streams: Vec<_> = answers.iter().map(own_streams).collect();
+
+    let pages: Vec<_> = answers.into_iter().flatten().flatten().collect();
+    let running = nodes_outside(&membership.address, &foreign_accounts(membership, &pages));
     membership.check_erasable(&running, &streams)
+}
+
+/// Returns all pages of an answer, or `None` if one is missing.
+fn get_all(monitor: &str, path: &str) -> Option<Vec<String>> {
+    let mut pages = Vec::new();
+    let mut next = Some(0);
+    while let Some(offset) = next {
+        let page = get(monitor, &format!("{path}&offset={offset}"))?;
+        next = next_page(&page, offset);
+        pages.push(page);
+    }
+    Some(pages)
 }
 
 fn get(monitor: &str, path: &str) -> Option<String> {

@@ -1,0 +1,130 @@
+//! Decides whether a directory may continue without its log, alone or under another name.
+//!
+//! The monitoring port of a server counts records, and even reads append records. So the evidence is the mark in the
+//! label, which the nodes write when they stop, and when they pass a silent seat.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::admission::taken_over;
+use super::messages::{Label, Register, Standing};
+use crate::Seq;
+use crate::cluster::membership::{ClusterAddress, Membership};
+
+/// What the monitors show of the log that a directory has last followed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Sighting {
+    /// No monitor answers.
+    Unknown,
+    /// The log is missing or empty.
+    Lost,
+    /// The log has records.
+    Found(Label),
+}
+
+impl Membership {
+    /// Returns the standing of the directory. Earlier releases note their own events only in `left_at`.
+    #[must_use]
+    pub fn standing(&self) -> Standing {
+        let mut standing = self.standing.clone();
+        if let Some(left_at) = self.left_at
+            && standing.register.chain.lone().is_empty()
+        {
+            standing.register.chain.push_own(left_at);
+        }
+        standing
+    }
+
+    /// Returns the standing of a copy that ends at `end`. It has the past of its original, but no seat.
+    pub(in crate::cluster) fn standing_of_copy(&self, end: Seq) -> Standing {
+        if self.standing == Standing::NONE {
+            return Standing::NONE;
+        }
+        let mut chain = self.standing().register.chain;
+        chain.push_own(end);
+        Standing { seat: 0, register: Register { chain, ..Register::default() } }
+    }
+
+    /// Notes that a log has refused the directory, because its events differ from this number on.
+    pub fn note_difference(&mut self, number: Seq) {
+        self.standing = self.standing();
+        self.standing.register.chain.push_own(number);
+        self.left_at = Some(self.first_own(number));
+    }
+
+    /// Whether a label is known to belong to another cluster.
+    pub(in crate::cluster) fn is_foreign(&self, label: &Label) -> bool {
+        self.standing.register.chain.is_foreign_to(&label.register.chain)
+    }
+
+    /// Whether the connected nodes can only wait or be refused, because this directory continues their cluster.
+    #[must_use]
+    pub fn has_shut_out(&self, log: &Sighting) -> bool {
+        let is_shut = match log {
+            Sighting::Unknown => false,
+            Sighting::Lost => true,
+            Sighting::Found(label) => label.closed_by != 0 && label.closed_by == self.standing.seat,
+        };
+        is_shut && self.standing.register.chain.is_claimed()
+    }
+
+    /// Checks that the log does not contradict a directory that continues without it, from `end` on.
+    ///
+    /// # Errors
+    /// Returns the refusal, unless a restore has left out the later events on purpose.
+    pub fn check_departure(&self, log: &Sighting, end: Seq) -> Result<(), String> {
+        let Sighting::Found(label) = log else { return Ok(()) };
+        if self.lineage.restored_end.is_some() {
+            return Ok(());
+        }
+        if label.closed_by != 0 && label.closed_by != self.standing.seat {
+            return Err(taken_over(&label.register, label.closed_by));
+        }
+        let end = end.min(self.standing().register.chain.shared_end(&label.register.chain));
+        if label.mark <= end {
+            return Ok(());
+        }
+        let name = self.address.name.escape_debug();
+        let servers = self.address.servers.join(",");
+        Err(format!(
+            "the directory has the events of its cluster up to {}, but the stream `{name}` has events up to {}; start it as a node (`--servers {servers} --cluster {name} --node NAME`), or get them with `strandline cluster takeover`. To give them up, delete that stream first. For a separate store, copy the directory with `strandline restore --separate`",
+            end.previous(),
+            label.mark.previous()
+        ))
+    }
+
+    /// Works like [`leave`](Self::leave) for a writer of events, which then continues the cluster alone.
+    ///
+    /// # Errors
+    /// Also returns the refusal of [`check_departure`](Self::check_departure).
+    pub fn go_alone(
+        &mut self,
+        running: Result<Vec<Box<str>>, String>,
+        log: &Sighting,
+        end: Seq,
+        random: u64,
+    ) -> Result<String, String> {
+        self.check_stopped(running.as_deref().unwrap_or_default())?;
+        self.check_departure(log, end)?;
+        self.standing = self.standing();
+        self.standing.claim(end, random);
+        self.leave(running, end)
+    }
+
+    /// Checks a node that finds an empty log at another address. Returns whether its cluster only gets a new name.
+    /// The other nodes refuse the old log once they see the new one, so the node need not wait for them.
+    ///
+    /// # Errors
+    /// Returns the refusal if the directory would begin without the others, although its `old` log contradicts that.
+    pub fn check_move(&self, joined: &ClusterAddress, old: &Sighting, end: Seq) -> Result<bool, String> {
+        let chain = &self.standing.register.chain;
+        let waits_for_seats = self.standing.seat().is_some() && !chain.is_claimed();
+        if let Err(refusal) = self.check_departure(old, end) {
+            return if waits_for_seats { Ok(false) } else { Err(refusal) };
+        }
+        let has_followed = matches!(old, Sighting::Found(label) if label.register.chain.log() == chain.log());
+        Ok(has_followed && self.address.shares_server(joined) && self.lineage.identity.is_some())
+    }
+}

@@ -1,0 +1,227 @@
+//! Decides which node begins an empty log.
+//!
+//! If a log was lost, any seat may be the only one with its last events. An answer also brings the roster of its
+//! node, so the wait includes the seats that have joined while this directory was away.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use super::chain::{Chain, Epoch, Origin};
+use super::messages::{Register, Report};
+use super::roster::{Roster, Seat};
+use crate::Seq;
+use crate::cluster::lineage::Lineage;
+use crate::cluster::record::{LogRecord, Role};
+
+/// How many events or commands a new log repeats at most, for nodes that are behind.
+const REPEATED_MAX: u64 = 10_000;
+
+/// The contents of the first record of a log.
+#[derive(Clone, Debug, Default)]
+pub struct Beginning {
+    pub(in crate::cluster) first: Seq,
+    register: Register,
+}
+
+impl Beginning {
+    /// Returns the first record of a log. Earlier releases accept a register only after a lineage.
+    pub(in crate::cluster) fn record(&self, start: &LogRecord<'_>, lineage: Lineage) -> Bytes {
+        let mut record = BytesMut::from(start.encode());
+        let has_register = self.register != Register::default();
+        if has_register || lineage != Lineage::default() {
+            lineage.encode(&mut record);
+        }
+        if has_register {
+            self.register.encode(&mut record);
+        }
+        record.freeze()
+    }
+}
+
+impl From<Seq> for Beginning {
+    /// Returns the beginning of a log without a register.
+    fn from(first: Seq) -> Self {
+        Self { first, register: Register::default() }
+    }
+}
+
+/// The newest report of another node.
+#[derive(Clone, Copy)]
+pub(super) struct Answer<'a> {
+    pub(super) report: &'a Report,
+    pub(super) is_running: bool,
+    /// Whether the node runs, and waits for this empty log.
+    pub(super) is_waiting: bool,
+}
+
+pub(super) struct RollCall<'a> {
+    pub(super) own: &'a Report,
+    pub(super) answers: Vec<Answer<'a>>,
+}
+
+impl RollCall<'_> {
+    /// Returns all seats that may have events. A roster from an earlier log has been replaced.
+    fn roster(&self) -> Roster {
+        let mut roster = self.own.standing.register.roster.clone();
+        for Answer { report, .. } in &self.answers {
+            if report.chain().log().is_none_or(|log| Some(log) >= self.own.chain().log()) {
+                roster.merge(&report.standing.register.roster);
+            }
+        }
+        roster
+    }
+
+    /// Returns the names of the seats that do not answer.
+    pub(super) fn missing(&self) -> BTreeSet<Box<str>> {
+        let roster = self.roster();
+        let of_earlier_releases = self.answers.iter().filter(|answer| answer.report.is_earlier);
+        let names = of_earlier_releases.flat_map(|answer| &answer.report.missing);
+        let seats = roster.listed().chain(names.map(|name| Seat::provisional(name)));
+        seats.filter(|seat| !self.has_answered(*seat)).map(|seat| seat.name.into()).collect()
+    }
+
+    fn has_answered(&self, seat: Seat<'_>) -> bool {
+        let holds_seat = |report: &Report| match seat.is_provisional() {
+            // Only the name is known, so only an empty directory can be recognised as the wrong one.
+            true => *report.status.node == *seat.name && (report.has_events() || !self.own.has_events()),
+            false => report.standing.seat == seat.id,
+        };
+        holds_seat(self.own)
+            || self.answers.iter().any(|answer| answer.is_waiting && holds_seat(answer.report))
+    }
+
+    /// Returns the furthest of the nodes that have events which this one lacks.
+    pub(super) fn with_more_events(&self) -> Option<&Report> {
+        let further = self.reports().filter(|other| other.has_more_events_than(self.own));
+        further.max_by_key(|other| other.rank())
+    }
+
+    fn further(&self) -> Option<&Report> {
+        let is_equal = |other: &&Report| other.counted_end(self.own) == self.own.end();
+        let best = self.reports().filter(is_equal).max_by_key(|other| other.rank());
+        self.with_more_events().or(best.filter(|best| best.rank() > self.own.rank()))
+    }
+
+    fn reports(&self) -> impl Iterator<Item = &Report> {
+        self.answers.iter().map(|answer| answer.report)
+    }
+
+    /// Returns the reason to wait, if there is one. With `skips_missing`, only the nodes that were heard count.
+    pub(super) fn obstacle(&self, skips_missing: bool) -> Option<String> {
+        if let Some(busy) = self.answers.iter().find(|answer| answer.is_running && !answer.is_waiting) {
+            return Some(format!(
+                "node `{}` has not noticed that yet; wait, or restart it",
+                busy.report.name()
+            ));
+        }
+
+        let missing = if skips_missing { BTreeSet::new() } else { self.missing() };
+        if !missing.is_empty() {
+            let furthest = self.further().unwrap_or(self.own);
+            let nodes = if missing.len() == 1 { "node" } else { "nodes" };
+            return Some(format!(
+                "the missing {nodes} {} may have acknowledged events that no other node has; start all nodes with their own directories, and check them with `strandline cluster status`. So far, node `{}` is furthest, at number {}. Only if all surviving nodes run, and a directory is lost for good, stop the furthest node, and run `strandline cluster takeover --force` on its directory",
+                quoted(&missing),
+                furthest.name(),
+                furthest.end().previous()
+            ));
+        }
+
+        let other = self.further()?;
+        Some(match self.own.has_more_events_than(other) {
+            true => format!(
+                "node `{}` has other events than this one, after a restore, a takeover or a run without the cluster; keep the node stopped whose events you give up, and restart the others",
+                other.name()
+            ),
+            false => format!(
+                "node `{}` must begin it, because that node has more data; keep it running, and check the nodes with `strandline cluster status`. To give up its events instead, keep it stopped, and restart this node",
+                other.name()
+            ),
+        })
+    }
+
+    /// Returns the first record of a log that was created at this time.
+    pub(super) fn beginning(&self, created: u64) -> Beginning {
+        let end = self.own.end();
+        let ends = self.reports().map(|other| other.end().min(other.chain().shared_end(self.own.chain())));
+        let first = ends.filter(|other| other.until(end) <= REPEATED_MAX).fold(end, Seq::min);
+
+        let mut chain = self.own.chain().clone();
+        let newest = self.reports().map(Report::chain).max_by_key(|chain| chain.log());
+        if let Some(newest) = newest.filter(|_| chain.log().is_none()) {
+            // The directory comes from an earlier release, and the others know the origin of its events.
+            chain = Chain([&newest.without_lone().0[..], &chain.0].concat());
+        }
+        let previous = chain.log().max(newest.and_then(Chain::log)).unwrap_or_default();
+        chain.push(Epoch { id: created.max(previous.saturating_add(1)), first: end, origin: Origin::Log });
+
+        let mut roster = self.roster();
+        if self.own.chain().is_claimed() {
+            roster.retire(|_| true);
+        }
+        roster.list(Seat { id: self.own.standing.seat, name: &self.own.status.node });
+        Beginning { first, register: Register { chain, roster } }
+    }
+}
+
+/// Of two nodes with the same events, the one with the higher rank begins.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    end: Seq,
+    /// Such a node need not wait for the missing ones.
+    is_claimed: bool,
+    log: Option<u64>,
+    /// The record up to which a bus has the changes of subscriptions.
+    position: Seq,
+}
+
+impl Report {
+    pub(super) const fn chain(&self) -> &Chain {
+        &self.standing.register.chain
+    }
+
+    pub(super) const fn end(&self) -> Seq {
+        self.status.journal_end
+    }
+
+    pub(super) fn name(&self) -> impl core::fmt::Display {
+        self.status.node.escape_debug()
+    }
+
+    fn has_events(&self) -> bool {
+        self.end() > Seq::new(1)
+    }
+
+    /// Whether the node may have followed an earlier log.
+    pub(super) fn has_past(&self) -> bool {
+        self.status.position > Seq::ZERO || self.chain().log().is_some()
+    }
+
+    fn rank(&self) -> Rank {
+        let is_bus = matches!(self.status.role, Role::Peer | Role::WaitingPeer);
+        let position = if is_bus { self.status.position } else { Seq::ZERO };
+        Rank { end: self.end(), is_claimed: self.chain().is_claimed(), log: self.chain().log(), position }
+    }
+
+    /// Returns the end of the events that count against another node. The events that this one has stored alone do
+    /// not, if the cluster has given their numbers to others.
+    fn counted_end(&self, other: &Self) -> Seq {
+        let own_from = self.chain().own_from(other.chain());
+        let cluster_end = other.end().min(other.chain().own_from(self.chain()));
+        if own_from < cluster_end { self.end().min(own_from) } else { self.end() }
+    }
+
+    fn has_more_events_than(&self, other: &Self) -> bool {
+        self.counted_end(other) > other.end().min(self.chain().shared_end(other.chain()))
+    }
+}
+
+pub(super) fn quoted<'a>(names: impl IntoIterator<Item = &'a Box<str>>) -> String {
+    let names: Vec<_> = names.into_iter().map(|name| format!("`{}`", name.escape_debug())).collect();
+    names.join(", ")
+}
