@@ -1,5 +1,5 @@
 """Follows docs/erasure.md on three nodes and three NATS servers, and searches all their files.
-Also continues the cluster that 0.6.0 has erased.
+Also runs the commands of the guide of 0.6.0, and continues the cluster that 0.6.0 has erased.
 
 Needs a `strandline` with the feature `nats`, and a NATS server in NATS_SERVER.
 """
@@ -16,12 +16,13 @@ from pathlib import Path
 import pytest
 from mailers import INVOICE, LONG, catch_up, mailed, mailer_of, send, until
 from servers import Nats, Served, fetch
-from test_erasure_guide import KEPT, block, holders, running_clients, shell
+from test_erasure_guide import KEPT, block, fill, holders, running_clients, shell
 
 import strandline
 
 NODES = {"node-0", "node-1", "node-2"}
 NATS_SERVERS = {"0", "1", "2"}
+STATUS = 'strandline cluster status bus --nodes 3 --servers "$SERVERS"'
 PINNED = Path(__file__).resolve().parents[2] / "tests/releases/data/328475e2"
 
 
@@ -41,9 +42,9 @@ def served(nats, tmp_path, monkeypatch):
         yield served
 
 
-def delete_stream(nats):
-    """Sends the request of the guide's command, so that the test does not need the program `nats`."""
-    (stream,) = re.findall(r"stream rm (\S+)", block("Delete the stream"))
+def delete_stream(nats, command):
+    """Sends the request of this command, so that the test does not need the program `nats`."""
+    (stream,) = re.findall(r"stream rm (\S+)", command)
     with socket.create_connection(tuple(nats.clients[0].split(":"))) as link, link.makefile() as lines:
         link.sendall(f"CONNECT {{}}\r\nSUB answer 1\r\nPUB $JS.API.STREAM.DELETE.{stream} answer 0\r\n\r\n".encode())
         assert json.loads(next(line for line in lines if line.startswith("{")))["success"]
@@ -51,7 +52,25 @@ def delete_stream(nats):
 
 
 def wait_until_ready(count):
-    until(lambda: len(re.findall(r" 0 +ready", shell(block("Status"), code=None))) == count)
+    until(lambda: len(re.findall(r" 0 +ready", shell(STATUS, code=None))) == count)
+
+
+def stop(served, *nodes):
+    for node in nodes:
+        served.processes[node].terminate()
+        served.processes[node].wait()
+
+
+def refusal(served, node):
+    """Starts a node that must be refused, and returns its output."""
+    command = f'strandline serve "$DATA" --listen 127.0.0.1:0 --node node-{node} {shlex.join(served.flags)}'
+    return shell(f"timeout {LONG} {command}", code=None, DATA=served.directories[node])
+
+
+def assert_is_erased_everywhere(folder):
+    # NATS removes the files of a stream in the background.
+    until(lambda: not holders(folder))
+    assert holders(folder, KEPT) == NODES | {"copy"}
 
 
 def test_the_secret_leaves_all_nodes_and_nats_servers(nats, served, tmp_path):
@@ -59,38 +78,89 @@ def test_the_secret_leaves_all_nodes_and_nats_servers(nats, served, tmp_path):
     with running_clients(served):
         assert "to erase: 2 events" in shell(block("Preview"), DATA=first)
         assert "its running nodes" in shell(block("Erase"), 2, DATA=first)
-        wait_until_ready(3)
         shell(block("Back up"), DATA=first)
         until(lambda: holders(tmp_path) == NODES | NATS_SERVERS | {"copy"})
 
-        for process in served.processes.values():
-            process.terminate()
-            process.wait()
-        for directory in served.directories:
-            assert shell(block("Compare"), DATA=directory).split() == ["next", "6"]
+        stop(served, 0, 1, 2)
+        assert "after number 5" in shell(block("Take over"), DATA=first)
+        assert "`node-0` has taken over" in refusal(served, 1)
         assert "the stream `bus` would keep" in shell(block("Erase"), 2, DATA=first)
-        delete_stream(nats)
-        (notice,) = re.findall(r"^notice: event (\d+)", shell(block("Erase"), DATA=first), re.MULTILINE)
+        delete_stream(nats, block("Delete the stream"))
+        shell(block("Erase"), DATA=first)
         served.start(0)
         wait_until_ready(1)
-
-        forgotten = f'strandline serve "$DATA" --listen 127.0.0.1:0 --node node-1 {shlex.join(served.flags)}'
-        assert "start the erased node first" in shell(forgotten, code=None, DATA=others[0])
+        assert "start the erased node first" in refusal(served, 1)
 
         shell(block("Back up"), DATA=first)
         for directory in others:
-            # The notice of a node that was behind would have an earlier number.
-            shell(block("Replace"), 1, DATA=directory, NOTICE=str(int(notice) - 1))
-            assert not Path(f"{directory}.unerased").exists()
-            shell(block("Replace"), DATA=directory, NOTICE=notice)
+            shell(block("Replace"), DATA=directory)
         served.start(1, 2)
         wait_until_ready(3)
         for directory in others:
             shell(block("Clean up"), DATA=directory)
 
-    # NATS removes the files of a stream in the background.
-    until(lambda: not holders(tmp_path))
-    assert holders(tmp_path, KEPT) == NODES | {"copy"}
+    assert_is_erased_everywhere(tmp_path)
+
+
+def test_an_erasure_in_a_node_that_was_behind_keeps_all_events(nats, served):
+    first = served.directories[0]
+    wait_until_ready(3)
+    stop(served, 0)
+    with strandline.open(served.addresses[1], timeout=LONG) as journal:
+        fill(journal)
+    assert "stop all nodes" in shell(block("Take over"), 2, DATA=first)
+
+    stop(served, 1, 2)
+    shell(block("Take over"), DATA=first)
+    delete_stream(nats, block("Delete the stream"))
+    shell(block("Erase"), DATA=first)
+    served.start(0)
+    with strandline.open(served.addresses[0], timeout=LONG) as journal:
+        # The last event is the notice.
+        assert [event.is_erased for event in journal.select()] == [True, False, False, False, False]
+
+
+def test_the_commands_of_release_0_6_0_still_erase_everywhere(nats, served, tmp_path):
+    """Operators have these commands in their scripts, so they must not change with the guide."""
+    preview = 'strandline erase "$DATA" --tag guest:7 --type guest.registered --dry-run'
+    compare = """strandline stat "$DATA" --journal event-journal | grep '^next'"""
+    delete = 'nats --server "$SERVERS" stream rm bus --force'
+    erase = 'strandline erase "$DATA" --tag guest:7 --type guest.registered --yes'
+    back_up = 'strandline backup "$DATA" --to "$COPY"'
+    replace = """
+        next=$(strandline stat "$DATA" --journal event-journal | awk '$1 == "next" { print $2 }')
+        test "$next" -le "$NOTICE" && mv "$DATA" "$DATA.unerased" && strandline restore "$COPY" --to "$DATA"
+    """
+    clean_up = 'rm -r "$DATA.unerased"'
+
+    first, *others = served.directories
+    with running_clients(served):
+        assert "to erase: 2 events" in shell(preview, DATA=first)
+        wait_until_ready(3)
+        shell(back_up, DATA=first)
+        until(lambda: holders(tmp_path) == NODES | NATS_SERVERS | {"copy"})
+
+        stop(served, 0, 1, 2)
+        for directory in served.directories:
+            assert shell(compare, DATA=directory).split() == ["next", "6"]
+        delete_stream(nats, delete)
+        (notice,) = re.findall(r"^notice: event (\d+)", shell(erase, DATA=first), re.MULTILINE)
+        served.start(0)
+        wait_until_ready(1)
+        assert "start the erased node first" in refusal(served, 1)
+
+        shell(back_up, DATA=first)
+        for directory in others:
+            # The notice of a node that was behind would have an earlier number.
+            shell(replace, 1, DATA=directory, NOTICE=str(int(notice) - 1))
+            assert not Path(f"{directory}.unerased").exists()
+            shell(replace, DATA=directory, NOTICE=notice)
+        served.start(1, 2)
+        wait_until_ready(3)
+        for directory in others:
+            shell(clean_up, DATA=directory)
+
+    assert_is_erased_everywhere(tmp_path)
 
 
 def request(nats, subject, body):

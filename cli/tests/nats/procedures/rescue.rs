@@ -1,4 +1,5 @@
-//! Runs "Save the events of a refused node" from the text of `docs/cluster-reference.md`.
+//! Runs "Save the events of a refused node" from the text of `docs/cluster-reference.md`, with
+//! `examples/rescue.py`.
 
 use serde_json::json;
 use strandline::{EventStore, Filter};
@@ -7,12 +8,12 @@ use super::*;
 
 const TOKEN: &str = "0123456789abcdef";
 
-/// Returns the code blocks of the section in one language.
-fn blocks(language: &str) -> Vec<String> {
+/// Returns the shell blocks of the section.
+fn commands() -> Vec<String> {
     let page = strandline_testkit::page("docs/cluster-reference.md");
     let (_, section) = page.split_once("### Save the events of a refused node").unwrap();
     let section = section.split("\n##").next().unwrap();
-    section.split("```").filter_map(|block| block.strip_prefix(language)).map(Into::into).collect()
+    section.split("```").filter_map(|block| block.strip_prefix("sh\n")).map(Into::into).collect()
 }
 
 fn shell(site: &Site, script: &str) -> Output {
@@ -74,7 +75,7 @@ fn an_interrupted_and_repeated_rescue_stores_each_event_once_and_unchanged() {
     let site = Site::new(need!(Nats));
     let write = |name, text: &str| fs::write(site.root.path().join(name), text).unwrap();
     write("token", TOKEN);
-    write("rescue.py", &blocks("python\n")[0]);
+    write("rescue.py", &strandline_testkit::page("examples/rescue.py"));
     site.run("record bus", &"1\n".repeat(40)).unwrap();
     let first = site.join("bus");
     site.copy("bus", "b");
@@ -88,7 +89,7 @@ fn an_interrupted_and_repeated_rescue_stores_each_event_once_and_unchanged() {
     let expected = contents(&site, "bus --after 42");
     assert_eq!(expected.len(), 7);
 
-    let [export, rescue] = blocks("sh\n").try_into().unwrap();
+    let [export, rescue] = commands().try_into().unwrap();
     let rescue = rescue.replace("http://b:7878", &b.url);
     assert!(shell(&site, &export).status.success());
     let saved = fs::read_to_string(site.root.path().join("saved.jsonl")).unwrap();
@@ -112,7 +113,7 @@ fn a_rescue_does_not_bring_an_erased_payload_back() {
     let site = Site::new(need!(Nats));
     let write = |name, text: &str| fs::write(site.root.path().join(name), text).unwrap();
     write("token", TOKEN);
-    write("rescue.py", &blocks("python\n")[0]);
+    write("rescue.py", &strandline_testkit::page("examples/rescue.py"));
     site.run("record bus", "1\n\"secret\"\n3\n").unwrap();
     site.copy("bus", "old");
     site.run("record old", "\"only here\"\n").unwrap();
@@ -120,7 +121,7 @@ fn a_rescue_does_not_bring_an_erased_payload_back() {
     let node = site.try_join("bus", "bus --max-size none --token-file token").unwrap();
 
     write("saved.jsonl", &site.run("export old", "").unwrap());
-    let rescue = blocks("sh\n")[1].replace("http://b:7878 40", &format!("{} 0", node.url));
+    let rescue = commands()[1].replace("http://b:7878 40", &format!("{} 0", node.url));
     let output = shell(&site, &rescue);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "event 4 is now 5\n", "{output:?}");
 }
@@ -157,7 +158,7 @@ fn a_named_follower_handles_each_rescued_event_once_and_skips_none_of_the_cluste
         let site = Site::new(need!(Nats));
         let write = |name, text: &str| fs::write(site.root.path().join(name), text).unwrap();
         write("token", TOKEN);
-        write("rescue.py", &blocks("python\n")[0]);
+        write("rescue.py", &strandline_testkit::page("examples/rescue.py"));
         order_and_mail(&site, "bus", "shared");
         site.copy("bus", "old");
         order_and_mail(&site, "old", "rescued");
@@ -166,7 +167,7 @@ fn a_named_follower_handles_each_rescued_event_once_and_skips_none_of_the_cluste
         let node = site.try_join("bus", "bus --max-size none").unwrap();
         let store = strandline_http::connect(&node.url).unwrap();
         order(&store, "pending");
-        let script = blocks("sh\n")[1].replace("http://b:7878 40", &format!("{} 0", node.url));
+        let script = commands()[1].replace("http://b:7878 40", &format!("{} 0", node.url));
         let rescue = || {
             let output = shell(&site, &script);
             assert!(output.status.success(), "{output:?}");
