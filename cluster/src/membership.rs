@@ -53,7 +53,10 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         }
 
         stored.check_stopped(&running(&stored).unwrap_or_default()).map_err(refused)?;
-        let is_renamed = is_empty && stored.check_move(&joined, &sight_log(&stored), end).map_err(refused)?;
+        let is_renamed = is_empty
+            && stored
+                .check_move(&joined, &sight_log(&stored), self.end_of_log(&stored), end)
+                .map_err(refused)?;
         tracing::warn!(
             "moving the directory from the cluster `{}` to `{}` at {}, with the numbers before {end}",
             stored.address.name.escape_debug(),
@@ -61,6 +64,14 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             joined.servers.join(",")
         );
         Ok(is_renamed)
+    }
+
+    /// Returns the end of the events in the log that a bus has followed under another name, on the same servers.
+    fn end_of_log(&self, stored: &Membership) -> Option<Seq> {
+        let store = stored.lineage.identity?.store;
+        let network = self.network.clone();
+        let others = self.runtime.run(async move { Some(network.labels()?.others_with(store).await) })??;
+        others.into_iter().find(|other| other.name == stored.address.name)?.end
     }
 
     /// If the refusal shows that the journal differs from the log, stores the number at which the directory

@@ -7,9 +7,10 @@ use clap::Args;
 use serde::Serialize;
 use strandline::bus::EVENT_JOURNAL;
 use strandline::tools::{
-    CopyKind, CopyOutcome, CopyRequest, known_journals, manifest_of, read_membership, served_at,
+    CopyKind, CopyOutcome, CopyRequest, known_journals, manifest_of, read_membership, served_at, sight_log,
 };
 use strandline::{BackupError, JournalBackup, open_to_read};
+use strandline_core::cluster::Membership;
 use strandline_core::{EventFraming, FramingKind, IoCause, Seq, Timestamp, Verdict};
 
 use crate::input::filter_flags::ZoneFlag;
@@ -91,8 +92,21 @@ struct JournalLine<'a> {
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let mut request = CopyRequest::new(CopyKind::Backup);
     request.verify = flags.verify.into();
+    // A node that is ready has all events that the stream had before the copy began.
+    let node = membership_of(&flags.directory).filter(|membership| membership.left_at.is_none());
+    let log = node.as_ref().map(sight_log);
     let outcome = copy(&request, &flags.directory, &flags.to)?;
-    if is_stopped_node(&flags.directory) {
+
+    let end = membership_of(&flags.to).and_then(|copy| copy.left_at);
+    let lacking = node.as_ref().zip(log).zip(end).and_then(|((node, log), end)| node.lacking_from(&log, end));
+    if let Some(lacking) = lacking {
+        warn(format_args!(
+            "{}: this node is behind its cluster, so the backup lacks at least the numbers from {} to {}; back up a node that is ready",
+            flags.directory.display(),
+            lacking.start,
+            lacking.end.previous()
+        ));
+    } else if node.is_some_and(|node| is_stopped_bus(&node, &flags.directory)) {
         warn(format_args!(
             "{}: `strandline serve` does not run this node, so the others may have newer events; back up a node that is ready",
             flags.directory.display()
@@ -101,11 +115,12 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-fn is_stopped_node(path: &Path) -> bool {
-    let Ok(disk) = open_to_read(path) else { return false };
-    let Ok(Some(membership)) = read_membership(&*disk) else { return false };
-    let is_node_of_bus = membership.left_at.is_none() && membership.lineage.identity.is_some();
-    is_node_of_bus && served_at(path).is_none()
+fn is_stopped_bus(node: &Membership, path: &Path) -> bool {
+    node.lineage.identity.is_some() && served_at(path).is_none()
+}
+
+fn membership_of(path: &Path) -> Option<Membership> {
+    read_membership(&*open_to_read(path).ok()?).ok()?
 }
 
 pub(crate) fn restore(flags: &RestoreFlags) -> Result<Outcome, Failure> {

@@ -192,8 +192,14 @@ impl Membership {
 
         let have_all_answered = running.is_ok() && !streams.is_empty() && streams.iter().all(Option::is_some);
         if have_all_answered {
+            let doubt = match self.standing.is_claimed() {
+                true => "",
+                false => {
+                    "; without `strandline cluster takeover`, nothing shows that none of them has later events"
+                }
+            };
             return Ok(format!(
-                "the other directories of the cluster `{name}` keep the payloads, and cannot join this one afterwards. Unless `strandline cluster takeover` has run on this one, they may also have later events. After the erasure, start this node first, and give the others copies of its directory"
+                "the other directories of the cluster `{name}` keep the payloads, and cannot join this one afterwards{doubt}. After the erasure, start this node first, and give the others copies of its directory"
             ));
         }
         let unknown = format!(

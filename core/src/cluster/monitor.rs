@@ -1,19 +1,13 @@
-//! A node's conclusions from the answers of the log and the reports of the others: its health, and whether it
-//! may begin an empty log.
-//!
-//! If a log was deleted, any missing node may be the only one with its last events. So the next log waits for every
-//! node that a running one reports as missing. Meanwhile, the nodes pass these names on, so that restarts in turn do not
-//! end the wait.
+//! Derives the health of a node from the answers of the log and the reports of the others.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 
 use super::contact::{Contact, Silence};
 use super::health::{CUT_OFF, Condition, Health};
 use super::log::{AppendFailure, LogState, LogUnavailable};
-use super::peers::{Peers, RUNNING_FOR};
+use super::peers::Peers;
 use super::record::{Role, Status};
 use crate::{Monotonic, Seq};
 
@@ -22,15 +16,6 @@ const PATIENCE: u64 = 3_000;
 
 /// The time for which a node stays ready while no node records what it has read, in milliseconds.
 const WRITE_MAX: u64 = 10_000;
-
-/// The time for which a node listens to the others before it begins an empty log, in milliseconds.
-const LISTEN_FOR: u64 = 700;
-
-/// The same if the log may replace an earlier one. A node that has stopped before is then known to be missing.
-const LISTEN_AFTER_LOSS: u64 = RUNNING_FOR + LISTEN_FOR;
-
-/// How many events or commands a new log repeats at most, for nodes that are behind.
-const REPEATED_MAX: u64 = 10_000;
 
 /// The observations of one node.
 #[derive(Debug, Default)]
@@ -47,11 +32,8 @@ pub struct Monitor {
     was_overtaken: bool,
     /// The last record that the node had read at the previous assessment.
     position: Seq,
-    empty_since: Option<Monotonic>,
-    answering_since: Option<Monotonic>,
+    is_log_empty: bool,
     others: Peers,
-    /// The nodes that others have reported as missing since the log may be lost.
-    missed_by_others: BTreeSet<Box<str>>,
     /// The leader whose appends fail, with its condition and reason.
     failing_leader: Option<(Box<str>, Condition, Box<str>)>,
     reading: Goal,
@@ -128,14 +110,9 @@ impl Pace {
 impl Monitor {
     /// Takes the result of [`SharedLog::state`](super::SharedLog::state).
     pub fn handle_state(&mut self, now: Monotonic, state: Result<LogState, LogUnavailable>) {
-        let is_empty = state.as_ref().is_ok_and(|state| state.last == Seq::ZERO);
-        self.answering_since = state.is_ok().then(|| self.answering_since.unwrap_or(now));
-        self.empty_since = is_empty.then(|| self.empty_since.unwrap_or(now));
+        self.is_log_empty = state.as_ref().is_ok_and(|state| state.last == Seq::ZERO);
         match state {
             Ok(state) => {
-                if !is_empty {
-                    self.missed_by_others.clear();
-                }
                 self.state = Some(state);
                 self.answered = now;
                 self.unanswered = None;
@@ -196,24 +173,13 @@ impl Monitor {
         // A new node or directory replaces a missing one only if the log has the events of that one.
         if !self.may_log_be_lost() {
             self.others.make_room_for(now, &status.node);
-        } else if self.lacks_earlier_events(status) {
-            return;
         }
         self.others.hear(now, status);
-    }
-
-    /// Whether a node reports fewer events than it had, for example because its volume is not mounted.
-    fn lacks_earlier_events(&self, status: &Status) -> bool {
-        self.others.report_of(&status.node).is_some_and(|earlier| status.journal_end < earlier.journal_end)
     }
 
     /// Takes the health that another node reports with its status. Only the leader of a session appends, so
     /// only it learns that the log refuses.
     pub fn handle_health(&mut self, status: &Status, health: &Health) {
-        if self.may_log_be_lost() {
-            self.missed_by_others.extend(health.missing.iter().cloned());
-        }
-
         self.failing_leader.take_if(|(node, ..)| *node == status.node);
         let is_failing = matches!(health.condition, Condition::LogRefuses | Condition::LogUnavailable);
         if is_failing && status.role == Role::Leader {
@@ -224,67 +190,12 @@ impl Monitor {
     /// Whether the log says that it is empty.
     #[must_use]
     pub const fn is_log_empty(&self) -> bool {
-        self.empty_since.is_some()
+        self.is_log_empty
     }
 
     /// A deleted log does not answer until a node creates an empty one.
     const fn may_log_be_lost(&self) -> bool {
         self.unanswered.is_some() || self.is_log_empty()
-    }
-
-    /// Returns the number with which this node begins an empty log. Only the node that knows most may begin
-    /// it, and only if no node is missing.
-    ///
-    /// # Errors
-    /// Returns the reason to wait.
-    pub fn first_number(&self, now: Monotonic, own: &Status) -> Result<Seq, LogUnavailable> {
-        // The node of a session forgets its position when it restarts.
-        let has_past = |other: &Status| other.position > Seq::ZERO || has_events(other);
-        let may_replace_log = own.position > Seq::ZERO || self.others.all().any(has_past);
-        let listen_for = if may_replace_log { LISTEN_AFTER_LOSS } else { LISTEN_FOR };
-        if self.empty_since.is_none_or(|since| now < since.after(listen_for)) {
-            return Err(LogUnavailable::empty());
-        }
-        if let Some(node) = self.missing(now, own).first() {
-            return Err(LogUnavailable::new(&format_args!(
-                "it is empty, and the missing node `{}` may have acknowledged events that no other node has; start that node with its own directory. If that node was removed, renamed or refused, has lost its directory, or ran alone while the cluster continued, give up such events: keep it stopped, stop all other nodes, and start them again together, first the one with the most events (`strandline stat`)",
-                node.escape_debug()
-            )));
-        }
-
-        let is_bus = matches!(own.role, Role::Peer | Role::WaitingPeer);
-        let has_more_changes =
-            |other: &&Status| is_bus && other.journal_end == own.journal_end && other.position > own.position;
-        let longer = self.others.all().find(|other| other.journal_end > own.journal_end);
-        if let Some(other) = longer.or_else(|| self.others.all().find(has_more_changes)) {
-            return Err(LogUnavailable::new(&format_args!(
-                "it is empty, and node `{}` must begin it, because that node has more data; if this lasts, restart that node, and leave the others running",
-                other.node.escape_debug()
-            )));
-        }
-
-        let ends = self.others.all().map(|other| other.journal_end);
-        Ok(ends.filter(|end| end.until(own.journal_end) <= REPEATED_MAX).min().unwrap_or(own.journal_end))
-    }
-
-    fn missing(&self, now: Monotonic, own: &Status) -> BTreeSet<Box<str>> {
-        // The others pass on only a name, so only an empty directory can be recognised as the wrong one.
-        let is_emptied = |report: &Status| has_events(own) && !has_events(report);
-        let is_absent = |node: &str| *node != *own.node && self.others.report_of(node).is_none_or(is_emptied);
-        let absent = self.missed_by_others.iter().filter(|node| is_absent(node));
-        self.others.silent(now).chain(absent.cloned()).collect()
-    }
-
-    /// For a node that has given out the numbers from `left_at` on alone, returns the end that the log must reach
-    /// before it may rejoin. This lets the other nodes append their records first, even if they restart for that.
-    /// Returns `None` while the node still has to listen to them.
-    #[must_use]
-    pub fn end_before_return(&self, now: Monotonic, left_at: Seq) -> Option<Seq> {
-        if now < self.answering_since?.after(LISTEN_FOR) {
-            return None;
-        }
-        let ends = self.others.all().map(|other| other.journal_end);
-        Some(ends.filter(|end| *end > left_at).max().unwrap_or(Seq::ZERO))
     }
 
     /// Returns the health of the node. Call this several times a second.
@@ -313,7 +224,9 @@ impl Monitor {
             trouble
         } else if reads_late || records_late || !activity.is_joined {
             let why = self.unread.as_deref().unwrap_or("wait, or use another node");
-            let what = if own.position < last || !activity.is_joined {
+            let what = if self.is_log_empty {
+                "the node waits for the log"
+            } else if own.position < last || !activity.is_joined {
                 "the node is reading the log"
             } else if activity.read_end < end {
                 "the log lacks records that a node has to append again"
@@ -335,7 +248,7 @@ impl Monitor {
             reason: reason.into(),
             warning,
             behind: own.journal_end.until(end),
-            missing: self.missing(now, own).into_iter().collect(),
+            missing: self.others.silent(now).collect(),
             log_covered_ms: self.state.as_ref().and_then(|state| state.covered_ms),
         }
     }
@@ -377,10 +290,6 @@ impl Monitor {
         }
         Some((*condition, format!("at the leader `{}`: {why}", node.escape_debug())))
     }
-}
-
-fn has_events(status: &Status) -> bool {
-    status.journal_end > Seq::new(1)
 }
 
 #[cfg(test)]

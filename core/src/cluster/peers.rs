@@ -64,14 +64,6 @@ impl Peers {
         }
     }
 
-    pub(super) fn report_of(&self, node: &str) -> Option<&Status> {
-        self.by_name.get(node).map(|peer| &peer.status)
-    }
-
-    pub(super) fn all(&self) -> impl Iterator<Item = &Status> {
-        self.by_name.values().map(|peer| &peer.status)
-    }
-
     pub(super) fn running(&self, now: Monotonic) -> impl Iterator<Item = &Status> {
         self.by_name.values().filter(move |peer| peer.is_running(now)).map(|peer| &peer.status)
     }

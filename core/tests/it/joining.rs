@@ -130,7 +130,7 @@ fn one_stale_answer_does_not_stop_a_bus() {
     for stale_request in 0..8 {
         for left_at in [None, Some(Seq::new(5))] {
             let log = Log::new(4, stale_request, event_block);
-            let joined = run(join_bus(&log, &Node { left_at }, Ok(Seq::new(1))));
+            let joined = run(join_bus(&log, &Node { left_at }, Ok(Seq::new(1).into())));
             assert!(joined.is_ok(), "request {stale_request}: {joined:?}");
         }
     }
@@ -152,7 +152,7 @@ fn one_stale_answer_does_not_stop_a_session() {
 #[test]
 fn a_node_refuses_a_log_that_has_lost_what_the_node_has_dropped() {
     let node = Node { left_at: None };
-    let bus = run(join_bus(&Log::new(1, u32::MAX, event_block), &node, Ok(Seq::new(1))));
+    let bus = run(join_bus(&Log::new(1, u32::MAX, event_block), &node, Ok(Seq::new(1).into())));
     let session = run(join_session(&Log::new(1, u32::MAX, command_block), &node));
     for error in [bus.unwrap_err(), session.unwrap_err()] {
         assert!(matches!(error, JoinError::CannotAppend(number, _) if number.get() == 11), "{error:?}");
@@ -197,7 +197,7 @@ fn a_directory_of_an_earlier_log_needs_a_common_event_once_the_first_record_is_t
     // This record begins with event 11.
     log.oldest = Seq::new(3);
     let admit = |end, own| {
-        let joining = run(join_bus(&log, &Returning { end, erasure: None }, Ok(Seq::new(1)))).unwrap();
+        let joining = run(join_bus(&log, &Returning { end, erasure: None }, Ok(Seq::new(1).into()))).unwrap();
         let lineage = Lineage { identity: own, restored_end: None };
         let applicant = Applicant { lineage, history: &history, end: Seq::new(end), past: Past::Member };
         applicant.admit(&joining, LogLabel { identity: Some(identity(2)), created: 0 })
@@ -244,7 +244,7 @@ fn the_first_record_has_the_checksum_of_the_last_event_and_then_the_erasure_id()
     ];
     for (end, erasure, expected) in cases {
         let log = EmptyLog::default();
-        let join = |erasure| run(join_bus(&log, &Returning { end, erasure }, Ok(Seq::new(end))));
+        let join = |erasure| run(join_bus(&log, &Returning { end, erasure }, Ok(Seq::new(end).into())));
         join(erasure).unwrap();
 
         let record = log.0.lock().unwrap()[0].clone();

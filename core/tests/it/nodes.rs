@@ -118,86 +118,6 @@ fn a_silent_node_is_missing_until_another_replaces_it() {
     assert_eq!(observe(&mut monitor, 4..5, |it| it.other.node = "d".into()).missing, []);
 }
 
-fn empty_log(observed: &mut Observed) {
-    observed.state = Some(LogState::new(Seq::ZERO));
-}
-
-#[test]
-fn only_the_node_that_knows_most_begins_an_empty_log() {
-    let mut monitor = Monitor::default();
-    observe(&mut monitor, 0..4, empty_log);
-    for (ms, position, end, first) in [
-        (3_100, 5, 9, None),
-        (3_100, 0, 20, None),
-        (3_800, 5, 9, Some(9)),
-        (3_800, 4, 9, None),
-        (3_800, 6, 8, None),
-        (3_800, 0, 20, Some(9)),
-        (3_800, 0, 20_000, Some(20_000)),
-        // Node b is silent now, and may have recorded more since its last report.
-        (9_000, 4, 9, None),
-        (9_000, 6, 8, None),
-        (9_000, 6, 20, None),
-    ] {
-        assert_eq!(
-            monitor.first_number(Monotonic::from_millis(ms), &status("a", position, end)).ok(),
-            first.map(Seq::new),
-            "{ms} {position} {end}"
-        );
-    }
-}
-
-#[test]
-fn the_first_log_of_a_cluster_begins_sooner_than_a_later_one() {
-    let mut monitor = Monitor::default();
-    monitor.handle_state(Monotonic::from_millis(0), Ok(LogState::new(Seq::ZERO)));
-    for (ms, position, begins) in [(100, 0, false), (800, 0, true), (800, 1, false), (3_800, 1, true)] {
-        let first = monitor.first_number(Monotonic::from_millis(ms), &status("a", position, 9));
-        assert_eq!(first.is_ok(), begins, "{ms} {position}");
-    }
-
-    let now = Monotonic::from_millis(800);
-    for (position, end, begins) in [(0, 1, true), (1, 1, false), (0, 2, false)] {
-        monitor.handle_status(now, &status("b", position, end));
-        assert_eq!(monitor.first_number(now, &status("a", 0, 9)).is_ok(), begins, "{position} {end}");
-    }
-}
-
-fn missing(nodes: &[&str]) -> Health {
-    let mut health = Health::new(Condition::CatchingUp, "why");
-    health.missing = nodes.iter().map(|&node| node.into()).collect();
-    health
-}
-
-#[test]
-fn an_empty_log_waits_for_a_node_that_only_another_one_has_heard() {
-    let own = status("a", 5, 9);
-    let mut monitor = Monitor::default();
-    observe(&mut monitor, 0..1, |it| it.state = None);
-    monitor.handle_health(&status("b", 5, 9), &missing(&["a", "c"]));
-
-    // Node b restarts, and has to learn of node c from this one.
-    monitor.handle_health(&status("b", 5, 9), &missing(&[]));
-    assert_eq!(observe(&mut monitor, 1..60, empty_log).missing, ["c".into()]);
-    let now = Monotonic::from_millis(60_000);
-    assert!(monitor.first_number(now, &own).unwrap_err().0.contains("the missing node `c`"));
-
-    monitor.handle_status(now, &status("c", 4, 7));
-    assert_eq!(monitor.first_number(now, &own).unwrap(), Seq::new(7));
-}
-
-#[test]
-fn the_names_of_missing_nodes_are_not_passed_on_while_the_log_has_records() {
-    let mut monitor = Monitor::default();
-    observe(&mut monitor, 0..1, |_| {});
-    monitor.handle_health(&status("b", 5, 9), &missing(&["c"]));
-    assert_eq!(observe(&mut monitor, 1..2, empty_log).missing, []);
-
-    monitor.handle_health(&status("b", 5, 9), &missing(&["c"]));
-    assert_eq!(observe(&mut monitor, 2..3, empty_log).missing, ["c".into()]);
-    assert_eq!(observe(&mut monitor, 3..4, |_| {}).missing, []);
-}
-
 #[test]
 fn a_new_node_replaces_no_missing_one_while_the_log_is_deleted_or_empty() {
     for state in [Err(LogUnavailable::new(&"deleted")), Ok(LogState::new(Seq::ZERO))] {
@@ -211,70 +131,11 @@ fn a_new_node_replaces_no_missing_one_while_the_log_is_deleted_or_empty() {
 }
 
 #[test]
-fn a_node_that_returns_without_its_events_stays_missing_while_the_log_is_empty() {
-    let own = status("a", 5, 9);
-    let now = Monotonic::from_millis(9_000);
-    // This node has heard b with 8 events, and knows only the name of c.
-    for (node, end, still_missing) in [
-        ("b", 1, &["b", "c"][..]),
-        ("b", 8, &["b", "c"]),
-        ("b", 9, &["c"]),
-        ("c", 1, &["b", "c"]),
-        ("c", 2, &["b"]),
-    ] {
-        let mut monitor = Monitor::default();
-        observe(&mut monitor, 0..1, empty_log);
-        monitor.handle_health(&status("b", 5, 9), &missing(&["c"]));
-
-        monitor.handle_status(now, &Status { instance: 2, ..status(node, 0, end) });
-        let health = monitor.assess(now, &own, &Activity::default());
-        assert_eq!(health.missing, missing(still_missing).missing, "{node} {end}");
-    }
-}
-
-#[test]
-fn an_empty_directory_that_is_heard_before_its_name_is_missed_counts_only_among_empty_ones() {
-    for (own_end, still_missing) in [(2, &["c"][..]), (1, &[])] {
-        let mut monitor = Monitor::default();
-        monitor.handle_status(Monotonic::from_millis(0), &status("c", 0, 1));
-        observe(&mut monitor, 0..1, empty_log);
-        monitor.handle_health(&status("b", 5, 9), &missing(&["c"]));
-
-        let own = status("a", 5, own_end);
-        let health = monitor.assess(Monotonic::from_millis(0), &own, &Activity::default());
-        assert_eq!(health.missing, missing(still_missing).missing, "{own_end}");
-    }
-}
-
-#[test]
 fn a_node_can_return_with_an_empty_directory_while_the_log_has_records() {
     let mut monitor = Monitor::default();
     observe(&mut monitor, 0..1, |_| {});
     let health = observe(&mut monitor, 9..10, |it| it.other = Status { instance: 2, ..status("b", 0, 1) });
     assert_eq!(health.missing, []);
-}
-
-#[test]
-fn a_new_log_repeats_the_events_for_a_node_that_never_had_any() {
-    let mut monitor = Monitor::default();
-    observe(&mut monitor, 0..4, |it| {
-        empty_log(it);
-        it.other = status("d", 0, 1);
-    });
-    let now = Monotonic::from_millis(3_800);
-    assert_eq!(monitor.first_number(now, &status("a", 5, 9)).unwrap(), Seq::new(1));
-}
-
-#[test]
-fn a_node_that_ran_alone_still_waits_for_the_records_of_a_node_that_has_stopped() {
-    let mut monitor = Monitor::default();
-    observe(&mut monitor, 0..1, empty_log);
-    let needed = |ms, left_at| monitor.end_before_return(Monotonic::from_millis(ms), Seq::new(left_at));
-    assert_eq!(needed(100, 8), None);
-    for ms in [800, 60_000] {
-        assert_eq!(needed(ms, 8), Some(Seq::new(9)), "{ms}");
-        assert_eq!(needed(ms, 9), Some(Seq::ZERO), "{ms}");
-    }
 }
 
 #[test]

@@ -6,12 +6,13 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use strandline_core::cluster::{
-    Block, Checked, JoinError, LogEnd, Monitor, Numbered, NumberedCommand, OwnCommands, Replica,
-    SharedLog as _, Status, begin_session_log, compare_commands, join_session,
+    Block, Checked, JoinError, LogEnd, Numbered, NumberedCommand, OwnCommands, Replica, SharedLog as _,
+    Status, begin_session_log, compare_commands, join_session,
 };
 use strandline_core::{Engine, Events, Monotonic, Part, ReadError, Seq};
 
 use super::log::ModelLog;
+use super::registration::Registration;
 use super::scenario::RETAINED_MIN;
 
 /// Records which orders it executed.
@@ -66,7 +67,7 @@ pub(super) struct Node {
     pub(super) name: String,
     /// `None` while the process is not running.
     pub(super) replica: Option<Replica>,
-    pub(super) monitor: Monitor,
+    pub(super) registration: Registration,
     /// Increases when the process starts, so that it gets no answers to earlier requests.
     pub(super) instance: u64,
     /// The durable commands. The first one has the number 1. Only the oracle reads the trimmed ones.
@@ -109,10 +110,12 @@ impl OwnCommands for Node {
 
 impl Node {
     pub(super) fn new(name: String) -> Self {
+        let mut registration = Registration::new();
+        registration.start(&name, Monotonic::default(), 0);
         Self {
             name,
             replica: None,
-            monitor: Monitor::default(),
+            registration,
             instance: 0,
             journal: Vec::new(),
             saved: Saved::default(),
@@ -135,10 +138,13 @@ impl Node {
 
     /// Starts the process, or finds the position in the log again if the process is running.
     pub(super) fn start(&mut self, now: Monotonic, log: &ModelLog) -> Result<(), JoinError> {
-        self.monitor.handle_state(now, run(log.state()));
-        let first = self.monitor.first_number(now, &self.waiting_status());
+        self.registration.handle_state(now, &run(log.state()));
+        let status = self.waiting_status();
+        let first = self.registration.beginning(now, &status);
         run(begin_session_log(log, (Some(&*self), &super::setup()), first, true))?;
         let position = run(join_session(log, self))?;
+        let admitted = run(self.registration.candidate(position.position).admit_session(log, self))?;
+        self.registration.join(now, admitted, status.journal_end);
         self.instance += 1;
         let mut replica = Replica::new(&self.name, self.instance, position, self.durable_end(), now);
         if self.instance.is_multiple_of(2) {
@@ -154,6 +160,7 @@ impl Node {
     pub(super) fn crash(&mut self, survive: usize) {
         self.replica = None;
         self.instance += 1;
+        self.registration.start(&self.name, Monotonic::default(), self.instance);
         self.waiting.clear();
         let survivors = self.unsynced.drain(..).take(survive);
         self.journal.extend(survivors);

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::cluster::{
-    AppendFailure, JoinError, NumberedCommand, PositionError, RecordId, ReplicaError, ReplicaStep,
-    SharedLog as _, Status, recall_commands, reread,
+    Activity, AppendFailure, Condition, Health, JoinError, NumberedCommand, PositionError, RecordId,
+    ReplicaError, ReplicaStep, SharedLog as _, Status, recall_commands, reread,
 };
 use strandline_core::{Monotonic, Seq};
 
@@ -17,6 +17,7 @@ use super::ClusterStatistics;
 use super::client::Client;
 use super::log::ModelLog;
 use super::node::{Node, run};
+use super::registration::Registration;
 use super::scenario::{ClusterScenario, Fault};
 use super::schedule::Schedule;
 use crate::trace::Trace;
@@ -65,6 +66,7 @@ enum Event {
     Status {
         to: usize,
         status: Status,
+        report: Bytes,
     },
     Forward {
         to: usize,
@@ -184,9 +186,9 @@ impl<'a> World<'a> {
             Event::Appended { node, instance, append, outcome } => {
                 self.handle_outcome((node, instance), append, outcome)?;
             }
-            Event::Status { to, status } => {
+            Event::Status { to, status, report } => {
                 let now = self.time();
-                self.nodes[to].monitor.handle_status(now, &status);
+                self.nodes[to].registration.hear(now, &report);
                 self.tell(to, |replica| replica.handle_status(now, &status))?;
             }
             Event::Forward { to, command } => self.tell(to, |replica| {
@@ -225,7 +227,7 @@ impl<'a> World<'a> {
         if let Ok(state) = &state {
             replica.handle_last(now, state.last);
         }
-        self.nodes[node].monitor.handle_state(now, state);
+        self.nodes[node].registration.handle_state(now, &state);
         if self.scenario.retentions[node].is_some() && self.random.random_bool(0.02) {
             self.nodes[node].trim_and_save();
         }
@@ -331,6 +333,7 @@ impl<'a> World<'a> {
                 let longest = self.nodes.iter().max_by_key(|node| node.journal.len());
                 (self.nodes[node].journal, self.nodes[node].saved) =
                     longest.map(|node| (node.journal.clone(), node.saved.clone())).unwrap_or_default();
+                self.nodes[node].registration = Registration::new();
                 self.nodes[node].crash(0);
                 self.schedule.add(TICK, Event::Start(node));
                 Ok(())
@@ -380,11 +383,7 @@ impl<'a> World<'a> {
                     self.send(Event::Forward { to, command: command.clone() });
                 }
             }
-            ReplicaStep::Announce(status) => {
-                for to in (0..self.nodes.len()).filter(|to| *to != node) {
-                    self.send(Event::Status { to, status: status.clone() });
-                }
-            }
+            ReplicaStep::Announce(status) => self.announce(node, &status),
             ReplicaStep::Recall { from, end } => {
                 let commands = recall_commands(&self.nodes[node], from..end)
                     .map_err(|error| format!("C0: {error:?}"))?;
@@ -405,6 +404,21 @@ impl<'a> World<'a> {
             }
         }
         Ok(())
+    }
+
+    fn announce(&mut self, node: usize, status: &Status) {
+        let now = self.time();
+        let own = &mut self.nodes[node];
+        let read_end = own.replica.as_ref().map(|replica| replica.log_end().next_command);
+        let activity = Activity {
+            read_end: read_end.unwrap_or_default(),
+            is_joined: read_end.is_some(),
+            ..Activity::default()
+        };
+        let report = own.registration.report(now, status, &activity, Health::new(Condition::Ready, ""));
+        for to in (0..self.nodes.len()).filter(|to| *to != node) {
+            self.send(Event::Status { to, status: status.clone(), report: report.clone() });
+        }
     }
 
     /// Sends the command of a client to one of the nodes, and again after some time.

@@ -5,8 +5,8 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use strandline::core::cluster::{
-    Features, Health, LogRecord, Membership, Numbered, NumberedCommand, Status, SubscriptionChange,
-    continues, decode_event, decode_tagged, encode_in_batch,
+    Features, Health, Label, LogRecord, Membership, Numbered, NumberedCommand, Report, Status,
+    SubscriptionChange, continues, decode_event, decode_tagged, encode_in_batch,
 };
 use strandline::core::directory::copy::Switch;
 use strandline::core::manifest::ManifestFile;
@@ -54,6 +54,7 @@ pub(super) fn run(mut bytes: &[u8]) {
     subscription_records::check(&records);
     check_saved_engine(&records);
     check_directory_files(records[0]);
+    check_register(records[0]);
     if let (Ok(status), Ok(health)) = (Status::decode(records[0]), Health::decode_after_status(records[0])) {
         assert_eq!(Health::decode_after_status(&health.encode_after(&status)), Ok(health.clone()));
         assert_eq!(Health::features(&health.encode_after(&status)), Features::ALL);
@@ -61,6 +62,16 @@ pub(super) fn run(mut bytes: &[u8]) {
     assert!(
         Health::features(records[0]) == Features::NONE || Health::decode_after_status(records[0]).is_ok()
     );
+}
+
+/// Decodes a report and a label. The label also gets the bytes as hexadecimal digits.
+fn check_register(bytes: &[u8]) {
+    assert!(Report::decode(bytes).is_none() || Status::decode(bytes).is_ok());
+    let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    for text in [&*String::from_utf8_lossy(bytes), &digits] {
+        let label = Label::parse(1, Some(text));
+        assert_eq!(Label::parse(1, Some(&label.text())), label);
+    }
 }
 
 /// Decodes a manifest, a membership and a switch. They also get the right checksum, which a fuzzer would

@@ -1,12 +1,13 @@
 //! Decides whether a directory may continue without its log, alone or under another name.
 //!
 //! The monitoring port of a server counts records, and even reads append records. So the evidence is the mark in the
-//! label, which the nodes write when they stop, and when they pass a silent seat.
+//! label, which the nodes write when they stop, and when they pass a seat that is silent or lags.
 
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::admission::taken_over;
 use super::messages::{Label, Register, Standing};
@@ -70,6 +71,14 @@ impl Membership {
         is_shut && self.standing.register.chain.is_claimed()
     }
 
+    /// Returns the events that the log is known to have, and that a directory with this end lacks.
+    #[must_use]
+    pub fn lacking_from(&self, log: &Sighting, end: Seq) -> Option<Range<Seq>> {
+        let Sighting::Found(label) = log else { return None };
+        let end = end.min(self.standing().register.chain.shared_end(&label.register.chain));
+        (end < label.mark).then_some(end..label.mark)
+    }
+
     /// Checks that the log does not contradict a directory that continues without it, from `end` on.
     ///
     /// # Errors
@@ -82,16 +91,13 @@ impl Membership {
         if label.closed_by != 0 && label.closed_by != self.standing.seat {
             return Err(taken_over(&label.register, label.closed_by));
         }
-        let end = end.min(self.standing().register.chain.shared_end(&label.register.chain));
-        if label.mark <= end {
-            return Ok(());
-        }
+        let Some(lacking) = self.lacking_from(log, end) else { return Ok(()) };
         let name = self.address.name.escape_debug();
         let servers = self.address.servers.join(",");
         Err(format!(
             "the directory has the events of its cluster up to {}, but the stream `{name}` has events up to {}; start it as a node (`--servers {servers} --cluster {name} --node NAME`), or get them with `strandline cluster takeover`. To give them up, delete that stream first. For a separate store, copy the directory with `strandline restore --separate`",
-            end.previous(),
-            label.mark.previous()
+            lacking.start.previous(),
+            lacking.end.previous()
         ))
     }
 
@@ -114,17 +120,25 @@ impl Membership {
     }
 
     /// Checks a node that finds an empty log at another address. Returns whether its cluster only gets a new name.
-    /// The other nodes refuse the old log once they see the new one, so the node need not wait for them.
+    /// The other nodes refuse the old log once they see the new one, so the node need not wait for them. A mark can be
+    /// stale, so that needs `old_end`, the end of the events in the old log's last record.
     ///
     /// # Errors
     /// Returns the refusal if the directory would begin without the others, although its `old` log contradicts that.
-    pub fn check_move(&self, joined: &ClusterAddress, old: &Sighting, end: Seq) -> Result<bool, String> {
+    pub fn check_move(
+        &self,
+        joined: &ClusterAddress,
+        old: &Sighting,
+        old_end: Option<Seq>,
+        end: Seq,
+    ) -> Result<bool, String> {
         let chain = &self.standing.register.chain;
         let waits_for_seats = self.standing.seat().is_some() && !chain.is_claimed();
         if let Err(refusal) = self.check_departure(old, end) {
             return if waits_for_seats { Ok(false) } else { Err(refusal) };
         }
-        let has_followed = matches!(old, Sighting::Found(label) if label.register.chain.log() == chain.log());
+        let has_followed = matches!(old, Sighting::Found(label) if label.register.chain.log() == chain.log())
+            && old_end.is_some_and(|old_end| old_end <= end);
         Ok(has_followed && self.address.shares_server(joined) && self.lineage.identity.is_some())
     }
 }

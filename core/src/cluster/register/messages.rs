@@ -129,9 +129,13 @@ impl Standing {
 
     /// Lets the directory continue its cluster from the number `end` on, without the other seats.
     pub fn claim(&mut self, end: Seq, random: u64) {
-        if !self.register.chain.is_claimed() {
+        if !self.is_claimed() {
             self.register.chain.push(Epoch { id: random.max(1), first: end, origin: Origin::Claim });
         }
+    }
+
+    pub(in crate::cluster) fn is_claimed(&self) -> bool {
+        self.register.chain.is_claimed()
     }
 
     pub(in crate::cluster) fn encode(&self, out: &mut BytesMut) {
@@ -221,11 +225,13 @@ pub struct Report {
     /// Whether its release has no seats.
     pub(super) is_earlier: bool,
     pub(super) missing: Vec<Box<str>>,
+    /// Whether the node is not ready, and lacks events.
+    pub(super) lags: bool,
 }
 
 impl Report {
     pub(super) const fn of(status: Status, standing: Standing) -> Self {
-        Self { status, standing, waits_for: None, is_earlier: false, missing: Vec::new() }
+        Self { status, standing, waits_for: None, is_earlier: false, missing: Vec::new(), lags: false }
     }
 
     /// Returns the name of the node, if its release has no seats.
@@ -238,8 +244,11 @@ impl Report {
     #[must_use]
     pub fn decode(message: &[u8]) -> Option<Self> {
         let status = Status::decode(message).ok()?;
-        let missing = Health::decode_after_status(message).map(|health| health.missing).unwrap_or_default();
-        let mut report = Self { is_earlier: true, missing, ..Self::of(status, Standing::NONE) };
+        let mut report = Self { is_earlier: true, ..Self::of(status, Standing::NONE) };
+        if let Ok(health) = Health::decode_after_status(message) {
+            report.lags = health.trouble().is_some() && health.behind > 0;
+            report.missing = health.missing;
+        }
         let Ok((_, rest)) = Health::decode_features(message) else { return Some(report) };
         let Ok((_, mut block, rest)) = SCHEMA.open(rest, &[ANSWER]) else { return Some(report) };
 

@@ -75,8 +75,9 @@ struct Joined {
     end: Seq,
     /// A label that was read, and is not checked yet.
     label: Option<Label>,
-    silent_seats: usize,
-    /// The own end when a seat last fell silent. A mark beyond it shows that the seat is behind.
+    /// The number of seats that are silent or lag.
+    slow_seats: usize,
+    /// The own end when that number last grew. A mark beyond it shows that the seat is behind.
     passed: Seq,
     replacement: Option<Replacement>,
 }
@@ -282,7 +283,7 @@ impl Registrar {
             admitted,
             since: now,
             label: None,
-            silent_seats: 0,
+            slow_seats: 0,
             passed: Seq::ZERO,
             replacement: None,
         });
@@ -331,16 +332,17 @@ impl Registrar {
 
     /// Takes the progress of the node. Call this before each report.
     pub fn handle_progress(&mut self, now: Monotonic, status: &Status, activity: &Activity) {
-        let silent_seats = self.silent_seats(now).len();
+        let lagging = self.heard.values().filter(|heard| heard.is_running(now) && heard.report.lags);
+        let slow_seats = self.silent_seats(now).len() + lagging.count();
         let replaced = self.replaced_seat(now);
         let has_listened = self.has_listened(now);
         let Some(joined) = self.joined.as_mut().filter(|_| activity.is_joined) else { return };
 
         joined.end = joined.end.max(status.journal_end.min(activity.read_end));
-        if silent_seats > joined.silent_seats {
+        if slow_seats > joined.slow_seats {
             joined.passed = joined.end;
         }
-        joined.silent_seats = silent_seats;
+        joined.slow_seats = slow_seats;
         if joined.end >= joined.admitted.unshared.end {
             self.own.register.chain = self.own.register.chain.without_lone();
         }
@@ -380,12 +382,12 @@ impl Registrar {
         Some(Label { created: joined.admitted.created?, mark: joined.end, closed_by: 0, register })
     }
 
-    /// Returns the label to write, if the last one that was read lacks a seat, or does not show that a silent seat is behind.
+    /// Returns the label to write, if the last one that was read lacks a seat, or does not show that a slow seat is behind.
     pub fn poll_label(&mut self) -> Option<Label> {
         let found = self.joined.as_mut()?.label.take()?;
         let joined = self.joined.as_ref()?;
         let label = self.label()?;
-        let lacks_mark = joined.silent_seats > 0 && found.mark <= joined.passed && found.mark < label.mark;
+        let lacks_mark = joined.slow_seats > 0 && found.mark <= joined.passed && found.mark < label.mark;
         (lacks_mark || found.register != label.register || found.closed_by != 0).then_some(label)
     }
 

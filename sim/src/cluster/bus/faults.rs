@@ -115,12 +115,14 @@ impl BusWorld<'_> {
 
     fn operate(&mut self, operation: Operation, node: usize) -> Result<(), String> {
         match operation {
+            // A lost seat would need a takeover, which the world `life` tests.
+            Operation::DeleteLog
+                if !self.nodes.iter().all(|it| it.registration.has_seats(self.nodes.len())) => {}
             Operation::DeleteLog => {
                 self.log.delete();
                 self.restart_servers();
                 self.schedule.add(1_000 - TICK, Event::Kill(node));
-                // A third node must keep running, or nobody would know of the missing one.
-                if self.nodes.len() >= 3 && self.random.random() {
+                if self.nodes.len() >= 2 && self.random.random() {
                     self.kill_longest(node);
                 }
             }

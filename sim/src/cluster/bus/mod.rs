@@ -90,6 +90,7 @@ enum Event {
         to: usize,
         status: Status,
         health: Rc<Health>,
+        report: Bytes,
     },
     Record {
         node: usize,
@@ -219,10 +220,11 @@ impl<'a> BusWorld<'a> {
                 self.tell(node, |replica, now| replica.handle_appended(now, (after, &records), &outcome))?;
                 self.poll(node)?;
             }
-            Event::Status { to, status, health } => {
+            Event::Status { to, status, health, report } => {
                 let now = self.time();
                 self.nodes[to].monitor.handle_status(now, &status);
                 self.nodes[to].monitor.handle_health(&status, &health);
+                self.nodes[to].registration.hear(now, &report);
                 self.nodes[to]
                     .reading()
                     .into_iter()
@@ -299,6 +301,7 @@ impl<'a> BusWorld<'a> {
         if state.is_ok() {
             self.answered_at = self.schedule.now;
         }
+        self.nodes[node].registration.handle_state(now, &state);
         self.nodes[node].monitor.handle_state(now, state);
         self.nodes[node].apply_retention(now);
         // In half of the runs, identities stay in memory for so long that their events are dropped or repeated.
@@ -324,7 +327,7 @@ impl<'a> BusWorld<'a> {
             ),
             Err(JoinError::Position(PositionError::Unavailable(_))) => {
                 let health = self.nodes[node].monitor.assess(now, &status, &Activity::default());
-                self.announce(node, &status, health);
+                self.announce(node, &status, &Activity::default(), health);
             }
             Err(JoinError::Position(PositionError::Trimmed { .. }) | JoinError::ChangesTrimmed) => {
                 self.copy_to(node, 0);
@@ -373,10 +376,13 @@ impl<'a> BusWorld<'a> {
         Ok(())
     }
 
-    fn announce(&mut self, node: usize, status: &Status, health: Health) {
+    fn announce(&mut self, node: usize, status: &Status, activity: &Activity, health: Health) {
+        let now = self.time();
+        let report = self.nodes[node].registration.report(now, status, activity, health.clone());
         let health = Rc::new(health);
         for to in (0..self.nodes.len()).filter(|to| *to != node) {
-            self.send(Event::Status { to, status: status.clone(), health: Rc::clone(&health) });
+            let report = report.clone();
+            self.send(Event::Status { to, status: status.clone(), health: Rc::clone(&health), report });
         }
     }
 
@@ -400,13 +406,14 @@ impl<'a> BusWorld<'a> {
             }
             MemberStep::Repeated(token, event) => self.answer(node, token, Some(event.get()))?,
             MemberStep::Announce(status) => {
-                let health = own.monitor.assess(now, &status, &member.activity());
+                let activity = member.activity();
+                let health = own.monitor.assess(now, &status, &activity);
                 own.condition = health.condition;
                 if own.condition == Condition::Ready && self.schedule.now > self.answered_at + 4_000 {
                     return Err(format!("C8: {} is ready without a log", own.name));
                 }
                 own.note_retained();
-                self.announce(node, &status, health);
+                self.announce(node, &status, &activity, health);
             }
             MemberStep::Recall(range) => {
                 let events = recall(own, range).map_err(|error| format!("C0: {error:?}"))?;

@@ -18,6 +18,7 @@ use super::batches::{check_batches, index};
 use super::lookups::OlderIds;
 use crate::cluster::log::ModelLog;
 use crate::cluster::node::run;
+use crate::cluster::registration::Registration;
 
 /// The wall clock, on which nothing here depends.
 pub(super) const WALL: Timestamp = Timestamp::from_millis(0);
@@ -34,6 +35,7 @@ pub(super) struct BusNode {
     /// `None` while the process is not running.
     pub(super) member: Option<BusMember>,
     pub(super) monitor: Monitor,
+    pub(super) registration: Registration,
     pub(super) condition: Condition,
     /// Whether the process has to find its position in the log.
     pub(super) searches: bool,
@@ -123,6 +125,7 @@ impl BusNode {
             name: format!("node {node}"),
             member: None,
             monitor: Monitor::default(),
+            registration: Registration::new(),
             condition: Condition::Stopped,
             searches: false,
             // No two processes have the same number.
@@ -175,6 +178,7 @@ impl BusNode {
         let mut member = BusMember::new(replica);
         member.remember_features(self.index.view());
         (self.member, self.monitor, self.searches) = (Some(member), Monitor::default(), true);
+        self.registration.start(&self.name, now, self.instance);
         self.older = OlderIds::default();
         self.store_identities();
     }
@@ -194,7 +198,11 @@ impl BusNode {
         log: &ModelLog,
         status: &Status,
     ) -> Result<(), JoinError> {
-        let (joining, end) = (run(join_bus(log, self, self.monitor.first_number(now, status)))?, self.end());
+        let first = self.registration.beginning(now, status);
+        let joining = run(join_bus(log, self, first))?;
+        let admitted = run(self.registration.candidate(joining.position()).admit_bus(log, self))?;
+        let end = self.end();
+        self.registration.join(now, admitted, end);
         self.member.iter_mut().for_each(|member| member.join(now, joining, &mut self.bus, end));
         self.searches = false;
         Ok(())
@@ -230,6 +238,7 @@ impl BusNode {
     pub(super) fn replace(&mut self, journal: &[Bytes], first: Seq, records: Vec<Bytes>) {
         (self.journal, self.records, self.index, self.work) =
             (Vec::new(), records, empty_index(self.retention), VecDeque::new());
+        self.registration = Registration::new();
         self.checked = 0;
         self.files.clear();
         self.append(journal);

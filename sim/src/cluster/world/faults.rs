@@ -6,6 +6,7 @@ use strandline_core::cluster::{LogRecord, NumberedCommand, OwnCommands as _};
 
 use super::{Event, TICK, World};
 use crate::cluster::node::{Node, Saved};
+use crate::cluster::registration::Registration;
 use crate::cluster::scenario::{Fault, Operation};
 
 impl World<'_> {
@@ -75,7 +76,10 @@ impl World<'_> {
     fn operate(&mut self, operation: Operation, node: usize) {
         self.is_operating = true;
         match operation {
-            Operation::DeleteLog => {
+            // A lost seat would need a takeover, which the world `life` tests.
+            Operation::DeleteLog
+                if self.nodes.iter().all(|it| it.registration.has_seats(self.nodes.len())) =>
+            {
                 self.log.delete();
                 self.kill(node, 500);
             }
@@ -96,6 +100,7 @@ impl World<'_> {
                 self.kill(node, 500);
                 self.nodes[node].journal.clear();
                 self.nodes[node].saved = Saved::default();
+                self.nodes[node].registration = Registration::new();
                 self.nodes[node].crash(0);
             }
             _ => self.kill(node, 500),

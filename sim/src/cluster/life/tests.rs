@@ -1,0 +1,78 @@
+//! Accidents that fork a cluster without seats, and do not fork one with them.
+
+use super::*;
+
+fn forks(accident: fn(&mut World<'_>) -> Result<(), String>, is_earlier: bool, is_session: bool) -> bool {
+    let mut trace = Trace::silent();
+    let mut world = World::new(1, is_session, &mut trace);
+    world.directories.iter_mut().for_each(|directory| directory.is_earlier = is_earlier);
+    world.found().unwrap();
+    world.run_for(2_000).unwrap();
+    accident(&mut world)
+        .inspect_err(|violation| assert!(violation.starts_with("C12"), "{violation}"))
+        .is_err()
+}
+
+fn assert_only_earlier_releases_fork(accident: fn(&mut World<'_>) -> Result<(), String>) {
+    for is_session in [false, true] {
+        assert!(forks(accident, true, is_session));
+        assert!(!forks(accident, false, is_session));
+    }
+}
+
+#[test]
+fn a_stale_node_starts_first_after_a_full_stop_and_a_lost_log() {
+    assert_only_earlier_releases_fork(|world| {
+        world.stop(0);
+        world.run_for(5_000)?;
+        world.blackout();
+        world.start(0, 0);
+        world.run_for(10_000)?;
+        world.heal(&[])
+    });
+}
+
+#[test]
+fn an_old_directory_with_the_same_last_event_returns_after_a_restore() {
+    assert_only_earlier_releases_fork(|world| {
+        world.stop_in_step()?;
+        let backup = world.directories[0].copy("a");
+        world.directories[2].events.extend(["ann".into(), "tour".into(), "tour".into()]);
+        world.lose_log();
+        world.directories[0] = backup;
+        world.sells = false;
+        world.start_first(0);
+        world.run_until_ready(&[0])?;
+        // The node appends these events, one to each record.
+        for event in ["bob", "tour", "tour"] {
+            world.directories[0].events.push(event.into());
+            world.run_for(500)?;
+        }
+        world.acknowledge(0)?;
+
+        world.sells = true;
+        world.start(2, 0);
+        world.run_for(5_000)?;
+        world.heal(&[2])
+    });
+}
+
+#[test]
+fn two_nodes_move_to_other_servers_and_one_keeps_the_old_flags() {
+    assert_only_earlier_releases_fork(|world| {
+        world.stop_in_step()?;
+        world.start(0, 2);
+        world.start(1, 2);
+        world.run_for(10_000)?;
+        world.start(2, 0);
+        world.run_for(10_000)?;
+        world.heal(&[])
+    });
+}
+
+#[test]
+fn no_episode_forks_or_blocks_the_cluster() {
+    for seed in 0..10 {
+        assert_eq!(run_life(seed, &mut Trace::silent()), Ok(()), "seed {seed}");
+    }
+}
