@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::value::RawValue;
-use strandline::core::cluster::{ClusterAddress, OtherLog};
+use strandline::core::cluster::{ClusterAddress, Membership, OtherLog, Sighting, next_page};
 use strandline::core::content::content_of;
 use strandline_http::cloud_event::{CloudEvent, Members};
 
@@ -21,9 +21,14 @@ pub(super) fn run(bytes: &[u8]) {
 
 /// The same parser reads the streams and the connections of a NATS server.
 fn check_connections(text: &str) {
-    let logs = OtherLog::all_in(&format!(r#"{{"account_details":[{{"stream_detail":[{text}]}}]}}"#));
-    assert!(logs.len() <= text.len());
+    let streams = format!(r#"{{"streams":1,"account_details":[{{"id":"a","stream_detail":[{text}]}}]}}"#);
+    assert!(OtherLog::all_in(&streams).len() <= text.len());
+    assert!(next_page(text, 7).is_none_or(|next| next > 7));
     let cluster = ClusterAddress::default();
+    let membership = Membership::new(cluster.clone());
+    assert!(membership.foreign_accounts_in(&streams).len() <= text.len());
+    let is_found = matches!(membership.sighting_in(&[streams]), Sighting::Found(_));
+    assert!(!is_found || text.contains("last_seq") || text.contains('\\'));
     for list in [text, &format!(r#"[{{"subscriptions_list":[".nodes"],{text}}}]"#)] {
         let nodes = cluster.nodes_in(&format!(r#"{{"connections":{list}}}"#));
         if let Ok(connections) = serde_json::from_str::<Vec<&RawValue>>(list) {

@@ -134,7 +134,10 @@ impl StatusDocument {
                 "node {node} has taken over and closed the stream; to open it again, start that node first"
             ));
         }
-        problems.extend(absences(nodes.len(), &missing, expected));
+        // While the stream is empty, the nodes name the missing ones with the right advice.
+        if view.stream.as_ref().is_none_or(|info| info.state.last_sequence > 0) {
+            problems.extend(absences(nodes.len(), &missing, expected));
+        }
         Self { nodes, missing, roster: Roster::new(view), stream, problems }
     }
 
