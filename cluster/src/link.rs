@@ -279,7 +279,8 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         let mut logged = LogUnavailable::empty().0;
         loop {
             let own = status().ok_or(ClusterOpenError::Closed)?;
-            let searched = attempt(self.prepare_attempt(&own)?);
+            // Without optimisation, the copies of this large future would overflow the stack.
+            let searched = Box::pin(attempt(self.prepare_attempt(&own)?));
             let found = self.meanwhile(searched, &mut status).await.ok_or(ClusterOpenError::Closed)?;
             let Err(ClusterOpenError::Position(PositionError::Unavailable(error))) = found else {
                 self.note_waiting(None);
@@ -345,17 +346,17 @@ impl<L: SharedLog, N: Network> Link<L, N> {
     }
 
     fn take_message(&mut self, message: Bytes) -> LinkEvent {
-        let Ok(status) = Status::decode(&message) else { return LinkEvent::Message(message) };
+        let Ok(mut status) = Status::decode(&message) else { return LinkEvent::Message(message) };
         if *status.node == *self.node {
             self.monitor.handle_echo();
         } else {
             let now = self.now();
             self.monitor.handle_status(now, &status);
-            if let Some(report) = Report::decode(&message) {
-                self.seat.registrar.handle_report(now, report);
-            }
             if let Ok(health) = Health::decode_after_status(&message) {
                 self.monitor.handle_health(&status, &health);
+            }
+            if let Some(report) = Report::decode(&message) {
+                status = self.seat.registrar.handle_report(now, report);
             }
         }
         LinkEvent::Status { status, features: Health::features(&message) }

@@ -17,8 +17,14 @@ pub(crate) const RETRY: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub(crate) struct Patient<L>(pub(crate) L);
 
-async fn in_time<T>(request: impl Future<Output = Result<T, LogUnavailable>>) -> Result<T, LogUnavailable> {
-    timeout(TIMEOUT, request).await.unwrap_or_else(|_| Err(LogUnavailable::new(&"it took too long")))
+/// The request is boxed, because the future of each caller would grow by its size.
+fn in_time<T>(
+    request: impl Future<Output = Result<T, LogUnavailable>>,
+) -> impl Future<Output = Result<T, LogUnavailable>> {
+    let request = Box::pin(request);
+    async {
+        timeout(TIMEOUT, request).await.unwrap_or_else(|_| Err(LogUnavailable::new(&"it took too long")))
+    }
 }
 
 impl<L: SharedLog> SharedLog for Patient<L> {

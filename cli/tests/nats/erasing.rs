@@ -1,6 +1,9 @@
 //! `erase` refuses a directory while its cluster would keep the payloads.
 
-use serde_json::json;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+
+use serde_json::{Value, json};
 use strandline::Directory;
 use strandline::tools::{check_cluster_gone, read_membership, write_membership};
 use strandline_core::cluster::{ClusterAddress, LogLabel, Membership};
@@ -74,7 +77,7 @@ async fn each_stream_of_the_store_and_each_running_node_prevents_an_erasure() {
 #[tokio::test]
 async fn a_silent_monitor_prevents_an_erasure_only_in_a_node() {
     let servers = Servers::start_with(need!(Nats), 1, &[]);
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut monitors = servers.monitors();
     monitors.push(silent.local_addr().unwrap().to_string());
     let root = node_and_copy(monitors);
@@ -83,4 +86,33 @@ async fn a_silent_monitor_prevents_an_erasure_only_in_a_node() {
 
     create(&servers, "bus", Some(7)).await;
     expect(&root, ERASE_COPY, 2, "the stream `bus` would keep");
+}
+
+/// Starts a monitor without connections, which shows one account on each page. Returns its address.
+fn paging_monitor(accounts: Vec<Value>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for mut connection in listener.incoming().map(Result::unwrap) {
+            let lines = BufReader::new(&connection).lines().map(Result::unwrap);
+            let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+            let offset = head[0].split(['&', ' ']).find_map(|part| part.strip_prefix("offset="));
+            let offset: usize = offset.unwrap_or("0").parse().unwrap();
+            let page = match head[0].starts_with("GET /jsz") {
+                true => json!({ "total": accounts.len(), "account_details": [accounts[offset]] }),
+                false => json!({ "total": 0, "connections": [] }),
+            };
+            write!(connection, "HTTP/1.0 200 OK\r\n\r\n{page}").unwrap();
+        }
+    });
+    address
+}
+
+#[test]
+fn a_stream_on_the_last_page_of_a_monitor_prevents_an_erasure() {
+    let account = |stream: &str| json!({ "id": stream, "stream_detail": [{ "name": stream }] });
+    for (last, code, part) in [("bus", 2, "the stream `bus` would keep"), ("third", 0, "erased: 1 event")] {
+        let monitor = paging_monitor(["first", "second", last].map(account).into());
+        expect(&node_and_copy(vec![monitor]), ERASE, code, part);
+    }
 }

@@ -1,7 +1,9 @@
 //! Walks the procedures and failures of `docs/cluster.md`.
 
 mod forks;
+mod full_stop;
 mod rescue;
+mod takeover;
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -34,13 +36,23 @@ fn event(id: &str) -> String {
     format!(r#"{{"specversion":"1.0","id":"{id}","source":"/shop","type":"order"}}"#)
 }
 
+#[track_caller]
+fn assert_refused<T>(result: Result<T, impl ToString>, part: &str) {
+    let message = result.err().expect("a refusal").to_string();
+    assert!(message.contains(part), "{message}");
+}
+
 impl Serving {
-    /// Returns the answer from its status on.
     fn request(&self, line: &str, accept: &str, body: &str) -> String {
+        self.send(line, "application/cloudevents+json", accept, body)
+    }
+
+    /// Returns the answer from its status on.
+    fn send(&self, line: &str, media_type: &str, accept: &str, body: &str) -> String {
         let (mut stream, mut answer) =
             (TcpStream::connect(&self.url["http://".len()..]).unwrap(), String::new());
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        let head = "Host: localhost\r\nConnection: close\r\nContent-Type: application/cloudevents+json";
+        let head = format!("Host: localhost\r\nConnection: close\r\nContent-Type: {media_type}");
         write!(
             stream,
             "{line} HTTP/1.1\r\n{head}\r\nAccept: {accept}\r\nContent-Length: {}\r\n\r\n{body}",
@@ -100,7 +112,11 @@ impl Site {
     }
 
     fn serve_at(&self, address: &str, node: &str, flags: &str) -> Result<Serving, String> {
-        let mut serving = self.spawn(address, node, flags);
+        self.listening(node, self.spawn(address, node, flags))
+    }
+
+    /// Waits until a server has its URL, or has ended.
+    fn listening(&self, node: &str, mut serving: Serving) -> Result<Serving, String> {
         let line = BufReader::new(serving.child.stdout.take().unwrap())
             .lines()
             .next()
@@ -125,6 +141,23 @@ impl Site {
         self.try_join(node, "bus").unwrap()
     }
 
+    /// Starts a node, and waits until it logs this reason to wait.
+    fn start_waiting(&self, node: &str, reason: &str) -> Serving {
+        let mut waiting = self.spawn("127.0.0.1:0", node, &self.node_flags(node, "bus"));
+        wait_until("the node waits", || {
+            assert!(waiting.child.try_wait().unwrap().is_none(), "{}", self.log(node));
+            self.log(node).contains(reason)
+        });
+        waiting
+    }
+
+    fn take_over(&self, directory_and_flags: &str) -> Result<String, String> {
+        self.run(
+            &format!("cluster takeover {directory_and_flags} --servers {}", self.servers.addresses()),
+            "",
+        )
+    }
+
     fn status(&self) -> Result<String, String> {
         self.run(&format!("cluster status bus --servers {}", self.servers.addresses()), "")
     }
@@ -141,6 +174,11 @@ impl Site {
             .lines()
             .map(|line| line.parse::<Value>().unwrap()["event"]["id"].as_str().unwrap().to_owned())
             .collect()
+    }
+
+    /// Waits until a node has this many events, and returns their ids.
+    fn ids(&self, node: &Serving, count: usize) -> String {
+        self.receive(node, &format!("--after 0 --limit {count}"))
     }
 
     fn delete_stream(&self, name: &str) {
@@ -387,7 +425,7 @@ fn an_existing_session_joins_goes_back_to_one_machine_and_returns() {
 }
 
 #[test]
-fn stopped_nodes_continue_after_a_deleted_stream_if_the_longest_starts_first() {
+fn stopped_nodes_continue_after_a_deleted_stream_if_the_longest_takes_over() {
     let site = Site::new(need!(Nats));
     let [a, b] = ["a", "b"].map(|node| site.join(node));
     site.publish(&b, "1");
@@ -396,6 +434,7 @@ fn stopped_nodes_continue_after_a_deleted_stream_if_the_longest_starts_first() {
     assert_eq!(site.receive(&a, "--durable billing --after 0 --limit 1"), "1");
     drop(a);
     site.delete_stream("bus");
+    site.take_over("a --force").unwrap();
     let _a = site.join("a");
     assert!(site.try_join("b", "bus").err().unwrap().contains("strandline backup"));
     site.copy("a", "c");

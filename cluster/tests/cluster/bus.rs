@@ -3,6 +3,7 @@
 mod atomic;
 mod erasure;
 mod fresh;
+mod full_stop;
 mod large;
 mod local_writes;
 mod operating;

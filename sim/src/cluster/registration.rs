@@ -33,8 +33,8 @@ impl Registration {
         }
     }
 
-    pub(super) fn hear(&mut self, now: Monotonic, report: &[u8]) {
-        self.registrar.handle_report(now, Report::decode(report).expect("a node has sent the report"));
+    pub(super) fn hear(&mut self, now: Monotonic, report: &[u8]) -> Status {
+        self.registrar.handle_report(now, Report::decode(report).expect("a node has sent the report"))
     }
 
     pub(super) fn beginning(&mut self, now: Monotonic, status: &Status) -> Result<Beginning, LogUnavailable> {

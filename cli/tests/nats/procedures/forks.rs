@@ -37,12 +37,6 @@ fn sell(store: &EventStore, seat: &str) -> Result<u64, StoreError> {
     Ok(sold.start.get())
 }
 
-#[track_caller]
-fn assert_refused<T>(result: Result<T, impl ToString>, part: &str) {
-    let message = result.err().expect("a refusal").to_string();
-    assert!(message.contains(part), "{message}");
-}
-
 /// A read closes the connection to a killed server, on which an append would have an unknown outcome.
 #[track_caller]
 fn assert_handle_refuses(store: &EventStore, part: &str) {

@@ -1,6 +1,6 @@
 //! Nodes never serve different payloads after an erasure.
 
-use strandline::tools::ErasePreview;
+use strandline::tools::{ErasePreview, read_standing, write_standing};
 use strandline::{Config, Directory, Filter, OwnedDraft, Timestamp, random_seed, restore_directory};
 use strandline_core::JournalName;
 use strandline_core::store::erase::Choice;
@@ -27,12 +27,17 @@ impl Nodes {
         Self { directories: self.directories, ..Self::new(0) }
     }
 
-    /// Erases event 2. The notice always has the same time.
+    /// Erases event 2, as the command does. The notice always has the same time.
     fn erase(&self, node: usize) {
         let directory = Directory::open(self.directories[node].path()).unwrap();
         let journal = JournalName::parse("event-journal").unwrap();
         let choice = Choice::new(Filter::all().into(), [Seq::new(2)]).unwrap();
         let preview = ErasePreview::search(directory.disk(), &journal, choice).unwrap();
+        if let Some(mut standing) = read_standing(&**directory.disk()).unwrap() {
+            standing.claim(preview.end, random_seed());
+            write_standing(&**directory.disk(), &standing).unwrap();
+        }
+
         let config = Config::new(random_seed(), Timestamp::from_millis(2_000_000_000_000));
         preview.erase(directory.disk(), &config, event_identity).unwrap();
     }
@@ -99,6 +104,7 @@ async fn a_directory_with_later_events_than_the_erased_one_is_refused_and_keeps_
 async fn an_erased_node_does_not_join_an_old_or_empty_one() {
     let mut nodes = Nodes::before_erasure().await;
     nodes.erase(0);
+    nodes.take_over(1, true).unwrap();
     for first in [1, 2] {
         nodes = nodes.with_new_log();
         let _first = nodes.open(first);
@@ -126,6 +132,7 @@ async fn a_restore_without_the_notice_does_not_mix_with_an_old_directory() {
     let mut nodes = Nodes::before_erasure().await;
     nodes.erase(0);
     nodes.restore(0, 2, Some(Seq::new(4)));
+    nodes.take_over(1, true).unwrap();
     for (first, second) in [(2, 1), (1, 2)] {
         nodes = nodes.with_new_log();
         let first = nodes.open(first);

@@ -224,7 +224,7 @@ impl<'a> BusWorld<'a> {
                 let now = self.time();
                 self.nodes[to].monitor.handle_status(now, &status);
                 self.nodes[to].monitor.handle_health(&status, &health);
-                self.nodes[to].registration.hear(now, &report);
+                let status = self.nodes[to].registration.hear(now, &report);
                 self.nodes[to]
                     .reading()
                     .into_iter()
