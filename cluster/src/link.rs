@@ -345,8 +345,9 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         event
     }
 
-    fn take_message(&mut self, message: Bytes) -> LinkEvent {
-        let Ok(mut status) = Status::decode(&message) else { return LinkEvent::Message(message) };
+    /// Returns `None` if the message is not meant for the replica.
+    fn take_message(&mut self, message: Bytes) -> Option<LinkEvent> {
+        let Ok(status) = Status::decode(&message) else { return Some(LinkEvent::Message(message)) };
         if *status.node == *self.node {
             self.monitor.handle_echo();
         } else {
@@ -356,10 +357,14 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                 self.monitor.handle_health(&status, &health);
             }
             if let Some(report) = Report::decode(&message) {
-                status = self.seat.registrar.handle_report(now, report);
+                let is_of_peer = self.seat.registrar.is_of_peer(&report);
+                self.seat.registrar.handle_report(now, report);
+                if !is_of_peer {
+                    return None;
+                }
             }
         }
-        LinkEvent::Status { status, features: Health::features(&message) }
+        Some(LinkEvent::Status { status, features: Health::features(&message) })
     }
 
     /// Waits for the next event, but for a record only if `takes_records`. Dropping the future loses no event.
@@ -394,7 +399,11 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                     return LinkEvent::Record(position, record);
                 }
                 state = self.states.next() => return self.take_state(state),
-                message = self.messages.next() => return self.take_message(message),
+                message = self.messages.next() => {
+                    if let Some(event) = self.take_message(message) {
+                        return event;
+                    }
+                }
             }
         }
     }

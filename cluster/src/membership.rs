@@ -1,6 +1,9 @@
 //! Refuses to run a directory alone while its cluster runs.
 
-use strandline::tools::{check_not_renamed, read_membership, rival_nodes, sight_log, write_membership};
+use strandline::tools::{
+    check_not_renamed, read_membership, read_standing, rival_nodes, sight_log, write_membership,
+    write_standing,
+};
 use strandline::{Disk, Seq, random_seed};
 use strandline_core::cluster::{ClusterAddress, Membership, SharedLog};
 
@@ -26,11 +29,23 @@ fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
     strandline::tools::connected_nodes(address)
 }
 
+/// Notes that the node of a custom log continues alone from `end` on. Nothing can be asked about such a log.
+fn leave_custom_log(disk: &dyn Disk, end: Seq) -> Result<(), String> {
+    let Some(mut standing) = read_standing(disk)? else { return Ok(()) };
+    standing.claim(end, random_seed());
+    write_standing(disk, &standing)
+}
+
 impl<L: SharedLog, N: Network> Cluster<L, N> {
     /// Refuses a directory of another cluster while that one runs. `end` is the end of its journal. Returns whether
     /// the cluster only gets a new name.
     pub(crate) fn check_membership(&self, disk: &dyn Disk, end: Seq) -> Result<bool, ClusterOpenError> {
-        let Some(mut stored) = read_membership(disk).map_err(refused)? else { return Ok(false) };
+        let Some(mut stored) = read_membership(disk).map_err(refused)? else {
+            if Self::is_alone() {
+                leave_custom_log(disk, end).map_err(refused)?;
+            }
+            return Ok(false);
+        };
         let running = |stored: &Membership| rival_nodes(stored, running_nodes(&stored.address));
         if Self::is_alone() {
             let warning = stored.go_alone(running(&stored), &sight_log(&stored), end, random_seed());

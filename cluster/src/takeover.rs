@@ -98,7 +98,11 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             situation.takeover().close(&Patient(cluster.log.clone())).await
         })?;
         write_standing(&**disk, &standing).map_err(refused)?;
-        self.on_runtime(async |cluster| Ok(write_label(&cluster.network, label).await))?;
+        if !self.on_runtime(async |cluster| Ok(write_label(&cluster.network, label).await))? {
+            return Err(refused(
+                "the stream is closed, but its metadata cannot be written, so another directory could still run alone; check the permissions of the NATS user, and run this command again".into(),
+            ));
+        }
         Ok(TakenOver { end, has_closed_log: true, given_up: Vec::from_iter(given_up) })
     }
 
@@ -179,7 +183,8 @@ fn end_of<F: Framing>(disk: &Arc<dyn Disk>, journal: JournalName) -> Result<Seq,
     let options = ScanOptions { verify: Verify::Quick, ..ScanOptions::default() };
     let inspection =
         inspect_on::<F>(Arc::clone(disk), Target::Journal(journal), options).map_err(unusable)?;
-    Ok(inspection.view.durable_end())
+    // After a kill, the last acknowledged records are not yet proven durable, but a recovery keeps them.
+    Ok(inspection.report.end)
 }
 
 fn unusable(error: impl Error + Send + Sync + 'static) -> ClusterOpenError {

@@ -99,7 +99,9 @@ fn paging_monitor(accounts: Vec<Value>) -> String {
             let offset = head[0].split(['&', ' ']).find_map(|part| part.strip_prefix("offset="));
             let offset: usize = offset.unwrap_or("0").parse().unwrap();
             let page = match head[0].starts_with("GET /jsz") {
-                true => json!({ "total": accounts.len(), "account_details": [accounts[offset]] }),
+                true => {
+                    json!({ "streams": 3, "total": accounts.len(), "account_details": [accounts[offset]] })
+                }
                 false => json!({ "total": 0, "connections": [] }),
             };
             write!(connection, "HTTP/1.0 200 OK\r\n\r\n{page}").unwrap();

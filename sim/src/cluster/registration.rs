@@ -33,8 +33,12 @@ impl Registration {
         }
     }
 
-    pub(super) fn hear(&mut self, now: Monotonic, report: &[u8]) -> Status {
-        self.registrar.handle_report(now, Report::decode(report).expect("a node has sent the report"))
+    /// Returns whether the replica must get the report too.
+    pub(super) fn hear(&mut self, now: Monotonic, report: &[u8]) -> bool {
+        let report = Report::decode(report).expect("a node has sent the report");
+        let is_of_peer = self.registrar.is_of_peer(&report);
+        self.registrar.handle_report(now, report);
+        is_of_peer
     }
 
     pub(super) fn beginning(&mut self, now: Monotonic, status: &Status) -> Result<Beginning, LogUnavailable> {

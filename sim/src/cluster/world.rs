@@ -65,6 +65,7 @@ enum Event {
     },
     Status {
         to: usize,
+        status: Status,
         report: Bytes,
     },
     Forward {
@@ -185,10 +186,11 @@ impl<'a> World<'a> {
             Event::Appended { node, instance, append, outcome } => {
                 self.handle_outcome((node, instance), append, outcome)?;
             }
-            Event::Status { to, report } => {
+            Event::Status { to, status, report } => {
                 let now = self.time();
-                let status = self.nodes[to].registration.hear(now, &report);
-                self.tell(to, |replica| replica.handle_status(now, &status))?;
+                if self.nodes[to].registration.hear(now, &report) {
+                    self.tell(to, |replica| replica.handle_status(now, &status))?;
+                }
             }
             Event::Forward { to, command } => self.tell(to, |replica| {
                 replica.handle_forwarded(command);
@@ -416,7 +418,7 @@ impl<'a> World<'a> {
         };
         let report = own.registration.report(now, status, &activity, Health::new(Condition::Ready, ""));
         for to in (0..self.nodes.len()).filter(|to| *to != node) {
-            self.send(Event::Status { to, report: report.clone() });
+            self.send(Event::Status { to, status: status.clone(), report: report.clone() });
         }
     }
 

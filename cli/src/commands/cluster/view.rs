@@ -134,8 +134,9 @@ impl StatusDocument {
                 "node {node} has taken over and closed the stream; to open it again, start that node first"
             ));
         }
-        // While the stream is empty, the nodes name the missing ones with the right advice.
-        if view.stream.as_ref().is_none_or(|info| info.state.last_sequence > 0) {
+        // Nodes that wait for an empty stream name the missing ones, with the right advice.
+        let is_empty = view.stream.as_ref().is_some_and(|info| info.state.last_sequence == 0);
+        if !is_empty || nodes.iter().all(|node| node.reason.is_none()) {
             problems.extend(absences(nodes.len(), &missing, expected));
         }
         Self { nodes, missing, roster: Roster::new(view), stream, problems }

@@ -72,6 +72,24 @@ fn only_the_backup_of_a_node_that_is_behind_names_the_numbers_that_it_lacks() {
 }
 
 #[test]
+fn a_takeover_keeps_the_roster_and_a_lost_stream_lets_no_node_run_alone() {
+    let site = Site::new(need!(Nats));
+    site.stop_with_a_behind();
+    site.take_over("a").unwrap();
+    terminate(site.join("a"));
+    assert_eq!(site.publish(&site.join("b"), "3"), 3);
+    site.delete_stream("bus");
+
+    // Some servers show a deleted stream a little longer.
+    let is_refused = || site.run("record a", "").is_err_and(|why| why.contains("the stream `bus` is lost"));
+    wait_until("a writer is refused", is_refused);
+    assert_refused(site.serve("a", ""), "the stream `bus` is lost");
+    let a = site.start_waiting("a", "the missing node `b`");
+    let _b = site.join("b");
+    assert_eq!(site.ids(&site.listening("a", a).unwrap(), 3), "123");
+}
+
+#[test]
 fn a_retired_node_does_not_displace_the_single_server_after_the_stream_is_deleted() {
     let site = Site::new(need!(Nats));
     site.stop_with_a_behind();

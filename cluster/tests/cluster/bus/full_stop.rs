@@ -45,6 +45,15 @@ async fn a_new_log_waits_for_all_nodes() {
 }
 
 #[tokio::test]
+async fn a_node_that_has_run_alone_begins_a_new_log_without_the_others() {
+    let nodes = Nodes::with_first_behind().await;
+    let local = EventBus::open(nodes.directories[1].path()).unwrap();
+    drop(Cluster::alone().unwrap().bus(local).unwrap());
+    nodes.log.delete();
+    assert_eq!(publish(&nodes.open(1), "3").await, Ok(Seq::new(3)));
+}
+
+#[tokio::test]
 async fn a_takeover_catches_up_and_needs_force_only_for_a_lost_log() {
     let nodes = Nodes::with_first_behind().await;
     let taken = nodes.take_over(0, false).unwrap();

@@ -177,7 +177,7 @@ impl Candidate<'_> {
 pub(super) fn taken_over(register: &Register, seat: u64) -> String {
     let node = register.roster.find(seat).map_or("?", |seat| seat.name);
     format!(
-        "node `{}` has taken over and closed the stream, so only its directory can continue the cluster; keep this node stopped, or give it the flags of the new stream if the cluster has moved. To continue on this stream, start that node here first. If that directory is lost for good, run `strandline cluster takeover --force` on this one",
+        "node `{}` has taken over and closed the stream, so only its directory can continue the cluster; keep this node stopped, or give it the flags of the new stream if the cluster has moved. To continue on this stream, start that node here first. If that directory is lost for good, run `strandline cluster takeover --force` on this one. If the cluster has gone back to one machine, delete the stream",
         node.escape_debug()
     )
 }

@@ -104,7 +104,7 @@ impl Membership {
     /// Works like [`leave`](Self::leave) for a writer of events, which then continues the cluster alone.
     ///
     /// # Errors
-    /// Also returns the refusal of [`check_departure`](Self::check_departure).
+    /// Also returns the refusal of [`check_departure`](Self::check_departure), and refuses a node whose log is lost.
     pub fn go_alone(
         &mut self,
         running: Result<Vec<Box<str>>, String>,
@@ -114,9 +114,20 @@ impl Membership {
     ) -> Result<String, String> {
         self.check_stopped(running.as_deref().unwrap_or_default())?;
         self.check_departure(log, end)?;
+        if *log == Sighting::Lost && self.waits_for_seats() && self.standing.register.seats().count() > 1 {
+            return Err(format!(
+                "the stream `{}` is lost, so another node may have acknowledged later events; start all nodes with `--servers`, which begin it again. Only if a directory is lost for good, run `strandline cluster takeover --force` on the furthest one",
+                self.address.name.escape_debug()
+            ));
+        }
         self.standing = self.standing();
         self.standing.claim(end, random);
         self.leave(running, end)
+    }
+
+    /// Whether the directory would hold a roll call before it begins a log.
+    fn waits_for_seats(&self) -> bool {
+        self.standing.seat().is_some() && !self.standing.is_claimed()
     }
 
     /// Checks a node that finds an empty log at another address. Returns whether its cluster only gets a new name.
@@ -133,9 +144,8 @@ impl Membership {
         end: Seq,
     ) -> Result<bool, String> {
         let chain = &self.standing.register.chain;
-        let waits_for_seats = self.standing.seat().is_some() && !chain.is_claimed();
         if let Err(refusal) = self.check_departure(old, end) {
-            return if waits_for_seats { Ok(false) } else { Err(refusal) };
+            return if self.waits_for_seats() { Ok(false) } else { Err(refusal) };
         }
         let has_followed = matches!(old, Sighting::Found(label) if label.register.chain.log() == chain.log())
             && old_end.is_some_and(|old_end| old_end <= end);

@@ -4,7 +4,8 @@
 //! chain of epochs in which its events were numbered. The first record and the label of a log have a register too.
 //!
 //! 1. **A node lists itself before it serves,** and waits until the running nodes have stored that. Once it has
-//!    caught up, a new seat replaces its silent namesake, or else one silent seat (`registrar.rs`).
+//!    caught up, a new seat replaces its silent namesake, or else one silent seat (`registrar.rs`). Otherwise, only a
+//!    forced takeover retires a seat.
 //! 2. **A node begins an empty log once all seats answer, and nobody is further** (`roll_call.rs`).
 //! 3. **A deliberate act skips that wait, unless the old log contradicts it.** Going alone, erasing and a takeover
 //!    *claim* the numbers that follow. A copy has no roster, and a new name keeps the old log as its proof

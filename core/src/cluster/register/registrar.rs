@@ -171,14 +171,8 @@ impl Registrar {
         self.empty_log = None;
     }
 
-    /// Takes the report of another node. Returns the status that the replica must get.
-    pub fn handle_report(&mut self, now: Monotonic, report: Report) -> Status {
-        let status = Status { journal_end: self.awaited_end(&report), ..report.status.clone() };
-        self.remember(now, report);
-        status
-    }
-
-    fn remember(&mut self, now: Monotonic, report: Report) {
+    /// Takes the report of another node.
+    pub fn handle_report(&mut self, now: Monotonic, report: Report) {
         let key = (report.status.node.clone(), report.standing.seat);
         // The journal of a process never gets shorter.
         let is_late = |known: &Heard| {
@@ -197,12 +191,13 @@ impl Registrar {
         self.heard.insert(key, Heard { report, at: now });
     }
 
-    /// Returns the end up to which the replica may wait for the events of another node. If their pasts part before
-    /// the log has begun, that node joins only after this one has appended, so both would wait for ever.
-    fn awaited_end(&self, report: &Report) -> Seq {
+    /// Whether the replica must get this report. A node with events that this log has given up can join only after
+    /// this one has appended, so the replica must not wait for it.
+    #[must_use]
+    pub fn is_of_peer(&self, report: &Report) -> bool {
         let chain = &self.own.register.chain;
         let shared_end = chain.shared_end(report.chain());
-        if shared_end < chain.floor() { report.end().min(shared_end) } else { report.end() }
+        shared_end >= chain.floor() || report.end() <= shared_end
     }
 
     fn learn_seats(&mut self, report: &Report) {

@@ -66,7 +66,7 @@ pub(super) struct RollCall<'a> {
 
 impl RollCall<'_> {
     /// Returns all seats that may have events. A roster from an earlier log has been replaced.
-    fn roster(&self) -> Roster {
+    pub(super) fn roster(&self) -> Roster {
         let mut roster = self.own.standing.register.roster.clone();
         for Answer { report, .. } in &self.answers {
             if report.chain().log().is_none_or(|log| Some(log) >= self.own.chain().log()) {
@@ -85,8 +85,8 @@ impl RollCall<'_> {
         seats.filter(|seat| !self.has_answered(*seat)).map(|seat| seat.name.into()).collect()
     }
 
-    fn has_answered(&self, seat: Seat<'_>) -> bool {
-        let holds_seat = |report: &Report| match seat.is_provisional() {
+    pub(super) fn has_answered(&self, seat: Seat<'_>) -> bool {
+        let holds_seat = |report: &Report| match seat.is_provisional() || report.is_earlier {
             // Only the name is known, so only an empty directory can be recognised as the wrong one.
             true => *report.status.node == *seat.name && (report.has_events() || !self.own.has_events()),
             false => report.standing.seat == seat.id,
@@ -161,9 +161,6 @@ impl RollCall<'_> {
         chain.push(Epoch { id: created.max(previous.saturating_add(1)), first: end, origin: Origin::Log });
 
         let mut roster = self.roster();
-        if self.own.chain().is_claimed() {
-            roster.retire(|_| true);
-        }
         roster.list(Seat { id: self.own.standing.seat, name: &self.own.status.node });
         Beginning { first, register: Register { chain, roster } }
     }

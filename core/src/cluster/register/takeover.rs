@@ -78,7 +78,13 @@ impl Takeover<'_> {
             ));
         }
 
+        let roster = roll_call.roster();
         let mut standing = self.standing.clone();
+        standing.register.roster = roster.clone();
+        standing
+            .register
+            .roster
+            .retire(|id| roster.find(id).is_some_and(|seat| !roll_call.has_answered(seat)));
         standing.claim(self.end, self.random);
         Ok((Claim { standing, label: None }, roll_call.missing().into_iter().collect()))
     }
@@ -144,7 +150,9 @@ impl Takeover<'_> {
 
         let mut standing = self.standing.clone();
         standing.register.roster.merge(&survey.register.roster);
-        standing.register.roster.retire(|seat| seat != self.standing.seat);
+        if self.is_forced {
+            standing.register.roster.retire(|seat| seat != self.standing.seat);
+        }
         standing.claim(self.end, self.random);
 
         let mut register = survey.register;

@@ -224,7 +224,9 @@ impl<'a> BusWorld<'a> {
                 let now = self.time();
                 self.nodes[to].monitor.handle_status(now, &status);
                 self.nodes[to].monitor.handle_health(&status, &health);
-                let status = self.nodes[to].registration.hear(now, &report);
+                if !self.nodes[to].registration.hear(now, &report) {
+                    return Ok(());
+                }
                 self.nodes[to]
                     .reading()
                     .into_iter()

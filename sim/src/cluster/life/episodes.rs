@@ -155,6 +155,9 @@ impl World<'_> {
     /// A node starts without its servers after a full stop. Only a complete directory may do so.
     fn forget_servers(&mut self, node: usize) -> Result<(), String> {
         self.stop_in_turn()?;
+        if self.random.random_bool(0.3) {
+            self.lose_log();
+        }
         if self.sell_alone(node)? {
             self.start(node, self.home);
             self.run_until_ready(&[node])?;
@@ -182,7 +185,6 @@ impl World<'_> {
 
     fn stop_and_take_over(&mut self, node: usize) -> Result<(), String> {
         self.stop_in_turn()?;
-        self.has_lost_seat = false;
         self.take_over(node, false)?.map_err(|refusal| format!("C13: a takeover is refused: {refusal}"))
     }
 
