@@ -43,7 +43,7 @@ part sim/model passed_test 'PROPTEST_CASES=20000 cargo test -p strandline-core-t
 
 part cluster/simulated table_row 'sim --cluster --seeds 0..2000'
 part cluster/bus counted 'python3 cluster/tests/chaos chaos --seconds 300 --seed 2'
-part cluster/upgrade counted 'python3 cluster/tests/chaos upgrade --old target/nodes/fcdb7779'
+part cluster/upgrade counted 'python3 cluster/tests/chaos upgrade --old target/nodes/328475e2'
 part cluster/session table_row 'SECONDS_LONG=300 tests/deep/run.sh cluster'
 
 part threads/all interleavings 'STRANDLINE_THREADS_TIMES=2 io/threads.sh'
@@ -91,7 +91,7 @@ prepare() {
   [ "$1" != cluster/session ] || return 0
   (
     flock 9
-    for release in fcdb7779 "$commit"; do [ -f "target/nodes/$release/votes" ] || build_nodes "$release"; done
+    for release in 328475e2 "$commit"; do [ -f "target/nodes/$release/votes" ] || build_nodes "$release"; done
   ) 9>"$logs/nodes.lock"
   export STRANDLINE=target/nodes/$commit/strandline VOTES=target/nodes/$commit/votes PYTHONDONTWRITEBYTECODE=1
 }

@@ -114,10 +114,9 @@ async fn an_erased_node_does_not_join_an_old_or_empty_one() {
 
 #[tokio::test]
 async fn of_an_erased_node_and_another_that_start_together_only_one_joins() {
-    let mut nodes = Nodes::before_erasure().await;
-    nodes.erase(0);
     for other in [1, 2] {
-        nodes = nodes.with_new_log();
+        let nodes = Nodes::before_erasure().await;
+        nodes.erase(0);
         let started = std::thread::scope(|scope| {
             let erased = scope.spawn(|| nodes.try_open(0));
             [nodes.try_open(other), erased.join().unwrap()]

@@ -38,8 +38,8 @@ pub struct Registrar {
     stored: Standing,
     /// Whether the seat is new, and may still replace a silent one.
     is_new: bool,
-    /// Whether the directory's last log exists under another name, and has nothing that the directory lacks.
-    is_renamed: bool,
+    /// Whether this process may begin a log without the missing seats, after a claim or under a new name.
+    skips_missing: bool,
     /// Since when the log has answered. The reports of the others come through the same servers.
     listening_since: Option<Monotonic>,
     empty_log: Option<EmptyLog>,
@@ -102,9 +102,9 @@ impl Registrar {
             started,
             random,
             is_new: !own.register.roster.0.contains_key(&own.seat),
+            skips_missing: own.is_claimed(),
             own,
             stored,
-            is_renamed: false,
             listening_since: None,
             empty_log: None,
             heard: BTreeMap::new(),
@@ -114,7 +114,7 @@ impl Registrar {
 
     /// Lets the node begin its first log without the other seats. See [`check_move`](crate::cluster::Membership::check_move).
     pub const fn allow_new_name(&mut self) {
-        self.is_renamed = true;
+        self.skips_missing = true;
     }
 
     /// Returns the standing that the directory should have.
@@ -261,11 +261,14 @@ impl Registrar {
             return Err(LogUnavailable::empty());
         }
 
-        let skips_missing = self.is_renamed || own.chain().is_claimed();
-        if let Some(obstacle) = self.roll_call(now, &own, empty).obstacle(skips_missing) {
+        if let Some(obstacle) = self.roll_call(now, &own, empty).obstacle(self.skips_missing) {
             return Err(LogUnavailable::new(&format_args!("it is empty, and {obstacle}")));
         }
 
+        // Others can follow the log from its first record on, so the claim must not survive a crash after that.
+        if self.own.is_claimed() {
+            self.own.register.chain.push_own(status.journal_end);
+        }
         self.own.register.chain.name_epochs(self.random);
         let own = self.own_report(status);
         let created = if empty.created == UNLABELLED { self.started } else { empty.created };
@@ -285,7 +288,7 @@ impl Registrar {
         }
 
         self.own.register = register;
-        self.is_renamed = false;
+        self.skips_missing = false;
         self.empty_log = None;
         self.joined = Some(Joined {
             end: end.min(admitted.log_end.next_command),

@@ -53,7 +53,7 @@ impl World<'_> {
             4 => self.lose_furthest(node, &others),
             5 => self.restore(node, &others),
             6 => self.forget_servers(node),
-            7 if !self.is_session => self.rename(),
+            7 if !self.is_session => self.rename(node),
             8 if !self.is_session => self.erase_in_cluster(node, &others),
             9 => self.move_away(node),
             _ => self.go_alone_and_return(node, &others),
@@ -165,13 +165,18 @@ impl World<'_> {
         self.heal(&[])
     }
 
-    fn rename(&mut self) -> Result<(), String> {
+    /// Without a takeover, the new log is the only proof that the old one has ended, so it must not be lost.
+    fn rename(&mut self, node: usize) -> Result<(), String> {
         if self.home == 2 {
             return Ok(());
         }
-        self.stop_in_turn()?;
+        let takes_over = self.random.random();
+        match takes_over {
+            true => self.stop_and_take_over(node)?,
+            false => self.stop_in_turn()?,
+        }
         self.home = 1 - self.home;
-        self.storm(Storm { loses_log: false, ..STORM })?;
+        self.storm(Storm { loses_log: takes_over, ..STORM })?;
         self.heal(&[])
     }
 
