@@ -148,6 +148,7 @@ impl Membership {
             return if self.waits_for_seats() { Ok(false) } else { Err(refusal) };
         }
         let has_followed = matches!(old, Sighting::Found(label) if label.register.chain.log() == chain.log())
+            && chain.lone().is_empty()
             && old_end.is_some_and(|old_end| old_end <= end);
         Ok(has_followed && self.address.shares_server(joined) && self.lineage.identity.is_some())
     }

@@ -265,8 +265,9 @@ impl Registrar {
             return Err(LogUnavailable::new(&format_args!("it is empty, and {obstacle}")));
         }
 
-        // Others can follow the log from its first record on, so the claim must not survive a crash after that.
-        if self.own.is_claimed() {
+        // Others can follow the log from its first record on, so the right to skip them must not survive a crash.
+        let chain = &self.own.register.chain;
+        if self.skips_missing && (chain.is_claimed() || chain.lone().is_empty()) {
             self.own.register.chain.push_own(status.journal_end);
         }
         self.own.register.chain.name_epochs(self.random);

@@ -28,15 +28,18 @@ impl World<'_> {
     pub(super) fn upgrade(&mut self) -> Result<(), String> {
         self.directories.iter_mut().for_each(|directory| directory.is_earlier = true);
         self.found()?;
+        let mut losses = 0;
         for node in self.shuffled() {
             // The nodes that run know each other in every release.
             if self.random.random_bool(0.3) {
                 self.lose_log();
+                losses += 1;
             }
             self.stop(node);
             self.directories[node].is_earlier = false;
             self.start_first(node);
-            self.heal(&[])?;
+            // If an earlier release begins a log after a later one, the chain breaks, and a node may need a copy.
+            self.heal(if losses > 1 { &ALL } else { &[] })?;
         }
         Ok(())
     }
