@@ -211,7 +211,9 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         self.seat.store_news();
 
         let is_idle = self.label_writer.as_ref().is_none_or(JoinHandle::is_finished);
-        if let Some(label) = self.seat.registrar.poll_label().filter(|_| is_idle) {
+        if let Some(label) = self.seat.registrar.poll_label()
+            && is_idle
+        {
             let network = self.network.clone();
             self.label_writer = Some(tokio::spawn(async move {
                 if !write_label(&network, Some(label)).await {

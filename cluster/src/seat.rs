@@ -41,7 +41,9 @@ impl Seat {
     /// Stores news of the roster. After a failure, the node reports the earlier roster, and tries again.
     pub(crate) fn store_news(&mut self) {
         let failure = self.store().err();
-        if let Some(why) = failure.as_ref().filter(|_| !self.is_failing) {
+        if let Some(why) = &failure
+            && !self.is_failing
+        {
             tracing::warn!("the roster of the cluster cannot be stored: {why}");
         }
         self.is_failing = failure.is_some();

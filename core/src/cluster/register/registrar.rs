@@ -334,7 +334,8 @@ impl Registrar {
     fn replaced_seat(&self, now: Monotonic) -> Option<u64> {
         let silent = self.silent_seats(now);
         let namesake = silent.iter().find(|seat| *seat.name == *self.node);
-        namesake.or(silent.first().filter(|_| self.is_new)).map(|seat| seat.id)
+        let stranger = if self.is_new { silent.first() } else { None };
+        namesake.or(stranger).map(|seat| seat.id)
     }
 
     /// Whether the node still has to retire a seat. It is not ready until then.
@@ -349,7 +350,10 @@ impl Registrar {
         let slow_seats = self.silent_seats(now).len() + lagging.count();
         let replaced = self.replaced_seat(now);
         let has_listened = self.has_listened(now);
-        let Some(joined) = self.joined.as_mut().filter(|_| activity.is_joined) else { return };
+        let Some(joined) = &mut self.joined else { return };
+        if !activity.is_joined {
+            return;
+        }
 
         joined.end = joined.end.max(status.journal_end.min(activity.read_end));
         if slow_seats > joined.slow_seats {
@@ -375,8 +379,10 @@ impl Registrar {
 
     /// Returns the message for the other nodes. While the log is empty, adds the missing seats to the health.
     pub fn report(&self, now: Monotonic, status: &Status, health: &mut Health) -> Bytes {
-        let empty = self.empty_log.filter(|_| self.joined.is_none());
-        if let Some(empty) = empty.filter(|_| self.has_listened(now)) {
+        let empty = if self.is_joined() { None } else { self.empty_log };
+        if let Some(empty) = empty
+            && self.has_listened(now)
+        {
             let mut missing = self.roll_call(now, &self.own_report(status), empty).missing();
             missing.extend(health.missing.drain(..));
             health.missing = missing.into_iter().collect();

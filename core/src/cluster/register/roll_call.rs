@@ -153,7 +153,9 @@ impl RollCall<'_> {
 
         let mut chain = self.own.chain().clone();
         let newest = self.reports().map(Report::chain).max_by_key(|chain| chain.log());
-        if let Some(newest) = newest.filter(|_| chain.log().is_none()) {
+        if let Some(newest) = newest
+            && chain.log().is_none()
+        {
             // The directory comes from an earlier release, and the others know the origin of its events.
             chain = Chain([&newest.without_lone().0[..], &chain.0].concat());
         }
