@@ -17,7 +17,7 @@ use crate::{JournalName, Seq};
 
 pub(super) const MEMBERSHIP: Template = Template { id: 13, block_len: 8 };
 
-const ERASURE_STEPS: &str = "stop the clients and all nodes, and run `strandline cluster takeover` on one directory. Then delete the stream (`nats stream rm`), erase in that directory, start that node first, and give the others copies of its directory";
+const ERASURE_STEPS: &str = "stop the clients and all nodes, and run `strandline cluster takeover` on one directory, unless you already have. Then delete the stream (`nats stream rm`), erase in that directory, start that node first, and give the others copies of its directory";
 
 /// The address of a cluster. It is stored, so it must contain no secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -195,7 +195,7 @@ impl Membership {
             let doubt = match self.standing.is_claimed() {
                 true => "",
                 false => {
-                    "; without `strandline cluster takeover`, nothing shows that none of them has later events"
+                    ". This directory has not taken over, so any later events that they have would be lost; if you have run `strandline cluster takeover` on another directory, erase there instead"
                 }
             };
             return Ok(format!(

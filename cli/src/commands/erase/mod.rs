@@ -33,8 +33,8 @@ use crate::output::terminal::stdout;
 /// Numbers, times, types, sources and tags stay, and so do subscriptions and saved positions. Folds and handlers
 /// get the events with an empty payload, so let them check `is_erased` first. Update your backups afterwards.
 ///
-/// In a cluster, stop all nodes and delete the stream. Then erase in the node with the most events, start it, and
-/// give the other nodes copies of its directory.
+/// In a cluster, stop all nodes, run `cluster takeover` on one directory, and delete the stream. Then erase in that
+/// directory, start its node, and give the other nodes copies of it.
 ///
 /// If the command is interrupted, run it again.
 #[derive(Args)]

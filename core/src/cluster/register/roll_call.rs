@@ -125,7 +125,7 @@ impl RollCall<'_> {
             let furthest = self.further().unwrap_or(self.own);
             let nodes = if missing.len() == 1 { "node" } else { "nodes" };
             return Some(format!(
-                "the missing {nodes} {} may have acknowledged events that no other node has; start all nodes with their own directories, and check them with `strandline cluster status`. So far, node `{}` is furthest, at number {}. Only if all surviving nodes run, and a directory is lost for good, stop the furthest node, and run `strandline cluster takeover --force` on its directory",
+                "the missing {nodes} {} may have acknowledged events that no other node has; start all nodes with their own directories, and check them with `strandline cluster status`. If a directory has already taken over, start that one instead, or stop this node if the cluster has gone back to one machine. So far, node `{}` is furthest, at number {}. Only if all surviving nodes run, and a directory is lost for good, stop the furthest node, and run `strandline cluster takeover --force` on its directory",
                 quoted(&missing),
                 furthest.name(),
                 furthest.end().previous()

@@ -56,7 +56,7 @@ impl Takeover<'_> {
     /// Returns the refusal without force, or if a running node has more events.
     pub fn of_lost_log(&self) -> Result<(Claim, Vec<Box<str>>), String> {
         if !self.is_forced {
-            return Err("the stream is lost, so any node may be the only one with its last events; start all nodes, which begin it again. Only if a directory is lost for good, add `--force`".into());
+            return Err("the stream is lost, so any node may be the only one with its last events; start all nodes, which begin it again. If the cluster has moved to another stream, give this node its flags, or a copy of another node. Only if a directory is lost for good, add `--force`".into());
         }
         let status = Status {
             node: self.standing.seat().map_or("", |seat| seat.name).into(),
