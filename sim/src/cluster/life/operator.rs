@@ -234,6 +234,16 @@ impl World<'_> {
             self.run_for(2_000)?;
             self.stop(node);
             if self.directories[node].membership.is_some() && self.take_over(node, true)?.is_ok() {
+                // The roll call would notice a further node too, but only if that one keeps running.
+                let is_running = |other: &usize| self.processes[*other].is_some();
+                let end = self.directories[node].end();
+                let is_further = |other: &usize| {
+                    let other = &self.directories[*other];
+                    other.end() > end && self.acknowledged.starts_with(&other.events)
+                };
+                if survivors.iter().any(|other| is_running(other) && is_further(other)) {
+                    return Err("C12: a takeover by force gives up the events of a running node".into());
+                }
                 self.start_first(node);
                 return Ok(node);
             }
