@@ -460,4 +460,6 @@ mod async_tests;
 #[cfg(all(test, not(strandline_shuttle)))]
 mod failure_tests;
 #[cfg(all(test, not(strandline_shuttle)))]
+mod sync_policy_tests;
+#[cfg(all(test, not(strandline_shuttle)))]
 mod tests;

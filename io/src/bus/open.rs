@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use strandline_core::bus::SizeRules;
 use strandline_core::directory::LimitsFrom;
 use strandline_core::manifest::BusLimits;
-use strandline_core::{JournalName, Report, Retention};
+use strandline_core::{JournalName, Report, Retention, SyncPolicy};
 
 use super::opening::{OpenedBus, index_policy, open_bus};
 use super::recording::Records;
@@ -124,10 +124,21 @@ impl EventBus {
         inner.record_opening_gaps()?;
         inner.apply_retention()?;
         inner.start_retention_thread()?;
+        warn_if_never_synced(settings.events.sync);
 
         let closer = Arc::new(BusCloser { inner: Arc::clone(&inner) });
         let report = BusReport { events: report, subscriptions };
         Ok((Self { inner, _closer: closer }, report))
+    }
+}
+
+/// Subscribers receive only durable events. If nothing syncs regularly, they seem to hang.
+fn warn_if_never_synced(sync: SyncPolicy) {
+    let is_never_synced = matches!(sync, SyncPolicy::Never | SyncPolicy::Interval { ms: u64::MAX });
+    if is_never_synced {
+        tracing::warn!(
+            "{EVENT_JOURNAL}: the bus delivers events only after a sync, and `SyncPolicy::{sync:?}` does not sync regularly; call `bus.events().flush()` after publishing, or use `SyncPolicy::Always` or a short `SyncPolicy::Interval`"
+        );
     }
 }
 
