@@ -56,8 +56,7 @@ impl Engine for Ledger {
         }
     }
 
-    /// Saves the highest allowed balance, and then each account, such as `ann 79`. An empty ledger must save
-    /// something too, because the session makes no snapshots of an engine that saves nothing.
+    /// Saves the highest allowed balance, and then each account, such as `ann 79`.
     fn save(&self, emit: &mut dyn FnMut(&[u8])) {
         let Self { balances, balance_max } = self;
         emit(format!("highest balance {balance_max}").as_bytes());

@@ -64,6 +64,8 @@ mod shell;
 #[cfg(feature = "stream")]
 mod stream;
 mod sync;
+#[cfg(all(test, not(strandline_shuttle)))]
+mod test_log;
 #[cfg(all(test, strandline_shuttle))]
 mod thread_tests;
 mod threads;

@@ -56,6 +56,7 @@ pub use crate::journal::side_files::{
 };
 pub use crate::journal::summaries::store_summary;
 pub use crate::platform::codes;
-pub use crate::session::opening::{BlockingJournal, SessionJournals, restore_engine};
+pub use crate::session::check::{apply_commands_of_any_engine, handovers};
+pub use crate::session::opening::{BlockingJournal, SessionJournals, recompute, restore_engine};
 pub use crate::session::provenance::{open_request, provenance};
 pub use crate::shell::{controls_terminal, shell_quoted};

@@ -15,6 +15,7 @@
 //! }
 //! ```
 
+mod handover;
 mod resaved;
 pub(crate) mod states;
 
@@ -26,20 +27,22 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use clap::{Args, Parser};
+use clap::{ArgGroup, Args, Parser};
 use serde::Serialize;
 use strandline::session::{
-    CheckOptions, Checked, Coverage, Difference, ExecutionError, ReplayCheckError, replay_check_with,
-    with_archive, withdraw_snapshot,
+    Boundary, CheckOptions, Checked, Coverage, Difference, ExecutionError, ReplayCheckError,
+    replay_check_with, with_archive, withdraw_snapshot,
 };
 use strandline::tools::{faults_of, provenance};
 use strandline::{Directory, Disk, Engine, InspectError, Seq, open_to_read};
 use strandline_core::directory::{EVENTS, Fault};
+use strandline_core::session::CheckError;
 
 use crate::input::addresses::refuse_address;
 use crate::outcome::{Failure, Outcome, exit_code};
 use crate::output::progress::Progress;
 use crate::output::terminal::{print_json, stdout};
+use handover::HandoverLine;
 use resaved::{Resaved, RestoredDiffers, describe_panic};
 use states::hex;
 
@@ -56,7 +59,11 @@ use states::hex;
 /// The check changes nothing. The session may be running: the check then waits for the events of recorded
 /// commands. It ignores an incomplete write at the end of a journal, which opening the session would
 /// truncate.
+///
+/// If no version of the engine can repeat the recorded events, give the corrected engine a new ID, and run its
+/// check with `--plan-handover`.
 #[derive(Args, Clone, Debug)]
+#[command(group(ArgGroup::new("handover").conflicts_with_all(["states", "state", "restore_every", "json", "archive", "withdraw_snapshot", "new_state_format"])))]
 pub struct Flags {
     /// Directory of the session
     #[arg(value_name = "DIR")]
@@ -94,6 +101,19 @@ pub struct Flags {
     /// the next start applies all commands, unless some are already trimmed
     #[arg(long, conflicts_with_all = ["states", "state", "restore_every", "json", "archive"])]
     withdraw_snapshot: bool,
+    /// Change nothing, and show what a handover of a stopped session to this engine would accept
+    #[arg(long, group = "handover")]
+    plan_handover: bool,
+    /// Give a stopped session to this engine for good; the recorded events before `--boundary` stay, and the
+    /// state is computed again
+    #[arg(long, group = "handover", requires = "boundary")]
+    hand_over: bool,
+    /// Last command that has all its events, and the last of these events; `--plan-handover` proposes them
+    #[arg(long, value_name = "COMMAND:EVENT", requires = "handover", value_parser = handover::parse_boundary)]
+    boundary: Option<Boundary>,
+    /// Hand over even if the last events before the boundary disagree, or another boundary fits too
+    #[arg(long, requires = "hand_over", conflicts_with = "plan_handover")]
+    accept_doubt: bool,
 }
 
 #[derive(Parser)]
@@ -103,6 +123,15 @@ struct Program {
 }
 
 /// The output of `--json`.
+#[derive(Serialize)]
+struct Document {
+    #[serde(flatten)]
+    verdict: CheckDocument,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    handovers: Vec<HandoverLine>,
+}
+
+/// The verdict of a check.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case", tag = "verdict")]
 enum CheckDocument {
@@ -121,6 +150,9 @@ enum CheckDocument {
     },
     StateDiffers {
         command: u64,
+        reason: String,
+    },
+    DiffersBeforeHandover {
         reason: String,
     },
     Differs {
@@ -153,6 +185,10 @@ fn run_mode<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
 
     if flags.withdraw_snapshot {
         withdraw(flags)
+    } else if flags.plan_handover {
+        handover::plan::<E>(flags)
+    } else if let Some(boundary) = flags.boundary.filter(|_| flags.hand_over) {
+        handover::record::<E>(flags, boundary)
     } else if let Some(every) = flags.states {
         states::print_states::<E>(flags, open(flags)?, every)
     } else if let Some(command) = flags.state {
@@ -197,6 +233,11 @@ fn open(flags: &Flags) -> Result<Arc<dyn Disk>, Failure> {
 }
 
 fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
+    let handovers = open_to_read(&flags.directory).map(|disk| HandoverLine::all(&disk)).unwrap_or_default();
+    if !flags.json {
+        handovers.iter().try_for_each(HandoverLine::print)?;
+    }
+
     let steps =
         Progress::new("{msg} {bar:30} {human_pos} of {human_len} ({per_sec}, {eta} left)", "commands");
     let progress = |done, total| steps.set(done, total);
@@ -211,13 +252,27 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
     let state_differs = |command: Seq, reason| CheckDocument::StateDiffers { command: command.get(), reason };
     let (document, failure) = match checked {
         Ok(Ok((checked, coverage))) => {
-            require_whole_archive(flags, checked.after, &checked.skipped)?;
-            print_result(&checked, not_compared(flags, &checked, coverage), flags.json)?;
+            resaved::require_pieces().map_err(|error| Failure::cannot_run(error).context(place))?;
+            let is_inherited = handovers.last().is_some_and(|newest| newest.snapshot.is_some());
+            if !(is_inherited && coverage.is_handover_compared) {
+                require_whole_archive(flags, checked.after, &checked.skipped)?;
+            }
+            let mut not_compared = not_compared(flags, &checked, coverage);
+            if is_inherited && flags.archive.is_some() {
+                not_compared.push(format!(
+                    "commands 1 to {}, because the state stems from a snapshot of the earlier engine",
+                    checked.after
+                ));
+            }
+            print_result(&checked, not_compared, flags.json, handovers)?;
             return Ok(Outcome::Sound);
         }
         Ok(Err(error)) => match (error.difference(), error.wrong_snapshot()) {
             (Some(difference), _) => (CheckDocument::of(difference), Failure::problem(error)),
             (_, Some(command)) => (state_differs(command, error.to_string()), Failure::problem(error)),
+            _ if differs_before_handover(&error) => {
+                (CheckDocument::DiffersBeforeHandover { reason: error.to_string() }, Failure::problem(error))
+            }
             _ => return Err(cannot_check(error).context(place)),
         },
         Err(panic) => match panic.downcast::<RestoredDiffers>() {
@@ -226,10 +281,19 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
         },
     };
     if flags.json {
-        Outcome::Problem.once_printed(print_json(&document))
+        Outcome::Problem.once_printed(print_json(&Document { verdict: document, handovers }))
     } else {
         Err(failure.context(place))
     }
+}
+
+const fn differs_before_handover<X>(error: &ReplayCheckError<X>) -> bool {
+    matches!(
+        error,
+        ReplayCheckError::Check(CheckError::Execution(
+            ExecutionError::DiffersBeforeHandover { .. } | ExecutionError::ChangedBeforeHandover { .. }
+        ))
+    )
 }
 
 /// Refuses a run with an archive that began `after` a snapshot instead of with the setup.
@@ -237,12 +301,17 @@ fn require_whole_archive(flags: &Flags, after: Seq, skipped: &[Seq]) -> Result<(
     if flags.archive.is_none() || after == Seq::ZERO {
         return Ok(());
     }
-    let origin = provenance(&*open_to_read(&flags.directory)?).map_err(Failure::cannot_run)?;
+    let disk = open_to_read(&flags.directory)?;
+    let origin = provenance(&*disk).map_err(Failure::cannot_run)?;
+    let is_inherited = HandoverLine::all(&disk).last().is_some_and(|newest| newest.snapshot.is_some());
     let why = match origin.check_commands::<()>(Seq::ZERO..after.next(), skipped) {
         Err(ExecutionError::CommandsLost { first, .. }) => {
             format!("command {first} was lost before a salvage; check a backup that has it")
         }
         Err(_) => "the setup was lost before a salvage; check a backup that has it".to_string(),
+        Ok(()) if is_inherited => {
+            "after a handover from a snapshot, an archive cannot prove states, but only the recorded events; compare those with all `.old` files".to_string()
+        }
         Ok(()) => format!(
             "the archive does not have all commands and events before {}; add the missing `.old` files",
             after.next()
@@ -272,7 +341,12 @@ fn not_compared(flags: &Flags, checked: &Checked, coverage: Coverage) -> Vec<Str
     };
     let snapshot = snapshot
         .map(|(command, why)| format!("the state in the snapshot after command {command}, because {why}"));
-    events.into_iter().chain(snapshot).collect()
+    // A check that starts with a snapshot never reads older events, and says so in its line `start`.
+    let reads_all = checked.after == Seq::ZERO && !coverage.is_handover_compared;
+    let standing = coverage.handover.filter(|_| reads_all).map(|boundary| {
+        format!("events 1 to {}, which come before the handover, because some are lost", boundary.event)
+    });
+    standing.into_iter().chain(events).chain(snapshot).collect()
 }
 
 /// Adds an explanation to the error for a missing journal, because the user named a session and not a
@@ -282,26 +356,28 @@ fn cannot_check<E: std::error::Error + Send + Sync + 'static>(error: ReplayCheck
         ReplayCheckError::Inspect(InspectError::NoJournal(name)) => Failure::cannot_run(anyhow::anyhow!(
             "there is no complete session: its journal `{name}` is missing; open the session to see how to recover it"
         )),
+        other @ ReplayCheckError::Check(CheckError::Execution(ExecutionError::ForeignEngine { .. })) => {
+            Failure::cannot_run(anyhow::anyhow!("{other}, or see --plan-handover"))
+        }
         other @ ReplayCheckError::Incomplete(_) => Failure::problem(other),
         other if other.wrong_snapshot().is_some() => Failure::problem(other),
         other => Failure::cannot_run(other),
     }
 }
 
-fn print_result(checked: &Checked, not_compared: Vec<String>, json: bool) -> Result<(), Failure> {
+fn print_result(
+    checked: &Checked,
+    not_compared: Vec<String>,
+    json: bool,
+    handovers: Vec<HandoverLine>,
+) -> Result<(), Failure> {
     let Checked { after, commands, events, sha256, ref skipped } = *checked;
     let sha256 = hex(&sha256);
     let after = Some(after.get()).filter(|after| *after > 0);
     let skipped: Vec<_> = skipped.iter().map(|command| command.get()).collect();
     if json {
-        return Ok(print_json(&CheckDocument::Same {
-            after,
-            commands,
-            events,
-            sha256,
-            skipped,
-            not_compared,
-        })?);
+        let verdict = CheckDocument::Same { after, commands, events, sha256, skipped, not_compared };
+        return Ok(print_json(&Document { verdict, handovers })?);
     }
 
     let mut out = stdout();

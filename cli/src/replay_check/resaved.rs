@@ -14,6 +14,8 @@ thread_local! {
     static EVERY: Cell<u64> = const { Cell::new(u64::MAX) };
     /// The command that the engine is applying, to name it if the engine panics.
     static CURRENT: Cell<Seq> = const { Cell::new(Seq::ZERO) };
+    /// Whether any save for a restore has emitted a piece. `None` before the first one.
+    static HAS_SAVED: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
 /// The command after which a restored engine saved other pieces than it got. This unwinds the check, because
@@ -43,6 +45,16 @@ pub(super) fn set_every(commands: u64) {
     EVERY.set(commands.max(1));
 }
 
+/// Returns an error if the engine was due for a restore, but has never saved anything.
+pub(super) fn require_pieces() -> anyhow::Result<()> {
+    let saves_nothing = HAS_SAVED.take() == Some(false);
+    anyhow::ensure!(
+        !saves_nothing,
+        "the engine does not save its state; implement `Engine::save` and `restore`"
+    );
+    Ok(())
+}
+
 pub(super) struct Resaved<E> {
     engine: E,
     setup: Vec<u8>,
@@ -51,8 +63,9 @@ pub(super) struct Resaved<E> {
 }
 
 impl<E: Engine> Resaved<E> {
-    /// Returns a new engine that gets the saved state of this one.
-    fn rebuild(&self) -> Result<E, E::Error> {
+    /// Returns a new engine that gets the saved state of this one. Returns `None` for an empty save, of which a
+    /// session makes no snapshot either.
+    fn rebuild(&self) -> Result<Option<E>, E::Error> {
         let mut restored = E::start(&self.setup)?;
         let mut result = Ok(());
         let mut pieces = 0_u64;
@@ -62,8 +75,8 @@ impl<E: Engine> Resaved<E> {
                 result = restored.restore(piece);
             }
         });
-        assert!(pieces > 0, "the engine does not save its state; implement `Engine::save` and `restore`");
-        result.map(|()| restored)
+        HAS_SAVED.set(HAS_SAVED.get().max(Some(pieces > 0)));
+        result.map(|()| (pieces > 0).then_some(restored))
     }
 }
 
@@ -82,10 +95,11 @@ impl<E: Engine> Engine for Resaved<E> {
         if self.commands == EVERY.get() {
             self.commands = 0;
             match self.rebuild() {
-                Ok(engine) if StateDigest::of(&engine) != StateDigest::of(&self.engine) => {
+                Ok(None) => {}
+                Ok(Some(engine)) if StateDigest::of(&engine) != StateDigest::of(&self.engine) => {
                     resume_unwind(Box::new(RestoredDiffers { command: seq }))
                 }
-                Ok(engine) => self.engine = engine,
+                Ok(Some(engine)) => self.engine = engine,
                 Err(error) => panic!("the engine cannot restore the state that it has saved: {error}"),
             }
         }

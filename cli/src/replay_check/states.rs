@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use strandline::session::{Applied, EventDigest, FIRST_EVENT, apply_commands, check_snapshot};
+use strandline::session::{Applied, EventDigest, FIRST_EVENT, check_snapshot};
+use strandline::tools::apply_commands_of_any_engine;
 use strandline::{Disk, Engine, Part};
 use strandline_core::session::StateDigest;
 
@@ -124,22 +125,35 @@ fn visit<E: Engine>(
 ) -> Result<Outcome, Failure> {
     let mut failed = Ok(());
     let mut first = None;
+    let mut is_done = false;
+    let mut has_saved = false;
     let applied = catch_unwind(AssertUnwindSafe(|| {
-        apply_commands::<E>(Arc::clone(&disk), |applied| {
-            let after = first.get_or_insert(applied.seq).previous();
-            let taken = require_whole_archive(flags, after, &[]).and_then(|()| take(applied));
-            match taken {
-                Ok(flow) => flow,
-                Err(failure) => {
-                    failed = Err(failure);
-                    ControlFlow::Break(())
+        apply_commands_of_any_engine::<E>(Arc::clone(&disk), |applied| {
+            if !is_done {
+                let after = first.get_or_insert(applied.seq).previous();
+                match require_whole_archive(flags, after, &[]).and_then(|()| take(applied)) {
+                    Ok(flow) => is_done = flow.is_break(),
+                    Err(failure) => failed = Err(failure),
                 }
+            }
+            // Only a later piece distinguishes an empty state from an engine without `save`.
+            if !has_saved {
+                applied.engine.save(&mut |_| has_saved = true);
+            }
+            if failed.is_err() || is_done && has_saved {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
             }
         })
     }));
     failed?;
     let applied = applied.map_err(|panic| Failure::cannot_run(describe_panic(&*panic)))?;
     applied.map_err(cannot_check)?;
+    if first.is_some() && !has_saved {
+        let error = anyhow::anyhow!("the engine does not save its state; implement `Engine::save`");
+        return Err(Failure::cannot_run(error));
+    }
 
     // `compare` runs with `--saved-bytes` many times, and reports differences itself.
     if !flags.saved_bytes {
@@ -148,8 +162,8 @@ fn visit<E: Engine>(
     Ok(Outcome::Sound)
 }
 
-/// Warns if the engine does not reach the state in the snapshot. This is not an error, because these modes
-/// also serve to examine a build with other rules.
+/// Warns if the engine has another ID, or does not reach the state in the snapshot. This is not an error,
+/// because these modes also serve to examine a build with other rules.
 fn warn_of_snapshot<E: Engine>(disk: Arc<dyn Disk>) {
     let warning = match catch_unwind(AssertUnwindSafe(|| check_snapshot::<E>(disk))) {
         Ok(Ok(())) => return,
@@ -163,18 +177,11 @@ fn warn_of_snapshot<E: Engine>(disk: Arc<dyn Disk>) {
 /// Passes each piece of the state to `take`.
 fn save<E: Engine>(engine: &E, mut take: impl FnMut(&[u8]) -> Result<(), Failure>) -> Result<(), Failure> {
     let mut result = Ok(());
-    let mut pieces = 0_u64;
     engine.save(&mut |piece| {
-        pieces += 1;
         if result.is_ok() {
             result = take(piece);
         }
     });
-    if pieces == 0 {
-        return Err(Failure::cannot_run(anyhow::anyhow!(
-            "the engine does not save its state; implement `Engine::save`"
-        )));
-    }
     result
 }
 

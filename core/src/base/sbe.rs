@@ -166,7 +166,7 @@ impl<'a> Fields<'a> {
         Ok(taken)
     }
 
-    fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], SbeError> {
+    pub(crate) fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], SbeError> {
         self.take(N, field)?.first_chunk().copied().ok_or(SbeError::Short(field))
     }
 

@@ -168,7 +168,7 @@ impl<E> Numbered<E> {
 
 impl<E: Engine> Engine for Numbered<E> {
     const ID: &'static str = {
-        const PREFIX: &str = "numbered/1 ";
+        const PREFIX: &str = crate::session::REPLICATED_PREFIX;
         let (bytes, len): &'static ([u8; 256], usize) = &join(PREFIX, E::ID);
         let (id, _) = bytes.split_at(*len);
         match core::str::from_utf8(id) {

@@ -267,7 +267,8 @@ fn session_needs(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
     }
 
     let is_salvaged = !survey.is_empty() && survey.manifest().is_some_and(|manifest| manifest.is_salvaged);
-    let is_rebuilt =
-        is_events && is_salvaged && first == start && commands.is_some_and(|(first, _)| first == Seq::ZERO);
+    let has_setup = commands.is_some_and(|(first, _)| first == Seq::ZERO) && !Survey::is_inherited(surveys);
+    let first_own = Survey::first_own_event(surveys);
+    let is_rebuilt = is_events && is_salvaged && has_setup && first <= first_own && first_own <= end;
     (end < needed && !is_rebuilt).then_some(FaultKind::SessionNeeds(end..needed))
 }

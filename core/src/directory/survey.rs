@@ -382,8 +382,25 @@ impl Survey {
         };
         match journal {
             INPUT => Some(position.map_or(Seq::ZERO, |position| position.command.next())),
-            EVENTS => Some(position.map_or(Seq::new(1), |position| position.next_event)),
+            EVENTS => {
+                let after_snapshot = position.map_or(Seq::new(1), |position| position.next_event);
+                Some(after_snapshot.max(Self::first_own_event(surveys)))
+            }
             _ => None,
         }
+    }
+
+    /// Returns the first event of a session that comes after all its handovers.
+    pub(crate) fn first_own_event(surveys: &[&Self]) -> Seq {
+        match Self::find(surveys, STATE).and_then(|state| state.references.as_ref()) {
+            Some(References::State(saved)) => saved.first_own_event(),
+            _ => Seq::new(1),
+        }
+    }
+
+    /// Returns whether a session cannot start with its setup, because a handover has begun with a snapshot.
+    pub(crate) fn is_inherited(surveys: &[&Self]) -> bool {
+        let references = Self::find(surveys, STATE).and_then(|state| state.references.as_ref());
+        matches!(references, Some(References::State(saved)) if saved.is_inherited())
     }
 }

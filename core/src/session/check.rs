@@ -9,6 +9,7 @@ use super::audit::Audit;
 use super::digest::{Digester, EventDigest};
 use super::error::{ExecutionError, SessionJournal};
 use super::execution::{Execution, ExecutionStep};
+use super::handover::{Boundary, Handover};
 use super::provenance::Provenance;
 use super::restore::Origin;
 use super::source::FromView;
@@ -34,6 +35,16 @@ pub struct CheckScope<E> {
     pub audit: Option<Audit<E>>,
     /// The origin of the directory. The events of a copy may end before its commands.
     pub provenance: Provenance,
+    /// The newest change of the engine.
+    pub handover: Option<Handover>,
+    /// Whether the caller has compared the recorded events before that handover with its digest.
+    pub is_handover_compared: bool,
+}
+
+impl<E> Default for CheckScope<E> {
+    fn default() -> Self {
+        Self { audit: None, provenance: Provenance::default(), handover: None, is_handover_compared: false }
+    }
 }
 
 /// The parts of a session that a successful check has compared or left out.
@@ -50,6 +61,11 @@ pub struct Coverage {
     pub uncompared_from: Option<Seq>,
     /// The number of events that the copy does not have. Opening it appends them.
     pub uncompared_events: u64,
+    /// The boundary of the newest handover. The check counts and compares only the commands and events after
+    /// it, and requires that the engine repeats what it emitted for the earlier commands at the handover.
+    pub handover: Option<Boundary>,
+    /// Whether all recorded events before that boundary were read, and have not changed since the handover.
+    pub is_handover_compared: bool,
 }
 
 /// The result of [`ReplayCheck::poll`].
@@ -148,7 +164,7 @@ impl<E: Engine, D: Digester> ReplayCheck<E, D> {
 
 impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
     pub(super) fn of(execution: Execution<E, S>, digest: D) -> Self {
-        let scope = CheckScope { audit: None, provenance: Provenance::default() };
+        let scope = CheckScope::default();
         Self { execution, digest, commands: 0, scope, coverage: Coverage::default(), until_missing: None }
     }
 
@@ -157,6 +173,8 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
     #[must_use]
     pub fn with_scope(mut self, scope: CheckScope<E>) -> Self {
         self.coverage.snapshot = scope.audit.as_ref().map(|audit| audit.snapshot().position.command);
+        self.coverage.handover = scope.handover.as_ref().map(Handover::boundary);
+        self.coverage.is_handover_compared = scope.is_handover_compared;
         Self { scope, ..self }
     }
 
@@ -180,8 +198,10 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
             return checked.clone();
         }
         let needs = self.execution.needs();
+        let after = needs.input.previous();
+        let recomputed = self.scope.handover.as_ref().filter(|newest| newest.position.command == after);
         Checked {
-            after: needs.input.previous(),
+            after: recomputed.map_or(after, |newest| newest.from),
             commands: self.commands,
             events: needs.log.until(self.execution.next_event()),
             sha256: self.digest.so_far(),
@@ -236,7 +256,10 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
         let Some(audit) = &self.scope.audit else { return Ok(()) };
         let Some(engine) = self.execution.engine() else { return Ok(()) };
         if !self.coverage.is_digest_compared && applied >= audit.snapshot().position.command {
-            audit.check_setup(&self.execution.setup)?;
+            // After a handover, the caller has read the setup.
+            if self.scope.handover.is_none() {
+                audit.check_setup(&self.execution.setup)?;
+            }
             audit.check_events(self.execution.next_event(), self.digest.so_far())?;
             audit.check_state(engine)?;
             self.coverage.is_digest_compared = true;

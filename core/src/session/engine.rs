@@ -42,9 +42,10 @@ use crate::Seq;
 /// assert_eq!(events.iter().collect::<Vec<_>>(), [42u64.to_le_bytes()]);
 /// ```
 pub trait Engine: Sized {
-    /// The name and version of the engine, at most 255 bytes. Each session records it, and only an engine
-    /// with the same id can open the session. Change the id whenever the same commands would produce other
-    /// events. Keep the old engine as long as you need its sessions.
+    /// The name of the engine, at most 255 bytes. Each session records it, and only an engine with the same
+    /// ID can open the session. Keep the ID while the recorded commands still cause the recorded events, also
+    /// when you add rules. Otherwise change it, and hand existing sessions over to the new ID with
+    /// `strandline::session::hand_over`.
     const ID: &'static str;
 
     /// The reason why the engine refuses a setup.
@@ -62,8 +63,8 @@ pub trait Engine: Sized {
     fn apply(&mut self, seq: Seq, command: &[u8], events: &mut Events);
 
     /// Saves the whole state in pieces of at most 15 MiB. Equal states must emit equal pieces, in the same
-    /// order. An engine that emits nothing has no snapshots, so every start applies all commands again. This
-    /// is the default.
+    /// order. A call that emits nothing makes no snapshot, and the session tries again after the next
+    /// interval. The default never emits anything, so every start applies all commands again.
     ///
     /// Begin with `let Self { a, b } = self;`. If you add a field later and forget it here, the compiler then
     /// reports an error.
@@ -86,7 +87,7 @@ pub trait Engine: Sized {
     }
 
     /// Describes a command, an event or a piece of the state for people. The bytes may be corrupt. If this
-    /// returns `None`, messages show the bytes as hexadecimal digits.
+    /// returns `None`, messages show plain text as it is, and other bytes as hexadecimal digits.
     #[must_use]
     fn describe(part: Part, bytes: &[u8]) -> Option<String> {
         let _ = (part, bytes);

@@ -6,8 +6,8 @@ use core::fmt;
 
 use bytes::Bytes;
 
-use crate::Seq;
 use crate::base::sbe::SbeError;
+use crate::{Engine, Part, Seq};
 
 /// The journal of the commands or the journal of the events of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,9 +55,9 @@ pub enum ExecutionError<E> {
         /// The first record that is needed.
         needed: Seq,
     },
-    /// A journal ends before the last record that the newest snapshot contains, so durable records were lost.
+    /// A journal ends before the newest snapshot or handover, so durable records were lost.
     #[error(
-        "journal `{side}` ends before record {end}, but the newest snapshot contains all records before {needed}; restore the missing records"
+        "journal `{side}` ends before record {end}, but the newest snapshot or handover contains all records before {needed}; restore the missing records"
     )]
     Ahead {
         /// The journal.
@@ -123,9 +123,9 @@ pub enum ExecutionError<E> {
         "journal `state`: the snapshot was lost before a salvage, and the commands that it contained were trimmed; restore a backup"
     )]
     SnapshotLost,
-    /// Events before the snapshot are missing, and the session is trimmed, so they cannot be rebuilt.
+    /// Events before a handover or before the snapshot of a trimmed session are missing. They cannot be rebuilt.
     #[error(
-        "journal `events`: it ends before event {end}, and a trimmed session cannot rebuild the events before {needed}; restore a backup, or move the files of `events` away and set `rebuild_events` to continue with event {needed}"
+        "journal `events`: it ends before event {end}, and a session that was trimmed or handed over cannot rebuild the events before {needed}; restore a backup, or move the files of `events` away and set `rebuild_events` to continue with event {needed}"
     )]
     EventsLost {
         /// The exclusive end of the journal.
@@ -150,6 +150,39 @@ pub enum ExecutionError<E> {
     EventReplaced {
         /// The lost event.
         event: Seq,
+    },
+    /// This engine has handed the session over to another one.
+    #[error("the session was handed over from `{from}` to `{owner}`; use the program that has `{owner}`")]
+    #[non_exhaustive]
+    HandedOver {
+        /// [`Engine::ID`].
+        from: &'static str,
+        /// The engine that owns the session now.
+        owner: Box<str>,
+    },
+    /// The engine does not repeat what it emitted for the commands before its handover.
+    #[error(
+        "up to command {command}, the engine emits other events than at its handover; use the version that got the session, or hand the session over again"
+    )]
+    #[non_exhaustive]
+    DiffersBeforeHandover {
+        /// The last command before the boundary.
+        command: Seq,
+    },
+    /// The recorded events before a handover are not those that it has accepted.
+    #[error("journal `events`: the events up to {event} have changed since the handover; restore a backup")]
+    ChangedBeforeHandover {
+        /// The last event before the boundary.
+        event: Seq,
+    },
+    /// The snapshot from which the engine has computed its state at the handover is lost.
+    #[error(
+        "journal `state`: the handover needs the snapshot after command {command}, which is lost; restore a backup, or hand the session over again"
+    )]
+    #[non_exhaustive]
+    HandoverStartLost {
+        /// The last command in the snapshot.
+        command: Seq,
     },
 }
 
@@ -235,6 +268,24 @@ impl fmt::Display for Difference {
 }
 
 impl Difference {
+    /// Describes a difference at `event`. `command` has the number and the bytes of the last command.
+    pub(super) fn of<E: Engine>(
+        event: Seq,
+        command: Option<(Seq, Bytes)>,
+        recorded: Option<Bytes>,
+        replayed: Option<&[u8]>,
+    ) -> Self {
+        let (command, command_bytes) = command.unzip();
+        let described = Described {
+            command: command_bytes.as_ref().and_then(|bytes| E::describe(Part::Command, bytes)),
+            recorded: recorded.as_ref().and_then(|bytes| E::describe(Part::Event, bytes)),
+            replayed: replayed.and_then(|bytes| E::describe(Part::Event, bytes)),
+        };
+        let command_bytes = command_bytes.unwrap_or_default();
+        let replayed = replayed.map(Bytes::copy_from_slice);
+        Self { event, command, command_bytes, recorded, replayed, described }
+    }
+
     /// Returns the index of the first byte that differs, if both payloads exist.
     fn first_byte(&self) -> Option<usize> {
         let recorded = self.recorded.as_ref()?;
@@ -243,12 +294,13 @@ impl Difference {
     }
 }
 
-/// Displays the engine's description of a payload. Without a description, displays hexadecimal digits. A long
-/// payload is then shortened to the bytes around `from`, followed by its length.
-struct Shown<'a> {
-    bytes: &'a [u8],
-    from: Option<usize>,
-    text: &'a Option<String>,
+/// Displays the engine's description of a payload. Without a description, displays plain text as it is, and
+/// other bytes as hexadecimal digits. A long payload is then shortened to the bytes around `from`, followed by
+/// its length.
+pub(super) struct Shown<'a> {
+    pub(super) bytes: &'a [u8],
+    pub(super) from: Option<usize>,
+    pub(super) text: &'a Option<String>,
 }
 
 impl fmt::Display for Shown<'_> {
@@ -265,8 +317,15 @@ impl fmt::Display for Shown<'_> {
         if skipped > 0 {
             f.write_str("...")?;
         }
-        for byte in self.bytes.iter().skip(skipped).take(SHOWN) {
-            write!(f, "{byte:02x}")?;
+        let shown = skipped..skipped + SHOWN;
+        if let Some(text) = plain_text(self.bytes) {
+            let characters = text.char_indices().filter(|(at, _)| shown.contains(at));
+            let part: String = characters.map(|(_, character)| character).collect();
+            write!(f, "`{part}`")?;
+        } else {
+            for byte in self.bytes.iter().take(shown.end).skip(shown.start) {
+                write!(f, "{byte:02x}")?;
+            }
         }
         match len {
             0 => f.write_str("nothing"),
@@ -277,4 +336,11 @@ impl fmt::Display for Shown<'_> {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns the payload as text, if it is UTF-8 without control characters.
+fn plain_text(bytes: &[u8]) -> Option<&str> {
+    let text = core::str::from_utf8(bytes).ok()?;
+    let is_plain = !text.is_empty() && !text.contains(char::is_control);
+    is_plain.then_some(text)
 }

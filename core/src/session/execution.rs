@@ -6,11 +6,11 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::error::{Described, Difference, ExecutionError, SessionJournal};
+use super::error::{Difference, ExecutionError, SessionJournal};
 use super::restore::{Origin, start_engine};
 use super::source::{FromView, SourceStep};
 use super::{FIRST_EVENT, SETUP};
-use crate::{Engine, Events, IoFailure, Part, ReadError, ReadRequest, RecordFraming, Seq, View};
+use crate::{Engine, Events, IoFailure, ReadError, ReadRequest, RecordFraming, Seq, View};
 
 /// Executes the recorded commands of a session on a new engine.
 ///
@@ -303,21 +303,9 @@ impl<E: Engine, S> Execution<E, S> {
 
     /// Returns the error that describes the difference at the next event.
     pub(super) fn difference(&self, recorded: Option<Bytes>) -> ExecutionError<E::Error> {
-        let (command, command_bytes) = self.command.clone().unzip();
-        let replayed = self.event().map(|(_, event)| Bytes::copy_from_slice(event));
-        let described = Described {
-            command: command_bytes.as_ref().and_then(|bytes| E::describe(Part::Command, bytes)),
-            recorded: recorded.as_ref().and_then(|bytes| E::describe(Part::Event, bytes)),
-            replayed: replayed.as_ref().and_then(|bytes| E::describe(Part::Event, bytes)),
-        };
-        ExecutionError::Differs(Box::new(Difference {
-            event: self.next_event,
-            command,
-            command_bytes: command_bytes.unwrap_or_default(),
-            recorded,
-            replayed,
-            described,
-        }))
+        let replayed = self.event().map(|(_, event)| event);
+        let difference = Difference::of::<E>(self.next_event, self.command.clone(), recorded, replayed);
+        ExecutionError::Differs(Box::new(difference))
     }
 }
 

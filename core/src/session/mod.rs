@@ -4,7 +4,7 @@
 //! A session has up to three journals in one directory. Record 0 of `input` is the [`Setup`], and the
 //! commands follow from record 1. The journal `events`, also called the log, contains the events of the
 //! engine, starting with number 1. The log can be reproduced from `input`. The journal `state` contains
-//! snapshots of the engine, and the numbers of skipped commands. No engine gets a skipped command, for
+//! snapshots of the engine, handovers, and the numbers of skipped commands. No engine gets a skipped command, for
 //! example because an earlier engine panicked at it. The engine gets only durable commands, so a crash cannot
 //! lose a command that the engine has applied. A command is answered once its events are durable.
 //!
@@ -19,6 +19,9 @@
 //! - **A second engine makes the snapshots,** so the engine that answers commands never waits. The session
 //!   tests each snapshot, because a snapshot allows earlier commands to be trimmed. Without those commands, a
 //!   wrong snapshot could not be corrected.
+//! - **A handover changes the engine's ID, and no event.** It records a boundary before which the events are
+//!   not compared one by one. Without the new ID, the faulty engine could open the session again. Saving the
+//!   running engine instead would need `save`, and a process that is still alive.
 
 mod audit;
 mod check;
@@ -26,6 +29,9 @@ mod digest;
 pub(crate) mod engine;
 mod error;
 mod execution;
+mod handover;
+mod handover_plan;
+mod handover_survey;
 mod live;
 mod opening;
 mod provenance;
@@ -41,6 +47,9 @@ pub use check::{CheckError, CheckStep, Checked, Coverage, ReplayCheck};
 pub use digest::{Digester, EventDigest};
 pub use error::{Described, Difference, ExecutionError, SessionJournal};
 pub use execution::{Execution, ExecutionStep};
+pub use handover::Boundary;
+pub(crate) use handover_plan::REPLICATED_PREFIX;
+pub use handover_plan::{Doubt, HandoverPlan, HandoverRefusal, OnDoubt};
 pub use live::{Answered, Session, SessionStep};
 #[doc(hidden)]
 pub use restore::Resaved;
@@ -55,6 +64,8 @@ pub use state::{PIECE_BYTES_MAX, Pieces, Position, Snapshot, StateRecord};
 pub use {
     audit::{Audit, StateDigest},
     check::CheckScope,
+    handover::{Handover, Recomputation, setup_for},
+    handover_survey::HandoverSurvey,
     opening::{OpenRefusal, OpenRequest, Opened, Opening},
     provenance::Provenance,
     usable::{StoredState, TrimLimit},

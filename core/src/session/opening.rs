@@ -7,6 +7,7 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::error::ExecutionError;
+use super::handover::Handover;
 use super::provenance::Provenance;
 use super::restore::Resaved;
 use super::restore::SavedState;
@@ -87,18 +88,19 @@ impl OpenRequest {
     }
 
     /// Returns the number with which a missing journal `events` begins. If the commands before the snapshot
-    /// are gone, only the events after it can be rebuilt.
+    /// are gone, only the events after it can be rebuilt. Those before a handover can never be rebuilt.
     #[must_use]
     pub fn first_event(&self, stored: &StoredState, input_first: Seq) -> Seq {
         if self.has_events {
             return FIRST_EVENT;
         }
-        let Some(Snapshot { position, .. }) = stored.newest() else { return FIRST_EVENT };
+        let first_own = stored.first_own_event();
+        let Some(Snapshot { position, .. }) = stored.newest() else { return first_own };
         let is_complete = self.provenance.reaches(position.command, &stored.saved.skipped);
-        if input_first == SETUP && is_complete {
-            FIRST_EVENT
+        if input_first == SETUP && is_complete && !stored.is_inherited() {
+            first_own
         } else {
-            position.next_event.clamp(FIRST_EVENT, Seq::LAST)
+            position.next_event.max(first_own).min(Seq::LAST)
         }
     }
 }
@@ -113,7 +115,9 @@ impl StoredState {
     /// `is_lost` returns whether the salvage replaces a command. Even if this returns `None`, the operator
     /// may have to skip commands or rebuild the events.
     pub fn lost_start(&self, input_first: Seq, is_lost: impl FnOnce(Seq) -> bool) -> Option<&'static str> {
+        let needs_snapshot = self.handovers.last().is_some_and(|newest| newest.from > SETUP);
         match first_command(self.newest()) {
+            SETUP if needs_snapshot => Some("the snapshot from which its handover began is lost"),
             needed if needed < input_first => Some("no remaining snapshot replaces the oldest commands"),
             SETUP if is_lost(SETUP) => Some("no snapshot replaces the lost setup"),
             _ => None,
@@ -128,8 +132,10 @@ pub struct Opening {
     request: OpenRequest,
     stored: StoredState,
     input_end: Seq,
-    /// Whether neither commands nor events were trimmed.
+    /// Whether the session can start with the setup, because nothing that this needs was trimmed.
     is_whole: bool,
+    /// Whether another engine has made the snapshot.
+    is_foreign: bool,
     uses_snapshot: bool,
     /// Whether the engine failed after it had started with the snapshot.
     has_fallen_back: bool,
@@ -149,6 +155,8 @@ pub struct Opened {
     pub limit: TrimLimit,
     /// The command that the test of the next snapshot must reach.
     pub test_until: Seq,
+    /// All changes of the engine, oldest first.
+    pub handovers: Vec<Handover>,
 }
 
 impl Opening {
@@ -162,7 +170,13 @@ impl Opening {
         input: Range<Seq>,
         events: Range<Seq>,
     ) -> Result<Self, ExecutionError<X>> {
-        let is_whole = input.start == SETUP && events.start <= FIRST_EVENT;
+        let first_own = stored.first_own_event();
+        if !stored.handovers.is_empty() && events.end < first_own {
+            let needed =
+                stored.newest().map_or(first_own, |newest| newest.position.next_event.max(first_own));
+            return Err(ExecutionError::EventsLost { end: events.end, needed });
+        }
+        let is_whole = input.start == SETUP && events.start <= first_own && !stored.is_inherited();
         let rebuilds = request.rebuild_events || request.provenance.is_salvaged;
         let uses_snapshot = match stored.newest().map(|snapshot| snapshot.position.next_event) {
             None if !is_whole && !stored.lost.is_empty() => return Err(ExecutionError::SnapshotLost),
@@ -177,7 +191,28 @@ impl Opening {
             // other builds.
             Some(_) => stored.withdrawn.is_none() || !is_whole,
         };
-        Ok(Self { request, stored, input_end: input.end, is_whole, uses_snapshot, has_fallen_back: false })
+        Ok(Self {
+            is_foreign: stored.has_foreign_snapshot(),
+            request,
+            stored,
+            input_end: input.end,
+            is_whole,
+            uses_snapshot,
+            has_fallen_back: false,
+        })
+    }
+
+    /// Makes this the start of an `engine` that does not own the session yet.
+    #[must_use]
+    pub fn for_successor(mut self, engine: &str) -> Self {
+        self.stored.lend_snapshot(engine);
+        Self { is_foreign: true, ..self }
+    }
+
+    /// The newest change of the engine.
+    #[must_use]
+    pub fn handover(&self) -> Option<&Handover> {
+        self.stored.handovers.last()
     }
 
     /// The snapshot to start with. `None` to start with the setup.
@@ -188,10 +223,11 @@ impl Opening {
 
     /// Returns whether the restored engine must save the pieces of the snapshot again to count as restored.
     /// Other pieces mean a mistake or a new format. They are accepted only from a trusted snapshot that the
-    /// commands cannot replace.
+    /// commands cannot replace. A withdrawal does not count against a new engine, which may save what the old
+    /// one has forgotten.
     #[must_use]
     pub fn needs_same_pieces(&self) -> bool {
-        self.stored.withdrawn.is_some() || self.can_replace_snapshot()
+        self.stored.withdrawn.is_some() && !self.is_foreign || self.can_replace_snapshot()
     }
 
     /// Returns whether an engine that saves these pieces counts as restored. One that drops a piece never does.
@@ -249,6 +285,9 @@ impl Opening {
         }
         if command < commands.start {
             return refuse("a snapshot already contains it");
+        }
+        if lost.is_empty() && self.handover().is_some_and(|newest| command <= newest.position.command) {
+            return refuse("a handover already contains it");
         }
         if lost.len().max(1) > room {
             return refuse("a session skips at most 65,534 commands");
@@ -336,7 +375,8 @@ impl Opening {
         } else if !self.uses_snapshot && self.stored.saved.snapshot.is_none() {
             // Pieces that belong to no usable snapshot would accumulate with each start.
             let skips = self.skipped().iter().copied().map(StateRecord::encode_skipped);
-            let kept: Vec<_> = skips.chain(self.stored.withdrawal.map(Withdrawal::encode)).collect();
+            let mut kept: Vec<_> = skips.chain(self.stored.withdrawal.map(Withdrawal::encode)).collect();
+            kept.extend(Handover::encode(&self.stored.handovers));
             if state.start.until(state.end) > kept.len() as u64 {
                 records = kept;
                 state_first = state.end;
@@ -350,6 +390,6 @@ impl Opening {
             None => SETUP,
         };
         let start = SavedState { snapshot: self.snapshot().cloned(), skipped: self.stored.saved.skipped };
-        Opened { records, state_first, start, limit, test_until }
+        Opened { records, state_first, start, limit, test_until, handovers: self.stored.handovers }
     }
 }

@@ -18,6 +18,7 @@ use sha2::{Digest as _, Sha256};
 use super::digest::EventDigest;
 use super::error::{ExecutionError, SessionJournal};
 use super::execution::{Execution, ExecutionStep};
+use super::handover::Handover;
 use super::restore::{Origin, Restorer};
 use super::state::{Packer, Position, Snapshot};
 use crate::{Engine, IoFailure, ReadError, ReadRequest, RecordFraming, Seq, View};
@@ -41,6 +42,8 @@ pub struct SnapshotMaker<E> {
     stage: MakerStage<E>,
     /// The command that the test of each snapshot must reach.
     test_until: Seq,
+    /// The record that lists the handovers of the session, if it has any.
+    handovers: Option<Bytes>,
 }
 
 /// A saved state.
@@ -55,7 +58,7 @@ struct SavedEngine {
 
 #[derive(Debug)]
 enum MakerStage<E> {
-    /// The first `target` is not chosen yet.
+    /// The next `target` is not chosen yet.
     Starting,
     /// The engine executes the commands up to `target`, then it is saved.
     Executing,
@@ -67,7 +70,7 @@ enum MakerStage<E> {
     Testing(SavedEngine),
     /// The candidate has passed the test.
     Passed(SavedEngine),
-    /// The engine cannot be saved.
+    /// The engine has saved nothing.
     Unsupported,
 }
 
@@ -85,7 +88,8 @@ pub enum SnapshotStep {
     /// Append [`SnapshotMaker::snapshot`] to the journal `state`. Once it is durable, call
     /// [`SnapshotMaker::handle_recorded`].
     Record,
-    /// The engine emits no state, so there will be no snapshots.
+    /// The engine has emitted no state, so there is no snapshot of this command. Poll again to try after the
+    /// next interval.
     Unsupported,
 }
 
@@ -144,6 +148,7 @@ impl<E: Engine> SnapshotMaker<E> {
             candidate: None,
             stage: MakerStage::Starting,
             test_until: Seq::ZERO,
+            handovers: None,
         }
     }
 
@@ -152,6 +157,13 @@ impl<E: Engine> SnapshotMaker<E> {
     #[must_use]
     pub fn with_test_until(self, test_until: Seq) -> Self {
         Self { test_until, ..self }
+    }
+
+    /// Repeats these handovers before each snapshot, so that they survive the trim of the older records.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_handovers(self, handovers: &[Handover]) -> Self {
+        Self { handovers: Handover::encode(handovers), ..self }
     }
 
     /// Returns the next step. `answered` is the last answered command. Later commands may still be skipped,
@@ -176,7 +188,10 @@ impl<E: Engine> SnapshotMaker<E> {
             _ => {}
         }
         match &self.stage {
-            MakerStage::Unsupported => return Ok(SnapshotStep::Unsupported),
+            MakerStage::Unsupported => {
+                self.stage = MakerStage::Starting;
+                return Ok(SnapshotStep::Unsupported);
+            }
             MakerStage::Passed(_) => return Ok(SnapshotStep::Record),
             MakerStage::Restoring(restorer, _) => {
                 let missing = restorer.missing();
@@ -338,6 +353,14 @@ impl<E: Engine> SnapshotMaker<E> {
             skipped: self.skipped.clone(),
             setup: self.setup.clone(),
         })
+    }
+
+    /// Returns the records that [`SnapshotStep::Record`] appends, in order. The last one is the snapshot.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn records(&self) -> Vec<Bytes> {
+        let snapshot = self.snapshot().map(|snapshot| snapshot.encode());
+        self.handovers.clone().into_iter().chain(snapshot).collect()
     }
 
     /// Continues after the [`snapshot`](Self::snapshot) became durable. Returns the first record of the

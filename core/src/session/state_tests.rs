@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use roxmltree::{Document, Node};
 
 use super::*;
+use crate::session::handover::{ENTRY_LEN, SCHEMA_3};
 
 const XML: &str = include_str!("../../schema/session.xml");
 
@@ -71,7 +72,7 @@ fn ids_offsets_and_lengths_match_the_schema() {
     let document = Document::parse(XML).unwrap();
     let root = document.root_element();
     let number = |node: &Node<'_, '_>, name: &str| node.attribute(name).unwrap().parse::<u64>().unwrap();
-    assert_eq!((number(&root, "id"), number(&root, "version")), (SCHEMA.id.into(), SCHEMA_2.version.into()));
+    assert_eq!((number(&root, "id"), number(&root, "version")), (SCHEMA.id.into(), SCHEMA_3.version.into()));
     for (name, template, count, encoded) in [
         ("Pieces", PIECES, 0, {
             let mut packer = Packer::new();
@@ -97,7 +98,7 @@ fn ids_offsets_and_lengths_match_the_schema() {
     }
     let names: Vec<_> = root.descendants().filter(|node| node.has_tag_name("group")).collect();
     let entries: Vec<_> = names.iter().map(|group| number(group, "blockLength")).collect();
-    assert_eq!(entries, [0, u64::from(SKIPPED_ENTRY_LEN)]);
+    assert_eq!(entries, [0, u64::from(SKIPPED_ENTRY_LEN), u64::from(ENTRY_LEN)]);
 }
 
 #[test]

@@ -2,17 +2,13 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
-use std::fmt;
-use std::sync::{Arc, Mutex};
-
 use strandline_testkit::PATIENCE;
-use tracing::field::Field;
-use tracing::{Level, Metadata, span};
 
 use super::tests::{draft, open_with, receive};
 use super::{BusSettings, EventBus, Received, SubscribeRequest};
 use crate::SyncPolicy;
 use crate::disk::test_disk::TestDisk;
+use crate::test_log::warnings_of;
 
 fn open(disk: &TestDisk, sync: SyncPolicy) -> EventBus {
     let mut settings = BusSettings::default();
@@ -57,39 +53,4 @@ fn a_bus_with_regular_syncs_delivers_without_a_flush_and_does_not_warn() {
         });
         assert!(warnings.is_empty(), "{sync:?}: {warnings:?}");
     }
-}
-
-/// Returns the warnings that `steps` logs on this thread.
-fn warnings_of(steps: impl FnOnce()) -> Vec<String> {
-    let warnings = Arc::new(Warnings::default());
-    tracing::subscriber::with_default(Arc::clone(&warnings), steps);
-    warnings.messages.lock().unwrap().clone()
-}
-
-#[derive(Default)]
-struct Warnings {
-    messages: Mutex<Vec<String>>,
-}
-
-impl tracing::Subscriber for Warnings {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() == Level::WARN
-    }
-
-    fn event(&self, event: &tracing::Event<'_>) {
-        let mut messages = self.messages.lock().unwrap();
-        event.record(&mut |_: &Field, message: &dyn fmt::Debug| messages.push(format!("{message:?}")));
-    }
-
-    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
-        span::Id::from_u64(1)
-    }
-
-    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
-
-    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
-
-    fn enter(&self, _: &span::Id) {}
-
-    fn exit(&self, _: &span::Id) {}
 }

@@ -3,6 +3,7 @@
 
 mod apply;
 mod digest;
+mod handover;
 mod start;
 #[cfg(all(test, not(strandline_shuttle)))]
 mod tests;
@@ -21,7 +22,8 @@ use strandline_core::{
     Engine, InvalidName, JournalName, ReadError, RecordFraming, Report, ScanOptions, Seq, Verdict, View,
 };
 
-pub use apply::{Applied, apply_commands, check_snapshot};
+pub use apply::{Applied, apply_commands, apply_commands_of_any_engine, check_snapshot};
+pub use start::handovers;
 
 use super::files::{SessionFiles, target};
 use super::{EVENTS, ExecutionError, INPUT, with_archive};

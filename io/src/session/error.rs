@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use strandline_core::session::{ExecutionError, OpenRefusal};
+use strandline_core::session::{ExecutionError, HandoverRefusal, OpenRefusal};
 use strandline_core::{ReadError, Seq};
 
 use crate::directory::files::listing::ListingError;
@@ -42,7 +42,7 @@ pub enum SessionOpenError<E> {
         commands: u64,
     },
     /// The recorded events differ from those of the engine, or the session cannot be re-executed.
-    #[error(transparent)]
+    #[error("{0}{advice}", advice = name_handover(.0))]
     Execution(ExecutionError<E>),
     /// The engine rejected the setup of a new session.
     #[error("the engine rejected the setup, so no session was created: {0}")]
@@ -59,7 +59,7 @@ pub enum SessionOpenError<E> {
     /// The setup could not be appended.
     #[error("the setup could not be recorded, so no session was created: {0}")]
     Append(#[from] AppendError),
-    /// A skip or the withdrawal of a snapshot could not be appended.
+    /// A skip, a handover or the withdrawal of a snapshot could not be appended.
     #[error("journal `state`: {0}")]
     State(AppendError),
     /// Missing events could not be appended.
@@ -93,6 +93,9 @@ pub enum SessionOpenError<E> {
         /// The reason.
         why: &'static str,
     },
+    /// A handover was refused.
+    #[error("the session was not handed over: {0}")]
+    Handover(#[from] HandoverRefusal),
     /// The operating system could not start a thread.
     #[error("no thread could be started for the session: {0}")]
     Thread(std::io::Error),
@@ -181,6 +184,19 @@ pub(super) fn guard<T>(command: Seq, run: impl FnOnce() -> T) -> Result<T, Sessi
             panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(|s| &**s));
         SessionStopped::Panicked { command, message: text.unwrap_or("no message").into() }
     })
+}
+
+/// Returns the advice to hand the session over, if that can resolve the error.
+const fn name_handover<E>(error: &ExecutionError<E>) -> &'static str {
+    match error {
+        ExecutionError::Differs(_) => {
+            "; if no version of the engine can repeat the recorded events, correct the engine, give it a new `Engine::ID`, and hand the session over (`replay-check --plan-handover`, docs/sessions.md)"
+        }
+        ExecutionError::ForeignEngine { .. } => {
+            ", or hand the session over to this engine (`replay-check --plan-handover`, docs/sessions.md)"
+        }
+        _ => "",
+    }
 }
 
 fn describe_panic(command: Seq, message: &str) -> String {

@@ -4,13 +4,15 @@
 //! A command is appended to the journal `input` and committed. Then the engine's thread applies the command,
 //! appends its events to the journal `events` and commits them. Only then does the producer receive the
 //! answer. So a crash can undo neither a command that the engine has seen, nor an event that a producer has
-//! received. The journal `state` has the snapshots and the numbers of skipped commands.
+//! received. The journal `state` has the snapshots, the handovers and the numbers of skipped commands.
 
 mod archive;
-mod check;
+pub(crate) mod check;
 mod engine_thread;
 mod error;
 mod files;
+mod handover;
+mod inspected;
 mod open;
 pub(crate) mod opening;
 pub(crate) mod provenance;
@@ -42,11 +44,13 @@ pub use check::{
     replay_check_with, replay_check_with_archive,
 };
 pub use error::{SessionOpenError, SessionStopped, SubmitError};
+pub use handover::{hand_over, plan_handover};
 pub use open::{Resumed, withdraw_snapshot};
 pub use settings::SessionSettings;
 pub use state::Snapshots;
 pub use strandline_core::session::{
-    Checked, Coverage, Difference, EventDigest, ExecutionError, FIRST_EVENT, SessionJournal, Setup,
+    Boundary, Checked, Coverage, Difference, Doubt, EventDigest, ExecutionError, FIRST_EVENT, HandoverPlan,
+    HandoverRefusal, OnDoubt, SessionJournal, Setup,
 };
 pub use ticket::{Answer, SessionTicket};
 
@@ -68,8 +72,8 @@ pub use crate::deprecated::{PlaybackError, Side};
 pub const INPUT: &str = strandline_core::directory::INPUT;
 /// The name of the journal that holds the events.
 pub const EVENTS: &str = strandline_core::directory::EVENTS;
-/// The name of the journal that holds snapshots of the engine and the numbers of skipped commands. It is
-/// missing if the session has neither.
+/// The name of the journal that holds snapshots of the engine, handovers and the numbers of skipped commands.
+/// It is missing if the session has none of them.
 pub const STATE: &str = strandline_core::directory::STATE;
 
 /// A handle on a running session. Clones are handles on the same session, and many threads can use them.
@@ -302,6 +306,9 @@ impl<E: Engine> Session<E> {
     /// Answers all submitted commands and closes both journals. A task's waker may call this on a thread that
     /// the close has to wait for. In that case, this returns at once, and another thread completes the close.
     ///
+    /// If the second engine has found a difference, the close logs it again, but still succeeds, because all
+    /// answered commands are durable. [`Snapshots::failed`] has the difference.
+    ///
     /// # Errors
     /// Returns [`SessionStopped`] if the session stopped before the close. The journals are closed in any
     /// case.
@@ -387,6 +394,9 @@ impl SharedSession {
         }
         let events = self.events.close();
         self.state.close();
+        if let Some(difference) = self.state.take_difference() {
+            tracing::error!("the session is closed, and may not open again: {difference}");
+        }
         match &self.lock().stopped {
             None | Some(SessionStopped::Closed) => input.and(events).map_err(SessionStopped::Poisoned),
             Some(stopped) => Err(stopped.clone()),

@@ -38,7 +38,7 @@ pub struct Resumed {
     pub input: Report,
     /// The recovery report of the journal `events`.
     pub events_report: Report,
-    /// The number of commands that were applied again.
+    /// The number of commands that were applied again, without those before a handover.
     pub commands: u64,
     /// The number of events in the journal `events`, including those that opening appended.
     pub events: u64,
@@ -59,12 +59,7 @@ impl<E: Engine + Send + 'static> Session<E> {
     /// setup, or the engine's events differ from the recorded ones.
     pub fn open_or_create(path: impl AsRef<Path>, setup: &[u8]) -> Result<Self, SessionOpenError<E::Error>> {
         let directory = Directory::open(path).map_err(OpenError::from)?;
-        let mut settings = SessionSettings::default();
-        for (name, config) in [(INPUT, &mut settings.input), (EVENTS, &mut settings.events)] {
-            let name = JournalName::parse(name).map_err(OpenError::from)?;
-            let manifest = manifest_of(&**directory.disk(), &name);
-            config.keeps_old = manifest.is_some_and(|manifest| manifest.keeps_old);
-        }
+        let settings = stored_settings(&directory);
         let (session, _resumed) = Self::open_or_create_with(&directory, setup, settings)?;
         Ok(session)
     }
@@ -161,6 +156,16 @@ impl<E: Engine + Send + 'static> Session<E> {
         }
         Ok((Self { inner, _closer: closer, engine }, resumed))
     }
+}
+
+/// Returns the default settings, but keeps trimmed segments if the session has done so before.
+pub(super) fn stored_settings(directory: &Directory) -> SessionSettings {
+    let mut settings = SessionSettings::default();
+    for (name, config) in [(INPUT, &mut settings.input), (EVENTS, &mut settings.events)] {
+        let manifest = manifest_of(&**directory.disk(), &JournalName::own(name));
+        config.keeps_old = manifest.is_some_and(|manifest| manifest.keeps_old);
+    }
+    settings
 }
 
 /// Withdraws the newest snapshot of a session that is not running, for example because a

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use strandline_core::session::{
-    ExecutionError, OpenRefusal, OpenRequest, Opened, Opening, Origin, Resaved, Restorer, Setup, Snapshot,
-    StoredState,
+    ExecutionError, Handover, OpenRefusal, OpenRequest, Opened, Opening, Origin, Position, Recomputation,
+    Resaved, Restorer, Setup, Snapshot, StoredState, setup_for,
 };
 use strandline_core::{Config, Engine, Report, Seq};
 
@@ -46,8 +46,8 @@ pub struct SessionJournals<J> {
     pub state: Option<J>,
     pub(super) input_report: Report,
     pub(super) events_report: Report,
-    request: OpenRequest,
-    stored: StoredState,
+    pub(super) request: OpenRequest,
+    pub(super) stored: StoredState,
 }
 
 impl<J: BlockingJournal> SessionJournals<J> {
@@ -110,6 +110,7 @@ impl<J: BlockingJournal> SessionJournals<J> {
     ) -> Result<(T, Opened, Option<Bytes>), SessionOpenError<E::Error>> {
         let request = std::mem::take(&mut self.request);
         let stored = std::mem::take(&mut self.stored);
+        stored.check_owner(E::ID).map_err(SessionOpenError::Execution)?;
         let mut opening = Opening::new(request, stored, self.input.retained(), self.events.retained())
             .map_err(SessionOpenError::Execution)?;
         let executed = self.start_engine(&mut opening, execute)?;
@@ -121,12 +122,19 @@ impl<J: BlockingJournal> SessionJournals<J> {
 
         let setup = match &opened.start.snapshot {
             Some(snapshot) => Some(snapshot.setup.clone()),
-            None => {
-                let first = self.input.read_range(Seq::ZERO..Seq::new(1)).next().transpose()?;
-                first.map(|(_, setup)| setup)
-            }
+            None if opened.handovers.is_empty() => self.setup()?,
+            None => self.setup()?.map(|setup| setup_for(E::ID, &setup)),
         };
         Ok((executed, opened, setup))
+    }
+
+    /// Returns record 0 of the journal `input`, unless it was trimmed.
+    pub(super) fn setup(&self) -> Result<Option<Bytes>, SessionStopped> {
+        if self.input.retained().start > Seq::ZERO {
+            return Ok(None);
+        }
+        let first = self.input.read_range(Seq::ZERO..Seq::new(1)).next().transpose()?;
+        Ok(first.map(|(_, setup)| setup))
     }
 
     /// Starts an engine where `opening` decides, and again with the setup if the snapshot is in doubt.
@@ -135,19 +143,18 @@ impl<J: BlockingJournal> SessionJournals<J> {
         opening: &mut Opening,
         mut execute: impl FnMut(&mut Self, Origin<E>, Option<Seq>) -> Result<T, SessionOpenError<E::Error>>,
     ) -> Result<T, SessionOpenError<E::Error>> {
-        let restored = match restore_engine(self.state.as_ref(), opening.snapshot(), &[], Some(opening)) {
-            Err(error @ SessionOpenError::NotRestored { .. }) if opening.handle_not_restored() => {
-                tracing::warn!("{error}; all commands are applied again instead");
-                None
-            }
-            origin => origin?.restored,
-        };
+        let restored = restore_start(self.state.as_ref(), opening)?;
         append_state(&mut self.state, &opening.check_skip()?)?;
         opening.check_lost().map_err(SessionOpenError::Execution)?;
 
         let snapshot = opening.snapshot().map(|snapshot| snapshot.position.command);
         let skipped = opening.skipped().to_vec();
         let skip = opening.skip();
+        let handover = opening.handover().cloned();
+        let mut execute = |journals: &mut Self, origin, skip| {
+            let origin = recompute(&journals.input, origin, handover.as_ref())?;
+            execute(journals, origin, skip)
+        };
         let mut error = match execute(self, Origin { restored, skipped: skipped.clone() }, skip) {
             Ok(executed) => return Ok(executed),
             Err(error) => error,
@@ -171,6 +178,36 @@ impl<J: BlockingJournal> SessionJournals<J> {
             error => error,
         })
     }
+}
+
+/// Restores the engine of the snapshot that `opening` has chosen. Returns `None` to start with the setup.
+pub(super) fn restore_start<E: Engine>(
+    state: Option<&impl BlockingJournal>,
+    opening: &mut Opening,
+) -> Result<Option<(E, Position)>, SessionOpenError<E::Error>> {
+    match restore_engine(state, opening.snapshot(), &[], Some(opening)) {
+        Err(error @ SessionOpenError::NotRestored { .. }) if opening.handle_not_restored() => {
+            tracing::warn!("{error}; all commands are applied again instead");
+            Ok(None)
+        }
+        origin => Ok(origin?.restored),
+    }
+}
+
+/// Moves a start that comes before the newest `handover` to its boundary.
+pub fn recompute<E: Engine>(
+    input: &impl BlockingJournal,
+    origin: Origin<E>,
+    handover: Option<&Handover>,
+) -> Result<Origin<E>, SessionOpenError<E::Error>> {
+    let mut recomputation = Recomputation::new(origin, handover).map_err(SessionOpenError::Execution)?;
+    if !recomputation.missing().is_empty() {
+        for record in input.read_range(recomputation.missing()) {
+            let (seq, record) = record?;
+            guard(seq, || recomputation.add(seq, &record))?.map_err(SessionOpenError::Execution)?;
+        }
+    }
+    recomputation.finish().map_err(SessionOpenError::Execution)
 }
 
 /// Returns the command at which the engine panicked, or emitted other events than the recorded ones.

@@ -6,17 +6,30 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use bytes::Bytes;
-use strandline_core::session::{Opened, SnapshotError, SnapshotMaker, SnapshotStep, TrimLimit};
+use strandline_core::session::{
+    ExecutionError, Opened, SnapshotError, SnapshotMaker, SnapshotStep, TrimLimit,
+};
 use strandline_core::{Engine, Seq};
 
 use super::error::guard;
 use super::files::SessionFiles;
-use super::opening::restore_engine;
+use super::opening::{recompute, restore_engine};
 use super::{SessionOpenError, SessionStopped, SharedSession};
 use crate::journal::error::AppendError;
 
 /// The longest pause before a failed read or write is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// One call of `save` cannot distinguish an empty state from an engine without that function.
+const SAVES_NOTHING: &str = "the engine does not save its state; implement `Engine::save` and `restore`, unless the state is empty so far";
+
+/// What the engine has saved so far.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Saves {
+    Unknown,
+    Nothing,
+    Pieces,
+}
 
 /// The thread's handle on its session.
 struct SnapshotThread<'a> {
@@ -29,6 +42,8 @@ struct Failed {
     why: String,
     /// Whether the recorded snapshot can no longer be trusted.
     withdraws: bool,
+    /// Whether the second engine has differed from the first one.
+    is_difference: bool,
 }
 
 /// Makes a snapshot after every `every` commands until the session is closed. After a lasting error, the
@@ -42,14 +57,16 @@ pub(super) fn make_snapshots<E: Engine>(
     let thread = SnapshotThread { inner, every };
     let made = guard(Seq::ZERO, || thread.make::<E>(setup, opened)).unwrap_or_else(|panic| match panic {
         // The first engine has applied the same commands without a panic.
-        SessionStopped::Panicked { message, .. } => {
-            Err(Failed { why: format!("the second engine panicked: {message}"), withdraws: true })
-        }
+        SessionStopped::Panicked { message, .. } => Err(difference(&format!("it panics: {message}"))),
         other => Err(failed(other)),
     });
-    let Err(Failed { why, withdraws }) = made else { return };
+    let Err(Failed { why, withdraws, is_difference }) = made else { return };
 
-    tracing::error!("the session makes no more snapshots: {why}");
+    if is_difference {
+        tracing::error!("{why}");
+    } else {
+        tracing::error!("the session makes no more snapshots: {why}");
+    }
     let answered = inner.lock().answered;
     if withdraws && let Some(record) = inner.state.withdraw(answered) {
         match thread.append(&record) {
@@ -57,7 +74,11 @@ pub(super) fn make_snapshots<E: Engine>(
             Err(error) => tracing::error!("the withdrawal of the snapshot is not recorded: {}", error.why),
         }
     }
-    inner.state.set_failed(Some(&why));
+    if is_difference {
+        inner.state.set_difference(&why);
+    } else {
+        inner.state.set_failed(Some(&why));
+    }
 }
 
 impl SnapshotThread<'_> {
@@ -65,10 +86,18 @@ impl SnapshotThread<'_> {
         let inner = self.inner;
         let start = &opened.start;
         let restore = || {
-            restore_engine::<E>(inner.state.journal.as_ref(), start.snapshot.as_ref(), &start.skipped, None)
+            let state = inner.state.journal.as_ref();
+            let origin = restore_engine::<E>(state, start.snapshot.as_ref(), &start.skipped, None)?;
+            match recompute(&inner.input, origin, opened.handovers.last()) {
+                Err(SessionOpenError::Execution(error)) => Ok(Err(SnapshotError::from(error))),
+                origin => origin.map(Ok),
+            }
         };
-        let origin = self.retry(restore, |error| matches!(error, SessionOpenError::Read(_)))?;
-        let mut maker = SnapshotMaker::new(self.every, setup, origin).with_test_until(opened.test_until);
+        let origin = self.retry(restore, |error| matches!(error, SessionOpenError::Read(_)))??;
+        let mut maker = SnapshotMaker::new(self.every, setup, origin)
+            .with_test_until(opened.test_until)
+            .with_handovers(&opened.handovers);
+        let mut saves = if start.snapshot.is_some() { Saves::Pieces } else { Saves::Unknown };
 
         let mut files = SessionFiles::new(inner.input.shared().performer.disk());
         let mut input = inner.input.view();
@@ -86,7 +115,7 @@ impl SnapshotThread<'_> {
                     let bytes = self.retry(|| files.read(side, request), |_| true)?;
                     maker.handle_read(side, Ok(bytes)).map_err(failed)?;
                 }
-                SnapshotStep::Save => maker.save(|record| self.append(record))?,
+                SnapshotStep::Save => maker.save(|record| self.append_pieces(record, &mut saves))?,
                 SnapshotStep::Restore(records) => {
                     let read = || inner.state.records(records.clone()).next().transpose();
                     let piece = self.retry(read, |_| true)?.unwrap_or_default();
@@ -94,20 +123,30 @@ impl SnapshotThread<'_> {
                 }
                 SnapshotStep::Record => {
                     let Some(snapshot) = maker.snapshot() else { return Ok(()) };
-                    self.append(&snapshot.encode())?;
+                    for record in maker.records() {
+                        self.append(&record)?;
+                    }
                     inner.state.set_limit(TrimLimit::of(Some(&snapshot)));
                     if let Some(needed) = maker.handle_recorded() {
                         inner.state.trim_to(needed);
                     }
                 }
-                SnapshotStep::Unsupported => {
-                    return Err(failed(
-                        "the engine does not save its state; implement `Engine::save` and `restore`",
-                    ));
+                SnapshotStep::Unsupported if saves == Saves::Unknown => {
+                    saves = Saves::Nothing;
+                    tracing::warn!("the next snapshot is delayed: {SAVES_NOTHING}");
+                    inner.state.set_failed(Some(SAVES_NOTHING));
                 }
+                SnapshotStep::Unsupported => {}
             }
         }
         Ok(())
+    }
+
+    fn append_pieces(&self, record: &[u8], saves: &mut Saves) -> Result<Seq, Failed> {
+        if std::mem::replace(saves, Saves::Pieces) == Saves::Nothing {
+            self.inner.state.set_failed(None);
+        }
+        self.append(record)
     }
 
     fn append(&self, record: &[u8]) -> Result<Seq, Failed> {
@@ -148,10 +187,27 @@ impl SnapshotThread<'_> {
 
 impl<X: Error + 'static> From<SnapshotError<X>> for Failed {
     fn from(error: SnapshotError<X>) -> Self {
-        Self { why: error.to_string(), withdraws: error.withdraws_snapshot() }
+        match &error {
+            SnapshotError::Execution(
+                ExecutionError::Differs(_) | ExecutionError::DiffersBeforeHandover { .. },
+            ) => difference(&error.to_string()),
+            // This message names both causes by itself.
+            SnapshotError::Differs { .. } => {
+                Self { why: error.to_string(), withdraws: true, is_difference: true }
+            }
+            _ => Self { withdraws: error.withdraws_snapshot(), ..failed(error) },
+        }
     }
 }
 
 fn failed(why: impl ToString) -> Failed {
-    Failed { why: why.to_string(), withdraws: false }
+    Failed { why: why.to_string(), withdraws: false, is_difference: false }
+}
+
+/// Reports that the second engine does not repeat what the first one did.
+fn difference(what: &str) -> Failed {
+    let why = format!(
+        "a second run of the engine differs from the recorded one: {what}. Either the engine is not deterministic, or `save` and `restore` omit a part of its state. The next start can fail; run the replay check, and correct the engine or hand the session over (docs/sessions.md)"
+    );
+    Failed { why, withdraws: true, is_difference: true }
 }

@@ -25,6 +25,8 @@ pub(super) struct StateJournal {
 struct SnapshotStatus {
     limit: TrimLimit,
     failed: Option<Arc<str>>,
+    /// Whether `failed` is a difference between two engines, which the close has not logged yet.
+    has_difference: bool,
 }
 
 /// The snapshots of a session.
@@ -36,8 +38,9 @@ pub struct Snapshots {
     pub newest: Option<Seq>,
     /// The number of the first event after the newest snapshot. 0 if there is no snapshot.
     pub next_event: Seq,
-    /// The reason why no snapshots are made. After a full disk or a failed read, the session tries again, and
-    /// clears this when it succeeds. Other reasons last until the session is opened again.
+    /// The reason why no snapshots are made. After a full disk, a failed read or while the engine has never
+    /// saved anything, the session tries again, and clears this when it succeeds. Other reasons last until the
+    /// session is opened again. One of them is a difference between two runs of the engine, so watch this field.
     pub failed: Option<Arc<str>>,
 }
 
@@ -67,6 +70,20 @@ impl StateJournal {
 
     pub(super) fn set_failed(&self, why: Option<&str>) {
         self.status.locked().failed = why.map(Arc::from);
+    }
+
+    /// Ends the snapshots, because the second engine differs from the first one.
+    pub(super) fn set_difference(&self, why: &str) {
+        let mut status = self.status.locked();
+        status.failed = Some(why.into());
+        status.has_difference = true;
+    }
+
+    /// Returns the difference between the engines once, if there is one.
+    pub(super) fn take_difference(&self) -> Option<Arc<str>> {
+        let mut status = self.status.locked();
+        let has_difference = std::mem::take(&mut status.has_difference);
+        status.failed.clone().filter(|_| has_difference)
     }
 
     /// Appends a record and waits until it is durable.

@@ -267,3 +267,16 @@ fn a_snapshot_that_fills_the_disk_stops_neither_answers_nor_trims() {
     session.close().unwrap();
     check::<CORRECT>(&disk, Some(&disk)).unwrap();
 }
+
+#[test]
+fn the_close_logs_a_noticed_difference_once_and_succeeds() {
+    let (_disk, session) = record::<SAVES_NO_FEE>(&[5]);
+    submit(&session, b"charge", 15);
+    wait_for(&session, |snapshots| snapshots.failed.is_some());
+    let logged = crate::test_log::warnings_of(|| {
+        session.close().unwrap();
+        drop(session);
+    });
+    let [message] = logged.as_slice() else { panic!("{logged:?}") };
+    assert!(message.starts_with("the session is closed, and may not open again: a second run"), "{message}");
+}

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use strandline::session::{SessionOpenError, SessionSettings, SessionStopped};
-use strandline::tools::{BlockingJournal, SessionJournals, provenance, restore_engine};
+use strandline::session::{HandoverRefusal, OnDoubt, SessionOpenError, SessionSettings, SessionStopped};
+use strandline::tools::{BlockingJournal, SessionJournals, provenance, recompute, restore_engine};
 use strandline::{AppendError, Disk, OpenError, Poisoned};
 use strandline_core::session::{
     Answered, CheckStep, Checked, EventDigest, Origin, ReplayCheck, Restorer, SavedState, Session,
@@ -18,7 +18,7 @@ use strandline_core::session::{
 };
 use strandline_core::{Config, Output, RecordFraming, Report, Seq, Timestamp, View};
 
-use super::scenario::{Limits, Teller, command, is_bad};
+use super::scenario::{Limits, Successor, Teller, command, is_bad};
 use crate::disk::SimDisk;
 use crate::journal::driven::{Driven, Stopped, stopped};
 
@@ -80,7 +80,20 @@ pub(crate) fn open_journals(
     Ok(Journals::open_or_create::<Teller>(&(disk.clone(), limits), limits.setup(), settings)?.0)
 }
 
-impl<const OMITS_FEE: bool> Machine<Teller<OMITS_FEE>> {
+/// Hands the session over as an operator does after a crash: the first engine plans the boundary. Returns the
+/// last command before it, or `None` if the log ends inside a command for which the engines differ.
+pub(crate) fn hand_over(disk: &SimDisk, limits: Limits) -> Result<Option<Seq>, End> {
+    let settings = limits.settings();
+    let journals = open_journals(disk, limits, &settings)?;
+    let boundary = journals.plan_handover::<Teller>(None)?.boundary;
+    match journals.hand_over::<Successor>(&(disk.clone(), limits), &settings, boundary, OnDoubt::Accept) {
+        Ok(_) => Ok(Some(boundary.command)),
+        Err(End::Handover(HandoverRefusal::LaterEventsDiffer)) => Ok(None),
+        Err(end) => Err(end),
+    }
+}
+
+impl<const OMITS_FEE: bool, const SUCCESSOR: bool> Machine<Teller<OMITS_FEE, SUCCESSOR>> {
     /// Opens and resumes the session. `skip` is a command at which the engine panicked.
     pub(crate) fn open(disk: &SimDisk, limits: Limits, skip: Option<Seq>) -> Result<Self, End> {
         let settings = SessionSettings { skip, ..limits.settings() };
@@ -113,8 +126,10 @@ impl<const OMITS_FEE: bool> Machine<Teller<OMITS_FEE>> {
         };
         let SavedState { snapshot, skipped } = &opened.start;
         let origin = restore_engine(journals.state.as_ref(), snapshot.as_ref(), skipped, None)?;
+        let origin = recompute(&journals.input, origin, opened.handovers.last())?;
         let every = NonZeroU64::new(limits.snapshot_every).unwrap_or(NonZeroU64::MIN);
-        let maker = SnapshotMaker::new(every, setup.ok_or(End::NoSession)?, origin);
+        let maker =
+            SnapshotMaker::new(every, setup.ok_or(End::NoSession)?, origin).with_handovers(&opened.handovers);
         let (maker, trim_limit) = (Some(maker.with_test_until(opened.test_until)), opened.limit);
         Ok(Self {
             journals,
@@ -225,8 +240,9 @@ impl<const OMITS_FEE: bool> Machine<Teller<OMITS_FEE>> {
                 }
             }
             SnapshotStep::Record => {
-                let snapshot = maker.snapshot().map(|snapshot| snapshot.encode()).unwrap_or_default();
-                self.append_state(&snapshot)?;
+                for record in maker.records() {
+                    self.append_state(&record)?;
+                }
                 self.is_snapshot = true;
             }
         }
@@ -242,8 +258,9 @@ impl<const OMITS_FEE: bool> Machine<Teller<OMITS_FEE>> {
 
     /// Runs the replay check, starting with the newest snapshot.
     pub(crate) fn check(&self) -> Result<Checked, Stopped> {
-        let SavedState { snapshot, skipped } = saved_state(&self.journals)?;
-        let mut origin = Origin::<Teller> { restored: None, skipped };
+        let stored = stored_state(&self.journals)?;
+        let SavedState { snapshot, skipped } = stored.saved;
+        let mut origin = Origin::<Teller<false, SUCCESSOR>> { restored: None, skipped };
         if let Some(snapshot) = snapshot {
             let mut restorer = Restorer::new(snapshot).map_err(stopped)?.with_same_pieces(true);
             for record in read_records(state(&self.journals), restorer.missing())? {
@@ -251,6 +268,7 @@ impl<const OMITS_FEE: bool> Machine<Teller<OMITS_FEE>> {
             }
             origin.restored = Some(restorer.finish().map_err(stopped)?);
         }
+        let origin = recompute(&self.journals.input, origin, stored.handovers.last()).map_err(stopped)?;
         let digest = origin.restored.as_ref().map_or_else(EventDigest::default, |(_, at)| at.digest.clone());
         let mut check = ReplayCheck::start_from(origin, digest);
         loop {
@@ -268,11 +286,11 @@ impl<const OMITS_FEE: bool> Machine<Teller<OMITS_FEE>> {
     }
 }
 
-impl<const OMITS_FEE: bool> Runner<Teller<OMITS_FEE>> {
+impl<const OMITS_FEE: bool, const SUCCESSOR: bool> Runner<Teller<OMITS_FEE, SUCCESSOR>> {
     /// Starts an engine, which takes turns with the journal `events` until all recorded commands are answered.
     fn catch_up(
         journals: &mut Journals,
-        origin: Origin<Teller<OMITS_FEE>>,
+        origin: Origin<Teller<OMITS_FEE, SUCCESSOR>>,
         skip: Option<Seq>,
         turns: &mut ChaCha8Rng,
     ) -> Result<Self, End> {
@@ -420,10 +438,10 @@ pub(crate) fn read_records(
     journal.read_range(range).map(|record| Ok(record.map_err(stopped)?.1)).collect()
 }
 
-pub(crate) fn saved_state(journals: &Journals) -> Result<SavedState, Stopped> {
+pub(crate) fn stored_state(journals: &Journals) -> Result<StoredState, Stopped> {
     let (state, mut stored) = (state(journals), StoredState::default());
     state.each(state.retained().start, |record| {
         stored.add::<Infallible>(record.seq, record.payload).map_err(stopped)
     })?;
-    Ok(stored.saved)
+    Ok(stored)
 }

@@ -13,6 +13,7 @@
 //! | S9 | no engine applies a skipped command |
 //! | S10 | a read of the engine sees the effects of all answered commands, and only of durable ones |
 //! | S11 | no snapshot is recorded of an engine that forgets a part of its state |
+//! | S12 | a confirmed handover stays on record, and the earlier engine is refused; in S2 to S8, each command has the events of the engine that owned it |
 
 pub(crate) mod machine;
 pub(crate) mod scenario;
@@ -22,7 +23,7 @@ pub use scenario::SessionScenario;
 use std::sync::Arc;
 
 use strandline::Disk;
-use strandline::session::{replay_check_on, with_archive};
+use strandline::session::{ExecutionError, replay_check_on, with_archive};
 use strandline_core::session::{Answered, EventDigest, FIRST_EVENT, Snapshot, StateRecord};
 use strandline_core::{Engine as _, Seq};
 
@@ -33,7 +34,8 @@ use crate::journal::explorer::{
 };
 use crate::violation::Broken;
 use machine::{
-    End, Journals, Machine, all_records, last_command, open_journals, read_records, saved_state, state,
+    End, Journals, Machine, all_records, hand_over, last_command, open_journals, read_records, state,
+    stored_state,
 };
 use scenario::{Limits, Step, Teller, command, is_bad, reference};
 
@@ -44,25 +46,34 @@ pub use crate::deprecated::SessionStory;
 /// More turns than the journals and the engine need to finish all work.
 const ALL: u32 = 100_000;
 
-/// The promise that a command was answered.
+/// The promise that a command was answered, or that a handover was recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommandAnswered {
     command: u64,
     /// The number of the first event after those that the command caused.
     end: u64,
+    /// The last command of the first engine, if the session was handed over.
+    handed_over: Option<u64>,
 }
 
 impl SessionScenario {
-    fn run_build<const OMITS_FEE: bool>(&self, disk: &SimDisk, promises: &mut Promises<CommandAnswered>) {
+    /// Performs the steps up to a handover, and then lets the successor perform the others.
+    fn run_build<const OMITS_FEE: bool, const SUCCESSOR: bool>(
+        &self,
+        steps: &[Step],
+        disk: &SimDisk,
+        promises: &mut Promises<CommandAnswered>,
+    ) {
         let open = |skip| {
-            Machine::<Teller<OMITS_FEE>>::open(disk, self.limits, skip)
+            Machine::<Teller<OMITS_FEE, SUCCESSOR>>::open(disk, self.limits, skip)
                 .unwrap_or_else(|end| panic!("{}", not_opened(end)))
         };
         let mut machine = open(None);
-        let mut answered = |answer: Answered| {
-            promises.promise(CommandAnswered { command: answer.command.get(), end: answer.end.get() });
-        };
-        for step in &self.steps {
+        for (index, step) in steps.iter().enumerate() {
+            let mut answered = |answer: Answered| {
+                let (command, end) = (answer.command.get(), answer.end.get());
+                promises.promise(CommandAnswered { command, end, handed_over: None });
+            };
             let done = match step {
                 Step::Submit(commands) => {
                     (0..*commands).try_for_each(|_| machine.submit()).map_err(End::from)
@@ -79,6 +90,17 @@ impl SessionScenario {
                     Ok(())
                 }
                 Step::Restart => Err(stopped("the scenario restarts the process").into()),
+                Step::HandOver => {
+                    drop(machine);
+                    disk.set_capacity(None);
+                    let recorded = hand_over(disk, self.limits).unwrap_or_else(|end| panic!("S12: {end}"));
+                    let Some(last) = recorded else {
+                        machine = open(None);
+                        continue;
+                    };
+                    promises.promise(CommandAnswered { command: 0, end: 0, handed_over: Some(last.get()) });
+                    return self.run_build::<false, true>(&steps[index + 1..], disk, promises);
+                }
             };
             if let Err(end) = done {
                 // The session may have stopped because the disk was full. Opening it needs space.
@@ -95,38 +117,69 @@ impl Application for SessionScenario {
 
     fn run(&self, disk: SimDisk, promises: &mut Promises<CommandAnswered>) {
         if self.omits_fee {
-            self.run_build::<true>(&disk, promises);
+            self.run_build::<true, false>(&self.steps, &disk, promises);
         } else {
-            self.run_build::<false>(&disk, promises);
+            self.run_build::<false, false>(&self.steps, &disk, promises);
         }
     }
 
     fn check(&self, disk: SimDisk, promised: &[CommandAnswered]) -> Result<(), String> {
         disk.set_capacity(None);
         let journals = open_journals(&disk, self.limits, &self.limits.settings()).map_err(not_opened)?;
-        let commands = last_command(&journals);
-        let (_, whole) = reference(self.limits.setup(), commands);
-        // Resuming appends missing events, which would hide that answered ones were lost.
-        check_records(&journals, self.limits, &whole, promised)?;
-        let mut machine = Machine::resume(&disk, self.limits, journals, None).map_err(not_opened)?;
-        check_same(&disk, &mut machine, self.limits, commands)?;
-        machine.trim();
-        for _ in 0..2 {
-            machine.submit().map_err(|Stopped(why)| format!("S5: {why}"))?;
+        let handover = stored_state(&journals).map_err(|Stopped(why)| why)?.handovers.pop();
+        let handed_over = handover.map(|handover| handover.position.command.get());
+        if promised.iter().any(|promise| promise.handed_over.is_some_and(|last| Some(last) != handed_over)) {
+            return Err("S12: the confirmed handover is not on record".into());
         }
-        check_same(&disk, &mut machine, self.limits, commands + 2)?;
-        check_snapshot(&machine.journals, self.limits)?;
-        drop(machine);
-        let mut machine = open(&disk, self.limits, None)?;
-        check_same(&disk, &mut machine, self.limits, commands + 2).map_err(|why| format!("S5: {why}"))?;
-        if self.limits.keeps_old {
-            check_archive(&disk, self.limits, commands + 2)?;
+        let mut limits = self.limits;
+        limits.handed_over = handed_over;
+        if handed_over.is_none() {
+            return check_build::<false>(&disk, limits, journals, promised);
         }
-        Ok(())
+        check_build::<true>(&disk, limits, journals, promised)?;
+        match Build::<false>::open(&disk, limits, None) {
+            Err(End::Execution(ExecutionError::HandedOver { .. })) => Ok(()),
+            _ => Err("S12: the first engine is not refused after the handover".into()),
+        }
     }
 }
 
-fn open(disk: &SimDisk, limits: Limits, skip: Option<Seq>) -> Result<Machine, String> {
+/// The process of a correct engine: the first one, or its successor.
+type Build<const SUCCESSOR: bool> = Machine<Teller<false, SUCCESSOR>>;
+
+/// Checks a session with the engine that owns it.
+fn check_build<const SUCCESSOR: bool>(
+    disk: &SimDisk,
+    limits: Limits,
+    journals: Journals,
+    promised: &[CommandAnswered],
+) -> Result<(), String> {
+    let commands = last_command(&journals);
+    let is_inherited = stored_state(&journals).map_err(|Stopped(why)| why)?.is_inherited();
+    // Resuming appends missing events, which would hide that answered ones were lost.
+    check_records(&journals, limits, &limits.events(commands), promised)?;
+    let mut machine = Build::<SUCCESSOR>::resume(disk, limits, journals, None).map_err(not_opened)?;
+    check_same(disk, &mut machine, limits, commands)?;
+    machine.trim();
+    for _ in 0..2 {
+        machine.submit().map_err(|Stopped(why)| format!("S5: {why}"))?;
+    }
+    check_same(disk, &mut machine, limits, commands + 2)?;
+    check_snapshot(&machine.journals, limits)?;
+    drop(machine);
+    let mut machine = open::<SUCCESSOR>(disk, limits, None)?;
+    check_same(disk, &mut machine, limits, commands + 2).map_err(|why| format!("S5: {why}"))?;
+    if limits.keeps_old {
+        check_archive::<SUCCESSOR>(disk, limits, commands + 2, is_inherited)?;
+    }
+    Ok(())
+}
+
+fn open<const SUCCESSOR: bool>(
+    disk: &SimDisk,
+    limits: Limits,
+    skip: Option<Seq>,
+) -> Result<Build<SUCCESSOR>, String> {
     Machine::open(disk, limits, skip).map_err(not_opened)
 }
 
@@ -172,10 +225,10 @@ fn check_records(
 /// Checks that a command at which the engine panics is recorded as skipped before the events of later
 /// commands. `end` is the number after the last recorded event.
 fn check_skipped(journals: &Journals, limits: Limits, end: u64) -> Result<(), String> {
-    let saved = saved_state(journals).map_err(|Stopped(why)| why)?;
+    let saved = stored_state(journals).map_err(|Stopped(why)| why)?.saved;
     let is_missing = |seq: &u64| is_bad(*seq) && !saved.skipped.contains(&Seq::new(*seq));
     let Some(bad) = (1..=last_command(journals)).find(is_missing) else { return Ok(()) };
-    let (_, before) = reference(limits.setup(), bad);
+    let before = limits.events(bad);
     if end > FIRST_EVENT.get() + before.len() as u64 {
         return Err(format!("S9: events follow command {bad}, but it is not recorded as skipped"));
     }
@@ -184,14 +237,19 @@ fn check_skipped(journals: &Journals, limits: Limits, end: u64) -> Result<(), St
 
 /// Runs the session until it has no work, and compares it with a session that never crashed. If the engine
 /// panics at a command, opens the session again without this command.
-fn check_same(disk: &SimDisk, machine: &mut Machine, limits: Limits, commands: u64) -> Result<(), String> {
+fn check_same<const SUCCESSOR: bool>(
+    disk: &SimDisk,
+    machine: &mut Build<SUCCESSOR>,
+    limits: Limits,
+    commands: u64,
+) -> Result<(), String> {
     while let Err(end) = machine.run(ALL, |_| {}) {
         match end {
             End::Panicked { command, .. } => *machine = open(disk, limits, Some(command))?,
             end => return Err(format!("S3: {end}")),
         }
     }
-    let (_, whole) = reference(limits.setup(), commands);
+    let whole = limits.events(commands);
     let (first, recorded) = all_records(&machine.journals.events).map_err(|Stopped(why)| why)?;
     if !whole.iter().skip(usize::try_from(first - 1).unwrap_or(usize::MAX)).eq(&recorded) {
         return Err(format!("S3: the recorded events are not those that {commands} commands cause"));
@@ -213,12 +271,13 @@ fn digest(events: &[Vec<u8>]) -> [u8; 32] {
 
 /// Compares the newest snapshot with the state of a session that never crashed.
 fn check_snapshot(journals: &Journals, limits: Limits) -> Result<(), String> {
-    let saved = saved_state(journals).map_err(|Stopped(why)| why)?;
+    let saved = stored_state(journals).map_err(|Stopped(why)| why)?.saved;
     let Some(Snapshot { pieces, position, skipped, .. }) = saved.snapshot else { return Ok(()) };
     if limits.forgets {
         return Err("S11: there is a snapshot of an engine that forgets a part of its state".into());
     }
-    let (engine, events) = reference(limits.setup(), position.command.get());
+    let (engine, _) = reference(limits.setup(), position.command.get());
+    let events = limits.events(position.command.get());
     let mut expected = Vec::new();
     engine.save(&mut |piece| expected.push(piece.to_vec()));
     let mut found = Vec::new();
@@ -244,12 +303,20 @@ fn check_snapshot(journals: &Journals, limits: Limits) -> Result<(), String> {
 
 /// Runs the replay check on the whole session, from its first command on. This needs the trimmed segments,
 /// which the journals have kept.
-fn check_archive(disk: &SimDisk, limits: Limits, commands: u64) -> Result<(), String> {
+fn check_archive<const SUCCESSOR: bool>(
+    disk: &SimDisk,
+    limits: Limits,
+    commands: u64,
+    is_inherited: bool,
+) -> Result<(), String> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    let checked = replay_check_on::<Teller>(with_archive(Arc::clone(&disk), disk), |_, _| {});
+    let checked =
+        replay_check_on::<Teller<false, SUCCESSOR>>(with_archive(Arc::clone(&disk), disk), |_, _| {});
     let checked = checked.map_err(|error| format!("S8: {error}"))?;
-    let (_, whole) = reference(limits.setup(), commands);
-    if (checked.after, checked.events, checked.sha256) == (Seq::ZERO, whole.len() as u64, digest(&whole)) {
+    let whole = limits.events(commands);
+    let standing = limits.events(limits.handed_over.unwrap_or(0)).len();
+    let is_complete = checked.after == Seq::ZERO && checked.events == (whole.len() - standing) as u64;
+    if checked.sha256 == digest(&whole) && (is_complete || is_inherited) {
         Ok(())
     } else {
         Err(format!("S8: the archive has {checked:?} instead of all {} events", whole.len()))
@@ -276,22 +343,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_scenarios_make_snapshots_trim_records_and_skip_commands() {
+    fn many_scenarios_make_snapshots_trim_records_skip_commands_and_hand_over() {
         let (mut snapshots, mut trims, mut skips) = (0, 0, 0);
-        for seed in 0..40 {
+        // The handovers that began with the setup, and with a snapshot.
+        let mut handovers = [0, 0];
+        for seed in 0..70 {
             let scenario = SessionScenario::from_seed(seed, true);
             let disk = SimDisk::new(Limits::SECTOR_BYTES);
             scenario.run(disk.clone(), &mut Promises::new(&disk));
             disk.set_capacity(None);
-            let mut machine = open(&disk, scenario.limits, None).unwrap();
+            let Ok(mut machine) = open::<false>(&disk, scenario.limits, None) else {
+                let successor = open::<true>(&disk, scenario.limits, None).unwrap();
+                let from = stored_state(&successor.journals).unwrap().handovers[0].from;
+                handovers[usize::from(from > Seq::ZERO)] += 1;
+                continue;
+            };
             let commands = last_command(&machine.journals);
             check_same(&disk, &mut machine, scenario.limits, commands).unwrap();
-            let saved = saved_state(&machine.journals).unwrap();
+            let saved = stored_state(&machine.journals).unwrap().saved;
             snapshots += u32::from(saved.snapshot.is_some());
             skips += u32::from(!saved.skipped.is_empty());
             machine.trim();
             trims += u32::from(all_records(&machine.journals.input).unwrap().0 > 0);
         }
         assert!(snapshots > 15 && trims > 15 && skips > 15, "{snapshots} {trims} {skips}");
+        assert!(handovers.iter().all(|count| *count > 4), "{handovers:?}");
     }
 }

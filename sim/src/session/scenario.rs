@@ -14,8 +14,9 @@ use crate::disk::SimDisk;
 /// An engine whose state depends on all previous commands. It emits up to three events for each command.
 ///
 /// The build with `OMITS_FEE` does not save the fee. Its snapshots pass their tests until the fee is charged.
+/// The `SUCCESSOR` has another ID and the same state, but emits other events for every third command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Teller<const OMITS_FEE: bool = false> {
+pub(crate) struct Teller<const OMITS_FEE: bool = false, const SUCCESSOR: bool = false> {
     /// The amount that is due from command `FEE_DUE.start` on, until command `FEE_DUE.end` charges it.
     fee: u8,
     value: u64,
@@ -31,8 +32,10 @@ const SETUPS: [&[u8]; 2] = [b"setup", b"forgets"];
 /// The commands after which the fee is a part of the state.
 const FEE_DUE: Range<u64> = 8..18;
 
-impl<const OMITS_FEE: bool> Engine for Teller<OMITS_FEE> {
-    const ID: &'static str = "teller/1";
+pub(crate) type Successor = Teller<false, true>;
+
+impl<const OMITS_FEE: bool, const SUCCESSOR: bool> Engine for Teller<OMITS_FEE, SUCCESSOR> {
+    const ID: &'static str = if SUCCESSOR { "teller/2" } else { "teller/1" };
     type Error = std::convert::Infallible;
 
     fn start(setup: &[u8]) -> Result<Self, Self::Error> {
@@ -40,7 +43,10 @@ impl<const OMITS_FEE: bool> Engine for Teller<OMITS_FEE> {
     }
 
     fn apply(&mut self, seq: Seq, command: &[u8], events: &mut Events) {
-        assert!(!is_bad(seq.get()), "S9: command {seq} must be skipped");
+        if is_bad(seq.get()) {
+            // This prints nothing, because the plan of a handover may reach such a command.
+            std::panic::resume_unwind(Box::new(format!("S9: command {seq} must be skipped")));
+        }
         self.last = seq.get();
         if self.last == FEE_DUE.start {
             self.fee = 5;
@@ -50,10 +56,13 @@ impl<const OMITS_FEE: bool> Engine for Teller<OMITS_FEE> {
         for byte in command {
             self.value = self.value.wrapping_mul(31).wrapping_add(u64::from(*byte));
         }
-        for n in 0..self.value % 4 {
+        let differs = SUCCESSOR && seq.get().is_multiple_of(3);
+        let count = if differs { self.value / 4 % 4 } else { self.value % 4 };
+        for n in 0..count {
             let event = [self.value.to_le_bytes(), seq.get().to_le_bytes()].concat();
             let len = usize::try_from(self.value >> 8 & 15).unwrap_or_default()
                 + usize::try_from(n).unwrap_or_default();
+            let len = if differs { len / 2 + 1 } else { len };
             events.push(event.get(..len).unwrap_or_default());
         }
     }
@@ -94,7 +103,11 @@ pub(crate) const fn is_bad(seq: u64) -> bool {
 
 /// Returns the engine and the events of a session that never crashes, after this many commands.
 pub(crate) fn reference(setup: &[u8], commands: u64) -> (Teller, Vec<Vec<u8>>) {
-    let Ok(mut engine) = <Teller>::start(setup);
+    run_engine(setup, commands)
+}
+
+fn run_engine<E: Engine<Error = std::convert::Infallible>>(setup: &[u8], commands: u64) -> (E, Vec<Vec<u8>>) {
+    let Ok(mut engine) = E::start(setup);
     let (mut emitted, mut events) = (Events::default(), Vec::new());
     for seq in (1..=commands).filter(|seq| !is_bad(*seq)) {
         emitted.clear();
@@ -119,6 +132,8 @@ pub(crate) struct Limits {
     /// The seed that decides whose turn is next.
     pub(crate) turns: u64,
     pub(crate) salt: u64,
+    /// The last command of the first engine, once a check has found a handover.
+    pub(crate) handed_over: Option<u64>,
 }
 
 impl Limits {
@@ -147,6 +162,16 @@ impl Limits {
         Config { salt_seed, block_bytes, tail_bytes_max: 150, commit_bytes_max: 300, ..config }
     }
 
+    /// Returns the events that this many commands cause, each with the engine that owns the command.
+    pub(crate) fn events(&self, commands: u64) -> Vec<Vec<u8>> {
+        let last_of_first = self.handed_over.unwrap_or(commands).min(commands);
+        let (_, mut events) = reference(self.setup(), last_of_first);
+        let (_, replaced) = run_engine::<Successor>(self.setup(), last_of_first);
+        let (_, of_successor) = run_engine::<Successor>(self.setup(), commands);
+        events.extend(of_successor.into_iter().skip(replaced.len()));
+        events
+    }
+
     pub(crate) const fn setup(&self) -> &'static [u8] {
         SETUPS[self.forgets as usize]
     }
@@ -164,6 +189,8 @@ pub(crate) enum Step {
     /// The program trims all commands and events up to the newest snapshot.
     Trim,
     Restart,
+    /// The process is killed, and an operator hands the session over to the successor.
+    HandOver,
     /// Whether the disk is full from now on.
     DiskFull(bool),
 }
@@ -192,6 +219,7 @@ impl SessionScenario {
             forgets: choice.random_bool(0.1),
             turns: choice.random(),
             salt: choice.random(),
+            handed_over: None,
         };
         let len: usize = if smoke { choice.random_range(6..14) } else { choice.random_range(12..24) };
         let mut steps: Vec<_> = (0..len).map(|_| step(&mut choice)).collect();
@@ -199,6 +227,10 @@ impl SessionScenario {
         if omits_fee {
             limits.snapshot_every = choice.random_range(2..4);
             steps.splice(..len - 3, steps_until_fee_shows(choice.random_bool(0.3)));
+        }
+        if !omits_fee && choice.random_bool(0.4) {
+            let at = choice.random_range(1..len - 1);
+            steps.splice(at..at, steps_until_handover(&mut choice, limits.snapshot_every));
         }
         Self { seed, limits, steps, omits_fee }
     }
@@ -222,6 +254,27 @@ fn steps_until_fee_shows(restarts: bool) -> [Step; 11] {
         Step::Trim,
         Step::Settle,
     ]
+}
+
+/// Returns steps that end with a handover, often after a snapshot and with unanswered commands.
+fn steps_until_handover(choice: &mut ChaCha8Rng, snapshot_every: u64) -> Vec<Step> {
+    let mut steps = Vec::new();
+    if choice.random_bool(0.6) {
+        // The engine may panic at one of these commands, so the session settles twice.
+        steps.extend([
+            Step::DiskFull(false),
+            Step::Submit(2 * snapshot_every + 1),
+            Step::Settle,
+            Step::Settle,
+        ]);
+        steps.extend(choice.random_bool(0.5).then_some(Step::Trim));
+    }
+    steps.extend([
+        Step::Submit(choice.random_range(1..6)),
+        Step::Turns(choice.random_range(1..60)),
+        Step::HandOver,
+    ]);
+    steps
 }
 
 fn step(choice: &mut ChaCha8Rng) -> Step {

@@ -11,7 +11,7 @@ use strandline::core::cluster::{
 use strandline::core::directory::copy::Switch;
 use strandline::core::manifest::ManifestFile;
 use strandline::core::sbe::SbeError;
-use strandline::core::session::{Setup, StateRecord};
+use strandline::core::session::{Handover, Setup, StateRecord};
 use strandline::core::{Engine, Part, Seq, Timestamp};
 use strandline_exchange::{Exchange, ExchangeSetup, Instrument};
 
@@ -23,7 +23,7 @@ pub const SEPARATOR: &[u8] = b"\n--\n";
 /// Decodes a record. Returns its fields as text, and its new encoding.
 type Codec = fn(&[u8]) -> Result<(String, Bytes), SbeError>;
 
-const CODECS: [Codec; 7] = [
+const CODECS: [Codec; 8] = [
     |bytes| Setup::decode(bytes).map(|it| described(&it, it.encode())),
     |bytes| NumberedCommand::decode(bytes).map(|it| described(&it, it.encode())),
     |bytes| Status::decode(bytes).map(|it| described(&it, it.encode())),
@@ -40,6 +40,7 @@ const CODECS: [Codec; 7] = [
         LogRecord::decode(&bytes).map(|it| described(&(&it, it.next_number()), it.encode()))
     },
     recode_state,
+    |bytes| Handover::decode(bytes).map(|it| described(&it, Handover::encode(&it).expect("never empty"))),
 ];
 
 pub(super) fn run(mut bytes: &[u8]) {

@@ -8,6 +8,7 @@ mod disk_conformance;
 mod every_bit;
 mod every_bit_of_a_directory;
 mod faults;
+mod handover;
 mod large_journal;
 mod layers;
 mod limits;

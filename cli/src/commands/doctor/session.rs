@@ -81,7 +81,7 @@ fn from_setup(disk: &Arc<dyn Disk>, journals: &[Diagnosis]) -> Option<WayOut> {
         return None;
     }
 
-    let loses = "the snapshots, but no command and no event; skipped commands need `skip` again";
+    let loses = "the snapshots, but no command and no event; skips and handovers have to be repeated";
     let (action, loses) = if !is_whole(INPUT, Seq::ZERO) {
         let manifest = manifest_of(&**disk, &JournalName::own(INPUT))?;
         if !manifest.keeps_old {
@@ -93,7 +93,7 @@ fn from_setup(disk: &Arc<dyn Disk>, journals: &[Diagnosis]) -> Option<WayOut> {
     } else {
         (
             "move the files state* and events-* away, rename any *.seg.old to *.seg, and open the session with `rebuild_events`",
-            "the snapshots, but no command; the engine makes all events again, and skipped commands need `skip` again",
+            "the snapshots, but no command; the engine makes all events again, so those before a handover can change, and skips and handovers have to be repeated",
         )
     };
     Some(WayOut { action: action.to_string(), loses: loses.to_string() })

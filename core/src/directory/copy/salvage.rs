@@ -125,10 +125,10 @@ fn first_rebuildable(session: &[&Survey]) -> Option<Seq> {
     let input = Survey::find(session, INPUT)?;
     let (first_command, _) = input.range()?;
     let has_setup = first_command == Seq::ZERO;
-    let is_whole = has_setup && input.manifest()?.lost.is_empty();
+    let is_whole = has_setup && input.manifest()?.lost.is_empty() && !Survey::is_inherited(session);
     let has_state = Survey::find(session, STATE).is_some();
     if is_whole || has_setup && !has_state {
-        return Some(Seq::new(1));
+        return Some(Survey::first_own_event(session));
     }
 
     // Without the commands after its start, the session cannot make any event.

@@ -64,7 +64,7 @@ fn the_first_difference_is_reported_with_its_command() {
     assert_eq!(config.event, Seq::new(1), "another setup");
     assert_eq!(
         config.to_string(),
-        "event 1 differs at byte 0: the log has 382061667465722031, the engine emits 392061667465722031; caused by command 1, 32"
+        "event 1 differs at byte 0: the log has `8 after 1`, the engine emits `9 after 1`; caused by command 1, `2`"
     );
 }
 

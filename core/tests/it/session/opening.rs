@@ -162,7 +162,8 @@ fn check(
     let setup = Setup { engine: "adder/1", setup: b"0" }.encode();
     let disks = Disks::of(&[&setup, b"1", b"2", b"1"], &[b"1 after 1"]);
     let check = ReplayCheck::<Adder>::start_from(Origin { restored: None, skipped }, EventDigest::default());
-    let (mut check, [input, log]) = (check.with_scope(CheckScope { audit: None, provenance }), disks.views());
+    let (mut check, [input, log]) =
+        (check.with_scope(CheckScope { provenance, ..CheckScope::default() }), disks.views());
     loop {
         match check.poll(&input, &log)? {
             CheckStep::Read(side, read) => check.handle_read(side, Ok(disks.slice(side, read))).unwrap(),

@@ -1,10 +1,10 @@
 //! Applies the recorded commands of a session without comparing events, to look at the engine's state.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::session::{Audit, EventDigest, FIRST_EVENT, Origin, start_engine};
+use strandline_core::session::{Audit, EventDigest, FIRST_EVENT, Origin, Position, setup_for, start_engine};
 use strandline_core::{Engine, Events, RecordFraming, ScanOptions, Seq, Verdict};
 
 use super::start::{CheckStart, PieceCheck};
@@ -42,13 +42,35 @@ pub fn apply_commands<E: Engine>(
     disk: Arc<dyn Disk>,
     visit: impl FnMut(&Applied<'_, E>) -> ControlFlow<()>,
 ) -> Result<(), ReplayCheckError<E::Error>> {
-    let start = CheckStart::find(&disk)?;
-    if start.has_history
-        && let Some(snapshot) = &start.snapshot
-    {
-        check_recorded_events(&disk, &Audit::<E>::new(snapshot.clone(), None))?;
+    let start = CheckStart::find::<E>(&disk)?;
+    check_recorded_events::<E>(&disk, &start)?;
+    apply_from(disk, &start, Owner::of(&start), visit)
+}
+
+/// Works like [`apply_commands`], even if the session belongs to another engine.
+///
+/// # Errors
+/// Returns the other errors of that function.
+pub fn apply_commands_of_any_engine<E: Engine>(
+    disk: Arc<dyn Disk>,
+    visit: impl FnMut(&Applied<'_, E>) -> ControlFlow<()>,
+) -> Result<(), ReplayCheckError<E::Error>> {
+    let start = CheckStart::find_for_any::<E>(&disk)?;
+    check_recorded_events::<E>(&disk, &start)?;
+    apply_from(disk, &start, Owner::Replaced, visit)
+}
+
+/// Whether the engine that the setup names has to be the one that applies the commands.
+#[derive(Clone, Copy)]
+enum Owner {
+    InSetup,
+    Replaced,
+}
+
+impl Owner {
+    const fn of(start: &CheckStart) -> Self {
+        if start.stored.handovers.is_empty() { Self::InSetup } else { Self::Replaced }
     }
-    apply_from(disk, &start, visit)
 }
 
 /// Compares the state in the newest snapshot with that of a new engine after the same commands. If these were
@@ -62,14 +84,17 @@ pub fn apply_commands<E: Engine>(
 /// Panics if the engine panics.
 #[doc(hidden)]
 pub fn check_snapshot<E: Engine>(disk: Arc<dyn Disk>) -> Result<(), ReplayCheckError<E::Error>> {
-    let start = CheckStart::find(&disk)?;
+    let start = CheckStart::find::<E>(&disk)?;
     let Some(audit) = start.audit::<E>(&disk)? else {
-        start.origin::<E>(&disk, PieceCheck::MustMatch)?;
-        return Ok(());
+        if start.origin::<E>(&disk, PieceCheck::MustMatch)?.restored.is_some() {
+            return Ok(());
+        }
+        // There is no snapshot, but the start checks the ID of the engine.
+        return apply_from::<E>(disk, &start, Owner::of(&start), |_| ControlFlow::Break(()));
     };
 
     let mut compared = Ok(());
-    apply_from(disk, &start, |applied| {
+    apply_from(disk, &start, Owner::of(&start), |applied| {
         if applied.seq < audit.snapshot().position.command {
             return ControlFlow::Continue(());
         }
@@ -82,30 +107,60 @@ pub fn check_snapshot<E: Engine>(disk: Arc<dyn Disk>) -> Result<(), ReplayCheckE
 /// Checks that the recorded events lead to the snapshot. This does not depend on the rules of the engine.
 fn check_recorded_events<E: Engine>(
     disk: &Arc<dyn Disk>,
-    audit: &Audit<E>,
+    start: &CheckStart,
 ) -> Result<(), ReplayCheckError<E::Error>> {
-    let mut reader = match VerifyingReader::<RecordFraming>::start_whole(Arc::clone(disk), target(EVENTS)) {
-        Err(InspectError::NoJournal(_)) => return Ok(()),
-        reader => reader?,
-    };
-    let mut digest = EventDigest::default();
-    let mut next = FIRST_EVENT;
-    let end = audit.snapshot().position.next_event;
-    while next < end {
-        let ReadStep::Records(batch) = reader.next_batch() else {
-            return finish(reader, SessionJournal::Events);
-        };
-        for event in batch.records().take_while(|event| event.seq < end) {
-            digest.update(event.seq, event.payload);
-            next = event.seq.next();
+    let Some(snapshot) = start.snapshot.as_ref().filter(|_| start.has_history) else { return Ok(()) };
+    let beginning = Position { command: Seq::ZERO, next_event: FIRST_EVENT, digest: EventDigest::default() };
+    let end = snapshot.position.next_event;
+    let Some(digest) = digest_events(disk, &beginning, end)? else { return Ok(()) };
+    Ok(Audit::<E>::new(snapshot.clone(), None).check_events(end, digest)?)
+}
+
+/// Continues the digest of `start` up to the event `end`. Returns `None` if the files lack one of these events.
+pub(super) fn digest_events<X>(
+    disk: &Arc<dyn Disk>,
+    start: &Position,
+    end: Seq,
+) -> Result<Option<[u8; 32]>, ReplayCheckError<X>> {
+    let mut digest = start.digest.clone();
+    let mut count = 0;
+    let read = read_records(disk, SessionJournal::Events, start.next_event..end, |seq, event| {
+        digest.update(seq, event);
+        count += 1;
+        Ok(())
+    });
+    match read {
+        Err(ReplayCheckError::Inspect(InspectError::NoJournal(_))) => Ok(None),
+        read => read.map(|()| (count == start.next_event.until(end)).then(|| digest.finish())),
+    }
+}
+
+/// Passes the records in `range` to `take`, as far as the files have them. This includes trimmed records.
+pub(super) fn read_records<X>(
+    disk: &Arc<dyn Disk>,
+    side: SessionJournal,
+    range: Range<Seq>,
+    mut take: impl FnMut(Seq, &[u8]) -> Result<(), ExecutionError<X>>,
+) -> Result<(), ReplayCheckError<X>> {
+    let name = if side == SessionJournal::Input { INPUT } else { EVENTS };
+    let mut reader = VerifyingReader::<RecordFraming>::start_whole(Arc::clone(disk), target(name))?;
+    let mut next = range.start;
+    while next < range.end {
+        let ReadStep::Records(batch) = reader.next_batch() else { return finish(reader, side) };
+        for record in batch.records() {
+            if range.contains(&record.seq) {
+                take(record.seq, record.payload)?;
+            }
+            next = next.max(record.seq.next());
         }
     }
-    Ok(audit.check_events(next, digest.finish())?)
+    Ok(())
 }
 
 fn apply_from<E: Engine>(
     disk: Arc<dyn Disk>,
     start: &CheckStart,
+    owner: Owner,
     mut visit: impl FnMut(&Applied<'_, E>) -> ControlFlow<()>,
 ) -> Result<(), ReplayCheckError<E::Error>> {
     let Origin { restored, skipped } = start.origin::<E>(&disk, PieceCheck::MayDiffer)?;
@@ -127,9 +182,13 @@ fn apply_from<E: Engine>(
             }
             Some(_) => {}
             None => {
-                engine = Some(start_engine(command)?);
+                let setup = match owner {
+                    Owner::InSetup => command.clone(),
+                    Owner::Replaced => setup_for(E::ID, command),
+                };
+                engine = Some(start_engine(&setup)?);
                 if let Some(snapshot) = &start.snapshot {
-                    Audit::<E>::new(snapshot.clone(), None).check_setup(command)?;
+                    Audit::<E>::new(snapshot.clone(), None).check_setup(&setup)?;
                 }
             }
         }

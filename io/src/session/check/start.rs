@@ -5,11 +5,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use strandline_core::session::{
-    Audit, CheckError, CheckScope, FIRST_EVENT, Origin, Position, Provenance, Restorer, Snapshot, StoredState,
+    Audit, CheckError, CheckScope, Handover, Origin, Position, Provenance, Restorer, Snapshot, StoredState,
+    setup_for,
 };
 use strandline_core::{Batch, Engine, JournalName, RecordFraming, ScanOptions, SegmentId, Seq, Verdict};
 
-use super::{CheckOptions, ReplayCheckError, scan_journal, target};
+use super::apply::read_records;
+use super::handover::{check_standing_events, recompute};
+use super::{CheckOptions, ReplayCheckError, SessionJournal, scan_journal, target};
 use crate::directory::inspect::step::ReadStep;
 use crate::directory::inspect::verifying_reader::VerifyingReader;
 use crate::directory::inspect::{InspectError, TRIES, list};
@@ -25,6 +28,7 @@ pub(super) struct CheckStart {
     pub(super) has_history: bool,
     pub(super) skipped: Vec<Seq>,
     pub(super) provenance: Provenance,
+    pub(super) stored: StoredState,
 }
 
 /// Whether a restored engine must save the same pieces as its snapshot has.
@@ -35,24 +39,35 @@ pub(super) enum PieceCheck {
 }
 
 impl CheckStart {
-    pub(super) fn find<X>(disk: &Arc<dyn Disk>) -> Result<Self, ReplayCheckError<X>> {
-        let provenance = provenance(&**disk).map_err(InspectError::from)?;
-        let mut stored = StoredState::default();
-        read_state(disk, Seq::ZERO, |record, payload| stored.add(record, payload))?;
+    /// Finds the start of the engine that owns the session.
+    pub(super) fn find<E: Engine>(disk: &Arc<dyn Disk>) -> Result<Self, ReplayCheckError<E::Error>> {
+        let stored = stored_state(disk)?;
+        stored.check_owner(E::ID)?;
+        Self::of(disk, stored)
+    }
 
+    /// Finds the start of an engine with any ID.
+    pub(super) fn find_for_any<E: Engine>(disk: &Arc<dyn Disk>) -> Result<Self, ReplayCheckError<E::Error>> {
+        let mut stored = stored_state(disk)?;
+        stored.lend_snapshot(E::ID);
+        Self::of(disk, stored)
+    }
+
+    fn of<X>(disk: &Arc<dyn Disk>, stored: StoredState) -> Result<Self, ReplayCheckError<X>> {
+        let provenance = provenance(&**disk).map_err(InspectError::from)?;
         let snapshot = match stored.newest() {
             // A trimmed session has to start with its snapshot, even if that was withdrawn.
-            Some(newest) if stored.withdrawn.is_none() || is_trimmed(disk) => Some(newest.clone()),
+            Some(newest) if stored.withdrawn.is_none() || is_trimmed(disk, &stored) => Some(newest.clone()),
             _ => None,
         };
-        let skipped = stored.saved.skipped;
-        let has_history = snapshot
-            .as_ref()
-            .is_none_or(|snapshot| is_whole(disk) && provenance.reaches(snapshot.position.command, &skipped));
+        let skipped = stored.saved.skipped.clone();
+        let has_history = snapshot.as_ref().is_none_or(|snapshot| {
+            is_whole(disk, &stored) && provenance.reaches(snapshot.position.command, &skipped)
+        });
         if has_history {
             provenance.check_commands(Seq::ZERO..Seq::new(1), &[])?;
         }
-        Ok(Self { snapshot, has_history, skipped, provenance })
+        Ok(Self { snapshot, has_history, skipped, provenance, stored })
     }
 
     /// Restores the engine if the check starts with the snapshot.
@@ -61,6 +76,7 @@ impl CheckStart {
         disk: &Arc<dyn Disk>,
         pieces: PieceCheck,
     ) -> Result<Origin<E>, ReplayCheckError<E::Error>> {
+        let pieces = if self.stored.has_foreign_snapshot() { PieceCheck::MayDiffer } else { pieces };
         let restored = match &self.snapshot {
             Some(snapshot) if !self.has_history => Some(restore(disk, snapshot, pieces)?),
             _ => None,
@@ -83,7 +99,7 @@ impl CheckStart {
             // Opening would start with the setup instead.
             Err(_)
             | Ok(Err(ReplayCheckError::Check(CheckError::Execution(ExecutionError::Restore { .. }))))
-                if !is_trimmed(disk) =>
+                if !is_trimmed(disk, &self.stored) =>
             {
                 None
             }
@@ -102,10 +118,37 @@ pub(super) fn find_start<E: Engine>(
     disk: &Arc<dyn Disk>,
     options: &CheckOptions,
 ) -> Result<Prepared<E>, ReplayCheckError<E::Error>> {
-    let start = CheckStart::find(disk)?;
+    let start = CheckStart::find::<E>(disk)?;
     let pieces = if options.new_state_format { PieceCheck::MayDiffer } else { PieceCheck::MustMatch };
     let origin = start.origin(disk, pieces)?;
-    Ok((origin, CheckScope { audit: start.audit(disk)?, provenance: start.provenance }))
+    let audit = start.audit(disk)?;
+    let provenance = start.provenance;
+    let Some(handover) = start.stored.handovers.last() else {
+        return Ok((origin, CheckScope { audit, provenance, ..CheckScope::default() }));
+    };
+
+    if let Some(audit) = &audit {
+        let check_setup = |_, setup: &[u8]| audit.check_setup(&setup_for(E::ID, setup));
+        read_records(disk, SessionJournal::Input, Seq::ZERO..Seq::new(1), check_setup)?;
+    }
+    let snapshot = origin.restored.as_ref().map(|(_, position)| position);
+    let is_handover_compared = check_standing_events(disk, handover, snapshot)?;
+    let origin = recompute(disk, origin, handover, &provenance)?;
+    Ok((origin, CheckScope { audit, provenance, handover: Some(handover.clone()), is_handover_compared }))
+}
+
+/// Returns all handovers of a session, oldest first.
+///
+/// # Errors
+/// Returns a [`ReplayCheckError`] if the journal `state` cannot be read.
+pub fn handovers<X>(disk: &Arc<dyn Disk>) -> Result<Vec<Handover>, ReplayCheckError<X>> {
+    Ok(stored_state(disk)?.handovers)
+}
+
+fn stored_state<X>(disk: &Arc<dyn Disk>) -> Result<StoredState, ReplayCheckError<X>> {
+    let mut stored = StoredState::default();
+    read_state(disk, Seq::ZERO, |record, payload| stored.add(record, payload))?;
+    Ok(stored)
 }
 
 fn restore<E: Engine>(
@@ -123,21 +166,24 @@ fn restore<E: Engine>(
 }
 
 /// Returns whether the session was trimmed, even if files still contain the trimmed records. Reads both
-/// journals completely.
-fn is_trimmed(disk: &Arc<dyn Disk>) -> bool {
+/// journals completely. A handover from a snapshot has the same effect as a trim.
+fn is_trimmed(disk: &Arc<dyn Disk>, stored: &StoredState) -> bool {
     // The disk also shows the segments of the archive. If the first segment is only there, the session has trimmed it.
     let setup = JournalName::own(INPUT).segment_file(SegmentId(Seq::ZERO));
-    if disk.real_name(&setup) != setup {
+    if stored.is_inherited() || disk.real_name(&setup) != setup {
         return true;
     }
-    [(INPUT, Seq::ZERO), (EVENTS, FIRST_EVENT)].into_iter().any(|(name, first)| {
+    [(INPUT, Seq::ZERO), (EVENTS, stored.first_own_event())].into_iter().any(|(name, first)| {
         scan_journal::<()>(disk, name, TRIES).is_ok_and(|found| found.report.first > first)
     })
 }
 
-/// Returns whether the files contain the session from its beginning.
-fn is_whole(disk: &Arc<dyn Disk>) -> bool {
-    [(INPUT, Seq::ZERO), (EVENTS, FIRST_EVENT)].into_iter().all(|(name, first)| {
+/// Returns whether the files contain everything that a start with the setup needs.
+fn is_whole(disk: &Arc<dyn Disk>, stored: &StoredState) -> bool {
+    if stored.is_inherited() {
+        return false;
+    }
+    [(INPUT, Seq::ZERO), (EVENTS, stored.first_own_event())].into_iter().all(|(name, first)| {
         // The check itself reports missing files.
         let Ok((listing, _)) = list(&**disk, &target(name)) else { return true };
         listing.files().iter().any(|file| file.id.0 <= first)

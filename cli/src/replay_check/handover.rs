@@ -1,0 +1,113 @@
+//! The modes that hand a session over to a corrected engine, and the lines that report earlier handovers.
+
+use std::io::Write;
+use std::sync::Arc;
+
+use serde::Serialize;
+use strandline::session::{
+    Boundary, HandoverPlan, HandoverRefusal, OnDoubt, SessionOpenError, hand_over, plan_handover,
+};
+use strandline::tools::handovers;
+use strandline::{Directory, Disk, Engine, Seq};
+
+use super::{Flags, open};
+use crate::outcome::{Failure, Outcome};
+use crate::output::terminal::{printable, stdout};
+
+/// A recorded handover, as a check prints it.
+#[derive(Serialize)]
+pub(super) struct HandoverLine {
+    from: String,
+    to: String,
+    /// The last command before the boundary.
+    command: u64,
+    /// The last event before the boundary.
+    event: u64,
+    /// The number of commands for which the engines differ.
+    differing: u64,
+    /// The last command in the snapshot from which the new engine has computed its state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) snapshot: Option<u64>,
+}
+
+impl HandoverLine {
+    /// Returns all handovers of a session. Returns none if they cannot be read, which the check reports.
+    pub(super) fn all(disk: &Arc<dyn Disk>) -> Vec<Self> {
+        let recorded = handovers::<()>(disk).unwrap_or_default();
+        let lines = recorded.into_iter().map(|handover| Self {
+            command: handover.boundary().command.get(),
+            event: handover.boundary().event.get(),
+            differing: handover.differing,
+            snapshot: Some(handover.from.get()).filter(|command| *command > 0),
+            from: handover.previous,
+            to: handover.engine,
+        });
+        lines.collect()
+    }
+
+    pub(super) fn print(&self) -> Result<(), Failure> {
+        let Self { from, to, command, event, differing, .. } = self;
+        let engines = format!("from `{from}` to `{to}`");
+        let mut out = stdout();
+        writeln!(
+            out,
+            "handover  {} after command {command} and event {event}; differing commands: {differing}",
+            printable(&engines)
+        )?;
+        Ok(out.flush()?)
+    }
+}
+
+/// Parses `COMMAND:EVENT`.
+pub(super) fn parse_boundary(text: &str) -> Result<Boundary, &'static str> {
+    let number = |text: &str| text.parse().ok().map(Seq::new);
+    let parsed = text.split_once(':').and_then(|(command, event)| number(command).zip(number(event)));
+    let (command, event) =
+        parsed.ok_or("write the last command and its last event as two numbers, such as 186:187")?;
+    Ok(Boundary { command, event })
+}
+
+/// Prints the plan of a handover, and the flags that would record it.
+pub(super) fn plan<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
+    let planned = plan_handover::<E>(&lock(flags)?, flags.boundary);
+    let plan = planned.map_err(|error| refusal(flags, error))?;
+    let second_flag = if plan.doubt.is_some() { " --accept-doubt" } else { "" };
+    let boundary = plan.boundary;
+    print(
+        &plan,
+        &format!(
+            "Nothing was changed. If the boundary is right, run again with: --hand-over --boundary {boundary}{second_flag}"
+        ),
+    )
+}
+
+/// Records a handover at the boundary that the operator has confirmed.
+pub(super) fn record<E: Engine>(flags: &Flags, boundary: Boundary) -> Result<Outcome, Failure> {
+    let on_doubt = if flags.accept_doubt { OnDoubt::Accept } else { OnDoubt::Refuse };
+    let recorded = hand_over::<E>(&lock(flags)?, boundary, on_doubt);
+    let plan = recorded.map_err(|error| refusal(flags, error))?;
+    print(&plan, &format!("The session now belongs to `{}`.", E::ID))
+}
+
+fn lock(flags: &Flags) -> Result<Directory, Failure> {
+    // `Directory::open` would create a missing directory.
+    open(flags)?;
+    Ok(Directory::open(&flags.directory)?)
+}
+
+fn print(plan: &HandoverPlan, last_line: &str) -> Result<Outcome, Failure> {
+    let mut out = stdout();
+    for line in plan.to_string().lines().chain([last_line]) {
+        writeln!(out, "{}", printable(line))?;
+    }
+    out.flush()?;
+    Ok(Outcome::Sound)
+}
+
+fn refusal<X: std::error::Error>(flags: &Flags, error: SessionOpenError<X>) -> Failure {
+    let advice = match &error {
+        SessionOpenError::Handover(HandoverRefusal::Doubtful(_)) => " (--plan-handover, then --accept-doubt)",
+        _ => "",
+    };
+    Failure::cannot_run(anyhow::anyhow!("{}: {error}{advice}", flags.directory.display()))
+}

@@ -1,0 +1,313 @@
+//! What an operator learns before a handover, and the rules that allow it.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt;
+
+use super::digest::EventDigest;
+use super::error::{Difference, Shown};
+use super::handover::{Boundary, Handover};
+use super::state::Position;
+use crate::base::sbe::LEN_MAX;
+use crate::{Engine, Events, Part, Seq};
+
+/// The beginning of the ID of each replicated engine.
+pub(crate) const REPLICATED_PREFIX: &str = "numbered/1 ";
+/// The number of events that a plan shows of one command.
+const EVENTS_SHOWN_MAX: usize = 4;
+
+/// The effects of a handover at one boundary. Print it to get a report for the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HandoverPlan {
+    /// The given or proposed boundary.
+    pub boundary: Boundary,
+    /// The last recorded command and event. This is the right boundary if every command was answered.
+    pub ends: Boundary,
+    /// The number of commands before the boundary for which the engine emits other events than the recorded
+    /// ones. It is too high if the engine emits more or fewer events, because later ones are then compared with
+    /// those of other commands.
+    pub differing: u64,
+    /// The first difference of each of these commands, for up to ten of them.
+    pub differences: Vec<Difference>,
+    /// The number of events that the next start appends for the commands after the boundary.
+    pub appends: u64,
+    /// The reason to doubt the boundary, if there is one.
+    pub doubt: Option<Doubt>,
+    /// The number of the last event before the boundary, if the new engine had emitted all of them.
+    pub(super) emitted: Seq,
+    /// Whether the engine differs from its predecessor before the boundary of the earlier handover.
+    pub(super) differs_earlier: bool,
+    pub(super) commands: Vec<ShownRecord>,
+    pub(super) events: Vec<ShownRecord>,
+    pub(super) record: Handover,
+}
+
+/// A sign that the boundary of a handover may be wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Doubt {
+    /// The last events before the boundary are not those that the new engine emits last.
+    #[error("the last recorded events before the boundary differ from the last events of the new engine")]
+    LastEventsDiffer,
+    /// The events fit this other boundary too, and the two would append different events.
+    #[error("the events also fit the boundary {0}")]
+    OtherFits(Boundary),
+}
+
+/// What a handover does if there is a [`Doubt`] about its boundary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OnDoubt {
+    /// It is refused.
+    Refuse,
+    /// It is recorded, because the operator has checked the boundary.
+    Accept,
+}
+
+/// The reason why a session is not handed over.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum HandoverRefusal {
+    /// The session or the new engine is replicated.
+    #[error(
+        "a replicated session cannot change its engine, because the nodes keep the numbers and the digest of its events in their state; keep `Engine::ID`, and change the rules with a command"
+    )]
+    Replicated,
+    /// The new engine has the ID of the owner, or of an earlier owner.
+    #[error("engine `{0}` owns the session, or has owned it; give the corrected engine a new `Engine::ID`")]
+    UsedId(String),
+    /// The journals end before the boundary.
+    #[error("the boundary is not recorded, because the journals end at {ends}; check both numbers")]
+    #[non_exhaustive]
+    NotRecorded {
+        /// The last command and the last event.
+        ends: Boundary,
+    },
+    /// The boundary contradicts the snapshot or an earlier handover.
+    #[error("the boundary does not come after {least}, where the comparison begins; check both numbers")]
+    #[non_exhaustive]
+    TooEarly {
+        /// The earliest possible boundary.
+        least: Boundary,
+    },
+    /// The engine does not emit the events that are recorded after the boundary.
+    #[error(
+        "the commands after the boundary do not cause the events that are recorded after it; check both numbers, or choose a later boundary"
+    )]
+    LaterEventsDiffer,
+    /// The boundary may be wrong, and the operator has not accepted that.
+    #[error(
+        "{0}, so the handover could double or omit events; read the commands and events around the boundary, and accept the doubt only if it is right"
+    )]
+    Doubtful(Doubt),
+    /// Two runs of the new engine have different results.
+    #[error("the new engine emits other events in a second run; make it deterministic first")]
+    NotDeterministic,
+    /// The record has no room for another handover.
+    #[error("a session has at most 65,534 handovers; begin a new session")]
+    TooMany,
+}
+
+/// A command or an event, as a plan shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ShownRecord {
+    seq: Seq,
+    text: String,
+}
+
+impl HandoverPlan {
+    pub(super) fn new(previous: String, engine: &str, from: Seq, boundary: Boundary, ends: Boundary) -> Self {
+        let position = Position { command: from, next_event: Seq::ZERO, digest: EventDigest::default() };
+        Self {
+            boundary,
+            ends,
+            differing: 0,
+            differences: Vec::new(),
+            appends: 0,
+            doubt: None,
+            emitted: Seq::ZERO,
+            differs_earlier: false,
+            commands: Vec::new(),
+            events: Vec::new(),
+            record: Handover {
+                previous,
+                engine: engine.into(),
+                from,
+                position,
+                differing: 0,
+                computed: [0; 32],
+            },
+        }
+    }
+
+    /// Checks that the owner `previous` and the new `engine` allow a handover.
+    ///
+    /// # Errors
+    /// Returns a [`HandoverRefusal`] if one of them is replicated.
+    #[doc(hidden)]
+    pub fn check_engines(previous: &str, engine: &str) -> Result<(), HandoverRefusal> {
+        let is_replicated = previous.starts_with(REPLICATED_PREFIX) || engine.starts_with(REPLICATED_PREFIX);
+        if is_replicated { Err(HandoverRefusal::Replicated) } else { Ok(()) }
+    }
+
+    /// Returns whether the new engine emits as many events before the boundary as are recorded. Otherwise,
+    /// the plan for the boundary that the engine counts has to be [weighed](Self::weigh) against this one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_same_count(&self) -> bool {
+        self.emitted == self.boundary.event
+    }
+
+    /// Adds a doubt if the events fit the `counted` boundary too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn weigh(mut self, counted: Option<&Self>) -> Self {
+        let other = counted.filter(|counted| counted.doubt.is_none());
+        self.doubt = self.doubt.or(other.map(|other| Doubt::OtherFits(other.boundary)));
+        self
+    }
+
+    /// Chooses the plan to propose. The `counted` boundary is right after a crash, unless the number of events
+    /// has changed. So the plan `at_ends` wins only if nothing else fits.
+    ///
+    /// # Errors
+    /// Returns the error of `at_ends` if there is no plan.
+    #[doc(hidden)]
+    pub fn propose<X>(at_ends: Result<Self, X>, counted: Option<Self>) -> Result<Self, X> {
+        let ends_fit = at_ends.as_ref().is_ok_and(|plan| plan.doubt.is_none());
+        match counted {
+            Some(counted) if counted.doubt.is_none() || !ends_fit => Ok(counted),
+            _ => at_ends,
+        }
+    }
+
+    /// Returns all handovers of the session, if this one is allowed after the `earlier` ones. `again` is the
+    /// result of a second run.
+    ///
+    /// # Errors
+    /// Returns a [`HandoverRefusal`] if the ID is not new, the runs differ, or a doubt is not accepted.
+    #[doc(hidden)]
+    pub fn decide(
+        &self,
+        again: &Self,
+        earlier: &[Handover],
+        on_doubt: OnDoubt,
+    ) -> Result<Vec<Handover>, HandoverRefusal> {
+        let mut all = earlier.to_vec();
+        all.push(self.record.clone());
+        if all.iter().any(|handover| handover.previous == self.record.engine) {
+            return Err(HandoverRefusal::UsedId(self.record.engine.clone()));
+        }
+        if all.len() > usize::from(LEN_MAX) {
+            return Err(HandoverRefusal::TooMany);
+        }
+        if self.record != again.record {
+            return Err(HandoverRefusal::NotDeterministic);
+        }
+        match self.doubt {
+            Some(doubt) if on_doubt == OnDoubt::Refuse => Err(HandoverRefusal::Doubtful(doubt)),
+            _ => Ok(all),
+        }
+    }
+
+    fn fmt_differences(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "differing commands: {}", self.differing)?;
+        for difference in &self.differences {
+            writeln!(f, "  {difference}")?;
+        }
+        if !self.has_same_count() {
+            let (emitted, recorded) = (self.emitted, self.boundary.event);
+            writeln!(
+                f,
+                "  the new engine would end with event {emitted} instead of {recorded}, so it is compared out of step after the first missing or extra event"
+            )?;
+        }
+        if self.differs_earlier {
+            writeln!(f, "  the engines may also differ before the previous handover, which is not listed")?;
+        }
+        Ok(())
+    }
+
+    fn fmt_boundary(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Boundary { command, event } = self.boundary;
+        writeln!(
+            f,
+            "boundary {}: commands 1 to {command} have caused exactly events 1 to {event}",
+            self.boundary
+        )?;
+        for (noun, records, last) in [("command", &self.commands, command), ("event", &self.events, event)] {
+            let (before, after) = records.split_at(records.partition_point(|record| record.seq <= last));
+            for ShownRecord { seq, text } in before {
+                writeln!(f, "  {noun} {seq}: {text}")?;
+            }
+            writeln!(f, "  -- boundary of the {noun}s --")?;
+            for ShownRecord { seq, text } in after {
+                writeln!(f, "  {noun} {seq}: {text}")?;
+            }
+        }
+        writeln!(f, "events that the next start appends: {}", self.appends)?;
+        if self.boundary != self.ends {
+            let ends = self.ends;
+            writeln!(
+                f,
+                "The files do not show a clean close. If every command was answered, use the boundary {ends}."
+            )?;
+        } else if !self.has_same_count() {
+            writeln!(
+                f,
+                "The files do not show a clean close. After a crash, the last commands may lack events."
+            )?;
+        }
+        match self.doubt {
+            Some(doubt) => writeln!(f, "The boundary may be wrong, because {doubt}."),
+            None => Ok(()),
+        }
+    }
+}
+
+impl fmt::Display for HandoverPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Handover { previous, engine, from, .. } = &self.record;
+        writeln!(f, "handover from `{previous}` to `{engine}`")?;
+        self.fmt_differences(f)?;
+        self.fmt_boundary(f)?;
+        let start = match *from {
+            Seq::ZERO => "the setup".into(),
+            command => format!("the snapshot after command {command}"),
+        };
+        write!(
+            f,
+            "The recorded events stay as they are. The new engine computes the state again from {start}, so the state may differ from earlier answers."
+        )
+    }
+}
+
+impl fmt::Display for Boundary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.command, self.event)
+    }
+}
+
+impl ShownRecord {
+    pub(super) fn of<E: Engine>(seq: Seq, part: Part, bytes: &[u8]) -> Self {
+        Self { seq, text: show::<E>(part, bytes) }
+    }
+
+    /// Adds the events that the new engine emits for this command.
+    pub(super) fn add_events<E: Engine>(&mut self, events: &Events) {
+        let mut shown: Vec<_> =
+            events.iter().take(EVENTS_SHOWN_MAX).map(|event| show::<E>(Part::Event, event)).collect();
+        match events.len() {
+            0 => shown.push("no event".into()),
+            len if len > EVENTS_SHOWN_MAX => shown.push(format!("and {} more", len - EVENTS_SHOWN_MAX)),
+            _ => {}
+        }
+        self.text = format!("{}; the new engine emits {}", self.text, shown.join(", "));
+    }
+}
+
+fn show<E: Engine>(part: Part, bytes: &[u8]) -> String {
+    Shown { bytes, from: None, text: &E::describe(part, bytes) }.to_string()
+}

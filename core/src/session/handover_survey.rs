@@ -1,0 +1,244 @@
+//! Runs a new engine over a stopped session, to decide whether a handover at some boundary is allowed.
+//!
+//! The files do not show whether the session was closed, so they do not show which commands have all their
+//! events. A wrong boundary would double or omit events. Only the operator chooses it, and the survey refuses or
+//! doubts it where the events speak against it.
+
+use alloc::string::String;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use super::digest::EventDigest;
+use super::error::{Difference, ExecutionError};
+use super::handover::{Boundary, Handover, Recomputation};
+use super::handover_plan::{Doubt, HandoverPlan, HandoverRefusal, ShownRecord};
+use super::restore::Origin;
+use super::state::Position;
+use super::{FIRST_EVENT, SETUP};
+use crate::{Engine, Events, Part, Seq};
+
+/// The number of commands and of events that a plan shows on each side of the boundary.
+const AROUND: u64 = 3;
+/// The number of differences that a plan shows.
+const DIFFERENCES_MAX: usize = 10;
+
+/// One run of a new engine. The caller reads the commands and the recorded events.
+///
+/// For each of the [`commands`](Self::commands), call [`apply`](Self::apply) and then
+/// [`compare`](Self::compare). Pass the [`standing`](Self::standing) events to
+/// [`add_standing`](Self::add_standing), and call [`finish`](Self::finish).
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct HandoverSurvey<E> {
+    run: Recomputation<E>,
+    /// The newest handover, unless the engine starts after it.
+    earlier: Option<Handover>,
+    /// Where the comparison begins: at the start of the engine, or at the earlier handover. The digest
+    /// continues over the standing events.
+    first: Position,
+    /// The recorded event that belongs to the next event of the engine.
+    next: Seq,
+    /// The same number, if the boundary did not move it.
+    counted_next: Seq,
+    /// The last command whose events all fit into the log, if the new engine counts them.
+    counted: Boundary,
+    /// The last events that the engine emits before the boundary. They belong to one command.
+    last_emitted: Events,
+    /// The digest of the engine's events, once it has reached the boundary.
+    computed: Option<[u8; 32]>,
+    has_differed_after: bool,
+    plan: HandoverPlan,
+}
+
+impl<E: Engine> HandoverSurvey<E> {
+    /// Prepares a run from `origin`. `previous` is the ID of the owner, and `ends` are the last records of
+    /// both journals.
+    ///
+    /// # Errors
+    /// Returns a [`HandoverRefusal`] if no history can lead to the boundary.
+    pub fn new(
+        origin: Origin<E>,
+        earlier: Option<&Handover>,
+        previous: String,
+        ends: Boundary,
+        boundary: Boundary,
+    ) -> Result<Self, HandoverRefusal> {
+        let setup = Position { command: SETUP, next_event: FIRST_EVENT, digest: EventDigest::default() };
+        let start = origin.restored.as_ref().map_or(setup, |(_, position)| position.clone());
+        let from = start.command;
+        let earlier = earlier.filter(|earlier| earlier.position.command >= from).cloned();
+        let first = earlier.as_ref().map_or(start, |earlier| earlier.position.clone());
+
+        let least = Boundary { command: first.command, event: first.next_event.previous() };
+        if boundary.command > ends.command || boundary.event > ends.event {
+            return Err(HandoverRefusal::NotRecorded { ends });
+        }
+        let is_after_least = boundary.command > least.command && boundary.event >= least.event;
+        if boundary != least && !is_after_least {
+            return Err(HandoverRefusal::TooEarly { least });
+        }
+
+        let Ok(run) = Recomputation::new(origin, None) else { unreachable!("there is no handover to miss") };
+        let is_at_boundary = run.next() > boundary.command;
+        Ok(Self {
+            computed: is_at_boundary.then(|| run.computed()),
+            run,
+            earlier,
+            next: first.next_event,
+            counted_next: first.next_event,
+            counted: least,
+            first,
+            last_emitted: Events::default(),
+            has_differed_after: false,
+            plan: HandoverPlan::new(previous, E::ID, from, boundary, ends),
+        })
+    }
+
+    /// Returns the records of the journal `input` that the engine has not got yet.
+    #[must_use]
+    pub const fn commands(&self) -> Range<Seq> {
+        self.run.next()..self.plan.ends.command.next()
+    }
+
+    /// Applies the next record. Returns the recorded events to pass to [`compare`](Self::compare).
+    ///
+    /// # Errors
+    /// Returns an [`ExecutionError`] if earlier records are missing, or if the engine rejects the setup.
+    pub fn apply(&mut self, seq: Seq, record: &[u8]) -> Result<Range<Seq>, ExecutionError<E::Error>> {
+        self.run.add(seq, record)?;
+        if seq <= self.first.command {
+            return Ok(self.next..self.next);
+        }
+        let last = if seq <= self.plan.boundary.command { self.plan.boundary } else { self.plan.ends };
+        let end = after(self.next, self.run.emitted()).min(last.event.next());
+        Ok(self.next.min(end)..end)
+    }
+
+    /// Compares the events of the record that was just applied with the `recorded` ones.
+    pub fn compare(&mut self, seq: Seq, command: &Bytes, recorded: &[Bytes]) {
+        let boundary = self.plan.boundary;
+        if seq > SETUP && seq.until(boundary.command) < AROUND && boundary.command.until(seq) <= AROUND {
+            self.show_command(seq, command);
+        }
+        if let Some(earlier) = self.earlier.as_ref().filter(|earlier| earlier.position.command == seq) {
+            self.plan.differs_earlier = earlier.computed != self.run.computed();
+        }
+        if seq > self.first.command {
+            self.compare_events(seq, command, recorded);
+        }
+        if seq == boundary.command {
+            self.computed = Some(self.run.computed());
+            self.plan.emitted = self.next.previous();
+            self.next = boundary.event.next();
+        }
+    }
+
+    fn compare_events(&mut self, seq: Seq, command: &Bytes, recorded: &[Bytes]) {
+        let emitted = self.run.emitted();
+        let is_before = seq <= self.plan.boundary.command;
+        let pairs = (self.next.get()..).zip(emitted.iter().zip(recorded));
+        let mut differing = pairs.filter(|(_, (emitted, recorded))| emitted != recorded);
+        match differing.next() {
+            None => {}
+            Some(_) if !is_before => self.has_differed_after = true,
+            Some((event, (emitted, recorded))) => {
+                self.plan.differing += 1;
+                if self.plan.differences.len() < DIFFERENCES_MAX {
+                    let command = Some((seq, command.clone()));
+                    let recorded = Some(recorded.clone());
+                    let difference = Difference::of::<E>(Seq::new(event), command, recorded, Some(emitted));
+                    self.plan.differences.push(difference);
+                }
+            }
+        }
+        if is_before && !emitted.is_empty() {
+            self.last_emitted.clone_from(emitted);
+        }
+
+        self.next = after(self.next, emitted);
+        self.counted_next = after(self.counted_next, emitted);
+        if self.counted_next <= self.plan.ends.event.next() {
+            self.counted = Boundary { command: seq, event: self.counted_next.previous() };
+        }
+    }
+
+    fn show_command(&mut self, seq: Seq, command: &[u8]) {
+        let mut shown = ShownRecord::of::<E>(seq, Part::Command, command);
+        shown.add_events::<E>(self.run.emitted());
+        self.plan.commands.push(shown);
+    }
+
+    /// Returns whether the engine has reached the boundary, and has emitted all recorded events. A panic at a
+    /// later command does not concern the handover, because that command can still be skipped.
+    #[must_use]
+    pub fn has_passed_log(&self) -> bool {
+        self.computed.is_some() && self.next > self.plan.ends.event
+    }
+
+    /// Returns the last boundary that fits into the log if the old engine has emitted as many events as the new
+    /// one.
+    #[must_use]
+    pub const fn counted(&self) -> Boundary {
+        self.counted
+    }
+
+    /// Returns the recorded events that have to be passed to [`add_standing`](Self::add_standing), in order.
+    #[must_use]
+    pub fn standing(&self) -> Range<Seq> {
+        let last_shown = Seq::new(self.plan.boundary.event.get().saturating_add(AROUND));
+        self.first.next_event..last_shown.min(self.plan.ends.event).next()
+    }
+
+    /// Takes the next recorded event.
+    pub fn add_standing(&mut self, seq: Seq, event: &[u8]) {
+        let last = self.plan.boundary.event;
+        if seq.until(last) < AROUND {
+            self.plan.events.push(ShownRecord::of::<E>(seq, Part::Event, event));
+        }
+        if seq > last {
+            return;
+        }
+        self.first.digest.update(seq, event);
+        let from_end = usize::try_from(seq.until(last.next())).unwrap_or(usize::MAX);
+        if let Some(index) = self.last_emitted.len().checked_sub(from_end)
+            && self.last_emitted.get(index) != Some(event)
+        {
+            self.plan.doubt = Some(Doubt::LastEventsDiffer);
+        }
+    }
+
+    /// Returns what a handover at the boundary would record.
+    ///
+    /// # Errors
+    /// Returns a [`HandoverRefusal`] unless the engine emits exactly the recorded events after the boundary.
+    pub fn finish(self) -> Result<HandoverPlan, HandoverRefusal> {
+        let Self { first, next, mut plan, .. } = self;
+        let Boundary { command, event } = plan.boundary;
+        let computed = match self.computed {
+            Some(computed) if !self.has_differed_after && next > plan.ends.event => computed,
+            _ => return Err(HandoverRefusal::LaterEventsDiffer),
+        };
+        if command == first.command {
+            plan.emitted = event;
+        }
+
+        let standing = first.next_event.until(event.next());
+        let last_emitted = self.last_emitted.len() as u64;
+        if last_emitted > standing || last_emitted == 0 && standing > 0 {
+            plan.doubt = Some(Doubt::LastEventsDiffer);
+        }
+        plan.appends = plan.ends.event.next().until(next);
+        plan.record.position = Position { command, next_event: event.next(), digest: first.digest };
+        plan.record.computed = computed;
+        // Other numbers of events mean that at least one command differs.
+        plan.differing = plan.differing.max(u64::from(plan.emitted != event));
+        plan.record.differing = plan.differing;
+        Ok(plan)
+    }
+}
+
+/// Returns the number after these events, if the first of them has the number `first`.
+fn after(first: Seq, events: &Events) -> Seq {
+    Seq::new(first.get().saturating_add(events.len() as u64))
+}

@@ -1,0 +1,87 @@
+//! The proposal of a boundary, and the guards against a wrong one.
+
+use strandline::RecordJournal;
+use strandline::session::Doubt;
+
+use super::*;
+
+/// Records commands without their events, as a crash does.
+fn add_unanswered(place: &Place, commands: &[&str]) {
+    let (input, _) = RecordJournal::open_with(&place.directory(), "input", settings(None).input).unwrap();
+    input.append_all(commands.iter().map(|command| command.as_bytes())).unwrap();
+    input.close().unwrap();
+}
+
+#[test]
+fn after_a_crash_the_unanswered_commands_get_their_events_once() {
+    let place = Place::with(&["sell", "report", "sell"]);
+    add_unanswered(&place, &["sell", "report"]);
+    let plan = place.plan::<CORRECTED>(None).unwrap();
+    assert_eq!((plan.boundary, plan.ends, plan.appends, plan.doubt), (at(3, 3), at(5, 3), 2, None));
+
+    let omits = refusal(place.hand_over::<CORRECTED>(at(5, 3)));
+    assert_eq!(omits, HandoverRefusal::Doubtful(Doubt::LastEventsDiffer));
+    let doubles = refusal(place.hand_over::<CORRECTED>(at(2, 3)));
+    assert_eq!(doubles, HandoverRefusal::Doubtful(Doubt::LastEventsDiffer));
+    assert_eq!(refusal(place.hand_over::<CORRECTED>(at(1, 1))), HandoverRefusal::LaterEventsDiffer);
+    assert!(matches!(refusal(place.hand_over::<CORRECTED>(at(5, 5))), HandoverRefusal::NotRecorded { .. }));
+    assert!(matches!(refusal(place.hand_over::<CORRECTED>(at(0, 3))), HandoverRefusal::TooEarly { .. }));
+
+    place.hand_over::<CORRECTED>(plan.boundary).unwrap();
+    assert_eq!(place.events::<CORRECTED>()[2..], ["sale 3", "sale 4", "items sorted"]);
+}
+
+#[test]
+fn repeated_events_do_not_hide_that_two_boundaries_fit() {
+    let place = Place::with(&["report", "ping", "ping"]);
+    add_unanswered(&place, &["ping", "ping"]);
+    assert_eq!(place.plan::<CORRECTED>(None).unwrap().boundary, at(3, 3));
+    for wrong in [at(5, 3), at(2, 3)] {
+        let refused = refusal(place.hand_over::<CORRECTED>(wrong));
+        assert_eq!(refused, HandoverRefusal::Doubtful(Doubt::OtherFits(at(3, 3))));
+    }
+}
+
+#[test]
+fn an_extra_event_of_an_earlier_command_moves_the_proposal_to_the_ends() {
+    let place = Place::with(&["settle", "sell", "sell"]);
+    let plan = place.plan::<WITH_FEE>(None).unwrap();
+    assert_eq!((plan.boundary, plan.doubt), (at(3, 3), None));
+    assert!(plan.to_string().contains("would end with event 4 instead of 3"), "{plan}");
+    place.hand_over::<WITH_FEE>(plan.boundary).unwrap();
+    assert_eq!(place.events::<WITH_FEE>(), ["sale 1", "sale 2", "sale 3"]);
+}
+
+#[test]
+fn a_clean_close_is_never_inferred_if_the_last_command_gets_another_event() {
+    let place = Place::with(&["sell", "sell", "settle"]);
+    let plan = place.plan::<WITH_FEE>(None).unwrap();
+    assert_eq!((plan.boundary, plan.ends, plan.appends), (at(2, 2), at(3, 3), 1));
+    assert!(plan.to_string().contains("If every command was answered, use the boundary 3:3"), "{plan}");
+
+    assert_eq!(
+        refusal(place.hand_over::<WITH_FEE>(plan.ends)),
+        HandoverRefusal::Doubtful(Doubt::LastEventsDiffer)
+    );
+    hand_over::<Shop<WITH_FEE>>(&place.directory(), plan.ends, OnDoubt::Accept).unwrap();
+    assert_eq!(place.events::<WITH_FEE>(), ["sale 1", "sale 2", "sale 3"]);
+}
+
+#[test]
+fn a_boundary_cannot_precede_the_snapshot_or_an_earlier_handover() {
+    let place = Place::with_snapshot(false);
+    assert!(matches!(refusal(place.hand_over::<CORRECTED>(at(5, 5))), HandoverRefusal::TooEarly { .. }));
+    place.hand_over::<CORRECTED>(at(62, 62)).unwrap();
+    assert!(matches!(refusal(place.hand_over::<WITH_FEE>(at(61, 61))), HandoverRefusal::TooEarly { .. }));
+    place.hand_over::<WITH_FEE>(at(62, 62)).unwrap();
+    assert_eq!(place.sell::<WITH_FEE>(1, false), "sale 63");
+}
+
+#[test]
+fn a_session_without_commands_can_be_handed_over() {
+    let place = Place::with(&[]);
+    assert_eq!(place.plan::<CORRECTED>(None).unwrap().boundary, at(0, 0));
+    place.hand_over::<CORRECTED>(at(0, 0)).unwrap();
+    assert_eq!(place.sell::<CORRECTED>(30, true), "sale 30");
+    check::<CORRECTED>(&place.path, Some(&place.path)).unwrap();
+}
