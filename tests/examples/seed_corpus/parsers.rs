@@ -183,6 +183,7 @@ pub(super) fn records(folder: &Path) -> Outcome {
         ("pieces", &[&message(7302, 2, 0, &[one, long])]),
         ("snapshot", &[&message(7302, 3, 72, &[b"\x08\0\x01\0", &[1; 8], text, long])]),
         ("skipped", &[&message(7302, 4, 8, &[])]),
+        ("handovers", &[&message(7302, 6, 0, &[b"\x68\0\x01\0", &[1; 104], text, text, text])]),
         ("cluster-command", &[&message(7303, 1, 8, &[text, long])]),
         ("cluster-start", &[&message(7303, 2, 8, &[long])]),
         ("cluster-lead", &[&message(7303, 3, 28, &[text])]),
