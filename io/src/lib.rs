@@ -71,6 +71,8 @@ mod thread_tests;
 mod threads;
 #[doc(hidden)]
 pub mod tools;
+#[cfg(feature = "serde")]
+mod typed;
 
 pub use clock::{random_seed, timestamp};
 pub use directory::files::directory::Directory;
@@ -88,6 +90,8 @@ pub use journal::read::record_iter::OwnedEvent;
 pub use journal::replicate::NodeGuard;
 pub use maintenance::*;
 pub use raw::*;
+#[cfg(feature = "serde")]
+pub use typed::{DecodeError, TypedEvent};
 // Types of the core, so that a program needs only this crate.
 pub use strandline_core::{
     Config, Engine, Events, Filter, InvalidPosition, OwnedDraft, Part, Position, Query, Scope, Seq,

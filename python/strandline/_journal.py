@@ -41,6 +41,11 @@ TIMEOUT = 10.0
 SERVER_TIMEOUT = 60.0
 PATIENCE = PATIENCE_MS / 1000
 
+_MEMORY_WARNING = (
+    '":memory:" names an ordinary directory, whose events remain after the program ends; '
+    "for a test, open a temporary directory, such as pytest's tmp_path"
+)
+
 
 def open(
     path: str | os.PathLike[str],
@@ -93,6 +98,8 @@ def open(
 
     if not isinstance(path, str) or not check.is_address(path):
         directory = check.directory(os.fsdecode(path), "to connect to a server, pass its address as a str")
+        if path == ":memory:":
+            logging.getLogger("strandline").warning(_MEMORY_WARNING)
         if store_id is not None:
             check_store_id(directory, name, store_id)
         if read_only:

@@ -7,13 +7,20 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from types import UnionType
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from . import _arguments as check
-from . import _native
+from . import _decoding, _native
 from ._store import Draft, Item, Page, position_of
 
+if TYPE_CHECKING:
+    import builtins
+
+    from .typed import TypedEvent
+
 Texts = str | Iterable[str]
+Typed = TypeVar("Typed", bound="TypedEvent")
 
 
 @dataclass(frozen=True, init=False)
@@ -69,6 +76,18 @@ class StoredEvent(Event):
         If `data` is a CloudEvent, this is the data inside it. Otherwise, it is `data`.
         """
         return _native.content(self.data)
+
+    @overload
+    def decode(self, classes: builtins.type[Typed]) -> Typed | None: ...
+    @overload
+    def decode(self, classes: UnionType) -> Any: ...
+    def decode(self, classes: object) -> Any:
+        """Returns the value of a `strandline.typed.TypedEvent`. `classes` is one class, or a union such as `A | B`.
+
+        Raises `ValueError` if no class has the type of this event, or if its content does not fit the class. An erased
+        event gives `None` if its class is `ERASABLE`, and raises `ValueError` otherwise.
+        """
+        return _decoding.decode(self, classes)
 
     @property
     def time(self) -> datetime:

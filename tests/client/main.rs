@@ -1,7 +1,10 @@
 //! A client of a server that takes its calls from standard input. `python/tests/network/clients.py` runs it, and
 //! describes the lines. The variables `TEST_TOKEN` and `TEST_CA_FILE` are optional.
 //!
-//! With `named`, it instead runs the follower of `python/tests/test_named_processes.py` until it is killed.
+//! With `named`, it instead runs the follower of `python/tests/test_named_processes.py` until it is killed. With
+//! `typed`, it exchanges one typed event with Python.
+
+mod typed;
 
 use std::error::Error;
 use std::time::Duration;
@@ -13,12 +16,17 @@ use strandline_http::client::Client;
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let [form, addresses, seconds] = arguments.as_slice() else {
-        return Err("pass `threads`, `tasks` or `named`, the addresses, and the timeout in seconds".into());
+        return Err(
+            "pass `threads`, `tasks`, `named` or `typed`, the addresses, and the timeout in seconds".into()
+        );
     };
     let timeout = Duration::from_secs(seconds.parse()?);
     let store = strandline_http::connect_with(client_of(addresses)?, timeout)?;
     if form == "named" {
         return Ok(run_mailer(&store)?);
+    }
+    if form == "typed" {
+        return typed::answer_invoice(&store);
     }
 
     let counts = States::new(1, 0_u64, |count, _| {

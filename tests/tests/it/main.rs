@@ -22,3 +22,4 @@ mod session_claims;
 mod session_repairs;
 mod size_limit;
 mod snapshots;
+mod typed;

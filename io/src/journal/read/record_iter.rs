@@ -345,7 +345,7 @@ mod tests {
         let (from, to) = (Seq::new(20), Seq::new(30));
         assert_eq!(numbers((Bound::Included(from), Bound::Excluded(to))), (20..30).collect::<Vec<_>>());
         assert_eq!(numbers((Bound::Excluded(from), Bound::Included(to))), (21..=30).collect::<Vec<_>>());
-        assert_eq!(numbers((Bound::Included(Seq::new(500)), Bound::Unbounded)), []);
+        assert_eq!(numbers((Bound::Included(Seq::new(500)), Bound::Unbounded)), [0_u64; 0]);
 
         let open = journal.records(..);
         journal.append(&[100]).unwrap();
