@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, ExitCode, Stdio};
 
 use clap::Args;
+use strandline::open_to_read;
 use strandline::session::INPUT;
+use strandline::tools::handovers;
 use strandline_core::RecordFraming;
 
 use crate::input::source::Source;
@@ -124,11 +126,11 @@ fn compare(flags: &Flags) -> Result<Outcome, Failure> {
         None => writeln!(out, "no difference found in commands {} to {last}", first.max(1))?,
     }
     if first > 0 {
-        writeln!(
-            out,
-            "not compared: commands 1 to {}, which the snapshot replaces; add --archive to both programs",
-            first - 1
-        )?;
+        let handovers = handovers::<()>(&open_to_read(&flags.directory)?).unwrap_or_default();
+        let is_inherited = handovers.last().is_some_and(|newest| newest.from.get() > 0);
+        let advice =
+            if is_inherited { " for good, since a handover" } else { "; add --archive to both programs" };
+        writeln!(out, "not compared: commands 1 to {}, which the snapshot replaces{advice}", first - 1)?;
     }
     if every > 1 {
         writeln!(

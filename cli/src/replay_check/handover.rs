@@ -71,14 +71,17 @@ pub(super) fn parse_boundary(text: &str) -> Result<Boundary, &'static str> {
 pub(super) fn plan<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
     let planned = plan_handover::<E>(&lock(flags)?, flags.boundary);
     let plan = planned.map_err(|error| refusal(flags, error))?;
-    let second_flag = if plan.doubt.is_some() { " --accept-doubt" } else { "" };
     let boundary = plan.boundary;
-    print(
-        &plan,
-        &format!(
-            "Nothing was changed. If the boundary is right, run again with: --hand-over --boundary {boundary}{second_flag}"
+    let next_step = match plan.doubt {
+        _ if !plan.has_new_id() => {
+            "This engine owns the session, so only one with another `Engine::ID` can get it.".into()
+        }
+        Some(_) => format!(
+            "Check the boundary first. Only if it is right, run again with: --hand-over --boundary {boundary} --accept-doubt"
         ),
-    )
+        None => format!("If the boundary is right, run again with: --hand-over --boundary {boundary}"),
+    };
+    print(&plan, &format!("Nothing was changed. {next_step}"))
 }
 
 /// Records a handover at the boundary that the operator has confirmed.

@@ -111,7 +111,7 @@ pub struct Flags {
     /// Last command that has all its events, and the last of these events; `--plan-handover` proposes them
     #[arg(long, value_name = "COMMAND:EVENT", requires = "handover", value_parser = handover::parse_boundary)]
     boundary: Option<Boundary>,
-    /// Hand over even if the last events before the boundary disagree, or another boundary fits too
+    /// Hand over even if the plan doubts the boundary, for example because the last events before it disagree
     #[arg(long, requires = "hand_over", conflicts_with = "plan_handover")]
     accept_doubt: bool,
 }
@@ -260,7 +260,7 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
             let mut not_compared = not_compared(flags, &checked, coverage);
             if is_inherited && flags.archive.is_some() {
                 not_compared.push(format!(
-                    "commands 1 to {}, because the state stems from a snapshot of the earlier engine",
+                    "commands 1 to {}, because a handover began with a snapshot; their recorded events are unchanged",
                     checked.after
                 ));
             }

@@ -266,6 +266,12 @@ fn session_needs(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
         needed = needed.max(start.next());
     }
 
+    if !is_events
+        && let Some(handover) = Survey::stored_state(surveys).and_then(|stored| stored.handovers.last())
+    {
+        needed = needed.max(handover.position.command.next());
+    }
+
     let is_salvaged = !survey.is_empty() && survey.manifest().is_some_and(|manifest| manifest.is_salvaged);
     let has_setup = commands.is_some_and(|(first, _)| first == Seq::ZERO) && !Survey::is_inherited(surveys);
     let first_own = Survey::first_own_event(surveys);

@@ -390,17 +390,21 @@ impl Survey {
         }
     }
 
+    /// Returns the contents of a session's journal `state`, if they are known.
+    pub(crate) fn stored_state<'a>(surveys: &[&'a Self]) -> Option<&'a StoredState> {
+        match &Self::find(surveys, STATE)?.references {
+            Some(References::State(stored)) => Some(stored),
+            _ => None,
+        }
+    }
+
     /// Returns the first event of a session that comes after all its handovers.
     pub(crate) fn first_own_event(surveys: &[&Self]) -> Seq {
-        match Self::find(surveys, STATE).and_then(|state| state.references.as_ref()) {
-            Some(References::State(saved)) => saved.first_own_event(),
-            _ => Seq::new(1),
-        }
+        Self::stored_state(surveys).map_or(Seq::new(1), StoredState::first_own_event)
     }
 
     /// Returns whether a session cannot start with its setup, because a handover has begun with a snapshot.
     pub(crate) fn is_inherited(surveys: &[&Self]) -> bool {
-        let references = Self::find(surveys, STATE).and_then(|state| state.references.as_ref());
-        matches!(references, Some(References::State(saved)) if saved.is_inherited())
+        Self::stored_state(surveys).is_some_and(StoredState::is_inherited)
     }
 }

@@ -64,7 +64,8 @@ pub struct Coverage {
     /// The boundary of the newest handover. The check counts and compares only the commands and events after
     /// it, and requires that the engine repeats what it emitted for the earlier commands at the handover.
     pub handover: Option<Boundary>,
-    /// Whether all recorded events before that boundary were read, and have not changed since the handover.
+    /// Whether all recorded events before that boundary were read, and have not changed since the handover. This
+    /// includes those up to a later snapshot with which the check began.
     pub is_handover_compared: bool,
 }
 

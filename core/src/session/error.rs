@@ -152,7 +152,7 @@ pub enum ExecutionError<E> {
         event: Seq,
     },
     /// This engine has handed the session over to another one.
-    #[error("the session was handed over from `{from}` to `{owner}`; use the program that has `{owner}`")]
+    #[error("the session was handed over, so `{from}` no longer owns it; use the program that has `{owner}`")]
     #[non_exhaustive]
     HandedOver {
         /// [`Engine::ID`].
@@ -162,7 +162,7 @@ pub enum ExecutionError<E> {
     },
     /// The engine does not repeat what it emitted for the commands before its handover.
     #[error(
-        "up to command {command}, the engine emits other events than at its handover; use the version that got the session, or hand the session over again"
+        "up to command {command}, the engine emits other events than at its handover; use the version that got the session, or if a command was lost since, hand the session over again to a new ID"
     )]
     #[non_exhaustive]
     DiffersBeforeHandover {

@@ -162,6 +162,7 @@ pub struct Recomputation<E> {
     /// The position at which the engine was restored.
     start: Option<Position>,
     skipped: Vec<Seq>,
+    skip: Option<Seq>,
     /// The next record of the journal `input`.
     next: Seq,
     /// The handover, unless the engine starts after it.
@@ -189,10 +190,18 @@ impl<E: Engine> Recomputation<E> {
             engine,
             start,
             skipped: origin.skipped,
+            skip: None,
             until: until.cloned(),
             emitted: Events::default(),
             computed: EventDigest::default(),
         })
+    }
+
+    /// Leaves out a command that is not recorded as skipped yet, for example because a salvage has lost that
+    /// record. The digest of the handover refuses a wrong one.
+    #[must_use]
+    pub fn without(self, skip: Option<Seq>) -> Self {
+        Self { skip, ..self }
     }
 
     /// Returns the records of the journal `input` that have to be passed to [`add`](Self::add), in order.
@@ -217,7 +226,7 @@ impl<E: Engine> Recomputation<E> {
         self.next = seq.next();
         self.emitted.clear();
         match &mut self.engine {
-            Some(_) if self.skipped.binary_search(&seq).is_ok() => {}
+            Some(_) if self.skip == Some(seq) || self.skipped.binary_search(&seq).is_ok() => {}
             Some(engine) => engine.apply(seq, record, &mut self.emitted),
             None => {
                 self.engine = Some(start_engine(&setup_for(E::ID, record))?);

@@ -39,6 +39,9 @@ pub struct HandoverPlan {
     pub(super) emitted: Seq,
     /// Whether the engine differs from its predecessor before the boundary of the earlier handover.
     pub(super) differs_earlier: bool,
+    pub(super) is_snapshot_withdrawn: bool,
+    /// The command after the boundary at which the engine panics.
+    pub(super) panics_at: Option<Seq>,
     pub(super) commands: Vec<ShownRecord>,
     pub(super) events: Vec<ShownRecord>,
     pub(super) record: Handover,
@@ -51,9 +54,12 @@ pub enum Doubt {
     /// The last events before the boundary are not those that the new engine emits last.
     #[error("the last recorded events before the boundary differ from the last events of the new engine")]
     LastEventsDiffer,
-    /// The events fit this other boundary too, and the two would append different events.
-    #[error("the events also fit the boundary {0}")]
-    OtherFits(Boundary),
+    /// The new engine emits more or fewer events before the boundary than are recorded.
+    #[error("the new engine emits more or fewer events before the boundary than are recorded")]
+    CountDiffers,
+    /// The engines differ, and the boundary comes before the last command only because of the new engine's count.
+    #[error("the engines differ, and the boundary is right only if they emit the same number of events")]
+    CountAssumed,
 }
 
 /// What a handover does if there is a [`Doubt`] about its boundary.
@@ -76,7 +82,9 @@ pub enum HandoverRefusal {
     )]
     Replicated,
     /// The new engine has the ID of the owner, or of an earlier owner.
-    #[error("engine `{0}` owns the session, or has owned it; give the corrected engine a new `Engine::ID`")]
+    #[error(
+        "engine `{0}` already owns the session, or has owned it; a further handover needs a new `Engine::ID`"
+    )]
     UsedId(String),
     /// The journals end before the boundary.
     #[error("the boundary is not recorded, because the journals end at {ends}; check both numbers")]
@@ -102,6 +110,11 @@ pub enum HandoverRefusal {
         "{0}, so the handover could double or omit events; read the commands and events around the boundary, and accept the doubt only if it is right"
     )]
     Doubtful(Doubt),
+    /// The new engine panics at a command whose events it has to accept.
+    #[error(
+        "the new engine panics at command {0}, before the end of the recorded events; correct it, or let it ignore that command if it was once skipped"
+    )]
+    Panics(Seq),
     /// Two runs of the new engine have different results.
     #[error("the new engine emits other events in a second run; make it deterministic first")]
     NotDeterministic,
@@ -129,6 +142,8 @@ impl HandoverPlan {
             doubt: None,
             emitted: Seq::ZERO,
             differs_earlier: false,
+            is_snapshot_withdrawn: false,
+            panics_at: None,
             commands: Vec::new(),
             events: Vec::new(),
             record: Handover {
@@ -152,34 +167,32 @@ impl HandoverPlan {
         if is_replicated { Err(HandoverRefusal::Replicated) } else { Ok(()) }
     }
 
-    /// Returns whether the new engine emits as many events before the boundary as are recorded. Otherwise,
-    /// the plan for the boundary that the engine counts has to be [weighed](Self::weigh) against this one.
+    /// Returns whether the new engine emits as many events before the boundary as are recorded.
     #[doc(hidden)]
     #[must_use]
     pub fn has_same_count(&self) -> bool {
         self.emitted == self.boundary.event
     }
 
-    /// Adds a doubt if the events fit the `counted` boundary too.
+    /// Returns whether the new engine has another ID than the owner.
     #[doc(hidden)]
     #[must_use]
-    pub fn weigh(mut self, counted: Option<&Self>) -> Self {
-        let other = counted.filter(|counted| counted.doubt.is_none());
-        self.doubt = self.doubt.or(other.map(|other| Doubt::OtherFits(other.boundary)));
-        self
+    pub fn has_new_id(&self) -> bool {
+        self.record.previous != self.record.engine
     }
 
-    /// Chooses the plan to propose. The `counted` boundary is right after a crash, unless the number of events
-    /// has changed. So the plan `at_ends` wins only if nothing else fits.
-    ///
-    /// # Errors
-    /// Returns the error of `at_ends` if there is no plan.
-    #[doc(hidden)]
-    pub fn propose<X>(at_ends: Result<Self, X>, counted: Option<Self>) -> Result<Self, X> {
-        let ends_fit = at_ends.as_ref().is_ok_and(|plan| plan.doubt.is_none());
-        match counted {
-            Some(counted) if counted.doubt.is_none() || !ends_fit => Ok(counted),
-            _ => at_ends,
+    /// Returns the reason to doubt the boundary. Repeated events can agree at a wrong boundary, so agreement
+    /// alone proves nothing once the numbers of events may have changed.
+    pub(super) fn find_doubt(&self, do_last_events_agree: bool) -> Option<Doubt> {
+        let has_unanswered = self.boundary.command < self.ends.command;
+        if !do_last_events_agree {
+            Some(Doubt::LastEventsDiffer)
+        } else if !self.has_same_count() {
+            Some(Doubt::CountDiffers)
+        } else if has_unanswered && self.differing > 0 {
+            Some(Doubt::CountAssumed)
+        } else {
+            None
         }
     }
 
@@ -212,6 +225,15 @@ impl HandoverPlan {
         }
     }
 
+    /// Checks that the journals, which are now durable, end where they did for this plan.
+    ///
+    /// # Errors
+    /// Returns a [`HandoverRefusal`] if they have other `ends`.
+    #[doc(hidden)]
+    pub fn check_ends(&self, ends: Boundary) -> Result<(), HandoverRefusal> {
+        if ends == self.ends { Ok(()) } else { Err(HandoverRefusal::NotRecorded { ends }) }
+    }
+
     fn fmt_differences(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "differing commands: {}", self.differing)?;
         for difference in &self.differences {
@@ -234,7 +256,7 @@ impl HandoverPlan {
         let Boundary { command, event } = self.boundary;
         writeln!(
             f,
-            "boundary {}: commands 1 to {command} have caused exactly events 1 to {event}",
+            "boundary {}: commands 1 to {command} keep events 1 to {event}, and get no others",
             self.boundary
         )?;
         for (noun, records, last) in [("command", &self.commands, command), ("event", &self.events, event)] {
@@ -248,32 +270,34 @@ impl HandoverPlan {
             }
         }
         writeln!(f, "events that the next start appends: {}", self.appends)?;
+        if let Some(command) = self.panics_at {
+            writeln!(
+                f,
+                "The new engine panics at command {command}. Correct it, or set `skip` after the handover."
+            )?;
+        }
         if self.boundary != self.ends {
             let ends = self.ends;
             writeln!(
                 f,
-                "The files do not show a clean close. If every command was answered, use the boundary {ends}."
+                "The files never show a clean close. If every command was answered, use the boundary {ends}."
             )?;
-        } else if !self.has_same_count() {
+        }
+        let Some(doubt) = self.doubt else { return Ok(()) };
+        writeln!(f, "The boundary may be wrong, because {doubt}.")?;
+        writeln!(f, "After a crash, a plan with the old engine counts the events as they were recorded.")
+    }
+
+    fn fmt_start(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let from = self.record.from;
+        if from > Seq::ZERO && (self.differing > 0 || self.is_snapshot_withdrawn) {
+            let withdrawn = if self.is_snapshot_withdrawn { "was withdrawn" } else { "may be wrong" };
             writeln!(
                 f,
-                "The files do not show a clean close. After a crash, the last commands may lack events."
+                "The snapshot {withdrawn}. If `save` or `restore` was the fault, a handover would lose a part of the state; see \"A wrong snapshot\" in docs/sessions-reference.md instead."
             )?;
         }
-        match self.doubt {
-            Some(doubt) => writeln!(f, "The boundary may be wrong, because {doubt}."),
-            None => Ok(()),
-        }
-    }
-}
-
-impl fmt::Display for HandoverPlan {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Handover { previous, engine, from, .. } = &self.record;
-        writeln!(f, "handover from `{previous}` to `{engine}`")?;
-        self.fmt_differences(f)?;
-        self.fmt_boundary(f)?;
-        let start = match *from {
+        let start = match from {
             Seq::ZERO => "the setup".into(),
             command => format!("the snapshot after command {command}"),
         };
@@ -281,6 +305,16 @@ impl fmt::Display for HandoverPlan {
             f,
             "The recorded events stay as they are. The new engine computes the state again from {start}, so the state may differ from earlier answers."
         )
+    }
+}
+
+impl fmt::Display for HandoverPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Handover { previous, engine, .. } = &self.record;
+        writeln!(f, "handover from `{previous}` to `{engine}`")?;
+        self.fmt_differences(f)?;
+        self.fmt_boundary(f)?;
+        self.fmt_start(f)
     }
 }
 

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use super::digest::EventDigest;
 use super::error::{Difference, ExecutionError};
 use super::handover::{Boundary, Handover, Recomputation};
-use super::handover_plan::{Doubt, HandoverPlan, HandoverRefusal, ShownRecord};
+use super::handover_plan::{HandoverPlan, HandoverRefusal, ShownRecord};
+use super::opening::Opening;
 use super::restore::Origin;
 use super::state::Position;
 use super::{FIRST_EVENT, SETUP};
@@ -48,18 +49,19 @@ pub struct HandoverSurvey<E> {
     /// The digest of the engine's events, once it has reached the boundary.
     computed: Option<[u8; 32]>,
     has_differed_after: bool,
+    do_last_events_agree: bool,
     plan: HandoverPlan,
 }
 
 impl<E: Engine> HandoverSurvey<E> {
-    /// Prepares a run from `origin`. `previous` is the ID of the owner, and `ends` are the last records of
+    /// Prepares a run from `origin`, which `opening` has chosen. `previous` is the ID of the owner, and `ends` are the last records of
     /// both journals.
     ///
     /// # Errors
     /// Returns a [`HandoverRefusal`] if no history can lead to the boundary.
     pub fn new(
         origin: Origin<E>,
-        earlier: Option<&Handover>,
+        opening: &Opening,
         previous: String,
         ends: Boundary,
         boundary: Boundary,
@@ -67,7 +69,7 @@ impl<E: Engine> HandoverSurvey<E> {
         let setup = Position { command: SETUP, next_event: FIRST_EVENT, digest: EventDigest::default() };
         let start = origin.restored.as_ref().map_or(setup, |(_, position)| position.clone());
         let from = start.command;
-        let earlier = earlier.filter(|earlier| earlier.position.command >= from).cloned();
+        let earlier = opening.handover().filter(|earlier| earlier.position.command >= from).cloned();
         let first = earlier.as_ref().map_or(start, |earlier| earlier.position.clone());
 
         let least = Boundary { command: first.command, event: first.next_event.previous() };
@@ -80,6 +82,8 @@ impl<E: Engine> HandoverSurvey<E> {
         }
 
         let Ok(run) = Recomputation::new(origin, None) else { unreachable!("there is no handover to miss") };
+        let mut plan = HandoverPlan::new(previous, E::ID, from, boundary, ends);
+        plan.is_snapshot_withdrawn = opening.is_withdrawn();
         let is_at_boundary = run.next() > boundary.command;
         Ok(Self {
             computed: is_at_boundary.then(|| run.computed()),
@@ -91,7 +95,8 @@ impl<E: Engine> HandoverSurvey<E> {
             first,
             last_emitted: Events::default(),
             has_differed_after: false,
-            plan: HandoverPlan::new(previous, E::ID, from, boundary, ends),
+            do_last_events_agree: true,
+            plan,
         })
     }
 
@@ -169,11 +174,10 @@ impl<E: Engine> HandoverSurvey<E> {
         self.plan.commands.push(shown);
     }
 
-    /// Returns whether the engine has reached the boundary, and has emitted all recorded events. A panic at a
-    /// later command does not concern the handover, because that command can still be skipped.
-    #[must_use]
-    pub fn has_passed_log(&self) -> bool {
-        self.computed.is_some() && self.next > self.plan.ends.event
+    /// Ends the run at a command at which the engine has panicked. That prevents no handover if the command
+    /// comes after the boundary and after all recorded events, because it can still be skipped.
+    pub const fn handle_panic(&mut self, command: Seq) {
+        self.plan.panics_at = Some(command);
     }
 
     /// Returns the last boundary that fits into the log if the old engine has emitted as many events as the new
@@ -204,7 +208,7 @@ impl<E: Engine> HandoverSurvey<E> {
         if let Some(index) = self.last_emitted.len().checked_sub(from_end)
             && self.last_emitted.get(index) != Some(event)
         {
-            self.plan.doubt = Some(Doubt::LastEventsDiffer);
+            self.do_last_events_agree = false;
         }
     }
 
@@ -215,9 +219,9 @@ impl<E: Engine> HandoverSurvey<E> {
     pub fn finish(self) -> Result<HandoverPlan, HandoverRefusal> {
         let Self { first, next, mut plan, .. } = self;
         let Boundary { command, event } = plan.boundary;
-        let computed = match self.computed {
-            Some(computed) if !self.has_differed_after && next > plan.ends.event => computed,
-            _ => return Err(HandoverRefusal::LaterEventsDiffer),
+        let Some(computed) = self.computed.filter(|_| next > plan.ends.event && !self.has_differed_after)
+        else {
+            return Err(plan.panics_at.map_or(HandoverRefusal::LaterEventsDiffer, HandoverRefusal::Panics));
         };
         if command == first.command {
             plan.emitted = event;
@@ -225,15 +229,14 @@ impl<E: Engine> HandoverSurvey<E> {
 
         let standing = first.next_event.until(event.next());
         let last_emitted = self.last_emitted.len() as u64;
-        if last_emitted > standing || last_emitted == 0 && standing > 0 {
-            plan.doubt = Some(Doubt::LastEventsDiffer);
-        }
+        let has_counterpart = last_emitted <= standing && (last_emitted > 0 || standing == 0);
         plan.appends = plan.ends.event.next().until(next);
         plan.record.position = Position { command, next_event: event.next(), digest: first.digest };
         plan.record.computed = computed;
         // Other numbers of events mean that at least one command differs.
         plan.differing = plan.differing.max(u64::from(plan.emitted != event));
         plan.record.differing = plan.differing;
+        plan.doubt = plan.find_doubt(self.do_last_events_agree && has_counterpart);
         Ok(plan)
     }
 }

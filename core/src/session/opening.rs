@@ -91,9 +91,10 @@ impl OpenRequest {
     /// are gone, only the events after it can be rebuilt. Those before a handover can never be rebuilt.
     #[must_use]
     pub fn first_event(&self, stored: &StoredState, input_first: Seq) -> Seq {
-        if self.has_events {
-            return FIRST_EVENT;
-        }
+        if self.has_events { FIRST_EVENT } else { self.first_rebuilt(stored, input_first) }
+    }
+
+    fn first_rebuilt(&self, stored: &StoredState, input_first: Seq) -> Seq {
         let first_own = stored.first_own_event();
         let Some(Snapshot { position, .. }) = stored.newest() else { return first_own };
         let is_complete = self.provenance.reaches(position.command, &stored.saved.skipped);
@@ -172,8 +173,7 @@ impl Opening {
     ) -> Result<Self, ExecutionError<X>> {
         let first_own = stored.first_own_event();
         if !stored.handovers.is_empty() && events.end < first_own {
-            let needed =
-                stored.newest().map_or(first_own, |newest| newest.position.next_event.max(first_own));
+            let needed = request.first_rebuilt(&stored, input.start);
             return Err(ExecutionError::EventsLost { end: events.end, needed });
         }
         let is_whole = input.start == SETUP && events.start <= first_own && !stored.is_inherited();
@@ -207,6 +207,11 @@ impl Opening {
     pub fn for_successor(mut self, engine: &str) -> Self {
         self.stored.lend_snapshot(engine);
         Self { is_foreign: true, ..self }
+    }
+
+    /// Whether the newest snapshot was withdrawn.
+    pub(super) const fn is_withdrawn(&self) -> bool {
+        self.stored.withdrawn.is_some()
     }
 
     /// The newest change of the engine.
@@ -286,9 +291,6 @@ impl Opening {
         if command < commands.start {
             return refuse("a snapshot already contains it");
         }
-        if lost.is_empty() && self.handover().is_some_and(|newest| command <= newest.position.command) {
-            return refuse("a handover already contains it");
-        }
         if lost.len().max(1) > room {
             return refuse("a session skips at most 65,534 commands");
         }
@@ -349,10 +351,12 @@ impl Opening {
     /// # Errors
     /// Returns an [`OpenRefusal`] if the events differ while a new command is skipped.
     pub fn explain<X>(&self, error: ExecutionError<X>) -> Result<ExecutionError<X>, OpenRefusal> {
-        let ExecutionError::Differs(difference) = error else { return Ok(error) };
-        if let Some(command) = self.skip() {
+        let differs =
+            matches!(error, ExecutionError::Differs(_) | ExecutionError::DiffersBeforeHandover { .. });
+        if let Some(command) = self.skip().filter(|_| differs) {
             return Err(OpenRefusal::Skip { command, why: "the recorded events do not follow without it" });
         }
+        let ExecutionError::Differs(difference) = error else { return Ok(error) };
         let applied = self.commands().start..difference.command.unwrap_or_default().next();
         let first_lost = self.request.provenance.unskipped(applied, &[]).flatten().next();
         Ok(match first_lost {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use strandline_core::session::{
-    Boundary, Handover, HandoverPlan, HandoverSurvey, OnDoubt, Opening, Origin, Setup,
+    Boundary, Handover, HandoverPlan, HandoverRefusal, HandoverSurvey, OnDoubt, Opening, Origin, Setup,
 };
 use strandline_core::{Engine, RecordFraming, Seq};
 
@@ -49,15 +49,24 @@ pub fn hand_over<E: Engine>(
 ) -> Result<HandoverPlan, SessionOpenError<E::Error>> {
     // A refusal must not open the journals for writing, because that turns a backup into a session.
     let settings = stored_settings(directory);
-    SessionJournals::<Inspected>::open(directory, &settings)?.decide_handover::<E>(boundary, on_doubt)?;
+    let inspected = SessionJournals::<Inspected>::open(directory, &settings)?;
+    let decided = inspected.decide_handover::<E>(boundary, on_doubt)?;
     // Opening makes all records durable, so that no crash can lose one before the boundary.
-    let journals = SessionJournals::<Journal<RecordFraming>>::open(directory, &settings)?;
-    journals.hand_over::<E>(directory, &settings, boundary, on_doubt)
+    let mut journals = SessionJournals::<Journal<RecordFraming>>::open(directory, &settings)?;
+    journals.record_handover(directory, &settings, &decided)?;
+    Ok(decided.plan)
+}
+
+/// A handover that the core has allowed.
+pub struct Decided {
+    plan: HandoverPlan,
+    /// All handovers of the session, including this one.
+    handovers: Vec<Handover>,
 }
 
 /// The result of one run of the new engine.
-struct Surveyed<X> {
-    plan: Result<HandoverPlan, SessionOpenError<X>>,
+struct Surveyed {
+    plan: Result<HandoverPlan, HandoverRefusal>,
     /// The last boundary that fits if this engine counts the events.
     counted: Boundary,
 }
@@ -69,42 +78,38 @@ impl<J: BlockingJournal> SessionJournals<J> {
         given: Option<Boundary>,
     ) -> Result<HandoverPlan, SessionOpenError<E::Error>> {
         let Surveyed { plan, counted } = self.survey::<E>(given.unwrap_or(self.ends()))?;
-        if plan.as_ref().is_ok_and(HandoverPlan::has_same_count) {
-            return plan;
+        if given.is_some() || counted == self.ends() {
+            return Ok(plan?);
         }
-        let counted = self.survey::<E>(counted)?.plan.ok();
-        match given {
-            Some(_) => Ok(plan?.weigh(counted.as_ref())),
-            None => HandoverPlan::propose(plan, counted),
-        }
+        // The ends would assume a clean close, so they are proposed only if the count does not fit.
+        let by_count = self.survey::<E>(counted)?.plan;
+        Ok(by_count.or(plan)?)
     }
 
-    /// Works like [`hand_over`].
-    pub fn hand_over<E: Engine>(
-        mut self,
-        directory: &J::Directory,
-        settings: &SessionSettings,
-        boundary: Boundary,
-        on_doubt: OnDoubt,
-    ) -> Result<HandoverPlan, SessionOpenError<E::Error>> {
-        let (plan, handovers) = self.decide_handover::<E>(boundary, on_doubt)?;
-        if self.state.is_none() {
-            (self.state, _) = open_state(directory, settings, true)?;
-        }
-        append_state(&mut self.state, Handover::encode(&handovers).as_slice())?;
-        Ok(plan)
-    }
-
-    /// Returns the plan, and all handovers of the session including the new one.
-    fn decide_handover<E: Engine>(
+    /// Runs the engine twice, and asks the core whether it may get the session.
+    pub fn decide_handover<E: Engine>(
         &self,
         boundary: Boundary,
         on_doubt: OnDoubt,
-    ) -> Result<(HandoverPlan, Vec<Handover>), SessionOpenError<E::Error>> {
-        let plan = self.plan_handover::<E>(Some(boundary))?;
+    ) -> Result<Decided, SessionOpenError<E::Error>> {
+        let plan = self.survey::<E>(boundary)?.plan?;
         let again = self.survey::<E>(boundary)?.plan?;
         let handovers = plan.decide(&again, &self.stored.handovers, on_doubt)?;
-        Ok((plan, handovers))
+        Ok(Decided { plan, handovers })
+    }
+
+    /// Makes a handover durable.
+    pub fn record_handover<X>(
+        &mut self,
+        directory: &J::Directory,
+        settings: &SessionSettings,
+        decided: &Decided,
+    ) -> Result<(), SessionOpenError<X>> {
+        decided.plan.check_ends(self.ends())?;
+        if self.state.is_none() {
+            (self.state, _) = open_state(directory, settings, true)?;
+        }
+        append_state(&mut self.state, Handover::encode(&decided.handovers).as_slice())
     }
 
     fn ends(&self) -> Boundary {
@@ -114,31 +119,28 @@ impl<J: BlockingJournal> SessionJournals<J> {
         }
     }
 
-    /// Runs the engine once.
-    fn survey<E: Engine>(
-        &self,
-        boundary: Boundary,
-    ) -> Result<Surveyed<E::Error>, SessionOpenError<E::Error>> {
+    /// Runs the engine once, from where opening would start the owner.
+    fn survey<E: Engine>(&self, boundary: Boundary) -> Result<Surveyed, SessionOpenError<E::Error>> {
         let previous = self.owner()?;
         HandoverPlan::check_engines(&previous, E::ID)?;
-        let origin = self.start_successor::<E>()?;
-        let earlier = self.stored.handovers.last();
-        let mut survey = HandoverSurvey::new(origin, earlier, previous, self.ends(), boundary)?;
+        let opening = Opening::new(
+            self.request.clone(),
+            self.stored.clone(),
+            self.input.retained(),
+            self.events.retained(),
+        );
+        let mut opening = opening.map_err(SessionOpenError::Execution)?.for_successor(E::ID);
+        let restored = restore_start::<E>(self.state.as_ref(), &mut opening)?;
+        opening.check_lost().map_err(SessionOpenError::Execution)?;
+        let origin = Origin { restored, skipped: opening.skipped().to_vec() };
 
-        let compared = self.compare_commands(&mut survey);
-        let counted = survey.counted();
-        match compared {
-            Err(SessionOpenError::Panicked { .. }) if survey.has_passed_log() => {}
-            Err(error @ SessionOpenError::Panicked { .. }) => {
-                return Ok(Surveyed { plan: Err(error), counted });
-            }
-            compared => compared?,
-        }
+        let mut survey = HandoverSurvey::new(origin, &opening, previous, self.ends(), boundary)?;
+        self.compare_commands(&mut survey)?;
         for record in self.events.read_range(survey.standing()) {
             let (seq, event) = record?;
             survey.add_standing(seq, &event);
         }
-        Ok(Surveyed { plan: survey.finish().map_err(Into::into), counted })
+        Ok(Surveyed { counted: survey.counted(), plan: survey.finish() })
     }
 
     /// Returns the ID of the engine that owns the session.
@@ -151,20 +153,6 @@ impl<J: BlockingJournal> SessionJournals<J> {
         Err(SessionOpenError::Execution(invalid.map_or(ExecutionError::SnapshotLost, ExecutionError::Setup)))
     }
 
-    /// Starts the new engine where opening would start the owner.
-    fn start_successor<E: Engine>(&self) -> Result<Origin<E>, SessionOpenError<E::Error>> {
-        let opening = Opening::new(
-            self.request.clone(),
-            self.stored.clone(),
-            self.input.retained(),
-            self.events.retained(),
-        );
-        let mut opening = opening.map_err(SessionOpenError::Execution)?.for_successor(E::ID);
-        let restored = restore_start(self.state.as_ref(), &mut opening)?;
-        opening.check_lost().map_err(SessionOpenError::Execution)?;
-        Ok(Origin { restored, skipped: opening.skipped().to_vec() })
-    }
-
     fn compare_commands<E: Engine>(
         &self,
         survey: &mut HandoverSurvey<E>,
@@ -174,7 +162,11 @@ impl<J: BlockingJournal> SessionJournals<J> {
         let mut next = end;
         for record in self.input.read_range(survey.commands()) {
             let (seq, command) = record?;
-            let wanted = guard(seq, || survey.apply(seq, &command))?.map_err(SessionOpenError::Execution)?;
+            let Ok(applied) = guard(seq, || survey.apply(seq, &command)) else {
+                survey.handle_panic(seq);
+                break;
+            };
+            let wanted = applied.map_err(SessionOpenError::Execution)?;
             if wanted.start != next {
                 log = self.events.read_range(wanted.start..end);
             }

@@ -152,7 +152,7 @@ impl<J: BlockingJournal> SessionJournals<J> {
         let skip = opening.skip();
         let handover = opening.handover().cloned();
         let mut execute = |journals: &mut Self, origin, skip| {
-            let origin = recompute(&journals.input, origin, handover.as_ref())?;
+            let origin = recompute(&journals.input, origin, handover.as_ref(), skip)?;
             execute(journals, origin, skip)
         };
         let mut error = match execute(self, Origin { restored, skipped: skipped.clone() }, skip) {
@@ -194,13 +194,15 @@ pub(super) fn restore_start<E: Engine>(
     }
 }
 
-/// Moves a start that comes before the newest `handover` to its boundary.
+/// Moves a start that comes before the newest `handover` to its boundary. `skip` is a newly skipped command.
 pub fn recompute<E: Engine>(
     input: &impl BlockingJournal,
     origin: Origin<E>,
     handover: Option<&Handover>,
+    skip: Option<Seq>,
 ) -> Result<Origin<E>, SessionOpenError<E::Error>> {
-    let mut recomputation = Recomputation::new(origin, handover).map_err(SessionOpenError::Execution)?;
+    let recomputation = Recomputation::new(origin, handover).map_err(SessionOpenError::Execution)?;
+    let mut recomputation = recomputation.without(skip);
     if !recomputation.missing().is_empty() {
         for record in input.read_range(recomputation.missing()) {
             let (seq, record) = record?;

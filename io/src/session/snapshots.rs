@@ -57,7 +57,7 @@ pub(super) fn make_snapshots<E: Engine>(
     let thread = SnapshotThread { inner, every };
     let made = guard(Seq::ZERO, || thread.make::<E>(setup, opened)).unwrap_or_else(|panic| match panic {
         // The first engine has applied the same commands without a panic.
-        SessionStopped::Panicked { message, .. } => Err(difference(&format!("it panics: {message}"))),
+        SessionStopped::Panicked { message, .. } => Err(panicked(&message)),
         other => Err(failed(other)),
     });
     let Err(Failed { why, withdraws, is_difference }) = made else { return };
@@ -85,11 +85,19 @@ impl SnapshotThread<'_> {
     fn make<E: Engine>(&self, setup: Bytes, opened: &Opened) -> Result<(), Failed> {
         let inner = self.inner;
         let start = &opened.start;
+        // A short run must not wait at its close for a second engine that applies all commands before a handover.
+        if let Some(handover) = opened.handovers.last() {
+            let first_save = handover.position.command.get().saturating_add(self.every.get());
+            if inner.wait_for_answer(Seq::new(first_save)).is_none() {
+                return Ok(());
+            }
+        }
         let restore = || {
             let state = inner.state.journal.as_ref();
             let origin = restore_engine::<E>(state, start.snapshot.as_ref(), &start.skipped, None)?;
-            match recompute(&inner.input, origin, opened.handovers.last()) {
-                Err(SessionOpenError::Execution(error)) => Ok(Err(SnapshotError::from(error))),
+            match recompute(&inner.input, origin, opened.handovers.last(), None) {
+                Err(SessionOpenError::Execution(error)) => Ok(Err(Failed::from(SnapshotError::from(error)))),
+                Err(SessionOpenError::Panicked { message, .. }) => Ok(Err(panicked(&message))),
                 origin => origin.map(Ok),
             }
         };
@@ -202,6 +210,10 @@ impl<X: Error + 'static> From<SnapshotError<X>> for Failed {
 
 fn failed(why: impl ToString) -> Failed {
     Failed { why: why.to_string(), withdraws: false, is_difference: false }
+}
+
+fn panicked(message: &str) -> Failed {
+    difference(&format!("it panics: {message}"))
 }
 
 /// Reports that the second engine does not repeat what the first one did.

@@ -84,13 +84,16 @@ pub(crate) fn open_journals(
 /// last command before it, or `None` if the log ends inside a command for which the engines differ.
 pub(crate) fn hand_over(disk: &SimDisk, limits: Limits) -> Result<Option<Seq>, End> {
     let settings = limits.settings();
-    let journals = open_journals(disk, limits, &settings)?;
+    let mut journals = open_journals(disk, limits, &settings)?;
     let boundary = journals.plan_handover::<Teller>(None)?.boundary;
-    match journals.hand_over::<Successor>(&(disk.clone(), limits), &settings, boundary, OnDoubt::Accept) {
-        Ok(_) => Ok(Some(boundary.command)),
-        Err(End::Handover(HandoverRefusal::LaterEventsDiffer)) => Ok(None),
-        Err(end) => Err(end),
-    }
+    let decided = match journals.decide_handover::<Successor>(boundary, OnDoubt::Accept) {
+        Err(End::Handover(HandoverRefusal::LaterEventsDiffer | HandoverRefusal::Panics(_))) => {
+            return Ok(None);
+        }
+        decided => decided?,
+    };
+    journals.record_handover(&(disk.clone(), limits), &settings, &decided)?;
+    Ok(Some(boundary.command))
 }
 
 impl<const OMITS_FEE: bool, const SUCCESSOR: bool> Machine<Teller<OMITS_FEE, SUCCESSOR>> {
@@ -126,7 +129,7 @@ impl<const OMITS_FEE: bool, const SUCCESSOR: bool> Machine<Teller<OMITS_FEE, SUC
         };
         let SavedState { snapshot, skipped } = &opened.start;
         let origin = restore_engine(journals.state.as_ref(), snapshot.as_ref(), skipped, None)?;
-        let origin = recompute(&journals.input, origin, opened.handovers.last())?;
+        let origin = recompute(&journals.input, origin, opened.handovers.last(), None)?;
         let every = NonZeroU64::new(limits.snapshot_every).unwrap_or(NonZeroU64::MIN);
         let maker =
             SnapshotMaker::new(every, setup.ok_or(End::NoSession)?, origin).with_handovers(&opened.handovers);
@@ -268,7 +271,8 @@ impl<const OMITS_FEE: bool, const SUCCESSOR: bool> Machine<Teller<OMITS_FEE, SUC
             }
             origin.restored = Some(restorer.finish().map_err(stopped)?);
         }
-        let origin = recompute(&self.journals.input, origin, stored.handovers.last()).map_err(stopped)?;
+        let origin =
+            recompute(&self.journals.input, origin, stored.handovers.last(), None).map_err(stopped)?;
         let digest = origin.restored.as_ref().map_or_else(EventDigest::default, |(_, at)| at.digest.clone());
         let mut check = ReplayCheck::start_from(origin, digest);
         loop {

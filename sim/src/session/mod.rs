@@ -125,12 +125,20 @@ impl Application for SessionScenario {
 
     fn check(&self, disk: SimDisk, promised: &[CommandAnswered]) -> Result<(), String> {
         disk.set_capacity(None);
-        let journals = open_journals(&disk, self.limits, &self.limits.settings()).map_err(not_opened)?;
+        let open_all = || open_journals(&disk, self.limits, &self.limits.settings()).map_err(not_opened);
+        let mut journals = open_all()?;
         let handover = stored_state(&journals).map_err(|Stopped(why)| why)?.handovers.pop();
-        let handed_over = handover.map(|handover| handover.position.command.get());
+        let mut handed_over = handover.map(|handover| handover.position.command.get());
         if promised.iter().any(|promise| promise.handed_over.is_some_and(|last| Some(last) != handed_over)) {
             return Err("S12: the confirmed handover is not on record".into());
         }
+        if handed_over.is_none() && self.steps.contains(&Step::HandOver) {
+            // The handover has to cope with whatever a crash has left, such as half of a command's events.
+            drop(journals);
+            handed_over = hand_over(&disk, self.limits).map_err(|end| format!("S12: {end}"))?.map(Seq::get);
+            journals = open_all()?;
+        }
+
         let mut limits = self.limits;
         limits.handed_over = handed_over;
         if handed_over.is_none() {

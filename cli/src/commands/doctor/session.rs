@@ -81,7 +81,7 @@ fn from_setup(disk: &Arc<dyn Disk>, journals: &[Diagnosis]) -> Option<WayOut> {
         return None;
     }
 
-    let loses = "the snapshots, but no command and no event; skips and handovers have to be repeated";
+    let loses = "the snapshots, but no command and no event; skips and handovers have to be repeated, and the engine needs the rules of all commands";
     let (action, loses) = if !is_whole(INPUT, Seq::ZERO) {
         let manifest = manifest_of(&**disk, &JournalName::own(INPUT))?;
         if !manifest.keeps_old {

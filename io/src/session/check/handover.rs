@@ -40,7 +40,8 @@ pub(super) fn check_standing_events<X>(
     let lost = manifest_of(&**disk, &JournalName::own(EVENTS)).unwrap_or_default().lost;
 
     for start in [Some(&beginning), snapshot].into_iter().flatten() {
-        let has_placeholders = lost.iter().any(|lost| lost.start < *end && lost.end > start.next_event);
+        let read_end = snapshot.map_or(*end, |snapshot| snapshot.next_event.max(*end));
+        let has_placeholders = lost.iter().any(|lost| lost.start < read_end && lost.end > start.next_event);
         if start.next_event > *end || has_placeholders {
             continue;
         }
@@ -48,7 +49,27 @@ pub(super) fn check_standing_events<X>(
         if digest != accepted.clone().finish() {
             return Err(ExecutionError::ChangedBeforeHandover { event: end.previous() }.into());
         }
-        return Ok(start.next_event == FIRST_EVENT);
+        return Ok(start.next_event == FIRST_EVENT && check_until_snapshot(disk, handover, snapshot)?);
     }
     Ok(false)
+}
+
+/// Compares the events between the boundary and a later snapshot, with which the check begins. Returns whether
+/// the files have them.
+fn check_until_snapshot<X>(
+    disk: &Arc<dyn Disk>,
+    handover: &Handover,
+    snapshot: Option<&Position>,
+) -> Result<bool, ReplayCheckError<X>> {
+    let Some(snapshot) = snapshot.filter(|snapshot| snapshot.command > handover.position.command) else {
+        return Ok(true);
+    };
+    let Some(digest) = digest_events(disk, &handover.position, snapshot.next_event)? else {
+        return Ok(false);
+    };
+    if digest != snapshot.digest.clone().finish() {
+        let why = "it has the digest of other events; check that all files, including the archive, belong to this session";
+        return Err(ExecutionError::WrongSnapshot { command: snapshot.command, why }.into());
+    }
+    Ok(true)
 }

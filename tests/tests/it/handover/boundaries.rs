@@ -17,7 +17,10 @@ fn after_a_crash_the_unanswered_commands_get_their_events_once() {
     let place = Place::with(&["sell", "report", "sell"]);
     add_unanswered(&place, &["sell", "report"]);
     let plan = place.plan::<CORRECTED>(None).unwrap();
-    assert_eq!((plan.boundary, plan.ends, plan.appends, plan.doubt), (at(3, 3), at(5, 3), 2, None));
+    assert_eq!(
+        (plan.boundary, plan.ends, plan.appends, plan.doubt),
+        (at(3, 3), at(5, 3), 2, Some(Doubt::CountAssumed))
+    );
 
     let omits = refusal(place.hand_over::<CORRECTED>(at(5, 3)));
     assert_eq!(omits, HandoverRefusal::Doubtful(Doubt::LastEventsDiffer));
@@ -27,29 +30,35 @@ fn after_a_crash_the_unanswered_commands_get_their_events_once() {
     assert!(matches!(refusal(place.hand_over::<CORRECTED>(at(5, 5))), HandoverRefusal::NotRecorded { .. }));
     assert!(matches!(refusal(place.hand_over::<CORRECTED>(at(0, 3))), HandoverRefusal::TooEarly { .. }));
 
-    place.hand_over::<CORRECTED>(plan.boundary).unwrap();
+    place.hand_over_anyway::<CORRECTED>(plan.boundary).unwrap();
     assert_eq!(place.events::<CORRECTED>()[2..], ["sale 3", "sale 4", "items sorted"]);
 }
 
 #[test]
-fn repeated_events_do_not_hide_that_two_boundaries_fit() {
+fn repeated_events_do_not_hide_a_wrong_boundary() {
     let place = Place::with(&["report", "ping", "ping"]);
     add_unanswered(&place, &["ping", "ping"]);
     assert_eq!(place.plan::<CORRECTED>(None).unwrap().boundary, at(3, 3));
     for wrong in [at(5, 3), at(2, 3)] {
         let refused = refusal(place.hand_over::<CORRECTED>(wrong));
-        assert_eq!(refused, HandoverRefusal::Doubtful(Doubt::OtherFits(at(3, 3))));
+        assert_eq!(refused, HandoverRefusal::Doubtful(Doubt::CountDiffers));
     }
 }
 
 #[test]
-fn an_extra_event_of_an_earlier_command_moves_the_proposal_to_the_ends() {
-    let place = Place::with(&["settle", "sell", "sell"]);
-    let plan = place.plan::<WITH_FEE>(None).unwrap();
-    assert_eq!((plan.boundary, plan.doubt), (at(3, 3), None));
-    assert!(plan.to_string().contains("would end with event 4 instead of 3"), "{plan}");
-    place.hand_over::<WITH_FEE>(plan.boundary).unwrap();
-    assert_eq!(place.events::<WITH_FEE>(), ["sale 1", "sale 2", "sale 3"]);
+fn an_engine_with_more_events_never_gets_a_wrong_boundary_without_a_doubt() {
+    for unanswered in 0..4 {
+        let place = Place::with(&["ping", "settle", "ping", "settle", "ping", "ping", "ping", "ping"]);
+        add_unanswered(&place, &["ping"; 3][..unanswered]);
+        let right = place.plan::<FAULTY>(None).unwrap().boundary;
+        assert_eq!(right, at(8, 8));
+        for (command, event) in (0..12).flat_map(|command| (0..9).map(move |event| (command, event))) {
+            let plan = place.plan::<WITH_FEE>(Some(at(command, event)));
+            assert!(plan.is_err() || plan.unwrap().doubt.is_some(), "{command}:{event}");
+        }
+        place.hand_over_anyway::<WITH_FEE>(right).unwrap();
+        assert_eq!(place.events::<WITH_FEE>().len(), 8 + unanswered);
+    }
 }
 
 #[test]

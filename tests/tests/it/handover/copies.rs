@@ -115,12 +115,11 @@ fn a_rebuild_of_the_events_begins_after_the_boundary() {
     }
 }
 
-#[test]
-fn a_check_finds_a_changed_event_before_the_boundary() {
-    let place = handed_over();
+/// Writes the journal `events` again, with valid checksums.
+fn replace_event(place: &Place, number: usize, payload: &str) {
     let mut events = place.events::<CORRECTED>();
-    events[1] = "items sorted".into();
-    remove_events(&place);
+    events[number - 1] = payload.into();
+    remove_events(place);
     fs::remove_file(place.path.join("events.manifest")).unwrap();
 
     let other = Place::new();
@@ -131,6 +130,37 @@ fn a_check_finds_a_changed_event_before_the_boundary() {
     for path in other.files().into_keys() {
         fs::copy(&path, place.path.join(path.file_name().unwrap())).unwrap();
     }
+}
+
+#[test]
+fn a_check_finds_a_changed_event_before_the_boundary() {
+    let place = handed_over();
+    replace_event(&place, 2, "items sorted");
     let error = check::<CORRECTED>(&place.path, None).unwrap_err();
     assert!(error.contains("the events up to 43 have changed since the handover"), "{error}");
+}
+
+#[test]
+fn a_lost_skip_before_the_boundary_can_be_repeated() {
+    let place = Place::with(&["sell"]);
+    place.open::<FAULTY>(settings(None)).unwrap().submit(b"crash").unwrap().wait().unwrap_err();
+    let skipping = || SessionSettings { skip: Some(Seq::new(2)), ..settings(None) };
+    submit(&place.open::<FAULTY>(skipping()).unwrap(), &["report", "sell"]);
+    place.hand_over::<CORRECTED>(at(4, 3)).unwrap();
+
+    damage(&place, "state", b"\x08\0\x04\0\x86\x1c");
+    let copy = salvaged(&place);
+    assert!(matches!(copy.open::<CORRECTED>(settings(None)), Err(OpenError::Panicked { .. })));
+    drop(copy.open::<CORRECTED>(skipping()).unwrap());
+    assert_eq!(copy.sell::<CORRECTED>(1, false), "sale 4");
+}
+
+#[test]
+fn an_audit_finds_a_changed_event_between_the_boundary_and_a_later_snapshot() {
+    let place = Place::with_snapshot(false);
+    place.hand_over::<CORRECTED>(at(62, 62)).unwrap();
+    place.sell::<CORRECTED>(60, false);
+    assert!(check::<CORRECTED>(&place.path, None).unwrap().is_handover_compared);
+    replace_event(&place, 65, "sale 0");
+    assert!(check::<CORRECTED>(&place.path, None).unwrap_err().contains("it has the digest of other events"));
 }

@@ -105,6 +105,10 @@ impl Place {
         hand_over::<Shop<VERSION>>(&self.directory(), boundary, OnDoubt::Refuse)
     }
 
+    fn hand_over_anyway<const VERSION: u8>(&self, boundary: Boundary) -> Result<HandoverPlan, OpenError> {
+        hand_over::<Shop<VERSION>>(&self.directory(), boundary, OnDoubt::Accept)
+    }
+
     /// Opens the session, and returns its retained events.
     fn events<const VERSION: u8>(&self) -> Vec<String> {
         let session = self.open::<VERSION>(settings(None)).unwrap();
@@ -194,7 +198,7 @@ fn earlier_engines_are_refused_after_snapshots_trims_and_further_handovers() {
         let error = place.open::<FAULTY>(settings(None)).unwrap_err().to_string();
         assert_eq!(
             error,
-            "the session was handed over from `shop/1` to `shop/3`; use the program that has `shop/3`"
+            "the session was handed over, so `shop/1` no longer owns it; use the program that has `shop/3`"
         );
         assert!(check::<CORRECTED>(&place.path, None).unwrap_err().contains("was handed over"));
         assert_eq!(
@@ -237,6 +241,7 @@ fn a_noticed_difference_names_both_causes_and_the_session_can_be_rescued() {
 
         let plan = place.hand_over::<CORRECTED>(at(91, 91)).unwrap();
         assert_eq!(plan.to_string().contains("from the snapshot"), is_trimmed, "{plan}");
+        assert_eq!(plan.to_string().contains("The snapshot was withdrawn"), is_trimmed, "{plan}");
         assert_eq!(place.sell::<CORRECTED>(40, true), "sale 131");
         check::<CORRECTED>(&place.path, None).unwrap();
     }
@@ -279,10 +284,12 @@ fn only_a_command_after_the_boundary_can_be_skipped() {
 
     let plan = place.plan::<CORRECTED>(None).unwrap();
     assert_eq!((plan.boundary, plan.ends), (at(3, 3), at(4, 3)));
-    place.hand_over::<CORRECTED>(plan.boundary).unwrap();
+    assert!(plan.to_string().contains("The new engine panics at command 4"), "{plan}");
+    assert_eq!(refusal(place.hand_over_anyway::<CORRECTED>(plan.ends)), HandoverRefusal::Panics(Seq::new(4)));
+    place.hand_over_anyway::<CORRECTED>(plan.boundary).unwrap();
     let skipping = |command| SessionSettings { skip: Some(Seq::new(command)), ..settings(None) };
     let error = place.open::<CORRECTED>(skipping(2)).unwrap_err().to_string();
-    assert!(error.contains("a handover already contains it"), "{error}");
+    assert!(error.contains("the recorded events do not follow without it"), "{error}");
     assert_eq!(submit(&place.open::<CORRECTED>(skipping(4)).unwrap(), &["sell"]), "sale 4");
 }
 

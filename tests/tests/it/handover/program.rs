@@ -31,6 +31,7 @@ fn the_program_shows_a_plan_and_acts_only_on_a_confirmed_boundary() {
     ] {
         assert!(plan.contains(part), "{part}: {plan}");
     }
+    assert!(run(FAULTY, &place, &["--plan-handover"], 0).ends_with("another `Engine::ID` can get it.\n"));
     run(CORRECTED, &place, &["--hand-over"], 2);
     run(CORRECTED, &place, &["--boundary", "3:3"], 2);
     run(CORRECTED, &place, &["--hand-over", "--boundary", "3"], 2);
@@ -63,7 +64,7 @@ fn an_audit_after_a_handover_from_a_snapshot_names_what_it_leaves_out() {
     place.hand_over::<CORRECTED>(at(62, 62)).unwrap();
     let archive = place.path.to_str().unwrap();
     let audit = run(CORRECTED, &place, &["--archive", archive], 0);
-    assert!(audit.contains("because the state stems from a snapshot of the earlier engine"), "{audit}");
+    assert!(audit.contains("because a handover began with a snapshot"), "{audit}");
 
     fs::remove_file(place.path.join("events-00000000000000000001.seg.old")).unwrap();
     assert!(run(CORRECTED, &place, &["--archive", archive], 2).contains("`.old` files"));
