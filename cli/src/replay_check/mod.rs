@@ -187,7 +187,9 @@ fn run_mode<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
         withdraw(flags)
     } else if flags.plan_handover {
         handover::plan::<E>(flags)
-    } else if let Some(boundary) = flags.boundary.filter(|_| flags.hand_over) {
+    } else if flags.hand_over
+        && let Some(boundary) = flags.boundary
+    {
         handover::record::<E>(flags, boundary)
     } else if let Some(every) = flags.states {
         states::print_states::<E>(flags, open(flags)?, every)
@@ -342,10 +344,13 @@ fn not_compared(flags: &Flags, checked: &Checked, coverage: Coverage) -> Vec<Str
     let snapshot = snapshot
         .map(|(command, why)| format!("the state in the snapshot after command {command}, because {why}"));
     // A check that starts with a snapshot never reads older events, and says so in its line `start`.
-    let reads_all = checked.after == Seq::ZERO && !coverage.is_handover_compared;
-    let standing = coverage.handover.filter(|_| reads_all).map(|boundary| {
-        format!("events 1 to {}, which come before the handover, because some are lost", boundary.event)
-    });
+    let lacks_events = checked.after == Seq::ZERO && !coverage.is_handover_compared;
+    let standing = match coverage.handover {
+        Some(Boundary { event, .. }) if lacks_events => {
+            Some(format!("events 1 to {event}, which come before the handover, because some are lost"))
+        }
+        _ => None,
+    };
     standing.into_iter().chain(events).chain(snapshot).collect()
 }
 

@@ -240,7 +240,8 @@ impl HandoverPlan {
             writeln!(f, "  {difference}")?;
         }
         if !self.has_same_count() {
-            let (emitted, recorded) = (self.emitted, self.boundary.event);
+            let emitted = self.emitted;
+            let recorded = self.boundary.event;
             writeln!(
                 f,
                 "  the new engine would end with event {emitted} instead of {recorded}, so it is compared out of step after the first missing or extra event"

@@ -219,9 +219,14 @@ impl<E: Engine> HandoverSurvey<E> {
     pub fn finish(self) -> Result<HandoverPlan, HandoverRefusal> {
         let Self { first, next, mut plan, .. } = self;
         let Boundary { command, event } = plan.boundary;
-        let Some(computed) = self.computed.filter(|_| next > plan.ends.event && !self.has_differed_after)
-        else {
-            return Err(plan.panics_at.map_or(HandoverRefusal::LaterEventsDiffer, HandoverRefusal::Panics));
+        let do_later_events_agree = next > plan.ends.event && !self.has_differed_after;
+        let computed = match self.computed {
+            Some(computed) if do_later_events_agree => computed,
+            _ => {
+                return Err(plan
+                    .panics_at
+                    .map_or(HandoverRefusal::LaterEventsDiffer, HandoverRefusal::Panics));
+            }
         };
         if command == first.command {
             plan.emitted = event;

@@ -353,7 +353,7 @@ impl Opening {
     pub fn explain<X>(&self, error: ExecutionError<X>) -> Result<ExecutionError<X>, OpenRefusal> {
         let differs =
             matches!(error, ExecutionError::Differs(_) | ExecutionError::DiffersBeforeHandover { .. });
-        if let Some(command) = self.skip().filter(|_| differs) {
+        if differs && let Some(command) = self.skip() {
             return Err(OpenRefusal::Skip { command, why: "the recorded events do not follow without it" });
         }
         let ExecutionError::Differs(difference) = error else { return Ok(error) };

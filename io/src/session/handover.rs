@@ -183,5 +183,5 @@ fn take(
     range: Range<Seq>,
 ) -> Result<Vec<Bytes>, SessionStopped> {
     let count = usize::try_from(range.start.until(range.end)).unwrap_or(usize::MAX);
-    records.take(count).map(|record| Ok(record?.1)).collect()
+    records.take(count).map(|record| record.map(|(_, payload)| payload)).collect()
 }

@@ -83,7 +83,7 @@ impl StateJournal {
     pub(super) fn take_difference(&self) -> Option<Arc<str>> {
         let mut status = self.status.locked();
         let has_difference = std::mem::take(&mut status.has_difference);
-        status.failed.clone().filter(|_| has_difference)
+        if has_difference { status.failed.clone() } else { None }
     }
 
     /// Appends a record and waits until it is durable.

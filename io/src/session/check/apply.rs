@@ -109,7 +109,10 @@ fn check_recorded_events<E: Engine>(
     disk: &Arc<dyn Disk>,
     start: &CheckStart,
 ) -> Result<(), ReplayCheckError<E::Error>> {
-    let Some(snapshot) = start.snapshot.as_ref().filter(|_| start.has_history) else { return Ok(()) };
+    if !start.has_history {
+        return Ok(());
+    }
+    let Some(snapshot) = &start.snapshot else { return Ok(()) };
     let beginning = Position { command: Seq::ZERO, next_event: FIRST_EVENT, digest: EventDigest::default() };
     let end = snapshot.position.next_event;
     let Some(digest) = digest_events(disk, &beginning, end)? else { return Ok(()) };
