@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::{Parser, Subcommand};
 use serde::de::DeserializeOwned;
 use strandline::{EventStore, Filter, OwnedDraft, Position, Query, State, States, Timestamp};
@@ -42,7 +42,8 @@ struct Bank {
     /// No query of this handle covers the events up to here.
     cut: Position,
     balances: States<i64>,
-    requests: States<bool>,
+    /// The account and the cents of each request. `None` until the request is stored.
+    requests: States<Option<(String, i64)>>,
     /// The state of each account that was used, which starts from its saved value.
     accounts: HashMap<String, State<i64>>,
 }
@@ -58,8 +59,11 @@ impl Bank {
             *balance += serde_json::from_slice::<i64>(&event.content())?;
             Ok(())
         });
-        let requests = States::new(0, false, |is_done, _event| {
-            *is_done = true;
+        let requests = States::new(0, None, |earlier, event| {
+            let account = event.tags().iter().find(|tag| tag.starts_with("account:"));
+            let account = account.ok_or("the deposit has no account")?;
+            let cents = serde_json::from_slice(&event.content())?;
+            earlier.get_or_insert((account.to_owned(), cents));
             Ok(())
         });
         Ok(Self { store: store.clone(), cut, balances, requests, accounts: HashMap::new() })
@@ -75,7 +79,7 @@ impl Bank {
             // Every account with an event up to the cut has a saved state.
             None => (0, self.cut),
         };
-        let state = self.balances.of(Query::tagged(account)).start_from(value, position);
+        let state = self.balances.of(deposits(account)).start_from(value, position);
         self.accounts.insert(account.to_owned(), state.clone());
         Ok(state)
     }
@@ -83,14 +87,20 @@ impl Bank {
     /// Returns the balance.
     fn deposit(&mut self, account: &str, cents: i64, request: &str) -> Result<i64> {
         let balance = self.balance_of(account)?;
-        let is_done = self.requests.of(Query::tagged(request)).start_from(false, self.cut);
+        let earlier = self.requests.of(deposits(request)).start_from(None, self.cut);
         let event = OwnedDraft::new("deposited", "/bank", cents.to_string()).tag(account).tag(request);
-        self.store.decide_on((balance.clone(), is_done), |(_balance, is_done)| -> Result<_> {
-            Ok(if *is_done { vec![] } else { vec![event.clone()] })
+        self.store.decide_on((balance.clone(), earlier), |(_balance, earlier)| match earlier {
+            None => Ok(vec![event.clone()]),
+            Some(earlier) if *earlier == (account.to_owned(), cents) => Ok(vec![]),
+            Some(_) => bail!("{request} was used for another deposit; choose a new id"),
         })?;
         let (balance, _position) = self.store.read_state(balance)?;
         Ok(balance)
     }
+}
+
+fn deposits(tag: &str) -> Query {
+    Query::of(Filter::all().event_type("deposited")).tag(tag)
 }
 
 fn versioned(event_type: &str) -> String {
@@ -193,6 +203,20 @@ mod tests {
         assert_eq!(bank.deposit("account:idle", 1, "request:e")?, 101);
         assert_eq!(bank.deposit("account:7", 1, "request:f")?, 206);
         assert_eq!(bank.deposit("account:new", 1, "request:g")?, 1);
+        Ok(())
+    }
+
+    #[test]
+    fn a_reused_id_is_refused_and_other_types_are_not_deposits() -> Result<()> {
+        let directory = tempfile::tempdir()?;
+        let store = EventStore::open(directory.path())?;
+        store.append(&[OwnedDraft::new("mail.sent", "/mailer", "1").tag("account:7").tag("request:a")])?;
+        let mut bank = Bank::new(&store)?;
+        assert_eq!(bank.deposit("account:7", 100, "request:a")?, 100);
+        for (account, cents) in [("account:7", 5), ("account:8", 100)] {
+            let refusal = bank.deposit(account, cents, "request:a").unwrap_err();
+            assert_eq!(refusal.to_string(), "request:a was used for another deposit; choose a new id");
+        }
         Ok(())
     }
 

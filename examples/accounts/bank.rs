@@ -4,12 +4,23 @@ use serde::{Deserialize, Serialize};
 use strandline::{EventStore, Filter, OwnedDraft, OwnedEvent, Query, Seq, State, States, StoreError};
 
 /// An event of an account. The source of the event is the name of the account.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Posting {
-    Opened { balance: i64 },
-    Debited { amount: u32, memo: String },
-    Credited { amount: u32, memo: String },
+    Opened {
+        balance: i64,
+    },
+    Debited {
+        amount: u32,
+        memo: String,
+    },
+    Credited {
+        amount: u32,
+        memo: String,
+        /// The payer. Empty in the events of earlier versions.
+        #[serde(default)]
+        from: String,
+    },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -18,18 +29,28 @@ pub(crate) enum BankError {
     Unknown(String),
     #[error("{0} has too little money")]
     TooLittle(String),
+    #[error("{0} was used for another transfer")]
+    ReusedRequestId(String),
     #[error("event {0} is not a posting: {1}")]
-    Foreign(Seq, serde_json::Error),
+    Foreign(Seq, String),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl Posting {
+    fn read(event: &OwnedEvent) -> Result<Self, BankError> {
+        let foreign = |reason| BankError::Foreign(event.seq(), reason);
+        match event.event_type() {
+            "account.opened" | "account.debited" | "account.credited" => {
+                serde_json::from_slice(&event.content()).map_err(|error| foreign(error.to_string()))
+            }
+            other => Err(foreign(format!("its type is {other}"))),
+        }
+    }
+
     /// Returns by how much an event changes the balance of its account.
     pub(crate) fn change(event: &OwnedEvent) -> Result<i64, BankError> {
-        let parsed = serde_json::from_slice(&event.content());
-        let posting = parsed.map_err(|error| BankError::Foreign(event.seq(), error))?;
-        Ok(match posting {
+        Ok(match Self::read(event)? {
             Self::Opened { balance } => balance,
             Self::Debited { amount, .. } => -i64::from(amount),
             Self::Credited { amount, .. } => i64::from(amount),
@@ -52,7 +73,19 @@ pub(crate) struct Transfer<'a> {
     pub(crate) memo: &'a str,
 }
 
+/// The stored event that has the id of a request.
+#[derive(Clone)]
+struct Credit {
+    seq: Seq,
+    account: String,
+    posting: Posting,
+}
+
 impl Transfer<'_> {
+    fn credit(&self) -> Posting {
+        Posting::Credited { amount: self.amount, memo: self.memo.into(), from: self.from.into() }
+    }
+
     /// Returns the events of the transfer, if these balances allow it.
     fn decide(&self, payer: Option<i64>, payee: Option<i64>) -> Result<Vec<OwnedDraft>, BankError> {
         let Some(balance) = payer else {
@@ -65,10 +98,9 @@ impl Transfer<'_> {
             return Err(BankError::TooLittle(self.from.into()));
         }
         let debit = Posting::Debited { amount: self.amount, memo: self.memo.into() };
-        let credit = Posting::Credited { amount: self.amount, memo: self.memo.into() };
         Ok(vec![
             debit.draft("account.debited", self.from),
-            credit.draft("account.credited", self.to).tag(self.request),
+            self.credit().draft("account.credited", self.to).tag(self.request),
         ])
     }
 }
@@ -79,8 +111,8 @@ pub(crate) struct Bank {
     pub(crate) store: EventStore,
     /// The balance of each account. `None` until the account is opened.
     balances: States<Option<i64>>,
-    /// The number of the credit of each request. `None` until the request is stored.
-    credits: States<Option<Seq>>,
+    /// The credit of each request. `None` until the request is stored.
+    credits: States<Option<Credit>>,
 }
 
 impl Bank {
@@ -91,7 +123,8 @@ impl Bank {
         });
         // Few requests are retried, so they need no cache.
         let credits = States::new(0, None, |credit, event| {
-            *credit = Some(event.seq());
+            let posting = Posting::read(event)?;
+            *credit = Some(Credit { seq: event.seq(), account: event.source().into(), posting });
             Ok(())
         });
         Self { store, balances, credits }
@@ -116,16 +149,19 @@ impl Bank {
         let credit = self.credits.of(Query::tagged(transfer.request));
         let payer = self.balance(transfer.from);
         let payee = self.balance(transfer.to);
-        // The last call of the rule is the one that counts.
-        let mut earlier = None;
-        let decision = self.store.decide_on_async((credit, payer, payee), |(credit, payer, payee)| {
-            earlier = *credit;
-            if credit.is_some() {
-                return Ok(vec![]);
+        let states = (credit.clone(), payer, payee);
+        let decision = self.store.decide_on_async(states, |(earlier, payer, payee)| match earlier {
+            None => transfer.decide(*payer, *payee),
+            Some(earlier) if earlier.account == transfer.to && earlier.posting == transfer.credit() => {
+                Ok(vec![])
             }
-            transfer.decide(*payer, *payee)
+            Some(_) => Err(BankError::ReusedRequestId(transfer.request.into())),
         });
         let stored = decision.await?;
-        Ok(earlier.unwrap_or(stored.end.previous()))
+        if !stored.is_empty() {
+            return Ok(stored.end.previous());
+        }
+        let (earlier, _position) = self.store.read_state_async(credit).await?;
+        Ok(earlier.expect("an earlier attempt has stored the credit").seq)
     }
 }

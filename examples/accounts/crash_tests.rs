@@ -101,3 +101,18 @@ async fn eight_writers_never_overdraw_one_account() -> anyhow::Result<()> {
     assert_eq!(balances(&bank)?, (1, 99));
     Ok(bank.store.close_async().await?)
 }
+
+#[tokio::test]
+async fn a_request_id_is_refused_for_another_transfer() -> anyhow::Result<()> {
+    let bank = Bank::new(EventStore::open_with(&Directory::in_memory(), Config::default())?);
+    for name in ["ann", "bob", "eve"] {
+        bank.open_account(name, 100).await?;
+    }
+    let pay = |from, to, amount| bank.transfer(Transfer { request: "a", from, to, amount, memo: "" });
+    assert_eq!(pay("ann", "bob", 5).await?, pay("ann", "bob", 5).await?);
+    for (from, to, amount) in [("eve", "bob", 5), ("ann", "eve", 5), ("ann", "bob", 6)] {
+        assert!(matches!(pay(from, to, amount).await, Err(BankError::ReusedRequestId(_))));
+    }
+    assert_eq!(balances(&bank)?, (95, 105));
+    Ok(())
+}

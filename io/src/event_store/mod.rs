@@ -47,8 +47,10 @@ use selection::StoreSelection;
 /// # let root = tempfile::tempdir()?;
 /// # let path = root.path();
 /// let store = EventStore::open(path)?;
-/// let sales = States::new(1_000, 0_u32, |sold, _event| {
-///     *sold += 1;
+/// let sales = States::new(1_000, 0_u32, |sold, event| {
+///     if event.event_type() == "ticket.sold" {
+///         *sold += 1;
+///     }
 ///     Ok(())
 /// });
 /// for _ in 0..3 {

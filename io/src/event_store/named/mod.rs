@@ -37,13 +37,17 @@ type Reaction = Result<Vec<OwnedDraft>, Box<dyn Error + Send + Sync>>;
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let root = tempfile::tempdir()?;
 /// let store = EventStore::open(root.path())?;
-/// store.append(&[OwnedDraft::new("invoice.issued", "/billing", "{}").tag("invoice:7")])?;
+/// store.append(&[OwnedDraft::new("invoice.issued", "/billing", "7").tag("invoice:7")])?;
 ///
 /// let invoices = Filter::all().event_type("invoice.issued");
 /// let mailer = store.named_follower("mailer", invoices).checkpoint_every(1);
 /// let instance = mailer.clone();
 /// let thread = std::thread::spawn(move || {
-///     instance.run(|invoice| Ok(vec![OwnedDraft::new("mail.sent", "/mailer", "{}").tagged(invoice.tags().iter())]))
+///     instance.run(|invoice| {
+///         // With the tags of the invoice, the mail would reach the folds of that invoice.
+///         let cause = format!("cause:invoice-{}", str::from_utf8(&invoice.content())?);
+///         Ok(vec![OwnedDraft::new("mail.sent", "/mailer", "{}").tag(&cause)])
+///     })
 /// });
 ///
 /// assert!(mailer.wait_caught_up(Duration::from_secs(60))?);

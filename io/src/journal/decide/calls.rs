@@ -24,8 +24,10 @@ impl EventJournal {
     ///
     /// # let root = tempfile::tempdir().unwrap();
     /// # let journal = EventJournal::open(root.path()).unwrap();
-    /// let sales = States::new(1_000, 0_u32, |sold, _event| {
-    ///     *sold += 1;
+    /// let sales = States::new(1_000, 0_u32, |sold, event| {
+    ///     if event.event_type() == "ticket.sold" {
+    ///         *sold += 1;
+    ///     }
     ///     Ok(())
     /// });
     /// for _ in 0..3 {
