@@ -122,10 +122,10 @@ def test_an_erasure_in_a_node_that_was_behind_keeps_all_events(nats, served):
 
 def test_the_commands_of_release_0_6_0_still_erase_everywhere(nats, served, tmp_path):
     """Operators have these commands in their scripts, so they must not change with the guide."""
-    preview = 'strandline erase "$DATA" --tag guest:7 --type guest.registered --dry-run'
+    preview = 'strandline erase "$DATA" --tag customer:7 --type customer.registered --dry-run'
     compare = """strandline stat "$DATA" --journal event-journal | grep '^next'"""
     delete = 'nats --server "$SERVERS" stream rm bus --force'
-    erase = 'strandline erase "$DATA" --tag guest:7 --type guest.registered --yes'
+    erase = 'strandline erase "$DATA" --tag customer:7 --type customer.registered --yes'
     back_up = 'strandline backup "$DATA" --to "$COPY"'
     replace = """
         next=$(strandline stat "$DATA" --journal event-journal | awk '$1 == "next" { print $2 }')

@@ -4,11 +4,13 @@ Needs cargo, a `strandline` with the feature `nats`, and a NATS server in NATS_S
 """
 
 import os
+import re
 import shlex
 from contextlib import closing
 from pathlib import Path
 
 import pytest
+from guides import files, without_files
 from read_model import assert_counts_each_event_once, guide_program
 from reader import PYTHON, ROOT, Reader, connected, page, programs, replace_once, stated_output
 from servers import Served
@@ -17,7 +19,9 @@ import strandline
 
 CLONE = shlex.quote(str(ROOT))
 READ_MODEL_MAIN = """
-fn main() -> Result<(), Error> {
+use shop::model::{keep_up, open_model};
+
+fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let store = strandline_http::connect(&std::env::args().nth(1).ok_or("name a server")?)?;
     open_model()?;
     println!("open");
@@ -64,22 +68,36 @@ def test_the_service_grows_from_a_directory_to_a_cluster(languages, guide, reade
     reader.run("jobs -r")
 
 
-def test_the_recipes_need_only_another_opening_line(nats, guide, reader, tmp_path):
-    # The first block of the guide creates the project.
+def create_shop(guide, reader, modules):
+    """Creates the project of docs/event-sourcing.md with these files, and the means to reach a server."""
     reader.follow(guide[: guide.index("\n## ")])
-    reader.run("cargo add -q serde_json tempfile serde --features serde/derive")
+    (setup,) = programs(page("event-sourcing.md"), "sh")
+    for command in re.findall("cargo add (.*)", setup):
+        reader.run(f"cargo add -q {command}".replace("../strandline", CLONE))
+    for name, code in modules.items():
+        reader.save(name, code)
+    names = [Path(name).stem for name in modules if name.startswith("src/")]
+    reader.save("src/lib.rs", "".join(f"pub mod {name};\n" for name in names))
+
+
+def test_the_recipes_need_only_another_opening_line(nats, guide, reader, tmp_path):
+    modules = files("rust") | files("python")
+    # It needs SQLite.
+    del modules["src/model.rs"]
+    create_shop(guide, reader, modules)
     runs = [("rust", "src/main.rs", "cargo run -q"), ("python", "main.py", f"{PYTHON} main.py")]
     for language, file, command in runs:
-        for number, program in enumerate(programs(page("recipes.md"), language)):
+        for number, program in enumerate(without_files(programs(page("recipes.md"), language))):
             with Served(tmp_path / f"{language}-{number}", nats) as served:
                 reader.save(file, connected(program, served.address))
                 reader.run(command, stated_output(program))
 
 
 def test_two_instances_of_the_rust_read_model_count_each_event_once(nats, guide, reader, tmp_path):
-    reader.follow(guide[: guide.index("\n## ")])
+    model = guide_program("event-sourcing.md", "rust")
+    create_shop(guide, reader, {"src/events.rs": files("rust")["src/events.rs"], "src/model.rs": model})
     reader.run("cargo add -q rusqlite@0.44 --features bundled")
-    reader.save("src/main.rs", guide_program("event-sourcing.md", "rust") + READ_MODEL_MAIN)
+    reader.save("src/main.rs", READ_MODEL_MAIN)
     reader.run("cargo build -q")
     program = Path(os.environ["CARGO_TARGET_DIR"], "debug/shop")
     with Served(tmp_path, nats) as served, strandline.open(served.address, timeout=600) as journal:

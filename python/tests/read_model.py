@@ -5,17 +5,18 @@ import subprocess
 import time
 from contextlib import closing
 
+from guides import sale
 from reader import PATIENCE_SECONDS, page, programs
 from servers import Processes
 
 from strandline import Event
 
-SALE = [Event("sold", "/web", tags="concert:9"), Event("paid", "/web"), Event("sold", "/desk", tags="concert:9")]
+SALE = [sale("a", concert=9), Event("mail.sent", "/shop", tags="concert:9"), sale("b", concert=10)]
 # Keeps an instance inside its transaction, after the first event of a sale.
 STALL = """
     create view if not exists endless as
         with recursive ones as (select 1 union all select 1 from ones) select * from ones;
-    create trigger stall before update on sales when new.shop = '/desk' begin select count(*) from endless; end;
+    create trigger stall before update on sales when new.concert = 10 begin select count(*) from endless; end;
 """
 # One statement reads the position and the counts from the same moment.
 SNAPSHOT = "select cast(position as integer), (select total(sold) from sales) from progress"
@@ -99,4 +100,4 @@ def assert_counts_each_event_once(command, place, journal, folder):
         instances.wait_for(last)
         instances.finish()
         sales = last[-1] // len(SALE)
-        assert dict(instances.db.execute("select * from sales")) == {"/web": sales, "/desk": sales}
+        assert dict(instances.db.execute("select * from sales")) == {9: sales, 10: sales}

@@ -10,22 +10,23 @@ import textwrap
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
+from guides import registration, run, sale
 from reader import page
 from servers import Served
 
 import strandline
-from strandline import Event, Query
+from strandline import Query
 
 SECRET = "ann@example.org"
 KEPT = "bob@example.org"
-ANN = Query(tags="guest:7")
+ANN = Query(tags="customer:7")
 CLOUD_EVENT = {
     "specversion": "1.0",
     "id": "1",
     "source": "/desk",
-    "type": "guest.registered",
-    "strandlinetags": "guest:7",
-    "data": {"email": SECRET},
+    "type": "customer.registered",
+    "strandlinetags": "customer:7",
+    "data": {"customer": 7, "email": SECRET},
 }
 
 
@@ -35,9 +36,7 @@ def block(title, name="erasure.md"):
 
 
 def program(name):
-    names = {}
-    exec(block(name), names)  # noqa: S102
-    return SimpleNamespace(**names)
+    return run(block(name))
 
 
 def shell(script, code=0, **variables):
@@ -61,9 +60,9 @@ def holders(folder, text=SECRET):
 
 
 def fill(journal):
-    for tag, email in ("guest:7", SECRET), ("guest:8", KEPT):
-        journal.append(Event("guest.registered", "/desk", json.dumps({"email": email}), tag))
-        journal.append(Event("guest.paid", "/desk", '{"amount":40}', tag))
+    for customer, email in (7, SECRET), (8, KEPT):
+        journal.append(registration(customer, email))
+        journal.append(sale(customer, customer=customer, seats=40))
 
 
 def publish_cloud_event(address):
@@ -80,7 +79,7 @@ def receive(address, *flags):
 @contextlib.contextmanager
 def running_clients(served):
     """Stores five events, and checks that a client of each node continues after the erasure of the first and last."""
-    state = program("guests.py").guests.of(ANN)
+    state = program("customers.py").customers.of(ANN)
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(strandline.open(address, timeout=600)) for address in served.addresses]
         fill(clients[0])
@@ -88,28 +87,28 @@ def running_clients(served):
         assert receive(served.address, "--after", "3")["sequence"] == 4
         positions = {event.seq: event.position for event in clients[0].select()}
         for client in clients:
-            assert client.read_state(state)[0] == {"email": SECRET, "balance": 40}
+            assert client.read_state(state)[0] == (SECRET, 40)
 
         yield
 
         for client, address in zip(clients, served.addresses):
             assert publish_cloud_event(address) == 5
             assert [event.seq for event in client.select() if event.is_erased] == [1, 5]
-            fresh = program("guests.py").guests.of(ANN)
-            assert client.read_state(state)[0] == client.read_state(fresh)[0] == {"email": None, "balance": 40}
+            fresh = program("customers.py").customers.of(ANN)
+            assert client.read_state(state)[0] == client.read_state(fresh)[0] == (None, 40)
             for seq, position in positions.items():
                 assert [event.seq for event in client.select(after=position)] == list(range(seq + 1, 7))
         received = receive(served.addresses[-1])
         assert (received["sequence"], received["event"]["strandlineerased"]) == (5, True)
         for client in clients:
-            client.decide_on(state, lambda _: [Event("guest.paid", "/desk", '{"amount":1}', "guest:7")])
-        assert clients[0].read_state(state)[0]["balance"] == 40 + len(clients)
+            client.decide_on(state, lambda _: [sale("later")])
+        assert clients[0].read_state(state)[0][1] == 40 + len(clients)
 
 
 def test_the_secret_leaves_the_directory_its_backup_and_the_read_model(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("DATA", "data")
-    model = program("model.py")
+    model = program("addresses.py")
 
     def modelled():
         with strandline.open("data") as journal, contextlib.closing(model.open_model()) as db:
@@ -123,16 +122,16 @@ def test_the_secret_leaves_the_directory_its_backup_and_the_read_model(tmp_path,
     assert modelled() == [(SECRET,), (KEPT,)]
     for copy in "copy", "older":
         shell(block("Back up"), COPY=copy)
-    assert holders(tmp_path) == {"data", "copy", "older", "guests.db"}
+    assert holders(tmp_path) == {"data", "copy", "older", "addresses.db"}
 
     shell(block("Erase"))
     shell(block("Back up"), COPY="copy")
     assert modelled() == [(KEPT,)]
     assert holders(tmp_path) == {"older"}
-    (tmp_path / "guests.db").unlink()
+    (tmp_path / "addresses.db").unlink()
     assert modelled() == [(KEPT,)]
     with strandline.open("data") as journal:
-        assert journal.read_state(program("guests.py").guests.of(ANN))[0] == {"email": None, "balance": 40}
+        assert journal.read_state(program("customers.py").customers.of(ANN))[0] == (None, 40)
 
     shell("strandline restore older --to restored")
     assert holders(tmp_path) == {"older", "restored"}
@@ -140,17 +139,17 @@ def test_the_secret_leaves_the_directory_its_backup_and_the_read_model(tmp_path,
     assert holders(tmp_path) == {"older"}
 
 
-def test_the_mailer_skips_an_erased_guest(tmp_path, monkeypatch):
+def test_the_mailer_skips_an_erased_customer(tmp_path, monkeypatch):
     sent = set()
     monkeypatch.setitem(sys.modules, "mail", SimpleNamespace(send=lambda to, idempotency_key: sent.add(to)))
-    guide = program("mailer.py")
+    guide = run("from handlers import send")
     with strandline.open(tmp_path) as journal:
         fill(journal)
     shell(block("Erase"), DATA=tmp_path)
 
     with strandline.open(tmp_path, timeout=600) as journal, ThreadPoolExecutor() as pool:
-        with contextlib.closing(guide.mailer(journal)) as mailer:
-            running = pool.submit(mailer.run, guide.welcome)
+        with contextlib.closing(journal.named_follower("mailer", type="ticket.sold", checkpoint_every=1)) as mailer:
+            running = pool.submit(mailer.run, lambda event: guide.send(journal, event))
             assert mailer.wait_caught_up(600)
         running.result()
     assert sent == {KEPT}

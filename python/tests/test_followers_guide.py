@@ -7,6 +7,7 @@ import socket
 import sys
 
 import pytest
+from guides import registration, sale, save_modules
 from mailers import LONG, checkpoints, place_of, until
 from reader import Reader, connected, page, programs, replace_once
 from servers import Processes, fetch
@@ -15,9 +16,7 @@ from test_erasure_guide import block, shell
 import strandline
 
 GUIDE = page("followers.md")
-MAILER = programs(GUIDE, "python")[0]
-ISSUED = "invoice.issued"
-OVERDUE = "invoice.overdue"
+MAILER = block("mailer.py", "followers.md")
 
 # It stands for a mail provider. A file makes it reject a mail, or hang in its first attempt until the file is gone.
 MAIL = """
@@ -64,23 +63,19 @@ class Shop(Processes):
     def __init__(self, folder):
         super().__init__()
         self.folder = folder
-        self.store = folder / "shop"
+        self.store = folder / "tickets"
         (folder / "sent").touch()
         (folder / "log").touch()
         (folder / "mail.py").write_text(MAIL)
-        (folder / "handlers.py").write_text(MAILER.partition("\nmailer = ")[0])
-        (folder / "aside.py").write_text(block("aside.py", "followers.md"))
+        save_modules(folder)
 
     def open(self):
         return strandline.open(self.store, timeout=600)
 
     def append(self, *events):
-        """Appends one atomic batch. Each event is a type and the number of an invoice."""
+        """Appends one atomic batch."""
         with self.open() as journal:
-            journal.append(
-                strandline.Event(kind, "/billing", json.dumps({"id": n, "to": "ann@example.org"}), f"invoice:{n}")
-                for kind, n in events
-            )
+            journal.append(events)
 
     def python(self, *arguments, **options):
         log = self.enter_context((self.folder / "log").open("a"))
@@ -131,28 +126,33 @@ def shop(tmp_path):
         yield shop
 
 
-def invoices(*numbers):
-    return [(ISSUED, number) for number in numbers]
+def customer(number):
+    return registration(number, f"{number}@example.org")
+
+
+def tickets(*numbers):
+    """Returns the sales, and then the registration of their customer, so that ticket 1 can be event 1."""
+    return [*map(sale, numbers), customer(7)]
 
 
 def test_the_mailer_has_ten_lines_and_outlasts_a_replica(shop):
     assert len(MAILER.splitlines()) <= 10
-    (shop.folder / "hang-invoice-2").touch()
+    (shop.folder / "hang-ticket-2").touch()
     program = replace_once("checkpoint_every=1", "checkpoint_every=1, patience=1", MAILER)
-    shop.append(*invoices(1, 2, 3))
+    shop.append(*tickets(1, 2, 3))
     first = shop.start(program)
-    until(lambda: "invoice-2" in shop.sent())
+    until(lambda: "ticket-2" in shop.sent())
     second = shop.start(program)
     first.kill()
 
-    shop.stop_after("invoice-3", second)
-    assert shop.sent() == ["invoice-1", "invoice-2", "invoice-2", "invoice-3"]
-    assert shop.tags_of("mail.sent") == ["invoice:1", "invoice:2", "invoice:3"]
+    shop.stop_after("ticket-3", second)
+    assert shop.sent() == ["ticket-1", "ticket-2", "ticket-2", "ticket-3"]
+    assert shop.tags_of("mail.sent") == ["cause:ticket-1", "cause:ticket-2", "cause:ticket-3"]
 
 
 def test_a_service_finishes_its_mail_and_releases_the_name_at_shutdown(shop):
-    (hang := shop.folder / "hang-invoice-1").touch()
-    shop.append(*invoices(1, 2))
+    (hang := shop.folder / "hang-ticket-1").touch()
+    shop.append(*tickets(1, 2))
     server, address = shop.serve(block("service.py", "followers.md"))
     until(shop.sent)
     assert fetch(address) == b"ok"
@@ -162,13 +162,13 @@ def test_a_service_finishes_its_mail_and_releases_the_name_at_shutdown(shop):
     hang.unlink()
     assert server.wait(LONG) == 0
     assert shop.place()[0] == "released"
-    assert shop.tags_of("mail.sent") == [key.replace("-", ":") for key in shop.sent()]
+    assert shop.tags_of("mail.sent") == [f"cause:{key}" for key in shop.sent()]
     assert "has ended" not in shop.log()
 
 
 def test_a_service_ends_with_its_follower(shop, alone, command):
     shop.store = alone.address
-    shop.append(*invoices(1))
+    shop.append(*tickets(1))
     server, address = shop.serve(connected(block("service.py", "followers.md"), alone.address))
     until(lambda: shop.tags_of("mail.sent"))
     assert fetch(address) == b"ok"
@@ -179,14 +179,17 @@ def test_a_service_ends_with_its_follower(shop, alone, command):
 
 
 def test_a_deployment_adds_a_type_and_repeats_no_mail(shop):
-    new_mailer = MAILER
-    for diff in programs(GUIDE, "diff"):
+    def changed(code, diff):
         old, new = ("".join(line[1:] for line in diff.splitlines(True) if line[0] == sign) for sign in "-+")
-        assert old in new_mailer
-        new_mailer = new_mailer.replace(old, new)
-    shop.append((ISSUED, 1), (OVERDUE, 1))
-    shop.stop_after("invoice-1", shop.start(MAILER))
-    shop.append((OVERDUE, 2), (ISSUED, 3))
+        assert old in code
+        return code.replace(old, new)
+
+    shop.append(*tickets(1))
+    shop.stop_after("ticket-1", shop.start(MAILER))
+    shop.append(customer(8), sale(3))
+    handler_diff, query_diff = programs(GUIDE, "diff")
+    (shop.folder / "handlers.py").write_text(changed(block("handlers.py", "followers.md"), handler_diff))
+    new_mailer = changed(MAILER, query_diff)
     assert shop.start(new_mailer).wait(LONG) == 1
     assert "--move mailer" in shop.log()
 
@@ -194,40 +197,40 @@ def test_a_deployment_adds_a_type_and_repeats_no_mail(shop):
     shop.callback(reader.close)
     (move,) = programs(GUIDE, "console")
     reader.follow(f"```console\n{move}```")
-    shop.stop_after("invoice-3", shop.start(new_mailer))
-    assert shop.sent() == ["invoice-1", "reminder-2", "invoice-3"]
+    shop.stop_after("ticket-3", shop.start(new_mailer))
+    assert shop.sent() == ["ticket-1", "welcome-8", "ticket-3"]
 
 
 def test_an_event_is_set_aside_and_sent_later(shop):
-    (reject := shop.folder / "reject-invoice-2").touch()
-    shop.append(*invoices(1, 2, 3))
-    mailer = "from aside import send_or_set_aside\n" + replace_once(r"run\(send\)", "run(send_or_set_aside)", MAILER)
-    shop.stop_after("invoice-3", shop.start(mailer))
-    assert shop.tags_of("mail.set_aside") == ["invoice:2"]
+    (reject := shop.folder / "reject-ticket-2").touch()
+    shop.append(*tickets(1, 2, 3))
+    mailer = replace_once("from handlers import send", "from aside import send_or_set_aside as send", MAILER)
+    shop.stop_after("ticket-3", shop.start(mailer))
+    assert shop.tags_of("mail.set_aside") == ["cause:ticket-2"]
 
     reject.unlink()
-    shop.stop_after("invoice-2", shop.start(block("retry.py", "followers.md")))
-    assert shop.sent() == ["invoice-1", "invoice-3", "invoice-2"]
-    assert shop.tags_of("mail.sent") == ["invoice:1", "invoice:3", "invoice:2"]
+    shop.stop_after("ticket-2", shop.start(block("retry.py", "followers.md")))
+    assert shop.sent() == ["ticket-1", "ticket-3", "ticket-2"]
+    assert shop.tags_of("mail.sent") == ["cause:ticket-1", "cause:ticket-3", "cause:ticket-2"]
 
 
-def fail_on_the_second_invoice(shop):
-    (shop.folder / "reject-invoice-2").touch()
+def fail_on_the_second_ticket(shop):
+    (shop.folder / "reject-ticket-2").touch()
     mailer = shop.start(MAILER)
     until(lambda: "the handler has failed on event 2" in shop.log())
     return mailer
 
 
 def test_an_operator_skips_one_event_of_a_batch_after_stopping_the_mailer(shop):
-    shop.append(*invoices(1, 2, 3))
-    mailer = fail_on_the_second_invoice(shop)
+    shop.append(*tickets(1, 2, 3))
+    mailer = fail_on_the_second_ticket(shop)
     skip = 'strandline followers "$DATA" --move mailer --through 2'
     assert "stop that program" in shell(skip, 2, DATA=shop.store)
 
-    shop.stop_after("invoice-1", mailer)
+    shop.stop_after("ticket-1", mailer)
     shell(skip, DATA=shop.store)
-    shop.stop_after("invoice-3", shop.start(MAILER))
-    assert shop.sent() == ["invoice-1", "invoice-3"]
+    shop.stop_after("ticket-3", shop.start(MAILER))
+    assert shop.sent() == ["ticket-1", "ticket-3"]
 
 
 def test_the_steps_for_going_back_leave_a_checkpoint_of_version_1(shop):
@@ -237,12 +240,12 @@ def test_the_steps_for_going_back_leave_a_checkpoint_of_version_1(shop):
     def move(through, code=0):
         return shell(f'strandline followers "$DATA" --move mailer --through {through}', code, DATA=shop.store)
 
-    shop.append(*invoices(1, 2), (OVERDUE, 1))
-    shop.stop_after("invoice-1", fail_on_the_second_invoice(shop))
+    shop.append(*tickets(1, 2))
+    shop.stop_after("ticket-1", fail_on_the_second_ticket(shop))
     move(2)
     mailer = shop.start(replace_once(", checkpoint_every=1", "", MAILER))
     until(lambda: shop.place() == ("held", 2))
-    shop.stop_after("invoice-1", mailer)
+    shop.stop_after("ticket-1", mailer)
     assert version() == 2
 
     assert "its last event, which is 3" in move(2, code=None)

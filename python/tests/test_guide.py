@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from guides import save_modules, without_files
 
 PAGES = [
     "README.md",
@@ -24,11 +25,12 @@ def programs_of(page):
 
 @pytest.mark.parametrize("page", PAGES)
 def test_the_programs_print_what_they_state(page, tmp_path):
-    programs = programs_of(page)
+    programs = without_files(programs_of(page))
     settings = {"PERSISTENCE_MODULE": "strandline.eventsourcing", "STRANDLINE_PATH": "data"}
     assert programs
     for number, program in enumerate(programs):
         (folder := tmp_path / str(number)).mkdir()
+        save_modules(folder)
         output = subprocess.check_output([sys.executable, "-c", program], cwd=folder, env=os.environ | settings)
         assert output.decode().splitlines() == re.findall("# prints: (.*)", program)
         assert list(folder.glob("*/*.manifest"))

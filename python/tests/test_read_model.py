@@ -2,6 +2,7 @@
 
 import sys
 
+from guides import save_modules
 from read_model import assert_counts_each_event_once, guide_program
 
 MAIN = """
@@ -18,5 +19,6 @@ keep_up(journal)
 
 
 def test_two_instances_count_each_event_once_despite_kills(journal, path, tmp_path):
-    definitions, _, _ = guide_program("python.md", "python").partition("with strandline.open")
-    assert_counts_each_event_once([sys.executable, "-c", definitions + MAIN], path, journal, tmp_path)
+    save_modules(tmp_path)
+    program = guide_program("python.md", "python") + MAIN
+    assert_counts_each_event_once([sys.executable, "-c", program], path, journal, tmp_path)

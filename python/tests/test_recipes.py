@@ -5,9 +5,9 @@ import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
-from types import SimpleNamespace
 
 import pytest
+from guides import run, sale
 from reader import connected, page, programs, stated_output
 
 import strandline
@@ -20,59 +20,67 @@ NAMES = ["booking", "new shape", "bad event", "read model", "earlier", "saved st
 
 def definitions(program):
     """Runs a program up to its opening line."""
-    names = {}
-    exec(program.partition("with strandline.open")[0], names)  # noqa: S102
-    return SimpleNamespace(**names)
+    return run(program.partition("with strandline.open")[0])
 
 
 @pytest.mark.parametrize("program", PROGRAMS, ids=NAMES)
 def test_only_the_opening_line_changes(program, served, capsys):
-    exec(connected(program, served.address), {})  # noqa: S102
+    run(connected(program, served.address))
     assert capsys.readouterr().out.splitlines() == stated_output(program)
+
+
+def book(service, journal, request):
+    """Two such orders fill the concert."""
+    return service.sell(journal, service.Order(concert=9, customer=7, seats=50), request, by="clerk-3")
+
+
+def stored_tickets(journal):
+    return [json.loads(event.content)["ticket"] for event in journal.select()]
 
 
 def test_simultaneous_retries_get_the_same_booking(journal):
     # Each instance of the service has its own cache.
-    services = [definitions(BOOKING) for _ in range(4)] * 4
-    requests = ["request:a"] * 8 + ["request:b"] * 8
+    services = [definitions("from sales import SoldOut\n" + BOOKING) for _ in range(4)] * 4
+    requests = ["web/a"] * 8 + ["web/b"] * 8
     with ThreadPoolExecutor(16) as pool:
-        ids = list(pool.map(lambda service, request: service.book(journal, "concert:9", request), services, requests))
+        ids = list(pool.map(book, services, [journal] * 16, requests))
     assert ids == [ids[0]] * 8 + [ids[8]] * 8
-    assert {ids[0], ids[8]} == {"concert:9/1", "concert:9/2"}
-    assert len(journal.select()) == 2
-    with pytest.raises(ValueError, match="sold out"):
-        services[0].book(journal, "concert:9", "request:c")
+    assert ids[0] != ids[8]
+    assert sorted([ids[0], ids[8]]) == sorted(stored_tickets(journal))
+    with pytest.raises(services[0].SoldOut):
+        book(services[0], journal, "web/c")
 
 
 def test_an_outdated_cache_does_not_repeat_a_booking_id(journal):
     one, other = definitions(BOOKING), definitions(BOOKING)
-    assert one.book(journal, "concert:9", "request:a") == "concert:9/1"
-    assert other.book(journal, "concert:9", "request:b") == "concert:9/2"
-    assert one.book(journal, "concert:9", "request:b") == "concert:9/2"
+    first = book(one, journal, "web/a")
+    second = book(other, journal, "web/b")
+    assert book(one, journal, "web/b") == second != first
+    assert stored_tickets(journal) == [first, second]
 
 
 def test_an_unknown_shape_fails(journal):
-    journal.append([Event("deposited.v3", "/bank", "{}")])
-    with pytest.raises(ValueError, match="unknown type"):
-        journal.read_state(definitions(NEW_SHAPE).balances.of(Query()))
+    journal.append([Event("ticket.sold.v3", "/shop", sale("a").data)])
+    with pytest.raises(ValueError, match="the type is unknown"):
+        journal.read_state(definitions(NEW_SHAPE).seats.of(Query()))
 
 
 def test_only_the_listed_bad_event_is_skipped(journal):
-    balance = definitions(BAD_EVENT).balances.of(Query())
-    bad = Event("deposited", "/bank", "[]")
-    journal.append([Event("deposited", "/bank", '{"cents":1}'), bad])
-    assert journal.read_state(balance)[0] == 1
-    with pytest.raises(TypeError):
-        journal.decide_on(balance, lambda _: [bad])
+    sold = definitions(BAD_EVENT).seats.of(Query())
+    bad = Event("ticket.sold", "/shop", "[]")
+    journal.append([sale("a"), bad])
+    assert journal.read_state(sold)[0] == 1
+    with pytest.raises(ValueError, match="cannot decode event 3"):
+        journal.decide_on(sold, lambda _: [bad])
     journal.append([bad])
-    with pytest.raises(TypeError):
-        journal.read_state(balance)
+    with pytest.raises(ValueError, match="cannot decode event 3"):
+        journal.read_state(sold)
 
 
 def test_a_read_model_is_not_read_before_its_follower_has_the_write(journal):
     report = definitions(READ_MODEL).Report()
     assert report.read(journal, timeout=0) == 0
-    journal.append([Event("sold", "/shop", tags="concert:9")] * 2)
+    journal.append([sale("a"), Event("mail.sent", "/shop", tags="concert:9"), sale("b")])
     with pytest.raises(TimeoutError):
         report.read(journal, timeout=0)
     follower = threading.Thread(target=report.follow, args=[journal])
@@ -85,7 +93,7 @@ def test_a_read_model_is_not_read_before_its_follower_has_the_write(journal):
 def test_a_failed_handler_leaves_the_read_model_behind(journal):
     report = definitions(READ_MODEL).Report()
     report.sold = None
-    journal.append([Event("sold", "/shop", tags="concert:9")])
+    journal.append([sale("a")])
     with pytest.raises(TypeError):
         report.follow(journal)
     with pytest.raises(TimeoutError):
@@ -175,6 +183,20 @@ def test_balances_and_recent_requests_outlast_two_archives(tmp_path):
         assert balances == [100, 305, 100, 1]
         with pytest.raises(strandline.MissingEvents):
             definitions(ARCHIVE.replace("VERSION = 1", "VERSION = 2")).Bank(journal)
+
+
+def test_the_bank_refuses_a_reused_id_and_counts_only_deposits(journal):
+    recipe = definitions(ARCHIVE)
+    bank = recipe.Bank(journal)
+    journal.append(Event("mail.sent", "/bank", "1", ["account:7", "request:a"]))
+    assert bank.deposit("account:7", 100, "request:a")
+    assert not bank.deposit("account:7", 100, "request:a")
+    for account, cents in ("account:7", 5), ("account:8", 100):
+        with pytest.raises(recipe.ReusedRequestId):
+            bank.deposit(account, cents, "request:a")
+    assert journal.read_state(bank.balance_of("account:7"))[0] == 100
+    assert journal.read_state(definitions(SAVED_STATE).balance_of(journal, "account:7"))[0] == 100
+    assert definitions(EARLIER).balance_before(journal, "account:7", year(9999)) == 100
 
 
 def test_an_archived_account_does_not_count_as_new_if_its_state_is_erased(tmp_path):
