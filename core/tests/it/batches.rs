@@ -157,6 +157,32 @@ fn a_trim_keeps_a_whole_batch_also_in_a_segment_that_was_not_read() {
     assert_eq!(journal.view().first(), Seq::new(3));
 }
 
+#[test]
+fn a_batch_can_begin_and_end_anywhere_in_the_words_of_the_index() {
+    // A word has the bits of 64 records. The last batch ends with the segment, and often with the last word.
+    for first_len in [1, 2, 63, 64, 65, 128] {
+        for second_len in [1, 2, 62, 63, 64, 65, 127, 128, 129, 200] {
+            let disk = &mut Disk::default();
+            let (mut journal, _) = open::<RecordFraming>(disk, small(2)).unwrap();
+            let mut batches = Vec::new();
+            for len in [first_len, second_len, 1, 63] {
+                let start = journal.next_seq();
+                journal.append_atomic(at(1), &vec![&b"x"[..]; len]).unwrap();
+                batches.push(start.get()..journal.next_seq().get());
+            }
+            drain(&mut journal, disk);
+
+            for batch in batches {
+                for seq in batch.clone().map(Seq::new) {
+                    let found =
+                        journal.view().batch_start(seq).get()..journal.view().batch_end(seq.next()).get();
+                    assert_eq!(found, batch);
+                }
+            }
+        }
+    }
+}
+
 fn indexed(disk: &mut Disk, sync: SyncPolicy) -> Box<Journal<EventFraming>> {
     open(disk, Config { index_events: true, sync, ..small(2) }).unwrap().0
 }

@@ -18,9 +18,23 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    fn is_linked(&self, at: u64) -> bool {
+    /// Returns the bit of this record as the lowest one, followed by the rest of its word.
+    fn bits_from(&self, at: u64) -> u64 {
         let word = self.linked.as_ref().and_then(|words| words.get(usize::try_from(at / 64).ok()?));
-        word.is_some_and(|word| word >> (at % 64) & 1 == 1)
+        word.map_or(0, |word| word >> (at % 64))
+    }
+
+    fn is_linked(&self, at: u64) -> bool {
+        self.bits_from(at) & 1 == 1
+    }
+
+    /// Returns the first record at or after `at` that is not linked. Each step passes up to a whole word, because a
+    /// batch can have thousands of records, and a reader holds the journal's lock meanwhile.
+    fn next_unlinked(&self, mut at: u64) -> u64 {
+        while self.is_linked(at) {
+            at += u64::from(self.bits_from(at).trailing_ones());
+        }
+        at
     }
 
     pub(super) fn encode(&self, out: &mut Parts) {
@@ -78,8 +92,8 @@ impl SegmentView {
     pub(crate) fn batch_end(&self, end: Seq) -> Seq {
         let from = self.first.until(end);
         let from = if from == 0 { 0 } else { from.max(self.batches.unread) };
-        let found = (from..self.first.until(self.end)).find(|at| !self.batches.is_linked(*at));
-        found.map_or(self.end, |at| Seq::new(self.first.get() + at))
+        let found = self.batches.next_unlinked(from).min(self.first.until(self.end));
+        Seq::new(self.first.get() + found)
     }
 }
 
