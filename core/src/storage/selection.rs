@@ -92,6 +92,8 @@ pub struct SelectionCursor {
     newest: VecDeque<Planned>,
     /// The limit of the next plan. `None` before the first one.
     plan_events: Option<usize>,
+    /// The number of events that the caller will still take at most. No plan has more.
+    wanted: usize,
     /// The numbers that the next poll searches at one end, and the sealed segments that have them.
     deferred: Option<(SelectionEnd, Range<Seq>, Arc<View<EventFraming>>)>,
     search: Search,
@@ -180,6 +182,7 @@ impl SelectionCursor {
             oldest: VecDeque::new(),
             newest: VecDeque::new(),
             plan_events: None,
+            wanted: usize::MAX,
             deferred: None,
             search: Search::default(),
             span: ReadSpan::QUERY,
@@ -232,6 +235,11 @@ impl SelectionCursor {
     /// Leaves out trimmed events, instead of failing.
     pub const fn skip_trimmed(&mut self) {
         self.trims = Trims::Skipped;
+    }
+
+    /// Notes that the caller will take at most this many further events, so that no later ones are planned or read.
+    pub(crate) const fn note_wanted(&mut self, count: usize) {
+        self.wanted = count;
     }
 
     /// Ends the selection after an error.
@@ -500,7 +508,7 @@ impl SelectionCursor {
     /// events, and keeps the numbers that are not searched yet.
     fn search(&mut self, end: SelectionEnd, sound: &mut Range<Seq>, view: &View<EventFraming>) {
         let first_count = if end == SelectionEnd::Oldest { PLAN_EVENTS.start } else { 1 };
-        let count = self.plan_events.unwrap_or(first_count);
+        let count = self.plan_events.unwrap_or(first_count).min(self.wanted);
         let plan = match end {
             SelectionEnd::Oldest => {
                 assert_eq!(sound.start, self.unplanned.start, "a search skips no older event");

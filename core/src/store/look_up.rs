@@ -380,6 +380,9 @@ impl<S: Source> Lookup<'_, S> {
             if self.bytes_left == 0 {
                 break true;
             }
+            if let Some(limit) = read.limit {
+                selection.note_wanted(limit - frames.len());
+            }
             match self.source.next_frame(&mut selection, side) {
                 Ok(Some(frame)) => {
                     self.bytes_left = self.bytes_left.saturating_sub(frame.len());

@@ -31,3 +31,24 @@ fn a_source_can_end_a_wide_lookup_that_reads_nothing() {
         assert_eq!(server.page(Read { limit, query: wide.clone(), ..after(0) }), Err(Stop::NeedsDisk));
     }
 }
+
+#[test]
+fn a_page_reads_no_event_beyond_its_limit() {
+    // A read of the last event would include the marks after it, so that event does not match.
+    let events = "a".repeat(200) + "b";
+    let mut server = Server::of(Place::Directory, Store::with(uncached(), &events));
+    let all = server.page(after(0)).unwrap().frames;
+    for is_backwards in [false, true] {
+        let mut expected = all.clone();
+        if is_backwards {
+            expected.reverse();
+        }
+        for limit in 0..=201 {
+            server.bytes_read = 0;
+            let page = server.page(Read { limit: Some(limit), is_backwards, ..after(0) }).unwrap();
+            let count = limit.min(all.len());
+            assert_eq!(page.frames, expected[..count]);
+            assert_eq!(server.bytes_read, count * EVENT_BYTES, "limit {limit}, backwards: {is_backwards}");
+        }
+    }
+}

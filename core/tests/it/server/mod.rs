@@ -24,6 +24,7 @@ struct Server {
     place: Place,
     /// The number of reads after which the thread must not wait for the disk.
     reads_left: usize,
+    bytes_read: usize,
     steps_left: usize,
     cursors: KnownCursors,
 }
@@ -49,6 +50,7 @@ impl Server {
             store,
             place,
             reads_left: usize::MAX,
+            bytes_read: 0,
             steps_left: usize::MAX,
             cursors: KnownCursors::default(),
         }
@@ -95,6 +97,7 @@ impl Source for Server {
 
     fn read(&mut self, request: ReadRequest) -> Option<Result<Bytes, IoFailure>> {
         self.reads_left = self.reads_left.checked_sub(1)?;
+        self.bytes_read += request.len;
         Some(Ok(self.store.read(request)))
     }
 
