@@ -15,8 +15,9 @@ use strandline_wire as wire;
 
 use crate::contact::{Contact, patience_of};
 use crate::failure::{Failure, Kind};
-use crate::pages::{batch_ends_of, linked_in, parse_position, rows_of};
-use crate::request::{Draft, Item, Row, checked, query_of};
+use crate::pages::{batch_ends_of, linked_in, parse_position};
+use crate::request::{Draft, Item, checked, query_of};
+use crate::rows::Rows;
 use crate::standing::{Seen, number_request};
 
 /// A position, or a number.
@@ -37,7 +38,7 @@ pub struct RequestFields(Vec<ReadFields>, Option<Vec<Draft>>, Option<Start>, Opt
 
 /// The fields of `Page` in `strandline/_store.py`.
 #[derive(IntoPyObject)]
-pub struct PageFields(Vec<Row>, bool, u64, String, Vec<u64>, Vec<u64>, BTreeMap<u64, String>, String, Seen);
+pub struct PageFields(Rows, bool, u64, String, Vec<u64>, Vec<u64>, BTreeMap<u64, String>, String, Seen);
 
 /// The fields of `Answer` in `strandline/_server/client.py`.
 #[derive(IntoPyObject)]
@@ -227,7 +228,7 @@ fn fields_of(answer: StoreAnswer, request: u64) -> AnswerFields {
 }
 
 fn page_fields(page: &Page, seen: Seen) -> PageFields {
-    let rows = rows_of(page);
+    let rows = Rows::Frames(page.frames.clone());
     let linked = linked_in(page);
     let ends = batch_ends_of(page);
     let end = page.position.seq().get();

@@ -16,6 +16,7 @@ mod reader;
 mod receipts;
 mod request;
 mod response;
+mod rows;
 #[cfg(unix)]
 mod server;
 mod standing;

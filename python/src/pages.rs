@@ -1,10 +1,11 @@
 //! Translates between the pages of the core and those of Python and of the socket. The core selects the events.
 
 use strandline::core::store::{self, After, LookedUp, Page};
-use strandline::{EventFraming, Filter, Framing as _, Position, ReadError, Seq};
+use strandline::{Filter, Position, ReadError, Seq};
 
 use crate::failure::{Failure, Kind};
-use crate::request::{OwnerAnswer, Read, Request, Revision, Row, query_of};
+use crate::request::{OwnerAnswer, Read, Request, Revision, query_of};
+use crate::rows::Rows;
 
 /// Performs reads on the durable events of a directory.
 type LookUp<'a> = dyn FnMut(&store::Request) -> Result<LookedUp, store::Failure> + 'a;
@@ -13,7 +14,7 @@ type LookUp<'a> = dyn FnMut(&store::Request) -> Result<LookedUp, store::Failure>
 pub fn read_absent(call: &Read) -> Result<OwnerAnswer, Failure> {
     let (_, after, _) = call.scope;
     match Seq::new(after) {
-        Seq::ZERO => Ok(OwnerAnswer::Page(Vec::new(), false, 0, Position::START.to_string())),
+        Seq::ZERO => Ok(OwnerAnswer::Page(Rows::Frames(Vec::new()), false, 0, Position::START.to_string())),
         after => Err(ReadError::PastEnd { after, last: Seq::ZERO }.into()),
     }
 }
@@ -24,9 +25,9 @@ pub fn read(request: &Request, call: &Read, look_up: &mut LookUp) -> Result<Owne
     let pages = pages_of(reads_of(call, links)?, look_up)?;
     let [.., page, at_end] = &pages[..] else { unreachable!("each read has a page") };
 
-    let rows = rows_of(page);
+    let rows = Rows::Frames(page.frames.clone());
     // The limit is that of one page, so the selection can continue after it.
-    let has_more = page.has_more || rows.len() == call.limit;
+    let has_more = page.has_more || page.frames.len() == call.limit;
     let end = at_end.position.seq().get();
     let position = at_end.position.to_string();
     if !links {
@@ -98,27 +99,6 @@ fn linked_beyond(page: &Page, call: &Read, look_up: &mut LookUp) -> Option<u64> 
 
 pub fn parse_position(text: &str) -> Result<Position, Failure> {
     text.parse().map_err(|error| Kind::ValueError.with(format!("after: {error}")))
-}
-
-pub fn rows_of(page: &Page) -> Vec<Row> {
-    page.frames.iter().map(|frame| row_of(frame)).collect()
-}
-
-fn row_of(frame: &[u8]) -> Row {
-    let event = EventFraming::decode(frame).expect("a page has only valid frames");
-    let tags = EventFraming::tags(frame).without_call();
-    let is_erased = tags.is_erased();
-    let tags = tags.iter().map(String::from).collect();
-    let time = event.timestamp.as_millis();
-    Row(
-        event.seq.get(),
-        event.event_type.into(),
-        event.source.into(),
-        event.payload.into(),
-        tags,
-        time,
-        is_erased,
-    )
 }
 
 /// Returns the last number of the atomic batch of each event.

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use strandline::{Filter, OwnedDraft, Query};
 
 use crate::failure::{Failure, Kind};
+use crate::rows::Rows;
 
 /// Stands for the erasure id of a journal that was never erased.
 pub const NEVER_ERASED: u64 = 0;
@@ -106,11 +107,11 @@ pub struct Request {
 #[derive(IntoPyObject, Serialize, Deserialize)]
 pub enum OwnerAnswer {
     /// Events, whether more may follow, and the number and the position at which the whole selection ends.
-    Page(Vec<Row>, bool, u64, String),
+    Page(Rows, bool, u64, String),
     /// The first new number, and the one after the last. They are equal if the caller must wait for a turn.
     Appended(u64, u64),
     /// A page, and those of its events after which another event of the same atomic batch matches.
-    LinkedPage(Vec<Row>, bool, u64, String, Vec<u64>),
+    LinkedPage(Rows, bool, u64, String, Vec<u64>),
     /// A random number for this opening of the journal, and its end as a number and a position. `None` if the caller
     /// must wait for its turn.
     Begun(Option<(u64, u64, String)>),
@@ -120,16 +121,16 @@ pub enum OwnerAnswer {
     Opened(Option<Vec<String>>),
     Done(bool),
     /// A linked page, and for each of its events the last number of its atomic batch.
-    BatchedPage(Vec<Row>, bool, u64, String, Vec<u64>, Vec<u64>),
+    BatchedPage(Rows, bool, u64, String, Vec<u64>, Vec<u64>),
     /// The fields of `Begun`, and the id of the newest erasure.
     BegunAfterErasure(u64, u64, String, u64),
 }
 
 impl OwnerAnswer {
-    fn rows_mut(&mut self) -> &mut [Row] {
+    fn rows_mut(&mut self) -> Option<&mut Rows> {
         match self {
-            Self::Page(rows, ..) | Self::LinkedPage(rows, ..) | Self::BatchedPage(rows, ..) => rows,
-            _ => &mut [],
+            Self::Page(rows, ..) | Self::LinkedPage(rows, ..) | Self::BatchedPage(rows, ..) => Some(rows),
+            _ => None,
         }
     }
 }
@@ -326,8 +327,8 @@ pub fn frame(message: &impl Serialize) -> Vec<u8> {
 /// Encodes an answer. If it has erased events, a flag for each of its rows follows it.
 #[cfg(unix)]
 pub fn encode(mut answer: Result<OwnerAnswer, Failure>) -> Vec<u8> {
-    let rows = answer.as_mut().map(OwnerAnswer::rows_mut).unwrap_or_default();
-    let flags: Vec<bool> = rows.iter().map(|Row(.., is_erased)| *is_erased).collect();
+    let rows = answer.as_mut().ok().and_then(OwnerAnswer::rows_mut);
+    let flags = rows.map(|rows| rows.erased_flags()).unwrap_or_default();
     if flags.contains(&true) { frame(&(answer, flags)) } else { frame(&answer) }
 }
 
@@ -339,9 +340,11 @@ pub fn decode(answer: &[u8]) -> Result<OwnerAnswer, Failure> {
     let (answer, rest): (Result<OwnerAnswer, Failure>, _) =
         postcard::take_from_bytes(answer).map_err(invalid)?;
     let mut answer = answer?;
-    if !rest.is_empty() {
+    if !rest.is_empty()
+        && let Some(Rows::Received(rows)) = answer.rows_mut()
+    {
         let flags: Vec<bool> = postcard::from_bytes(rest).map_err(invalid)?;
-        for (Row(.., is_erased), flag) in answer.rows_mut().iter_mut().zip(flags) {
+        for (Row(.., is_erased), flag) in rows.iter_mut().zip(flags) {
             *is_erased = flag;
         }
     }

@@ -19,7 +19,7 @@ Item = tuple[Sequence[str], Sequence[str], Sequence[str], int | None]
 # Type, source, payload, tags, domain.
 Draft = tuple[str, str, bytes, Sequence[str], int]
 # Number, type, source, payload, tags, milliseconds, whether it is erased.
-Row = tuple[int, str, str, bytes, list[str], int, bool]
+Row = tuple[int, str, str, bytes, Sequence[str], int, bool]
 # Indexes into a row. It is a plain tuple, because a named one would slow down every read.
 SEQ: Final = 0
 TYPE: Final = 1

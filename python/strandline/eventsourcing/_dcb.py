@@ -75,4 +75,4 @@ def _items(query: dcb.DCBQuery | None) -> list[Item]:
 def _sequenced(row: Row) -> dcb.DCBSequencedEvent:
     seq, type, _, payload, tags, _, _ = row
     data, _, _, _, _ = unpack(seq, payload)
-    return dcb.DCBSequencedEvent(dcb.DCBEvent(type, data, tags), seq)
+    return dcb.DCBSequencedEvent(dcb.DCBEvent(type, data, list(tags)), seq)
