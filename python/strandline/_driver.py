@@ -231,7 +231,7 @@ class Driver:
             self._task.note_interrupted(1)
             return
         assert self._page
-        self._events = self._events or stored_events(self._page)
+        self._events = self._events or list(stored_events(self._page))
 
         events = self._events
         process = self._process

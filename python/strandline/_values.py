@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from operator import attrgetter
@@ -176,29 +176,29 @@ def is_revealed(event: StoredEvent) -> bool:
     return "_hidden" not in _fields(event)
 
 
-def stored_events(page: Page) -> list[StoredEvent]:
-    events = []
+class _Unfrozen:
+    """A `StoredEvent` while it gets its attributes. Plain assignments are faster than building its dictionary."""
+
+
+def stored_events(page: Page) -> Iterator[StoredEvent]:
+    """Creates each event only when it is needed. A whole page of live events would trigger the garbage collector."""
     history = page.position.partition("@")[2]
     linked = page.links()
+    irregular = page.irregular or {}
     for seq, type, source, data, tags, milliseconds, is_erased in page.rows:
-        fields = {
-            "type": type,
-            "source": source,
-            "data": data,
-            "tags": tuple(tags),
-            "seq": seq,
-            "position": f"{seq}@{history}",
-            "_time": milliseconds,
-            "_continues": seq in linked,
-        }
-        event = object.__new__(StoredEvent)
-        _set_fields(event, fields)
-        if page.irregular and seq in page.irregular:
-            fields["position"] = page.irregular[seq]
+        event: Any = _Unfrozen()
+        event.type = type
+        event.source = source
+        event.data = data
+        event.tags = tuple(tags)
+        event.seq = seq
+        event.position = irregular.get(seq) or f"{seq}@{history}"
+        event._time = milliseconds
+        event._continues = seq in linked
         if is_erased:
-            fields["_is_erased"] = True
-        events.append(event)
-    return events
+            event._is_erased = True
+        event.__class__ = StoredEvent
+        yield event
 
 
 def listed(name: str, events: object) -> list[Event]:
