@@ -47,7 +47,7 @@ class Selection(Sequence[StoredEvent]):
 
     def _load(self) -> list[StoredEvent]:
         if self._events is None:
-            self._events = list(iter(self))
+            self._events = list(self._read())
         return self._events
 
     def _extended(self) -> Selection:
@@ -57,12 +57,15 @@ class Selection(Sequence[StoredEvent]):
         return later
 
     def __iter__(self) -> Iterator[StoredEvent]:
-        if self._events is not None:
-            yield from self._events
-            return
+        # As a generator, this sees the events that `list` loads when it asks for the length after the iterator.
+        yield from self._read() if self._events is None else self._events
+
+    def _read(self) -> Iterator[StoredEvent]:
+        if not self._first.has_more:
+            return stored_events(self._first)
         pages = self._store.pages(self._scope, self._first, self._backwards, links=True)
         events = chain.from_iterable(map(stored_events, pages))
-        yield from islice(events, self._limit)
+        return islice(events, self._limit)
 
     def __bool__(self) -> bool:
         return bool(self._events or self._first.rows)
