@@ -142,6 +142,7 @@ class Catchup:
         self.value = value
         self.moment = moment
         self.slot.entry.pages_read += 1
+        self.slot.entry.was_outdated = bool(page.rows)
 
     def take(self) -> Any:
         """Returns the value, which will not be put back."""

@@ -192,6 +192,8 @@ class Entry:
         # The last `State` that has used a saved value. The initial value needs none, because `States` holds it.
         self.user: weakref.ref[State[Any]] | None = None
         self.pages_read = 0
+        # Whether the last page of a load had events, as is usual if other processes change the state.
+        self.was_outdated = False
         self._process = os.getpid()
         self._lock = threading.RLock()
 

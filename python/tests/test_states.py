@@ -5,6 +5,7 @@ import contextlib
 import random
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
@@ -206,3 +207,25 @@ def test_a_group_that_skips_its_load_gives_no_outdated_answer(journal, appends):
 
     asyncio.run(run())
     assert (seen, len(journal.select())) == ([3, 4], 4 + appends)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_single_cached_state_misses_no_event_between_decisions(journal, seed):
+    counts = counter()
+    choices = random.Random(seed)
+    totals = dict.fromkeys("ab", 0)
+    for _ in range(200):
+        tag = choices.choice("ab")
+        events = [Event("sold", "/shop", tags=tag)] * choices.randrange(2)
+        if events and choices.random() < 0.3:
+            journal.append(events)
+        else:
+            seen = []
+            journal.decide_on(counts.of(Query(tags=tag)), partial(note_count, seen, events))
+            assert seen[-1] == totals[tag]
+        totals[tag] += len(events)
+
+
+def note_count(seen, events, count):
+    seen.append(count)
+    return events

@@ -40,8 +40,40 @@ class DirectoryGroup(Group[DirectoryStore]):
             return False
         originals = [slot.entry.original.peek() for slot in self._slots]
         self._is_only_writer = all(folded and folded.moment == moment for folded in originals)
-        self._moment = load(store, self._slots, moment, self._caught)
+        if self._resume_unchanged(store, originals, moment):
+            self._moment = moment
+        else:
+            self._moment = load(store, self._slots, moment, self._caught)
         return True
+
+    def _resume_unchanged(self, store: DirectoryStore, originals: list[Folded | None], moment: Moment) -> bool:
+        """Takes a single state from the cache if it needs neither a fold nor a copy. Returns whether it did.
+
+        This usual case then avoids the cost of a `Loader`.
+        """
+        slot = self._slots[0]
+        cached = originals[0]
+        # An outdated state would be read twice.
+        if len(originals) > 1 or slot.entry.was_outdated:
+            return False
+        if not cached or not cached.is_immutable or not self._is_current(store, cached.moment, moment):
+            return False
+        slot.resume(Folded(cached.value, moment, is_immutable=True))
+        # Even if the rule refuses, the next read can begin here.
+        slot.keep(moment)
+        return True
+
+    def _is_current(self, store: DirectoryStore, earlier: Moment, moment: Moment) -> bool:
+        """Whether it is certain that no event between two moments matches."""
+        if earlier.opening != moment.opening or earlier.end > moment.end:
+            return False
+        if earlier.end == moment.end:
+            return True
+        scope = Scope(self._query, earlier.end, earlier.position)
+        try:
+            return not store.page(scope, limit=1, before=moment.end + 1, erasure=moment.erasure).rows
+        except ErasedMeanwhile:
+            return False
 
     def _is_fresh_for(self, call: Call) -> bool:
         return not self._is_guess
