@@ -1,10 +1,14 @@
-"""Measures the module beside SQLite and PostgreSQL, in the current directory. With an argument, runs the rows that contain it."""
+"""Measures the module beside SQLite and PostgreSQL, in the current directory. With an argument, runs the rows that contain it.
+
+The argument `guides` selects the programs of the Python guides. Their stores take 2.2 GB while they run.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import functools
+import json
 import multiprocessing
 import os
 import random
@@ -16,9 +20,10 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Literal, NamedTuple
 from uuid import UUID, uuid4
 
 import psycopg
@@ -52,6 +57,25 @@ QUIET_ACCOUNTS = 10
 POOL_SIZE = 4
 # PostgreSQL refuses to run as root, and then runs as this user.
 NOBODY = 65534
+
+# This word selects the rows that run the programs of the guides.
+GUIDES = "guides"
+PAYMENT = json.dumps({"cents": 1, "note": "x" * 232}).encode()
+# The large store has about 1 GB, and ten scattered events for each account.
+LARGE_EVENTS = 3_000_000
+LARGE_ACCOUNTS = LARGE_EVENTS // 10
+LONG_EVENTS = 100_000
+FILL_BATCH = 5_000
+CALLS = 3_000
+SQLITE_SCHEMA = """
+    PRAGMA journal_mode=WAL;
+    PRAGMA synchronous=FULL;
+    CREATE TABLE IF NOT EXISTS events (seq INTEGER PRIMARY KEY, type, source, tag, time, data);
+    CREATE INDEX IF NOT EXISTS by_tag ON events (tag);
+    CREATE TABLE IF NOT EXISTS balances (tag PRIMARY KEY, balance)"""
+INSERT_PAYMENT = "INSERT INTO events VALUES (NULL, 'paid', '/bank', ?, 0, ?)"
+SELECT_BY_TAG = "SELECT * FROM events WHERE tag = ?"
+DATA_COLUMN = 5
 
 
 @contextlib.contextmanager
@@ -152,8 +176,8 @@ def on_busy_account(processes: int, store: str) -> float:
         return sum(pool.starmap(debit, [(store, folder, time.monotonic() + 0.4)] * processes, 1))
 
 
-def is_chosen(name: str) -> bool:
-    return all(word in name for word in sys.argv[1:])
+def is_chosen(name: str, group: str = "") -> bool:
+    return all(word in name or word == group for word in sys.argv[1:])
 
 
 def ratios(ours: list[float], theirs: list[float]) -> list[float]:
@@ -190,8 +214,9 @@ def ratio_cell(ours: list[float], theirs: list[float]) -> str:
     return f"**{ratio:.2f}** ({low:.2f} to {high:.2f}){doubt}"
 
 
-def compare(name: str, rate: Callable[[str], float]) -> None:
-    if not is_chosen(name):
+def compare(name: str, rate: Callable[[str], float], group: str = "") -> None:
+    """The name of the `group` also selects the row."""
+    if not is_chosen(name, group):
         return
     ours, theirs = run_rounds(len(STORES), lambda store, _: rate(STORES[store]))
     print(f"| {name} | {rate_cell(ours)} | {rate_cell(theirs)} | {ratio_cell(ours, theirs)} |", flush=True)
@@ -397,6 +422,181 @@ def reaction_rate(at_once: int, store: str) -> float:
         return react(folder, at_once)
 
 
+def payment(tag: str) -> strandline.Event:
+    return strandline.Event("paid", "/bank", PAYMENT, tags=tag)
+
+
+def paid_cents() -> strandline.States[int]:
+    return strandline.States(0, lambda cents, event: cents + json.loads(event.content)["cents"])
+
+
+def connected(folder: str) -> contextlib.closing[sqlite3.Connection]:
+    database = sqlite3.connect(f"{folder}/db")
+    database.executescript(SQLITE_SCHEMA)
+    return contextlib.closing(database)
+
+
+def fill(folder: str, batches: Iterable[list[str]]) -> None:
+    """Stores one payment for each tag in both stores."""
+    with strandline.open(f"{folder}/data") as journal, connected(folder) as database:
+        for tags in batches:
+            journal.append(map(payment, tags))
+            database.executemany(INSERT_PAYMENT, [(tag, PAYMENT) for tag in tags])
+        database.commit()
+
+
+def fill_large(folder: str) -> None:
+    def tags_from(first: int) -> list[str]:
+        # The factor is a prime, so each account gets the same number of events.
+        return [f"account:{number * 2_654_435_761 % LARGE_ACCOUNTS}" for number in range(first, first + FILL_BATCH)]
+
+    fill(folder, map(tags_from, range(0, LARGE_EVENTS, FILL_BATCH)))
+
+
+def fill_long(folder: str) -> None:
+    fill(folder, [["long"] * FILL_BATCH] * (LONG_EVENTS // FILL_BATCH))
+
+
+def rate_since(start: float, done: int) -> float:
+    return done / (time.monotonic() - start)
+
+
+def open_in_strandline(folder: str, verify: Literal["quick"] | None = None) -> float:
+    start = time.monotonic()
+    with strandline.open(f"{folder}/data", verify=verify) as journal:
+        journal.append(payment("account:7"))
+        assert len(list(journal.select(tags="account:7"))) > 10
+    return rate_since(start, 1)
+
+
+def open_quickly_in_strandline(folder: str) -> float:
+    return open_in_strandline(folder, "quick")
+
+
+def open_in_sqlite(folder: str) -> float:
+    start = time.monotonic()
+    with connected(folder) as database:
+        database.execute(INSERT_PAYMENT, ["account:7", PAYMENT])
+        database.commit()
+        assert len(list(database.execute(SELECT_BY_TAG, ["account:7"]))) > 10
+    return rate_since(start, 1)
+
+
+def load_in_strandline(folder: str) -> float:
+    with strandline.open(f"{folder}/data") as journal:
+        start = time.monotonic()
+        for call in range(CALLS):
+            assert len(list(journal.select(tags=f"account:{call * 97}"))) == 10
+        return rate_since(start, CALLS)
+
+
+def load_in_sqlite(folder: str) -> float:
+    with connected(folder) as database:
+        start = time.monotonic()
+        for call in range(CALLS):
+            assert len(list(database.execute(SELECT_BY_TAG, [f"account:{call * 97}"]))) == 10
+        return rate_since(start, CALLS)
+
+
+def read_in_strandline(folder: str) -> float:
+    with strandline.open(f"{folder}/data") as journal:
+        start = time.monotonic()
+        size = sum(len(event.content) for event in journal.select(tags="long"))
+        assert size == LONG_EVENTS * len(PAYMENT)
+        return rate_since(start, LONG_EVENTS)
+
+
+def read_in_sqlite(folder: str) -> float:
+    with connected(folder) as database:
+        start = time.monotonic()
+        size = sum(len(row[DATA_COLUMN]) for row in database.execute(SELECT_BY_TAG, ["long"]))
+        assert size == LONG_EVENTS * len(PAYMENT)
+        return rate_since(start, LONG_EVENTS)
+
+
+def fold_in_strandline(folder: str) -> float:
+    with strandline.open(f"{folder}/data") as journal:
+        start = time.monotonic()
+        cents, _ = journal.read_state(paid_cents().of(strandline.Query(tags="long")))
+        assert cents == LONG_EVENTS
+        return rate_since(start, LONG_EVENTS)
+
+
+def fold_in_sqlite(folder: str) -> float:
+    with connected(folder) as database:
+        start = time.monotonic()
+        cents = sum(json.loads(row[DATA_COLUMN])["cents"] for row in database.execute(SELECT_BY_TAG, ["long"]))
+        assert cents == LONG_EVENTS
+        return rate_since(start, LONG_EVENTS)
+
+
+def decide_in_strandline(folder: str) -> float:
+    balances = paid_cents()
+
+    def decide(tag: str) -> None:
+        assert journal.decide_on(balances.of(strandline.Query(tags=tag)), lambda _: [payment(tag)])
+
+    with tempfile.TemporaryDirectory(dir=folder) as empty, strandline.open(f"{empty}/data") as journal:
+        start = time.monotonic()
+        for call in range(CALLS):
+            decide(f"account:{call % 100}")
+        return rate_since(start, CALLS)
+
+
+def decide_in_sqlite(folder: str) -> float:
+    """Keeps each balance in a row, as a user of SQL would."""
+
+    def decide(tag: str) -> None:
+        database.execute("BEGIN IMMEDIATE")
+        (balance,) = database.execute("SELECT balance FROM balances WHERE tag = ?", [tag]).fetchone() or (0,)
+        database.execute("REPLACE INTO balances VALUES (?, ?)", [tag, balance + 1])
+        database.execute(INSERT_PAYMENT, [tag, PAYMENT])
+        database.commit()
+
+    with tempfile.TemporaryDirectory(dir=folder) as empty, connected(empty) as database:
+        start = time.monotonic()
+        for call in range(CALLS):
+            decide(f"account:{call % 100}")
+        return rate_since(start, CALLS)
+
+
+class Program(NamedTuple):
+    """A program of the guides, and its equivalent in SQL. Each takes the folder of the stores, and returns a rate."""
+
+    name: str
+    ours: Callable[[str], float]
+    theirs: Callable[[str], float]
+
+
+ON_LARGE_STORE = [
+    Program("open 1 GB, append and load", open_in_strandline, open_in_sqlite),
+    Program('open 1 GB with `verify="quick"`, append and load', open_quickly_in_strandline, open_in_sqlite),
+    Program("load ten events among three million", load_in_strandline, load_in_sqlite),
+]
+ON_LONG_ENTITY = [
+    Program("read events for a model", read_in_strandline, read_in_sqlite),
+    Program("fold the events of a long entity", fold_in_strandline, fold_in_sqlite),
+]
+ON_EMPTY_STORE = [Program("decide in one thread", decide_in_strandline, decide_in_sqlite)]
+
+
+def program_rate(program: Program, folder: str, store: str) -> float:
+    """Each round has a new process, so that it gains nothing from the memory of an earlier one."""
+    run = program.ours if store == STORES[0] else program.theirs
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        return pool.apply(run, [folder])
+
+
+def compare_programs(programs: list[Program], prepare: Callable[[str], None] | None = None) -> None:
+    if not any(is_chosen(program.name, GUIDES) for program in programs):
+        return
+    with tempfile.TemporaryDirectory(dir=".") as folder:
+        if prepare:
+            prepare(folder)
+        for program in programs:
+            compare(program.name, functools.partial(program_rate, program, folder), GUIDES)
+
+
 def main() -> None:
     print(f"| Calls in a second | Strandline | SQLite {sqlite3.sqlite_version} | Ratio |\n|---|---|---|---|")
     for work, versions in ("save a new aggregate", 1), ("save its next event", 100):
@@ -418,7 +618,11 @@ def main() -> None:
         compare_backlogs(name, strandline_server())
     print("\n| Events in a second | Named follower | SQLite worker | Ratio |\n|---|---|---|---|")
     for at_once in 1, 100:
-        compare(f"reactions to a backlog, {at_once} for each commit", functools.partial(reaction_rate, at_once))
+        compare(f"reactions to a backlog, {at_once} for each commit", functools.partial(reaction_rate, at_once), GUIDES)
+    print("\n| Calls or events in a second | Strandline | `sqlite3` | Ratio |\n|---|---|---|---|")
+    compare_programs(ON_LARGE_STORE, fill_large)
+    compare_programs(ON_LONG_ENTITY, fill_long)
+    compare_programs(ON_EMPTY_STORE)
 
 
 if __name__ == "__main__":
