@@ -57,7 +57,8 @@ pub enum Doubt {
     /// The new engine emits more or fewer events before the boundary than are recorded.
     #[error("the new engine emits more or fewer events before the boundary than are recorded")]
     CountDiffers,
-    /// The engines differ, and the boundary comes before the last command only because of the new engine's count.
+    /// The engines differ, and only the new engine's count supports the boundary. Either it comes before the last
+    /// command, or its last event also fits an earlier one.
     #[error("the engines differ, and the boundary is right only if they emit the same number of events")]
     CountAssumed,
 }
@@ -123,6 +124,15 @@ pub enum HandoverRefusal {
     TooMany,
 }
 
+/// How the last recorded events before a boundary compare with those of the new engine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LastEvents {
+    Differ,
+    /// The engine emits the last event more than once, so the log may really end at an earlier command.
+    AgreeButRepeat,
+    Agree,
+}
+
 /// A command or an event, as a plan shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ShownRecord {
@@ -183,13 +193,13 @@ impl HandoverPlan {
 
     /// Returns the reason to doubt the boundary. Repeated events can agree at a wrong boundary, so agreement
     /// alone proves nothing once the numbers of events may have changed.
-    pub(super) fn find_doubt(&self, do_last_events_agree: bool) -> Option<Doubt> {
+    pub(super) fn find_doubt(&self, last_events: LastEvents) -> Option<Doubt> {
         let has_unanswered = self.boundary.command < self.ends.command;
-        if !do_last_events_agree {
+        if last_events == LastEvents::Differ {
             Some(Doubt::LastEventsDiffer)
         } else if !self.has_same_count() {
             Some(Doubt::CountDiffers)
-        } else if has_unanswered && self.differing > 0 {
+        } else if self.differing > 0 && (has_unanswered || last_events == LastEvents::AgreeButRepeat) {
             Some(Doubt::CountAssumed)
         } else {
             None

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::digest::EventDigest;
 use super::error::{Difference, ExecutionError};
 use super::handover::{Boundary, Handover, Recomputation};
-use super::handover_plan::{HandoverPlan, HandoverRefusal, ShownRecord};
+use super::handover_plan::{HandoverPlan, HandoverRefusal, LastEvents, ShownRecord};
 use super::opening::Opening;
 use super::restore::Origin;
 use super::state::Position;
@@ -50,12 +50,16 @@ pub struct HandoverSurvey<E> {
     computed: Option<[u8; 32]>,
     has_differed_after: bool,
     do_last_events_agree: bool,
+    /// The last recorded event before the boundary.
+    last_recorded: Option<Bytes>,
+    /// How often the engine emits that event before the boundary.
+    repetitions: usize,
     plan: HandoverPlan,
 }
 
 impl<E: Engine> HandoverSurvey<E> {
     /// Prepares a run from `origin`, which `opening` has chosen. `previous` is the ID of the owner, and `ends` are the last records of
-    /// both journals.
+    /// both journals. `last_recorded` is the payload of the last event before the boundary.
     ///
     /// # Errors
     /// Returns a [`HandoverRefusal`] if no history can lead to the boundary.
@@ -65,6 +69,7 @@ impl<E: Engine> HandoverSurvey<E> {
         previous: String,
         ends: Boundary,
         boundary: Boundary,
+        last_recorded: Option<Bytes>,
     ) -> Result<Self, HandoverRefusal> {
         let setup = Position { command: SETUP, next_event: FIRST_EVENT, digest: EventDigest::default() };
         let start = origin.restored.as_ref().map_or(setup, |(_, position)| position.clone());
@@ -96,6 +101,8 @@ impl<E: Engine> HandoverSurvey<E> {
             last_emitted: Events::default(),
             has_differed_after: false,
             do_last_events_agree: true,
+            last_recorded,
+            repetitions: 0,
             plan,
         })
     }
@@ -159,6 +166,8 @@ impl<E: Engine> HandoverSurvey<E> {
         }
         if is_before && !emitted.is_empty() {
             self.last_emitted.clone_from(emitted);
+            self.repetitions +=
+                emitted.iter().filter(|event| self.last_recorded.as_deref() == Some(event)).count();
         }
 
         self.next = after(self.next, emitted);
@@ -241,7 +250,12 @@ impl<E: Engine> HandoverSurvey<E> {
         // Other numbers of events mean that at least one command differs.
         plan.differing = plan.differing.max(u64::from(plan.emitted != event));
         plan.record.differing = plan.differing;
-        plan.doubt = plan.find_doubt(self.do_last_events_agree && has_counterpart);
+        let last_events = match self.repetitions {
+            _ if !self.do_last_events_agree || !has_counterpart => LastEvents::Differ,
+            0 | 1 => LastEvents::Agree,
+            _ => LastEvents::AgreeButRepeat,
+        };
+        plan.doubt = plan.find_doubt(last_events);
         Ok(plan)
     }
 }

@@ -11,7 +11,7 @@ use strandline_core::{Engine, RecordFraming, Seq};
 use super::error::guard;
 use super::inspected::Inspected;
 use super::open::stored_settings;
-use super::opening::{BlockingJournal, SessionJournals, append_state, open_state, restore_start};
+use super::opening::{BlockingJournal, SessionJournals, append_state, open_state, read_one, restore_start};
 use super::{ExecutionError, SessionOpenError, SessionSettings, SessionStopped};
 use crate::directory::files::directory::Directory;
 use crate::journal::Journal;
@@ -134,7 +134,8 @@ impl<J: BlockingJournal> SessionJournals<J> {
         opening.check_lost().map_err(SessionOpenError::Execution)?;
         let origin = Origin { restored, skipped: opening.skipped().to_vec() };
 
-        let mut survey = HandoverSurvey::new(origin, &opening, previous, self.ends(), boundary)?;
+        let last = read_one(&self.events, boundary.event)?;
+        let mut survey = HandoverSurvey::new(origin, &opening, previous, self.ends(), boundary, last)?;
         self.compare_commands(&mut survey)?;
         for record in self.events.read_range(survey.standing()) {
             let (seq, event) = record?;
@@ -145,7 +146,7 @@ impl<J: BlockingJournal> SessionJournals<J> {
 
     /// Returns the ID of the engine that owns the session.
     fn owner<X>(&self) -> Result<String, SessionOpenError<X>> {
-        let setup = self.setup()?;
+        let setup = read_one(&self.input, Seq::ZERO)?;
         if let Some(owner) = self.stored.owner(setup.as_deref()) {
             return Ok(owner);
         }

@@ -122,19 +122,10 @@ impl<J: BlockingJournal> SessionJournals<J> {
 
         let setup = match &opened.start.snapshot {
             Some(snapshot) => Some(snapshot.setup.clone()),
-            None if opened.handovers.is_empty() => self.setup()?,
-            None => self.setup()?.map(|setup| setup_for(E::ID, &setup)),
+            None if opened.handovers.is_empty() => read_one(&self.input, Seq::ZERO)?,
+            None => read_one(&self.input, Seq::ZERO)?.map(|setup| setup_for(E::ID, &setup)),
         };
         Ok((executed, opened, setup))
-    }
-
-    /// Returns record 0 of the journal `input`, unless it was trimmed.
-    pub(super) fn setup(&self) -> Result<Option<Bytes>, SessionStopped> {
-        if self.input.retained().start > Seq::ZERO {
-            return Ok(None);
-        }
-        let first = self.input.read_range(Seq::ZERO..Seq::new(1)).next().transpose()?;
-        Ok(first.map(|(_, setup)| setup))
     }
 
     /// Starts an engine where `opening` decides, and again with the setup if the snapshot is in doubt.
@@ -178,6 +169,15 @@ impl<J: BlockingJournal> SessionJournals<J> {
             error => error,
         })
     }
+}
+
+/// Returns the payload of a record, if it is retained.
+pub(super) fn read_one(journal: &impl BlockingJournal, seq: Seq) -> Result<Option<Bytes>, SessionStopped> {
+    if !journal.retained().contains(&seq) {
+        return Ok(None);
+    }
+    let record = journal.read_range(seq..seq.next()).next().transpose()?;
+    Ok(record.map(|(_, payload)| payload))
 }
 
 /// Restores the engine of the snapshot that `opening` has chosen. Returns `None` to start with the setup.

@@ -62,6 +62,19 @@ fn an_engine_with_more_events_never_gets_a_wrong_boundary_without_a_doubt() {
 }
 
 #[test]
+fn events_that_the_new_engine_drops_do_not_hide_an_unanswered_command() {
+    let place = Place::new();
+    submit(&place.open::<WITH_FEE>(settings(None)).unwrap(), &["settle", "ping"]);
+    add_unanswered(&place, &["ping"]);
+    let plan = place.plan::<CORRECTED>(None).unwrap();
+    assert_eq!((plan.boundary, plan.doubt), (at(3, 3), Some(Doubt::CountAssumed)));
+
+    let right = place.plan::<WITH_FEE>(None).unwrap().boundary;
+    place.hand_over_anyway::<CORRECTED>(right).unwrap();
+    assert_eq!(place.events::<CORRECTED>(), ["sale 1", "fee", "pong", "pong"]);
+}
+
+#[test]
 fn a_clean_close_is_never_inferred_if_the_last_command_gets_another_event() {
     let place = Place::with(&["sell", "sell", "settle"]);
     let plan = place.plan::<WITH_FEE>(None).unwrap();
