@@ -76,7 +76,7 @@ pub trait TypedEvent: Serialize + DeserializeOwned + PartialEq {
                 return Ok(OwnedDraft::new(event_type, Self::SOURCE, payload).tagged(self.tags()));
             }
             Ok(_) => "a reader would get another value back".to_string(),
-            Err(failure) => format!("a reader could not decode it: {}", failure.error),
+            Err(failure) => format!("a reader could not decode it: {}", failure.reason),
         };
         Err(invalid(format!(
             "cannot encode an event of type `{event_type}`: {problem}; check for a NaN or an infinity, a skipped field, or fields that form a CloudEvent"
@@ -84,7 +84,7 @@ pub trait TypedEvent: Serialize + DeserializeOwned + PartialEq {
     }
 }
 
-const NOT_A_VARIANT: &str = "cannot encode an event: its value must be a variant with named fields, such as `Closed {}`, or with a struct; do not use `serde(tag)`, or write `None`";
+const NOT_A_VARIANT: &str = "cannot encode an event: its value must be a variant with named fields, such as `Closed {}`, or with a struct; `None` and enums with `serde(tag)` cannot be stored";
 
 /// A stored event has an unknown type, does not fit its variant, or is erased.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -121,11 +121,11 @@ impl OwnedEvent {
             b"" => b"{}",
             _ => &content,
         };
-        parse(self.event_type(), json).map_err(|ParseFailure { is_known_type, error }| {
+        parse(self.event_type(), json).map_err(|ParseFailure { is_known_type, reason }| {
             self.undecodable(match (is_known_type, self.is_erased()) {
-                (false, _) => format!("{error}; add a variant, or use a query that leaves this type out"),
+                (false, _) => format!("{reason}; add a variant for this type"),
                 (true, true) => "it is erased; let its variant hold an `Option`, which is then `None`".into(),
-                (true, false) => error.to_string(),
+                (true, false) => reason,
             })
         })
     }
@@ -146,7 +146,7 @@ fn split_variant(json: &str) -> Option<(String, &str)> {
 struct ParseFailure {
     /// Whether the enum has a variant with this name.
     is_known_type: bool,
-    error: serde_json::Error,
+    reason: String,
 }
 
 /// Reads the variant `name` from the JSON of its fields, in one pass.
@@ -162,7 +162,21 @@ fn parse<E: DeserializeOwned>(name: &str, json: &[u8]) -> Result<E, ParseFailure
         }
         reader.end().map(|()| value)
     });
-    parsed.map_err(|error| ParseFailure { is_known_type: is_read.get(), error })
+    parsed.map_err(|error| {
+        let is_known_type = is_read.get();
+        let reason = if is_known_type { without_value(error.to_string()) } else { error.to_string() };
+        ParseFailure { is_known_type, reason }
+    })
+}
+
+/// Removes the value that a message of serde quotes. It may be personal data, and no erasure reaches a log.
+fn without_value(message: String) -> String {
+    let quotes_value =
+        ["invalid type", "invalid value", "unknown variant"].iter().any(|start| message.starts_with(start));
+    match message.rsplit_once(", expected ") {
+        Some((_, expected)) if quotes_value => format!("a field has an invalid value, expected {expected}"),
+        _ => message,
+    }
 }
 
 /// The fields of a variant. serde asks for them only after it has recognised the name.

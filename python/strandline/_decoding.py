@@ -22,7 +22,7 @@ def decode(event: StoredEvent, classes: object) -> TypedEvent | None:
     kind = by_type.get(event.type)
     if kind is None:
         known = ", ".join(f"`{name}`" for name in by_type)
-        reason = f"the type is unknown, expected one of {known}; add a class, or use a query that leaves this type out"
+        reason = f"the type is unknown, expected one of {known}; pass its class to decode too"
     elif event.is_erased:
         if kind.ERASABLE:
             return None
@@ -35,12 +35,17 @@ def decode(event: StoredEvent, classes: object) -> TypedEvent | None:
     raise ValueError(f"cannot decode event {event.seq} of type `{event.type}`: {reason}")
 
 
+def is_typed(value: object) -> bool:
+    """Whether this is a `TypedEvent`, or one of its classes."""
+    return hasattr(value, "_event_type")
+
+
 @functools.lru_cache(1024)
 def _classes_by_type(classes: object) -> dict[str, type[TypedEvent]]:
     by_type: dict[str, type[TypedEvent]] = {}
     is_union = typing.get_origin(classes) in (types.UnionType, typing.Union)
     for kind in typing.get_args(classes) if is_union else [classes]:
-        if not isinstance(kind, type) or not hasattr(kind, "_event_type"):
+        if not isinstance(kind, type) or not is_typed(kind):
             raise TypeError(f"{kind!r} is not such a class")
         typed = typing.cast("type[TypedEvent]", kind)
         event_type = typed._event_type()

@@ -201,9 +201,9 @@ def stored_events(page: Page) -> Iterator[StoredEvent]:
         yield event
 
 
-def listed(name: str, events: object) -> list[Event]:
+def listed(name: str, events: Any) -> list[Event]:
     """Checks new events. Stops at the first one that makes the batch too large, because they may be endless."""
-    if isinstance(events, Event):
+    if isinstance(events, Event) or (type(events) is not list and _decoding.is_typed(events)):
         events = [events]
     elif not isinstance(events, (list, Iterable)):
         raise check.wrong(name, "an Event or a list of them", events)
@@ -211,7 +211,8 @@ def listed(name: str, events: object) -> list[Event]:
     size = 0
     for event in events:
         if not isinstance(event, Event):
-            raise check.wrong(f"{name}[{len(found)}]", "Event", event)
+            expected = "the Event that encode() returns" if _decoding.is_typed(event) else "Event"
+            raise check.wrong(f"{name}[{len(found)}]", expected, event)
         size += check.event_size(event.type, event.source, event.data, event.tags)
         if size > check.BYTES_MAX:
             raise check.too_large(name)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import ClassVar
+from datetime import datetime
+from typing import Any, ClassVar
 
 from . import _arguments as check
 from . import _native
@@ -11,7 +12,7 @@ from ._values import Event
 
 try:
     import pydantic
-    from pydantic_core import PydanticSerializationError
+    from pydantic_core import PydanticSerializationError, from_json
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError(
         "strandline.typed needs pydantic; install it with `pip install 'strandline[pydantic]'`", name=error.name
@@ -45,15 +46,17 @@ class TypedEvent(pydantic.BaseModel):
         event_type = self._event_type()
         if not hasattr(self, "SOURCE"):
             raise TypeError(f'{type(self).__name__} needs a source, such as SOURCE = "/shop"')
+        if misspelt := self.model_fields_set - type(self).model_fields.keys() - set(self.model_extra or ()):
+            raise ValueError(f"cannot encode an event of type `{event_type}`: it has no field {min(misspelt)!r}")
         try:
             data = self.model_dump_json(by_alias=True, round_trip=True, warnings=False).encode()
-            is_same = self._parse(_native.content(data)) == self
+            is_same = _is_same(self._parse(_native.content(data)), self)
         except (ValueError, PydanticSerializationError) as error:
             raise ValueError(f"cannot encode an event of type `{event_type}`: {error}") from None
         if not is_same:
             raise ValueError(
                 f"cannot encode an event of type `{event_type}`: a reader would get another value back; "
-                "check for a NaN or an infinity, an excluded field, or fields that form a CloudEvent"
+                "check for a NaN, an excluded field, a value whose type its field does not name, or a CloudEvent"
             )
         return Event(event_type, self.SOURCE, data, check.texts("tags()", self.tags()) + more_tags)
 
@@ -61,10 +64,34 @@ class TypedEvent(pydantic.BaseModel):
     def _event_type(cls) -> str:
         # With an inherited type, readers would take the event for one of the base class.
         if "TYPE" not in vars(cls):
-            raise TypeError(f'{cls.__name__} needs a type of its own, such as TYPE = "ticket.sold"')
+            raise TypeError(
+                f'{cls.__name__} needs a type of its own, such as TYPE = "ticket.sold", without an annotation'
+            )
         return cls.TYPE
 
     @classmethod
     def _parse(cls, content: bytes) -> TypedEvent:
+        # These words are not JSON, but `json.dumps` writes them, and a nested model would accept them.
+        if b"NaN" in content or b"Infinity" in content:
+            from_json(content, allow_inf_nan=False)
+        # As an argument, this setting reaches nested models too.
+        strict = cls.model_config.get("strict") or None
         # A later version of the writer may have added fields.
-        return cls.model_validate_json(content.strip() or b"{}", extra="ignore")
+        return cls.model_validate_json(content.strip() or b"{}", strict=strict, extra="ignore")
+
+
+def _is_same(read: Any, value: Any) -> bool:
+    """Works like `==`, which never holds for a local time in the hour that repeats when the clocks go back."""
+    if read == value:
+        return True
+    if type(read) is not type(value):
+        return False
+    if isinstance(value, datetime):
+        return bool(read.isoformat() == value.isoformat())
+    if isinstance(value, pydantic.BaseModel):
+        return _is_same(dict(read), dict(value))
+    if isinstance(value, dict):
+        return read.keys() == value.keys() and all(_is_same(read[key], value[key]) for key in value)
+    if isinstance(value, (list, tuple)):
+        return len(read) == len(value) and all(map(_is_same, read, value))
+    return False

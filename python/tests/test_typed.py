@@ -4,7 +4,7 @@ import json
 import logging
 import subprocess
 import sys
-from datetime import date, datetime, timezone
+from datetime import date, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
 from typing import Any
 
@@ -83,7 +83,7 @@ def test_newer_shapes_cloud_events_and_empty_payloads_are_read(journal):
         ("mail.sent", "", "the type is unknown, expected one of `(paid|registered)`, `"),
         ("paid", '{"cnets":5}', "Field required"),
         ("paid", '{"cents":"secret"}', "valid integer"),
-        ("paid", '{"cents":NaN}', "valid integer|finite"),
+        ("paid", '{"cents":NaN}', "expected value"),
         ("paid", b"\xff", "Invalid JSON"),
         ("registered", "null", "should be an object"),
     ],
@@ -112,11 +112,50 @@ def test_a_copy_that_pydantic_has_not_checked_is_refused(cents):
 
 @pytest.mark.parametrize(
     "value",
-    [Loose(value=float("nan")), Loose(value=(1, 2)), Loose(value=object()), Loose(hidden=1), Hook(data={"id": "2"})],
+    [
+        Loose(value=float("nan")),
+        Loose(value=(1, 2)),
+        Loose(value=object()),
+        Loose(hidden=1),
+        Hook(data={"id": "2"}),
+        Paid(cents=1).model_copy(update={"cnets": 2}),
+    ],
 )
 def test_a_value_that_cannot_be_read_back_is_refused(value):
     with pytest.raises(ValueError, match="^cannot encode an event of type"):
         value.encode()
+
+
+class Line(pydantic.BaseModel):
+    cents: int
+    rate: float = 0.0
+    times: list[datetime] = pydantic.Field(default_factory=list)
+
+
+class Billed(Bank):
+    TYPE = "billed"
+    line: Line
+
+
+@pytest.mark.parametrize("line", ['"cents":"5"', '"cents":true', '"cents":1,"rate":NaN', '"cents":1,"rate":"NaN"'])
+def test_a_nested_model_is_read_as_strictly_as_the_event(tmp_path, line):
+    with strandline.open(tmp_path) as journal:
+        journal.append(Event("billed", "/s", '{"line":{' + line + "}}"))
+        with pytest.raises(ValueError, match="^cannot decode event 1"):
+            journal.select()[0].decode(Billed)
+
+
+class RepeatedHour(tzinfo):
+    """A zone whose clocks have just gone back by one hour."""
+
+    def utcoffset(self, moment):
+        return timedelta(hours=2 - moment.fold)
+
+
+def test_a_time_in_the_hour_that_repeats_keeps_its_offset():
+    times = [datetime(2027, 10, 31, 2, 30, tzinfo=RepeatedHour(), fold=fold) for fold in (0, 1)]
+    event = Billed(line=Line(cents=1, times=times)).encode()
+    assert json.loads(event.data)["line"]["times"] == ["2027-10-31T02:30:00+02:00", "2027-10-31T02:30:00+01:00"]
 
 
 def test_an_erased_event_is_none_or_an_error_that_says_so(tmp_path):
@@ -140,6 +179,9 @@ def test_mistakes_in_the_classes_are_explained(tmp_path):
     with pytest.raises(TypeError, match="Refunded needs a type of its own"):
         Refunded(cents=1).encode()
     with strandline.open(tmp_path) as journal:
+        for forgotten in Paid(cents=1), [Paid(cents=1)]:
+            with pytest.raises(TypeError, match=r"must be the Event that encode\(\) returns, not Paid"):
+                journal.append(forgotten)
         journal.append(Paid(cents=1).encode())
         (event,) = journal.select()
     for classes in [Bank, Paid | PaidAgain, Paid | None, [Paid], dict, list[Paid]]:

@@ -100,7 +100,8 @@ fn an_unknown_type_or_a_bad_payload_fails_with_the_number_of_the_event() {
     for (event_type, payload, reason) in [
         ("mail.sent", "", "unknown variant `mail.sent`, expected one of `registered`, "),
         ("paid", r#"{"cnets":5}"#, "missing field `cents`"),
-        ("paid", r#"{"cents":1.5}"#, "invalid type: floating point"),
+        ("paid", r#"{"cents":1.5}"#, "a field has an invalid value, expected i64 at line 1 column 12"),
+        ("paid", r#"{"cents":"secret"}"#, "a field has an invalid value, expected i64"),
         ("paid", r#"{"cents":5} x"#, "trailing characters"),
         ("registered", "null", "its content is `null`, but it is not erased"),
     ] {
