@@ -276,7 +276,7 @@ fn identities(disk: &Disk, segment: &SegmentView) -> IdentityTable {
 
 fn filter_in(file: &[u8], segment: &SegmentView) -> Option<IdentityFilter> {
     let head = IdentityHead::decode(file, file.len() as u64, segment.fingerprint()?)?;
-    IdentityFilter::decode(head, file[..head.filter_end()].to_vec())
+    IdentityFilter::decode(head, &file[..head.filter_end()])
 }
 
 /// Returns the answer of a file, or an error if the file is corrupt.
@@ -305,6 +305,56 @@ fn a_file_of_identities_has_the_first_retained_event_of_each() {
     let passed: Vec<_> = (20_000..120_000).filter(|number| filter.may_have(&identity(*number))).collect();
     assert!((1..700).contains(&passed.len()), "{} of 100,000 new events pass the filter", passed.len());
     assert!(passed.iter().all(|number| find_in(&file, &filter, *number, 0) == Ok(None)));
+}
+
+#[test]
+fn the_candidates_of_each_filter_are_the_identities_that_it_may_have() {
+    let filters = [0, 50, 5_000].map(|count| {
+        let (disk, journal) = written(1 << 24, &[ascending(count), vec![7]].concat());
+        let segment = journal.view().segments().next_back().unwrap();
+        identities(&disk, segment).filter().clone()
+    });
+    let [tiny, small, large] = filters.each_ref().map(Some);
+    let unread = None;
+    let filters = [tiny, large, unread, small];
+
+    for count in [0, 1, 20_000] {
+        let wanted: Vec<_> = (0..count).chain(0..count.min(9)).map(identity).collect();
+        let expected = filters.map(|filter| {
+            let passes = |position: &usize| filter.is_none_or(|filter| filter.may_have(&wanted[*position]));
+            (0..wanted.len()).filter(passes).collect::<Vec<_>>()
+        });
+        let candidates: Vec<_> = IdentityFilter::candidates(filters.into_iter(), &wanted).collect();
+        assert!(candidates == expected, "{count} identities");
+    }
+}
+
+/// A filter that is written and read in the same wrong way would miss the events in the files of earlier
+/// releases.
+#[test]
+fn the_stored_filter_has_exactly_the_bits_that_the_format_describes() {
+    let (disk, journal) = written(1 << 24, &ascending(500));
+    let segment = journal.view().segments().next_back().unwrap();
+    let table = identities(&disk, segment);
+    let file: Vec<u8> = table.encode().unwrap().1.flatten().collect();
+
+    let numbers = u32::try_from(segment.first().get() - 1).unwrap()..500;
+    let mut lines = vec![[0_u8; 64]; numbers.len() / 42 + 1];
+    for number in numbers.clone() {
+        let identity = identity(number);
+        let first_half = u64::from_be_bytes(*identity.first_chunk().unwrap());
+        let second_half = u64::from_le_bytes(*identity.last_chunk().unwrap());
+        let line = usize::try_from((u128::from(first_half) * lines.len() as u128) >> 64).unwrap();
+        for at in 0..7 {
+            let bit = (second_half >> (9 * at) & 511) as usize;
+            lines[line][bit / 8] |= 1 << (bit % 8);
+        }
+    }
+
+    let start = IdentityHead::LEN + 4 * (numbers.len() / 64 + 1);
+    assert!(lines.len() > 1);
+    assert!(file[start..].starts_with(lines.as_flattened()));
+    assert!(filter_in(&file, segment).as_ref() == Some(table.filter()));
 }
 
 #[test]

@@ -75,7 +75,7 @@ impl SegmentIdentities {
             let head = read(disk, &file, 0, IdentityHead::LEN)?;
             let head = IdentityHead::decode(&head, disk.len(&file).ok()?, self.events)?;
             let bytes = read(disk, &file, 0, head.filter_end())?;
-            let filter = IdentityFilter::decode(head, bytes)?;
+            let filter = IdentityFilter::decode(head, &bytes)?;
             self.filter.set(filter).ok()?;
         }
 
@@ -247,18 +247,17 @@ impl Identities {
     ) -> Result<Vec<Option<Seq>>, ReadError> {
         let from = ask(journal, |core| core.view().first());
         let mut found = vec![None; wanted.len()];
-        for segment in self.segments.iter().filter(|segment| segment.events.end() > from) {
-            let open = found
-                .iter_mut()
-                .zip(wanted)
-                .filter(|(seq, identity)| seq.is_none() && segment.may_have(identity));
-            let (places, wanted): (Vec<_>, Vec<_>) = open.unzip();
-            if wanted.is_empty() {
+        let retained = self.segments.iter().filter(|segment| segment.events.end() > from);
+        let filters = retained.clone().map(|segment| segment.filter.get());
+        for (segment, mut positions) in retained.zip(IdentityFilter::candidates(filters, wanted)) {
+            positions.retain(|position| found[*position].is_none());
+            if positions.is_empty() {
                 continue;
             }
-            let numbers = self.find_in(journal, segment, &wanted, from)?;
-            for (place, seq) in places.into_iter().zip(numbers) {
-                *place = seq;
+            let candidates: Vec<_> = positions.iter().map(|position| &wanted[*position]).collect();
+            let numbers = self.find_in(journal, segment, &candidates, from)?;
+            for (position, seq) in positions.into_iter().zip(numbers) {
+                found[position] = seq;
             }
         }
         Ok(found)

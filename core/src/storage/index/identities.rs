@@ -2,6 +2,7 @@
 //!
 //! Only a filter stays in memory. It rules out almost all events that the segment lacks. The others cost the read of one bucket.
 
+use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -107,12 +108,74 @@ fn search(entries: &[IdentityEntry], identity: &Identity, events: Fingerprint, f
         .find(|seq| (from..events.end).contains(seq))
 }
 
+/// A line of a filter, or the bits that one identity sets in its line. In a file, the words are little-
+/// endian.
+///
+/// The filters of a large bus do not fit into the processor's cache. Without the alignment, each test of a
+/// line would wait for two reads from memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(align(64))]
+struct Line([u64; LINE_LEN / 8]);
+
+impl Line {
+    /// Returns the positions of the seven bits of an identity.
+    fn bits(identity: &Identity) -> impl Iterator<Item = usize> + use<> {
+        let rest = identity.last_chunk().map_or(0, |rest| u64::from_le_bytes(*rest));
+        (0..7).map(move |at| (rest >> (9 * at) & 511) as usize)
+    }
+
+    fn of(identity: &Identity) -> Self {
+        let mut line = Self::default();
+        line.add(identity);
+        line
+    }
+
+    fn decode(bytes: &[u8; LINE_LEN]) -> Self {
+        let mut line = Self::default();
+        let (words, _) = bytes.as_chunks();
+        for (word, bytes) in line.0.iter_mut().zip(words) {
+            *word = u64::from_le_bytes(*bytes);
+        }
+        line
+    }
+
+    fn add(&mut self, identity: &Identity) {
+        for bit in Self::bits(identity) {
+            if let Some(word) = self.0.get_mut(bit / 64) {
+                *word |= 1 << (bit % 64);
+            }
+        }
+    }
+
+    fn has_bit(&self, bit: usize) -> bool {
+        self.0.get(bit / 64).is_some_and(|word| word & (1 << (bit % 64)) != 0)
+    }
+
+    /// Tests all words, because the processor could not predict at which one the test ends.
+    fn contains(&self, other: &Self) -> bool {
+        let words = self.0.iter().zip(&other.0);
+        let missing = words.fold(0, |missing, (own, other)| missing | (other & !own));
+        missing == 0
+    }
+}
+
+/// Brings lines into the processor's cache. The loop does nothing but read, so the processor waits for many
+/// lines at the same time. A prefetch instruction would need unsafe code.
+fn prefetch(lines: &[&Line]) {
+    let mut unused = 0;
+    for Line([first_word, ..]) in lines {
+        unused ^= first_word;
+    }
+    core::hint::black_box(unused);
+}
+
 /// The part of a file of identities that stays in memory: 1.6 bytes for each event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IdentityFilter {
     head: IdentityHead,
-    /// The head, the number of entries up to the end of each bucket, the lines, and a checksum.
-    bytes: Vec<u8>,
+    /// The number of entries up to the end of each bucket.
+    bucket_ends: Vec<u32>,
+    lines: Vec<Line>,
 }
 
 impl IdentityFilter {
@@ -123,57 +186,104 @@ impl IdentityFilter {
             "an event has one identity"
         );
 
-        let mut bytes = Vec::with_capacity(head.filter_end());
-        bytes.extend(head.encode());
+        let mut bucket_ends = Vec::with_capacity(head.buckets());
         for bucket in 0..head.buckets() {
             let end = entries.partition_point(|entry| part(entry, head.buckets()) <= bucket);
-            bytes.put_u32_le(u32::try_from(end).unwrap_or(u32::MAX));
+            bucket_ends.push(u32::try_from(end).unwrap_or(u32::MAX));
         }
 
-        bytes.resize(head.filter_end() - CHECKSUM_LEN, 0);
-        for identity in entries.iter().filter_map(|entry| entry.first_chunk()) {
-            for (at, bit) in Self::bits(head, identity) {
-                if let Some(byte) = bytes.get_mut(at) {
-                    *byte |= bit;
-                }
+        let mut lines = vec![Line::default(); head.lines()];
+        for entry in entries {
+            if let Some(identity) = entry.first_chunk()
+                && let Some(line) = lines.get_mut(part(entry, head.lines()))
+            {
+                line.add(identity);
             }
         }
-
-        bytes.put_u32_le(crc32c::crc32c(&bytes));
-        Self { head, bytes }
+        Self { head, bucket_ends, lines }
     }
 
     /// Reads the first [`filter_end`](IdentityHead::filter_end) bytes of a file. Returns `None` if they are
     /// corrupt.
     #[must_use]
-    pub fn decode(head: IdentityHead, bytes: Vec<u8>) -> Option<Self> {
+    pub fn decode(head: IdentityHead, bytes: &[u8]) -> Option<Self> {
         let (covered, checksum) = bytes.split_last_chunk()?;
         let is_valid = bytes.len() == head.filter_end()
             && covered.starts_with(&head.encode())
             && crc32c::crc32c(covered) == u32::from_le_bytes(*checksum);
-        is_valid.then_some(Self { head, bytes })
+        if !is_valid {
+            return None;
+        }
+
+        let (ends, lines) = covered.get(IdentityHead::LEN..)?.split_at_checked(4 * head.buckets())?;
+        let (ends, _) = ends.as_chunks();
+        let (lines, _) = lines.as_chunks();
+        Some(Self {
+            head,
+            bucket_ends: ends.iter().copied().map(u32::from_le_bytes).collect(),
+            lines: lines.iter().map(Line::decode).collect(),
+        })
     }
 
-    /// The offsets and the masks of the seven bits of an identity.
-    fn bits(head: IdentityHead, identity: &Identity) -> impl Iterator<Item = (usize, u8)> + use<> {
-        let line = IdentityHead::LEN + 4 * head.buckets() + LINE_LEN * part(identity, head.lines());
-        let rest = identity.last_chunk().map_or(0, |rest| u64::from_le_bytes(*rest));
-        (0..7)
-            .map(move |at| (rest >> (9 * at) & 511) as usize)
-            .map(move |bit| (line + bit / 8, 1 << (bit % 8)))
+    fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(self.head.filter_end());
+        bytes.extend(self.head.encode());
+        for end in &self.bucket_ends {
+            bytes.put_u32_le(*end);
+        }
+        for word in self.lines.iter().flat_map(|line| line.0) {
+            bytes.put_u64_le(word);
+        }
+        bytes.put_u32_le(crc32c::crc32c(&bytes));
+        bytes
+    }
+
+    fn line_of(&self, identity: &Identity) -> &Line {
+        // Each identity has a line. Without one, it would have to pass.
+        const FULL: &Line = &Line([u64::MAX; LINE_LEN / 8]);
+        self.lines.get(part(identity, self.lines.len())).unwrap_or(FULL)
     }
 
     /// Returns `false` if no event has this identity.
     #[must_use]
     pub fn may_have(&self, identity: &Identity) -> bool {
-        Self::bits(self.head, identity)
-            .all(|(at, bit)| self.bytes.get(at).is_some_and(|byte| byte & bit != 0))
+        let line = self.line_of(identity);
+        Line::bits(identity).all(|bit| line.has_bit(bit))
+    }
+
+    /// Returns, for each filter, the positions in `wanted` of the identities that it
+    /// [may have](Self::may_have). `None` stands for a filter that is not read yet, which may have all.
+    ///
+    /// For many identities and filters, this is several times as fast as testing each pair.
+    pub fn candidates<'a>(
+        filters: impl Iterator<Item = Option<&'a Self>>,
+        wanted: &[Identity],
+    ) -> impl Iterator<Item = Vec<usize>> {
+        let masks: Vec<_> = wanted.iter().map(Line::of).collect();
+        filters.map(move |filter| match filter {
+            Some(filter) => filter.passing(wanted, &masks),
+            None => (0..wanted.len()).collect(),
+        })
+    }
+
+    /// Returns the positions of the identities that pass. `masks` has the bits of each.
+    fn passing(&self, wanted: &[Identity], masks: &[Line]) -> Vec<usize> {
+        let lines: Vec<_> = wanted.iter().map(|identity| self.line_of(identity)).collect();
+        prefetch(&lines);
+
+        let mut positions = Vec::new();
+        for (position, (line, mask)) in lines.into_iter().zip(masks).enumerate() {
+            if line.contains(mask) {
+                positions.push(position);
+            }
+        }
+        positions
     }
 
     fn entries_of(&self, bucket: usize) -> Range<usize> {
         let end = |bucket: usize| {
-            let end = self.bytes.get(IdentityHead::LEN + 4 * bucket..).and_then(<[u8]>::first_chunk);
-            end.map_or(0, |end| u32::from_le_bytes(*end) as usize).min(self.head.entries)
+            let end = self.bucket_ends.get(bucket).map_or(0, |end| *end as usize);
+            end.min(self.head.entries)
         };
         let start = bucket.checked_sub(1).map_or(0, end);
         start..end(bucket)
@@ -240,7 +350,7 @@ impl IdentityTable {
             return None;
         }
         let head = self.filter.head;
-        let filter = core::iter::once_with(|| self.filter.bytes.clone());
+        let filter = core::iter::once_with(|| self.filter.encode());
         let buckets = (0..head.buckets()).map(move |bucket| {
             let entries = self.entries.get(self.filter.entries_of(bucket)).unwrap_or_default().as_flattened();
             [entries, &head.checksum(bucket, entries)].concat()

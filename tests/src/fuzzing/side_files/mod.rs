@@ -196,8 +196,7 @@ fn identities(input: &[u8]) {
     let mut file = changed(sound, input);
     let checksum = crc32c::crc32c(&file[..end - 4]);
     file[end - 4..end].copy_from_slice(&checksum.to_le_bytes());
-    let Some(filter) =
-        head(&file).and_then(|head| IdentityFilter::decode(head, file[..head.filter_end()].into()))
+    let Some(filter) = head(&file).and_then(|head| IdentityFilter::decode(head, &file[..head.filter_end()]))
     else {
         return assert!(input.len() > 2, "the unchanged file is refused");
     };
