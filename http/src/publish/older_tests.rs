@@ -121,6 +121,57 @@ async fn an_event_is_recognised_exactly_as_long_as_it_is_retained() {
     assert_eq!(files(&root, "ids").len(), 2, "a file leaves with its segment");
 }
 
+/// Returns the files of identities that this process has open. The path of a removed file ends in "
+/// (deleted)".
+#[cfg(target_os = "linux")]
+fn open_identities(root: &TempDir) -> Vec<PathBuf> {
+    let root = root.path().canonicalize().unwrap();
+    let descriptors = fs::read_dir("/proc/self/fd").unwrap().flatten();
+    let paths = descriptors.filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
+    paths.filter(|path| path.starts_with(&root) && path.to_string_lossy().contains(".ids")).collect()
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_file_stays_open_from_its_first_lookup_until_its_removal_or_the_close() {
+    let root = TempDir::new().unwrap();
+    let (published, bus) = filled(&root).await;
+    published.renew().await;
+    let published = read_back(&bus).await;
+    assert_eq!(open_identities(&root).len(), 0, "the start only reads the filters");
+    assert_all_known(&published, &bus).await;
+    assert_eq!(open_identities(&root).len(), 3);
+
+    bus.trim_to(Seq::new(16)).unwrap();
+    let start = std::time::Instant::now();
+    while files(&root, "ids").len() > 2 {
+        assert!(start.elapsed().as_secs() < 60, "the oldest segment is not removed");
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(open_identities(&root).len(), 2, "a removed file would keep its space");
+    bus.close().unwrap();
+    assert_eq!(open_identities(&root).len(), 0);
+}
+
+#[tokio::test]
+async fn a_file_that_becomes_corrupt_while_it_is_open_is_replaced_once() {
+    let root = TempDir::new().unwrap();
+    let (published, bus) = filled(&root).await;
+    published.renew().await;
+    assert_all_known(&published, &bus).await;
+    let path = &files(&root, "ids")[1];
+    let sound = fs::read(path).unwrap();
+    fs::write(path, vec![0; sound.len()]).unwrap();
+    assert_all_known(&published, &bus).await;
+    assert_eq!(fs::read(path).unwrap(), sound);
+
+    // A lookup that still read the old file would now have to skip the events of this segment.
+    let segment = &files(&root, "seg")[1];
+    let zeros = vec![0; fs::read(segment).unwrap().len()];
+    fs::write(segment, zeros).unwrap();
+    assert_all_known(&published, &bus).await;
+}
+
 #[tokio::test]
 async fn missing_corrupt_and_swapped_files_are_built_again() {
     let root = TempDir::new().unwrap();

@@ -15,7 +15,7 @@ use super::EventBus;
 use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::directory::open::parallel::for_each_segment;
 use crate::disk::transfer::read_up_to;
-use crate::disk::{Access, Disk, DiskFile};
+use crate::disk::{Disk, DiskFile};
 use crate::journal::side_files::{RunningJournal, ask, store};
 use crate::sync::{Locked, Mutex};
 
@@ -69,8 +69,7 @@ impl SegmentIdentities {
         from: Seq,
     ) -> Option<Vec<Option<Seq>>> {
         let disk = &**journal.performer().disk();
-        let name = journal.performer().journal();
-        let file = disk.open(&SideFile::Identities.name(name, self.events.segment()), Access::Read).ok()?;
+        let file = journal.performer().open_identities(self.events.segment())?;
         if self.filter.get().is_none() {
             let head = read(disk, &file, 0, IdentityHead::LEN)?;
             let head = IdentityHead::decode(&head, disk.len(&file).ok()?, self.events)?;
@@ -320,7 +319,12 @@ impl Identities {
         if let Some(table) = &*table {
             return Ok(search(table));
         }
-        if let Some(numbers) = segment.find_in_file(journal, wanted, from) {
+        let numbers = segment.find_in_file(journal, wanted, from);
+        // Only a file that has answered a lookup is worth a file descriptor.
+        if wanted.is_empty() || numbers.is_none() {
+            journal.performer().close_side_file(segment.events.segment(), SideFile::Identities);
+        }
+        if let Some(numbers) = numbers {
             return Ok(numbers);
         }
 

@@ -1,5 +1,6 @@
 //! The segments and side files that the selections of a journal share. The events of one entity are spread over many
-//! segments, and opening a file costs more than reading an event.
+//! segments, and opening a file costs more than reading an event. Lookups of identities share their files
+//! here too, because a batch of new events reads a few buckets from almost every such file.
 //!
 //! All journals together keep at most an eighth of the process's file descriptors here. A writer that runs out of them
 //! closes those of its journal.
@@ -35,9 +36,11 @@ pub(crate) fn refusal(stop: Stop) -> ReadError {
 struct Share;
 
 impl Share {
-    fn take() -> Option<Self> {
+    fn take(file: ReadFile) -> Option<Self> {
         static MAX: OnceLock<usize> = OnceLock::new();
-        let max = *MAX.get_or_init(|| open_files_max() / 8);
+        let all = *MAX.get_or_init(|| open_files_max() / 8);
+        // One publish can open the identities of all segments, which must leave shares for selections.
+        let max = if matches!(file, ReadFile::Side(_, SideFile::Identities)) { all / 2 } else { all };
         let add = |kept| (kept < max).then_some(kept + 1);
         KEPT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok().map(|_| Self)
     }
@@ -49,14 +52,14 @@ impl Drop for Share {
     }
 }
 
-/// A file that selections read.
+/// A file that selections or lookups of identities read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ReadFile {
     Segment(SegmentId),
     Side(SegmentId, SideFile),
 }
 
-/// The files that stay open for selections.
+/// The files that stay open for their next read.
 #[derive(Default)]
 pub(crate) struct ReadFiles {
     open: BTreeMap<ReadFile, (Arc<DiskFile>, Share)>,
@@ -90,6 +93,11 @@ impl Performer {
     /// Works like [`read_index_blocks`](Self::read_index_blocks) for a summary.
     pub(crate) fn read_summary(&self, read: SummaryRead) -> Bytes {
         self.read_side_file(read.kind, read.request)
+    }
+
+    /// Returns the file with a segment's identities, or `None` if it cannot be opened.
+    pub(crate) fn open_identities(&self, segment: SegmentId) -> Option<Arc<DiskFile>> {
+        self.file_to_read(ReadFile::Side(segment, SideFile::Identities)).ok()
     }
 
     fn read_side_file(&self, kind: SideFile, request: ReadRequest) -> Bytes {
@@ -139,7 +147,7 @@ impl Performer {
         if let Some(mut files) = self.read_files_if_free()
             && Some(files.begun) == ended_before
             && !files.is_closed
-            && let Some(share) = Share::take()
+            && let Some(share) = Share::take(wanted)
         {
             files.open.insert(wanted, (Arc::clone(&file), share));
         }
