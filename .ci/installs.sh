@@ -101,7 +101,7 @@ wheel() {
   for tool in cat cmp mktemp tail; do ln -s "$(command -v "$tool")" "$bin"; done
   PATH=$bin pip install -q --disable-pip-version-check --no-index --find-links "$work/packages" strandline
   PATH=$bin works strandline
-  PATH=$bin pip install -q --disable-pip-version-check -c python/tests/requirements.txt 'strandline[eventsourcing]' pytest
+  PATH=$bin pip install -q --disable-pip-version-check -c python/tests/requirements.txt 'strandline[eventsourcing,pydantic]' pytest
   PATH=$bin python_tests python/tests/test_{guide,command}.py
 }
 
