@@ -62,6 +62,8 @@ crates() {
 git_url() {
   local url=file://$PWD
   need_webhooks
+  # Cargo would reuse the build of an earlier commit at the same URL.
+  rm -rf "$target"/installs/debug/.fingerprint/strandline*
   (cd "$work" && plain_cargo install -q --git "$url" strandline-cli --locked --debug --root "$work/from-git")
   works "$work/from-git/bin/strandline"
 
