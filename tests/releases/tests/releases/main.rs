@@ -8,6 +8,7 @@ mod core_paths;
 mod erasure; // Erasures in the data of releases.
 mod followers; // The stored checkpoints.
 mod guides; // The programs of the released guides.
+mod handovers; // The stored handovers of sessions.
 mod interface; // Commands, flags, routes, JSON members, SSE messages and metrics.
 mod manifests; // The stored manifests.
 mod membership; // The stored memberships, and the log of an erased cluster.

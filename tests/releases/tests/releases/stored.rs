@@ -29,6 +29,8 @@ pub(crate) const WRITER_OF_ERASURES: &str = "36b2672a";
 /// The release that wrote what [`WRITER_OF_CALLS`] and [`WRITER_OF_ERASURES`] wrote, and a summary, checkpoints and an
 /// erased cluster.
 pub(crate) const WRITER_OF_FOLLOWERS: &str = "328475e2";
+/// The commit that wrote only sessions that were handed over.
+pub(crate) const WRITER_OF_HANDOVERS: &str = "0bab9b5c";
 /// The releases with the store protocol.
 pub(crate) const STORE_RELEASES: [&str; 2] = [WRITER_OF_CALLS, WRITER_OF_FOLLOWERS];
 
@@ -84,6 +86,7 @@ fn no_byte_that_a_release_wrote_has_changed() {
         WRITER_OF_CALLS,
         WRITER_OF_ERASURES,
         WRITER_OF_FOLLOWERS,
+        WRITER_OF_HANDOVERS,
     ];
     for release in WRITERS.into_iter().chain(others) {
         let data = source("data").join(release);
@@ -107,6 +110,7 @@ fn every_directory_has_the_contents_that_its_release_read() {
         (WRITER_OF_CALLS, 15),
         (WRITER_OF_ERASURES, 3),
         (WRITER_OF_FOLLOWERS, 24),
+        (WRITER_OF_HANDOVERS, 2),
     ];
     for (release, count) in WRITERS.into_iter().zip([7, 11, 12, 17, 20]).chain(others) {
         let (place, directories) = (Place::with_data(release), directories(release));
