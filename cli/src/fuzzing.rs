@@ -1,8 +1,9 @@
 //! Opens the private parsers to the fuzz targets. This module is not a part of the stable API.
 
-use strandline_core::{Event, EventFraming, OwnedDraft, Tags, Timestamp};
+use strandline_core::{Event, EventFraming, OwnedDraft, Seq, Tags, Timestamp};
 use strandline_http::time::TimeParser;
 
+use crate::commands::erase::numbers::Listed;
 use crate::commands::import::line::Fields;
 use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::exported::ExportedEvent;
@@ -27,6 +28,13 @@ pub fn import<T>(
         .parse(InputPlace::FIRST, line, true)
         .map_err(|bad| bad.to_string())?;
     Ok(imported.map(|imported| visit(imported.sequence, &imported.event)))
+}
+
+/// Parses a value of `erase --event`.
+pub fn event_numbers(text: &str) -> Result<Vec<Seq>, String> {
+    let listed = Listed::parse(text)?;
+    listed.check(Seq::LAST)?;
+    Ok(listed.numbers)
 }
 
 /// Returns the place that `import` gives a line in its atomic batch, and the length of the batch.

@@ -19,6 +19,17 @@ pub(super) fn run(bytes: &[u8]) {
     names(&text);
     files(&text);
     scripts(&text);
+    event_numbers(&text);
+}
+
+/// Checks that an accepted list is its numbers, and is not one number with separators.
+fn event_numbers(text: &str) {
+    let Ok(numbers) = strandline_cli::fuzzing::event_numbers(text) else { return };
+    assert_eq!(numbers.len(), text.split(',').count());
+    if let [thousands, rest] = numbers[..] {
+        let is_grouped = (1..1_000).contains(&thousands.get()) && rest.get() < 1_000;
+        assert!(!is_grouped || text != format!("{thousands},{:03}", rest.get()), "{text} is ambiguous");
+    }
 }
 
 /// Checks that a size is parsed exactly, and that every plain number is accepted.

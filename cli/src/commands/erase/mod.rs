@@ -1,7 +1,9 @@
 //! `erase`: removes the payloads of chosen events from a stopped directory.
 
+pub(crate) mod numbers;
 mod report;
 
+use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::progress::CopyProgress;
 use crate::output::terminal::stdout;
+use numbers::Listed;
 
 /// Erase the payloads of chosen events, such as a person's data or a leaked secret.
 ///
@@ -48,8 +51,8 @@ pub(crate) struct Flags {
     #[command(flatten)]
     query: QueryFlags,
     /// Only the event with this sequence number; can be repeated, or be a list such as 7,9
-    #[arg(long = "event", value_name = "SEQ", value_delimiter = ',')]
-    events: Vec<u64>,
+    #[arg(long = "event", value_name = "SEQ", value_parser = Listed::parse)]
+    events: Vec<Listed>,
     /// Only show what would be erased; this also works while the directory is in use
     #[arg(long)]
     dry_run: bool,
@@ -60,13 +63,13 @@ pub(crate) struct Flags {
 
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let path = &flags.directory;
-    let numbers = flags.events.iter().copied().map(Seq::new);
+    let numbers = flags.events.iter().flat_map(|listed| &listed.numbers).copied();
     let choice = Choice::new(flags.query.query(), numbers).map_err(Failure::cannot_run)?;
     // This comes first, because taking the lock would create a missing directory.
     let unlocked = open_disk(path)?;
     let journal = journal_of(flags, &*unlocked)?;
     if flags.dry_run {
-        let preview = search(path, unlocked, &journal, choice)?;
+        let preview = search(flags, unlocked, &journal, choice)?;
         report::print_plan(&preview, &mut stdout())?;
         report::print_unreached(&preview, &mut stdout())?;
         return Ok(Outcome::Sound);
@@ -76,7 +79,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     drop(unlocked);
 
     let directory = lock(path)?;
-    let preview = search(path, Arc::clone(directory.disk()), &journal, choice)?;
+    let preview = search(flags, Arc::clone(directory.disk()), &journal, choice)?;
     // A closed pipe must not end the command with the exit code 0 before it has erased anything.
     Outcome::Sound.once_printed(report::print_plan(&preview, &mut stdout()))?;
     if !flags.yes {
@@ -116,7 +119,7 @@ fn check_cluster(path: &Path, disk: &dyn Disk, journal: &JournalName) -> Result<
     if journal.as_str() != EVENT_JOURNAL {
         return Ok(());
     }
-    let refused = |why| Failure::cannot_run(anyhow::anyhow!("{}: nothing was erased: {why}", path.display()));
+    let refused = |why| refusal(path, why);
     let Some(membership) = read_membership(disk).map_err(refused)? else { return Ok(()) };
     let warning = check_cluster_gone(&membership).map_err(refused)?;
     warn(format_args!("{}: {warning}", path.display()));
@@ -128,7 +131,7 @@ fn claim_cluster(path: &Path, disk: &dyn Disk, journal: &JournalName, end: Seq) 
     if journal.as_str() != EVENT_JOURNAL {
         return Ok(());
     }
-    let refused = |why| Failure::cannot_run(anyhow::anyhow!("{}: nothing was erased: {why}", path.display()));
+    let refused = |why| refusal(path, why);
     let Some(mut standing) = read_standing(disk).map_err(refused)? else { return Ok(()) };
     standing.claim(end, random_seed());
     write_standing(disk, &standing).map_err(refused)
@@ -145,13 +148,23 @@ fn lock(path: &Path) -> Result<Directory, Failure> {
 }
 
 fn search(
-    path: &Path,
+    flags: &Flags,
     disk: Arc<dyn Disk>,
     journal: &JournalName,
     choice: Choice,
 ) -> Result<ErasePreview, Failure> {
+    let path = &flags.directory;
     let progress = CopyProgress::new("searching", path, 1);
-    ErasePreview::search(&progress.watch(disk), journal, choice).map_err(|error| explain(path, error))
+    let preview = ErasePreview::search(&progress.watch(disk), journal, choice);
+    let preview = preview.map_err(|error| explain(path, error))?;
+    for listed in &flags.events {
+        listed.check(preview.end).map_err(|why| refusal(path, why))?;
+    }
+    Ok(preview)
+}
+
+fn refusal(path: &Path, why: impl Display) -> Failure {
+    Failure::cannot_run(anyhow::anyhow!("{}: nothing was erased: {why}", path.display()))
 }
 
 fn confirm() -> Result<(), Failure> {

@@ -14,13 +14,14 @@ use crate::output::terminal::printable;
 const SHOWN_MAX: usize = 20;
 
 /// The places that no erasure reaches.
-const ELSEWHERE: [&str; 8] = [
+const ELSEWHERE: [&str; 9] = [
     "the tags, types and sources of these events",
     "other events that repeat their data, including trimmed ones that `cat` no longer shows",
     "backups, until `strandline backup` updates each one",
     "off-site snapshots, other copies of the directory, and trimmed segments that were moved away",
     "exports, logs and the streams of relays",
-    "read models, subscribers and saved states",
+    "copies of the stream of a cluster or a relay: its mirrors, streams that have it as a source, and `nats stream backup`",
+    "read models, subscribers and saved states; only those that read this directory get the notice",
     "payloads that a running program has already fetched, which a follower can still handle and copy into new events",
     "the freed blocks of the disk, and snapshots of its file system",
 ];
@@ -99,6 +100,18 @@ pub(super) fn print_unreached(preview: &ErasePreview, out: &mut impl Write) -> i
     }
     if !preview.unknown.is_empty() {
         writeln!(out, "  other files of the directory: {}", list(&preview.unknown))?;
+    }
+    if let Some(last) = preview.last_unsearched {
+        writeln!(
+            out,
+            "  trimmed events up to {last}, which were not searched, so read models get no notice of them; erase in their archive too, and apply its notices to your read models"
+        )?;
+    }
+    if preview.is_backup {
+        writeln!(
+            out,
+            "  read models of the original store, which get no notice of events that it has trimmed; apply the notices of this directory to them, or rebuild them"
+        )?;
     }
     for place in ELSEWHERE {
         writeln!(out, "  {place}")?;

@@ -206,3 +206,19 @@ fn an_import_keeps_an_erasure_and_an_older_export_does_not_undo_it() {
     let with_payload = exported.text().replace(r#""erased":true"#, r#""erased":true,"data":1"#);
     assert_ne!(Place::new().feed("import", &[], with_payload.as_bytes()).code, 0);
 }
+
+#[test]
+fn an_erasure_names_the_read_models_that_get_no_notice_of_archived_events() {
+    let place = hotel();
+    let archive = backup_of(&place);
+    let preview = |place: &Place| place.run("erase", &["--type", "cleaned", "--dry-run"]).text().to_owned();
+    trim_to(&place, 4);
+    assert!(!preview(&place).contains("no notice"), "the trimmed segment is kept, and so it is searched");
+
+    fs::remove_file(place.path(FIRST_KEPT)).unwrap();
+    assert!(
+        preview(&place)
+            .contains("trimmed events up to 3, which were not searched, so read models get no notice")
+    );
+    assert!(erase(&archive, "ann").text().contains("read models of the original store, which get no notice"));
+}

@@ -135,7 +135,7 @@ fn many_events_get_several_notices() {
     let named = notices.iter().flat_map(|notice| notice["data"]["events"].as_array().unwrap());
     assert!(named.map(|number| number.as_u64().unwrap()).eq(1..=2_001));
     assert_eq!(notices.len(), 3);
-    assert!(!erase(&place, "ann").succeeds().text().contains("notice"));
+    assert!(!erase(&place, "ann").succeeds().lines().iter().any(|line| line.starts_with("notice")));
 }
 
 #[test]

@@ -106,3 +106,27 @@ fn a_corrupt_or_missing_segment_is_refused() {
     change_file(&place, FIRST_KEPT, |bytes| bytes[100] ^= 1);
     assert_refused(&place, "--event 5 --yes", 1, &[FIRST_KEPT, "corrupt"]);
 }
+
+#[test]
+fn a_list_that_could_be_one_number_is_refused() {
+    let place = Place::new();
+    place.record(&"1\n".repeat(1_200));
+    let preview = |list| place.run("erase", &["--event", list, "--dry-run"]);
+    let assert_invalid = |list, words| {
+        let ran = preview(list);
+        assert!(ran.code == 2 && ran.err.contains(words), "{ran:?}");
+    };
+    for list in ["1,005", "1, 005", "7,1,005", "9,099"] {
+        assert_invalid(list, "thousands separator");
+    }
+    for list in ["1 005", "1.005", "1,", ""] {
+        assert_invalid(list, "write whole numbers");
+    }
+    preview("7, 1,105").fails(2, &["ambiguous", "`--event 1105`", "`--event 1 --event 105`"]);
+    place.run("erase", &["--event", "1,105", "--yes"]).fails(2, &["nothing was erased", "ambiguous"]);
+    for (list, numbers) in
+        [("1, 105", "(1, 105)"), ("1,500", "(1, 500)"), ("005,007", "(5, 7)"), ("1,5", "(1, 5)")]
+    {
+        assert!(preview(list).succeeds().text().contains(numbers), "{list}");
+    }
+}

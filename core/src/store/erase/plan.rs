@@ -56,7 +56,7 @@ pub enum Unerasable {
     Everything,
     /// The filter matches no event that can be erased.
     #[error(
-        "no event matches; check the filter with `strandline cat`. An event must have all given tags, and checkpoints and notices are never erased. Backups and torn copies (*.torn-*) were not searched"
+        "no event matches; check the filter with `strandline cat`. An event must have all given tags, and checkpoints and notices are never erased. Backups, archives of trimmed events and torn copies (*.torn-*) were not searched"
     )]
     NoMatch,
     /// No file has a matching event with this number.

@@ -46,6 +46,8 @@ pub struct ErasePreview {
     pub is_backup: bool,
     /// Whether a switch is unfinished, so that old files may still have payloads that readers no longer get.
     pub is_switching: bool,
+    /// The last trimmed event that no file has any more. It may be in an archive.
+    pub last_unsearched: Option<Seq>,
     pub(super) journal: JournalName,
     /// The segments, including the trimmed ones that were kept, oldest first.
     pub(super) scanned: Vec<OldSegment>,
@@ -58,6 +60,19 @@ pub(super) struct ScannedFile {
     pub(super) name: String,
     pub(super) segment: OldSegment,
     pub(super) is_newest: bool,
+}
+
+/// Returns the last number that is missing before or between the files.
+fn last_unsearched(files: &[ScannedFile]) -> Option<Seq> {
+    let mut next = Seq::new(1);
+    let mut last = None;
+    for events in files.iter().map(|file| file.segment.events()) {
+        if events.start > next {
+            last = Some(events.start.previous());
+        }
+        next = events.end;
+    }
+    last
 }
 
 impl ErasePreview {
@@ -79,6 +94,7 @@ impl ErasePreview {
             unknown: BTreeSet::new(),
             is_backup: is_backup(&*disk),
             is_switching,
+            last_unsearched: None,
             journal: journal.clone(),
             scanned: Vec::new(),
             end: Seq::ZERO,
@@ -103,6 +119,7 @@ impl ErasePreview {
             return Err(Unerasable::Stray(pair[0].name.clone()).into());
         }
 
+        preview.last_unsearched = last_unsearched(&files);
         preview.end = report.end;
         preview.has_torn_tail = report.verdict != Verdict::Sound;
         preview.plan = planner.finish()?;
