@@ -80,6 +80,11 @@ def is_of_follower(event: Json) -> bool:
     return has_type and source.startswith("/strandline/follower")
 
 
+def is_notice(event: Json) -> bool:
+    """Returns whether the event names erased events. In the cluster, other events have their numbers."""
+    return (event["type"], event["source"]) == ("strandline-erasure", "strandline")
+
+
 def time_of(saved: Json) -> int:
     """Returns the time of an exported event, in milliseconds."""
     if not saved["time"]:
@@ -151,6 +156,8 @@ def rescue(url: str, after: int, lines: Iterable[bytes]) -> None:
         is_shared = known.compare(number, event)
         call_id = take_call_id(event) or call_id
         batch.append(event)
+        if "erased" in saved and not is_shared:
+            print(f"event {number} is erased, but the cluster will not mark it so; erase it there too")
 
         part, parts = saved.get("batch", (1, 1))
         if part != len(batch):
@@ -162,6 +169,9 @@ def rescue(url: str, after: int, lines: Iterable[bytes]) -> None:
         if is_of_follower(event):
             if not is_shared:
                 print(f"event {number} ends the batch of a follower, which is left out")
+        elif is_notice(event):
+            if not is_shared:
+                print(f"event {number} is the notice of an erasure, which is left out; repeat it in the cluster")
         elif call_id or not is_known:
             # The node stores a call only once, so each run must choose the same id.
             call_id = call_id or hashlib.sha256(line).hexdigest()[:32]

@@ -85,6 +85,13 @@ impl<'a> CloudEvent<'a> {
         self.member("data")
     }
 
+    /// Whether the event has the attribute with which a server delivers an erased event.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_marked_erased(&self) -> bool {
+        self.member(ERASED).is_some_and(|value| matches!(value.get(), "true" | "\"true\""))
+    }
+
     /// Returns the value of a member.
     pub(crate) fn member(&self, name: &str) -> Option<&'a RawValue> {
         self.members.get(name)
@@ -291,6 +298,9 @@ impl<'de> Visitor<'de> for RequiredVisitor<'_, 'de> {
         Ok(())
     }
 }
+
+/// The attribute of an erased event.
+pub(crate) const ERASED: &str = "strandlineerased";
 
 /// All members of an event except `data`, in their order.
 pub struct Attributes<'a>(&'a Members<'a>);

@@ -2,8 +2,10 @@
 
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
-use strandline::core::CallId;
 use strandline::core::content::content_of;
+use strandline::core::store::erase::{self, NOTICE_TYPE};
+use strandline::core::store::named::CHECKPOINT_TYPE;
+use strandline::core::{CallId, EventDraft};
 
 /// Returns the data of a CloudEvent, or any other payload without copying it.
 #[pyfunction]
@@ -20,4 +22,34 @@ pub fn content(payload: Bound<'_, PyBytes>) -> Bound<'_, PyBytes> {
 #[pyfunction]
 pub fn is_call_tag(tag: &str) -> bool {
     CallId::of_tag(tag).is_some()
+}
+
+/// The core's rule for stored events that an append gives new numbers.
+#[pyclass]
+#[derive(Default)]
+pub struct Copies(erase::Copies);
+
+#[pymethods]
+impl Copies {
+    /// The types of the events that have numbers in their payloads.
+    #[classattr]
+    const TYPES: [&str; 2] = [NOTICE_TYPE, CHECKPOINT_TYPE];
+
+    #[new]
+    fn new() -> Self {
+        Self::default()
+    }
+
+    /// Returns the payload to store instead of this one, if any.
+    fn renumber(&mut self, event_type: &str, source: &str, payload: &[u8]) -> Option<String> {
+        self.0.renumber(EventDraft::new(event_type, source, payload))
+    }
+
+    fn note_lost_mark(&mut self) {
+        self.0.note_lost_mark();
+    }
+
+    fn take_warnings(&mut self) -> Vec<String> {
+        self.0.take_warnings("STORE")
+    }
 }

@@ -38,7 +38,7 @@ mod _native {
     #[pymodule_export]
     use crate::envelope::{pack, unpack};
     #[pymodule_export]
-    use crate::events::{content, is_call_tag};
+    use crate::events::{Copies, content, is_call_tag};
     #[pymodule_export]
     use crate::exchange::Exchange;
     use crate::failure::Failure;

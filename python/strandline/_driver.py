@@ -17,7 +17,7 @@ from ._errors import Closed, Conflict, Error, Locked, Refused, Unavailable, Unco
 from ._native import FollowerTask
 from ._reading import Follower
 from ._store import PAGE, Cursor, Draft, Item, Page, Scope, Store
-from ._values import Event, StoredEvent, drafts_of, listed, stored_events
+from ._values import NUMBERED_TYPES, Event, StoredEvent, drafts_of, listed, stored_events
 from ._waits import Waits
 
 T = TypeVar("T")
@@ -271,7 +271,7 @@ def _drafts_in(result: object) -> list[Draft]:
     if result is None:
         return []
     # This is the usual result. The core checks its size.
-    if isinstance(result, Event) and result.data.__class__ is bytes:
+    if type(result) is Event and result.data.__class__ is bytes and result.type not in NUMBERED_TYPES:
         return drafts_of([result])
     if inspect.isawaitable(result):
         raise TypeError(f"the handler has returned a {type(result).__name__} without waiting for it; add `await`")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
@@ -21,6 +22,12 @@ if TYPE_CHECKING:
 
 Texts = str | Iterable[str]
 Typed = TypeVar("Typed", bound="TypedEvent")
+
+NUMBERED_TYPES = frozenset(_native.Copies.TYPES)
+_BUILT_WARNING = (
+    "a new event is the notice of an erasure or a checkpoint, which names other events by their numbers; if it is a "
+    "copy from another store, it now names the wrong ones, so append the stored event itself, or leave it out"
+)
 
 
 @dataclass(frozen=True, init=False)
@@ -209,15 +216,39 @@ def listed(name: str, events: Any) -> list[Event]:
         raise check.wrong(name, "an Event or a list of them", events)
     found: list[Event] = []
     size = 0
+    may_have_copies = False
     for event in events:
-        if not isinstance(event, Event):
-            expected = "the Event that encode() returns" if _decoding.is_typed(event) else "Event"
-            raise check.wrong(f"{name}[{len(found)}]", expected, event)
+        if event.__class__ is not Event or event.type in NUMBERED_TYPES:
+            if not isinstance(event, Event):
+                expected = "the Event that encode() returns" if _decoding.is_typed(event) else "Event"
+                raise check.wrong(f"{name}[{len(found)}]", expected, event)
+            may_have_copies = True
         size += check.event_size(event.type, event.source, event.data, event.tags)
         if size > check.BYTES_MAX:
             raise check.too_large(name)
         found.append(event)
-    return found
+    return _renumbered(found) if may_have_copies else found
+
+
+def _renumbered(events: list[Event]) -> list[Event]:
+    """Applies the core's rule for copies. An event that the program has built itself only gets a warning."""
+    copies = _native.Copies()
+    built = _native.Copies()
+    log = logging.getLogger("strandline")
+    for index, event in enumerate(events):
+        if isinstance(event, StoredEvent) and event.is_erased:
+            copies.note_lost_mark()
+        if event.type not in NUMBERED_TYPES:
+            continue
+        if not isinstance(event, StoredEvent):
+            built.renumber(event.type, event.source, event.data)
+        elif changed := copies.renumber(event.type, event.source, event.data):
+            events[index] = Event(event.type, event.source, changed, event.tags)
+    for warning in copies.take_warnings():
+        log.warning("%s", warning)
+    if built.take_warnings():
+        log.warning(_BUILT_WARNING)
+    return events
 
 
 def drafts_of(events: list[Event]) -> list[Draft]:

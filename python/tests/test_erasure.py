@@ -406,3 +406,27 @@ def test_the_events_of_recorders_are_refused(path, command, capfd, recorder, dat
     command("erase", path, "--type", "t", "--yes", code=2)
     assert "belongs to the library `eventsourcing`" in capfd.readouterr().err
     assert command("export", path) == before
+
+
+@pytest.mark.parametrize("way", ["append", "decide"])
+def test_a_copied_notice_names_no_events_and_each_lost_meaning_is_logged(path, tmp_path, command, caplog, way):
+    with strandline.open(path) as journal:
+        journal.append([named("ann"), named("bob"), Event("follower.checkpoint", "/strandline/follower/mailer", "{}")])
+    command("erase", path, "--yes", "--event=2")
+    with strandline.open(path) as journal:
+        live, *others = journal.select()
+
+    with strandline.open(tmp_path / "copy") as target:
+        store = target.append if way == "append" else lambda events: target.decide_on(state_of(), lambda _: events)
+        caplog.clear()
+        store([live, Event("strandline-erasure", "/hotel", '{"events":[1]}')])
+        assert not caplog.text
+        store(others)
+        assert target.select(source="strandline")[0].data == b'{"events":[]}'
+        for words in "now name no events", "`is_erased` is false for the copies", "may be wrong: mailer":
+            assert words in caplog.text
+
+        notice = others[-1]
+        store([Event(notice.type, notice.source, notice.data)])
+        assert target.select(source="strandline")[1].data == notice.data == b'{"events":[2]}'
+        assert "append the stored event itself" in caplog.text

@@ -139,6 +139,25 @@ def test_the_secret_leaves_the_directory_its_backup_and_the_read_model(tmp_path,
     assert holders(tmp_path) == {"older"}
 
 
+def test_the_read_model_learns_of_archived_events_and_ignores_a_forwarded_notice(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    model = program("addresses.py")
+    with strandline.open("data") as journal:
+        fill(journal)
+    forwarded = {**CLOUD_EVENT, "type": model.NOTICE, "source": "strandline", "data": {"events": [3]}}
+    shell("strandline backup data --to archive")
+    shell(block("Erase"), DATA="archive")
+
+    with strandline.open("data") as journal, contextlib.closing(model.open_model()) as db:
+        journal.append(strandline.Event(model.NOTICE, "strandline", json.dumps(forwarded)))
+        model.apply_new(journal, db)
+        assert db.execute("select email from emails").fetchall() == [(SECRET,), (KEPT,)]
+        with strandline.open("archive", read_only=True) as archive:
+            model.apply_archived(archive, db)
+        assert db.execute("select email from emails").fetchall() == [(KEPT,)]
+    assert holders(tmp_path) == {"data"}
+
+
 def test_the_mailer_skips_an_erased_customer(tmp_path, monkeypatch):
     sent = set()
     monkeypatch.setitem(sys.modules, "mail", SimpleNamespace(send=lambda to, idempotency_key: sent.add(to)))

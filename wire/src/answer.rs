@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
+use strandline_core::store::erase::erased_id;
 use strandline_core::store::{EventPositions, Page, StoreAnswer};
 use strandline_core::{EventDraft, EventFraming, Framing as _, Position, Seq};
 
@@ -51,12 +52,14 @@ fn sent_event<'a>(frame: &'a [u8], positions: Option<&EventPositions>) -> SentEv
         Some(EventPositions { own, batch_end }) if batch_end != own => Some(batch_end.to_string()),
         _ => None,
     };
+    let tags = EventFraming::tags(frame);
     SentEvent {
+        erased_id: erased_id(&event, tags),
         sequence: Some(event.seq.get()),
         continues: Some(EventFraming::continues(frame)),
         position: positions.map(|positions| positions.own.to_string()),
         batch_end,
-        ..SentEvent::new(fields, EventFraming::tags(frame), Form::Readable)
+        ..SentEvent::new(fields, tags, Form::Readable)
     }
 }
 
@@ -129,6 +132,8 @@ struct StoredEvent<'a> {
     base64: Option<Cow<'a, str>>,
     #[serde(default)]
     erased: bool,
+    #[serde(borrow)]
+    erased_id: Option<Cow<'a, str>>,
     continues: bool,
     #[serde(borrow)]
     position: Option<Cow<'a, str>>,
@@ -168,7 +173,9 @@ fn parse_page(received: ReceivedPage<'_>) -> Result<Page, String> {
         let fields =
             ReceivedEvent { time: Some(time), domain: Some(domain), event_type, source, tags, text, base64 };
         let draft = fields.into_draft()?;
-        let draft = if event.erased { draft.erased(None) } else { draft };
+        // A client learns only that the event had an identity.
+        let identity = event.erased_id.map(|_| [0; _]);
+        let draft = if event.erased { draft.erased(identity) } else { draft };
         page.push(Seq::new(sequence), &draft, continues).map_err(|error| error.to_string())?;
     }
 

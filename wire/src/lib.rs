@@ -35,6 +35,8 @@ struct SentEvent<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     erased: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
+    erased_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     continues: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<String>,
@@ -55,6 +57,7 @@ impl<'a> SentEvent<'a> {
             text,
             base64: text.is_none().then(|| BASE64_STANDARD.encode(event.payload)),
             erased: tags.is_erased(),
+            erased_id: None,
             continues: None,
             position: None,
             batch_end: None,

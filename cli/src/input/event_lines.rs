@@ -1,10 +1,12 @@
 //! Parses lines of JSON as events for `record`, `import` and `pub`, and reports why a line is invalid.
 
 use serde_json::value::RawValue;
+use strandline_core::store::erase::Copies;
 use strandline_core::{DraftError, EventDraft, EventFraming, Framing, OwnedDraft, PAYLOAD_BYTES_MAX};
 
 use crate::input::json_text::cause;
 use crate::input::values::explain::Bad;
+use crate::outcome::warn;
 use strandline_http::cloud_event::{CloudEvent, Members};
 
 #[allow(deprecated)]
@@ -70,6 +72,25 @@ impl<'a> EventLine<'a> {
         if !self.is_cloud_event() {
             super::own_lines::OwnLine::warn_of_payload(self.payload);
         }
+    }
+
+    /// Whether the line is a CloudEvent that a server has delivered as erased.
+    pub(crate) fn is_marked_erased(&self) -> bool {
+        self.cloud_event.as_ref().is_some_and(CloudEvent::is_marked_erased)
+    }
+
+    /// Takes a CloudEvent as a copy from another store. Returns the payload to store instead of the line, if any.
+    pub(crate) fn renumber(&self, copies: &mut Copies) -> Option<String> {
+        if !self.is_cloud_event() {
+            return None;
+        }
+        if self.is_marked_erased() {
+            copies.note_lost_mark();
+        }
+        let payload = copies.renumber(self.draft());
+        // The input may never end, so the warnings cannot wait for that.
+        copies.take_warnings("STORE").into_iter().for_each(warn);
+        payload
     }
 
     /// Returns the event with its tags, if it is a CloudEvent that states some, as a server would store it.

@@ -122,6 +122,20 @@ fn an_equal_payload_with_another_type_source_or_tag_is_another_event() {
 }
 
 #[test]
+fn an_erased_cloud_event_gets_a_reserved_id_and_its_stream_continues() {
+    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), TempDir::new().unwrap());
+    let cloud_event =
+        OwnedDraft::new("t", "/s", r#"{"specversion":"1.0","id":"2","source":"/s","type":"t"}"#);
+    let event = [cloud_event.at(strandline::Timestamp::from_millis(7))];
+    EventBus::open(root.path().join("bus")).unwrap().events().append_tagged(None, &event).unwrap();
+    relay(&servers, &root, ("bus", "old"), 0, "from event 1 on");
+    expect(&root, "erase bus --event 1 --yes", 0, "erased: 1 event");
+    relay(&servers, &root, ("bus", "old"), 0, "from event 2 on");
+    relay(&servers, &root, ("bus", "new"), 0, "from event 1 on");
+    assert_eq!(messages_with(&servers, "new", "ce-id")[0].2, Some("strandline.erased:1:7".into()));
+}
+
+#[test]
 fn a_relay_continues_after_its_last_message_was_erased_in_the_journal() {
     let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), TempDir::new().unwrap());
     record(&root, "bus", "AB");

@@ -6,16 +6,15 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use strandline::bus::{GapReason, SubscriptionGap};
+use strandline_core::store::erase::erased_id;
 use strandline_core::{Event, RESERVED_TYPES, Seq, Tags};
 
-use crate::cloud_event::{CloudEvent, Envelope, with_member};
+use crate::cloud_event::{CloudEvent, ERASED, Envelope, with_member};
 use crate::fetch::GAP_TYPE;
 use crate::tags::{self, TAGS};
 
 /// The id of the position before the first event. A plain 0 would ask for all retained events, and hide a gap.
 pub(crate) const BEFORE_FIRST: &str = "00";
-/// The attribute of an erased event.
-const ERASED: &str = "strandlineerased";
 
 fn write_id(out: &mut String, id: Seq) {
     let _ = if id == Seq::ZERO { writeln!(out, "id: {BEFORE_FIRST}") } else { writeln!(out, "id: {id}") };
@@ -72,7 +71,8 @@ pub fn to_json<'a>(event: &Event<'a>, stored: Tags<'_>) -> Cow<'a, str> {
 
 fn wrapped(event: &Event<'_>, stored: Tags<'_>) -> String {
     let time = jiff::Timestamp::from_millisecond(event.timestamp.as_millis()).ok();
-    let envelope = Envelope::new(event.seq.to_string(), event.event_type, event.source, event.payload);
+    let id = erased_id(event, stored).unwrap_or_else(|| event.seq.to_string());
+    let envelope = Envelope::new(id, event.event_type, event.source, event.payload);
     let envelope = if stored.is_erased() { envelope.erased() } else { envelope };
     envelope.at(time.map(|time| time.to_string())).to_json()
 }

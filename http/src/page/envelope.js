@@ -41,7 +41,7 @@ function wrapped(event, json) {
   const all = new Map();
   const setString = (name, text) => all.set(name, JSON.stringify(text));
   setString('specversion', '1.0');
-  setString('id', String(event.sequence));
+  setString('id', event.erased_id ?? String(event.sequence));
   setString('source', event.source);
   setString('type', event.type);
   const time = new Date(event.time);

@@ -20,6 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use strandline_core::remote::parse_store_id;
+use strandline_core::store::erase::without_copied_numbers;
 use strandline_core::store::{After, Cause, Failure, Read, Request, StoreAnswer};
 use strandline_core::{Config, Filter, OwnedDraft, Position, Scope, Seq};
 
@@ -130,9 +131,12 @@ impl EventStore {
 
     /// Stores all events or none, and returns their numbers once they survive a power loss.
     ///
+    /// If you copy the notice of an erasure with its time, the copy names no events, because their numbers differ here.
+    ///
     /// # Errors
     /// Fails if an event is [invalid](StoreError::Invalid), or cannot be stored.
     pub fn append(&self, events: &[OwnedDraft]) -> Result<Range<Seq>, StoreError> {
+        let events = &*without_copied_numbers(events);
         match &self.backend {
             Backend::Local(local) => local.append(None, events),
             Backend::Remote(remote) => block_on(remote.append(events, Waits::AsThread)),
@@ -144,6 +148,7 @@ impl EventStore {
     /// # Errors
     /// Returns the errors of that call.
     pub async fn append_async(&self, events: &[OwnedDraft]) -> Result<Range<Seq>, StoreError> {
+        let events = &*without_copied_numbers(events);
         match &self.backend {
             Backend::Local(local) => local.append_async(None, events).await,
             Backend::Remote(remote) => remote.append(events, Waits::AsTask).await,
@@ -161,6 +166,7 @@ impl EventStore {
         unmatched: impl Into<Scope>,
         events: &[OwnedDraft],
     ) -> Result<Range<Seq>, StoreError> {
+        let events = &*without_copied_numbers(events);
         match &self.backend {
             Backend::Local(local) => local.append(Some(unmatched.into()), events),
             Backend::Remote(remote) => {
@@ -178,6 +184,7 @@ impl EventStore {
         unmatched: impl Into<Scope>,
         events: &[OwnedDraft],
     ) -> Result<Range<Seq>, StoreError> {
+        let events = &*without_copied_numbers(events);
         match &self.backend {
             Backend::Local(local) => local.append_async(Some(unmatched.into()), events).await,
             Backend::Remote(remote) => {

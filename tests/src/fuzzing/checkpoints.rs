@@ -1,8 +1,9 @@
 //! Parses the payloads of named followers and the notices of erasures, which any writer can append.
 
-use strandline::core::store::erase::{NOTICE_TYPE, numbers_in_notice};
+use strandline::core::content::content_of;
+use strandline::core::store::erase::{Copies, NOTICE_TYPE, numbers_in_notice};
 use strandline::core::store::named::{Checkpoint, NameList, Splitting};
-use strandline::core::{Event, Seq, Timestamp};
+use strandline::core::{Event, EventDraft, Seq, Timestamp};
 
 pub(super) fn run(bytes: &[u8]) {
     if let Ok((checkpoint, splitting)) = Checkpoint::parse_with_splitting(bytes) {
@@ -12,6 +13,7 @@ pub(super) fn run(bytes: &[u8]) {
         assert_eq!(NameList::parse(list.draft().as_draft().payload), Some(list), "a list keeps its names");
     }
     check_notice(bytes);
+    check_copy(bytes);
 }
 
 fn check_notice(payload: &[u8]) {
@@ -27,6 +29,16 @@ fn check_notice(payload: &[u8]) {
     let Some(numbers) = numbers_in_notice(&event) else { return };
     let expected = serde_json::json!({"events": Vec::from_iter(numbers.into_iter().map(Seq::get))});
     assert_eq!(expected.to_string().as_bytes(), payload, "a notice has nothing but its numbers");
+}
+
+/// A read model finds no number in the copy of a notice.
+fn check_copy(payload: &[u8]) {
+    let renumber = |payload| Copies::default().renumber(EventDraft::new(NOTICE_TYPE, "strandline", payload));
+    let changed = renumber(payload);
+    let stored = changed.as_ref().map_or(payload, String::as_bytes);
+    assert_eq!(renumber(stored), None, "a second copy changes nothing");
+    let content = serde_json::from_slice::<serde_json::Value>(&content_of(stored)).unwrap_or_default();
+    assert!(content["events"].as_array().is_none_or(Vec::is_empty), "a copy names no events");
 }
 
 fn encodes_again(checkpoint: Checkpoint, splitting: Splitting) {

@@ -16,9 +16,18 @@ pub(crate) struct Imported {
     /// The number of the first event of the batch, which tells it from other batches.
     pub(crate) batch_start: u64,
     pub(crate) event: OwnedDraft,
+    pub(crate) form: Form,
     /// The assumption about its time.
     pub(crate) doubt: Option<Doubt>,
     pub(crate) tag_form: TagForm,
+}
+
+/// The kind of a line. Any but a plain one may be a copy from another store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Form {
+    Exported,
+    CloudEvent { is_marked_erased: bool },
+    Plain,
 }
 
 /// The way in which a line states its tags.

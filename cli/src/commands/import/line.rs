@@ -6,7 +6,7 @@ use strandline_core::OwnedDraft;
 use strandline_http::cloud_event::Members;
 use strandline_http::time::{Doubt, TimeParser};
 
-use super::imported::{Imported, TagForm};
+use super::imported::{Form, Imported, TagForm};
 use super::tags::LineTags;
 use super::times;
 use crate::input::event_lines::{Defaults, EventLine, parse_value};
@@ -61,7 +61,20 @@ impl Fields {
                 if self.tags_member.is_none() || OwnLine::of(line) != Some(OwnLine::Edited) {
                     parsed.warn_if_own();
                 }
-                Imported { place, sequence: None, batch: (1, 1), batch_start: 0, event, doubt, tag_form }
+                let form = match parsed.is_cloud_event() {
+                    true => Form::CloudEvent { is_marked_erased: parsed.is_marked_erased() },
+                    false => Form::Plain,
+                };
+                Imported {
+                    place,
+                    sequence: None,
+                    batch: (1, 1),
+                    batch_start: 0,
+                    event,
+                    form,
+                    doubt,
+                    tag_form,
+                }
             }
         };
         imported.event.check().map_err(Bad::new)?;
@@ -147,6 +160,7 @@ fn of_export(place: InputPlace, exported: &ExportedEvent<'_>) -> Option<Imported
         batch: (part, len),
         batch_start,
         event,
+        form: Form::Exported,
         doubt: None,
         tag_form: TagForm::Certain,
     })

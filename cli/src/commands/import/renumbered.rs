@@ -1,69 +1,49 @@
-//! Handles checkpoints and notices that have got other numbers, because their payloads still have the old ones.
+//! Finds the events of an import that get other numbers, and passes them to the core's rule for copies.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
-use strandline_core::store::erase::renumbered_notice;
-use strandline_core::store::named::Name;
-use strandline_core::{Event, Seq, Timestamp};
+use strandline_core::store::erase::Copies;
+use strandline_core::{EventDraft, OwnedDraft};
 
-use super::imported::Imported;
+use super::imported::{Form, Imported};
 use crate::outcome::warn;
 use crate::output::terminal::shell_word;
 
-/// The warning has at most this many names.
-const SHOWN_MAX: usize = 10;
-
-#[derive(Default)]
 pub(super) struct Renumbered {
-    followers: BTreeSet<Name>,
-    has_notice: bool,
+    /// Whether `--renumber` is set. Without it, an exported event keeps its number, or is refused.
+    may_shift: bool,
+    /// The last number up to which the journal has only events of this import, each under its own number.
+    unshifted: u64,
+    copies: Copies,
 }
 
 impl Renumbered {
-    /// Removes the numbers from the notice of an erasure, unless it keeps its own.
-    pub(super) fn empty_notice(&mut self, imported: &mut Imported, number: u64) {
-        if imported.sequence != Some(number)
-            && let Some(emptied) = renumbered_notice(&imported.event)
-        {
-            imported.event = emptied;
-            self.has_notice = true;
+    pub(super) fn new(may_shift: bool) -> Self {
+        Self { may_shift, unshifted: 0, copies: Copies::default() }
+    }
+
+    /// Prepares an event that gets this number.
+    pub(super) fn prepare(&mut self, imported: &mut Imported, number: u64) {
+        // A notice can keep its own number although the events that it names have got other ones.
+        let follows_unshifted = !self.may_shift || number == self.unshifted + 1;
+        if imported.sequence == Some(number) && follows_unshifted {
+            self.unshifted = number;
+            return;
+        }
+        match imported.form {
+            Form::Plain => return,
+            Form::CloudEvent { is_marked_erased: true } => self.copies.note_lost_mark(),
+            Form::CloudEvent { .. } | Form::Exported => {}
+        }
+
+        let (draft, tags) = imported.event.parts();
+        if let Some(payload) = self.copies.renumber(draft) {
+            imported.event =
+                OwnedDraft::from(EventDraft { payload: payload.as_bytes(), ..draft }).tagged(tags);
         }
     }
 
-    /// Notes an event that is stored with this number.
-    pub(super) fn note(&mut self, imported: &Imported, number: u64) {
-        let draft = imported.event.as_draft();
-        if imported.sequence == Some(number) {
-            return;
-        }
-        self.followers.extend(Name::of_checkpoint(&Event {
-            seq: Seq::new(number),
-            timestamp: Timestamp::from_millis(0),
-            domain: draft.domain,
-            event_type: draft.event_type,
-            source: draft.source,
-            payload: draft.payload,
-        }));
-    }
-
-    pub(super) fn warn(&self, directory: &Path) {
-        if self.has_notice {
-            warn(
-                "the notices of erasures now name no events, because their numbers have changed; the events stay erased",
-            );
-        }
-        if self.followers.is_empty() {
-            return;
-        }
-        let mut names: Vec<String> = self.followers.iter().take(SHOWN_MAX).map(Name::to_string).collect();
-        if self.followers.len() > SHOWN_MAX {
-            names.push(format!("and {} more", self.followers.len() - SHOWN_MAX));
-        }
-        warn(format_args!(
-            "the checkpoints of these followers have new numbers, so their places may be wrong: {}; before you start one, find the new number of its last handled event (a lower one repeats the handler's effects), and run `strandline followers {} --move NAME --through NUMBER`",
-            names.join(", "),
-            shell_word(directory)
-        ));
+    pub(super) fn warn(&mut self, directory: &Path) {
+        self.copies.take_warnings(&shell_word(directory)).into_iter().for_each(warn);
     }
 }

@@ -74,7 +74,7 @@ impl Writer {
             existing: None,
             repeated: 0,
             summary: Extent::default(),
-            renumbered: Renumbered::default(),
+            renumbered: Renumbered::new(renumber),
         }
     }
 
@@ -85,7 +85,7 @@ impl Writer {
         for mut event in events {
             if self.is_new(&event, new.len(), first)? {
                 let number = self.next.get().saturating_add(new.len() as u64);
-                self.renumbered.empty_notice(&mut event, number);
+                self.renumbered.prepare(&mut event, number);
                 new.push(event);
             }
         }
@@ -157,8 +157,10 @@ impl Writer {
         journal.close().map_err(Failure::problem)
     }
 
-    pub(super) fn warn_of_new_numbers(&self) {
-        self.renumbered.warn(&self.directory);
+    pub(super) fn warn_of_new_numbers(&mut self) {
+        if self.summary.count > 0 {
+            self.renumbered.warn(&self.directory);
+        }
     }
 
     pub(super) fn print_summary(&self) -> io::Result<()> {
@@ -203,9 +205,6 @@ impl Writer {
             Err(error) => error.appended,
         };
         self.summary.add(Extent::of(first..Seq::new(first.get() + count)));
-        for (number, imported) in (first.get()..first.get() + count).zip(&waiting) {
-            self.renumbered.note(imported, number);
-        }
         appended.map(drop).map_err(|error| {
             let event = usize::try_from(count).ok().and_then(|count| waiting.get(count));
             let place = event.map_or(InputPlace::FIRST, |event| event.place);

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::anyhow;
 use clap::Args;
 use serde::Serialize;
+use strandline_core::store::erase::Copies;
 use strandline_http::Envelope;
 use strandline_http::client::Batcher;
 use tokio::runtime::Runtime;
@@ -155,6 +156,7 @@ fn read_all(flags: &Flags, mut input: Input, queue: &Queue) -> Result<(), Box<St
     // repetitions.
     let run = format!("{:016x}", std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()));
     let mut count = 0;
+    let mut copies = Copies::default();
     loop {
         let step = input.next().map_err(|halt| Stopped::at(halt.place, halted(&halt)))?;
         let (place, parsed) = match step {
@@ -170,7 +172,10 @@ fn read_all(flags: &Flags, mut input: Input, queue: &Queue) -> Result<(), Box<St
             Some(line) => {
                 count += 1;
                 line.warn_if_own();
-                let json = cloud_event(&line, &run, count).map_err(|failure| Stopped::at(place, failure))?;
+                let json = match line.renumber(&mut copies) {
+                    Some(changed) => changed,
+                    None => cloud_event(&line, &run, count).map_err(|failure| Stopped::at(place, failure))?,
+                };
                 queue.push(Event { json, place, next: input.place() })
             }
             None => !queue.is_closed(),

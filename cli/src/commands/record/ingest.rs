@@ -5,6 +5,7 @@ use std::sync::mpsc::SyncSender;
 
 use anyhow::anyhow;
 use strandline::{AppendError, Journal, Ticket};
+use strandline_core::store::erase::Copies;
 use strandline_core::{EventDraft, EventFraming, Seq, Tags};
 
 use crate::input::event_lines::{Defaults, parse_value};
@@ -87,6 +88,7 @@ impl Ingest {
 
     /// Appends lines until the input ends. Returns the line at which it stopped earlier, if any.
     fn append_all(&mut self, input: &mut Input, defaults: &Defaults) -> Option<Stop> {
+        let mut copies = Copies::default();
         loop {
             let (place, parsed) = match input.next() {
                 Ok(Step::Value { place, text, is_first }) => (place, parse_value(text, is_first, defaults)),
@@ -116,11 +118,15 @@ impl Ingest {
             };
 
             event.warn_if_own();
-            let draft = match &tagged {
+            let (mut draft, tags) = match &tagged {
                 Some(tagged) => tagged.parts(),
                 None => (event.draft(), Tags::NONE),
             };
-            match self.append(draft) {
+            let changed = event.renumber(&mut copies);
+            if let Some(changed) = &changed {
+                draft.payload = changed.as_bytes();
+            }
+            match self.append((draft, tags)) {
                 Ok(ticket) => {
                     self.next = Some(ticket.seq().next());
                     // Sending fails only if the main thread has stopped, because an earlier line was lost.

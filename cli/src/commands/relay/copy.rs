@@ -8,6 +8,7 @@ use strandline::session::{EVENTS, INPUT};
 use strandline::tools::faults_after;
 use strandline::{Batch, FollowError, InspectError, ReadStep, Refusal};
 use strandline_cluster::nats::{Relay, RelayedEvent};
+use strandline_core::store::erase::erased_id;
 use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, RecordFraming, Seq};
 use strandline_http::cloud_event::{CloudEvent, encode_tags, to_json};
 use tokio::runtime::Runtime;
@@ -197,6 +198,9 @@ impl<'a, F: Printable> Copier<'a, F> {
         }
         if tags.is_erased() {
             headers.insert(ERASED, "true");
+        }
+        if let Some(id) = F::as_event(&record).and_then(|event| erased_id(event, tags)) {
+            headers.insert("ce-id", id);
         }
         if let Some(history) = self.history {
             headers.insert(HISTORY, history.to_string());

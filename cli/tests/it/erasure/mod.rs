@@ -4,6 +4,7 @@ mod copies; // Backups, restores, salvages and exports.
 mod erasing; // The changes of the directory.
 mod readers; // Servers, cached states and followers.
 mod refusals;
+mod renumbering; // Copies under new numbers.
 
 use std::fs;
 

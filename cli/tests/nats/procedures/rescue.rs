@@ -126,6 +126,25 @@ fn a_rescue_does_not_bring_an_erased_payload_back() {
     assert_eq!(String::from_utf8_lossy(&output.stdout), "event 4 is now 5\n", "{output:?}");
 }
 
+#[test]
+fn a_rescue_leaves_out_a_notice_whose_numbers_belong_to_other_events() {
+    need!(Python);
+    let site = Site::new(need!(Nats));
+    let write = |name, text: &str| fs::write(site.root.path().join(name), text).unwrap();
+    write("token", TOKEN);
+    write("rescue.py", &strandline_testkit::page("examples/rescue.py"));
+    site.run("record bus", "\"live\"\n").unwrap();
+    site.run("record old", "\"secret\"\n").unwrap();
+    site.run("erase old --event 1 --yes", "").unwrap();
+    let node = site.try_join("bus", "bus --max-size none --token-file token").unwrap();
+
+    write("saved.jsonl", &site.run("export old", "").unwrap());
+    let rescue = commands()[1].replace("http://b:7878 40", &format!("{} 0", node.url));
+    let output = String::from_utf8(shell(&site, &rescue).stdout).unwrap();
+    assert!(output.contains("event 1 is erased") && output.contains("event 2 is the notice"), "{output}");
+    assert_eq!(contents(&site, "bus --type strandline-erasure"), [""; 0]);
+}
+
 fn order(store: &EventStore, tag: &str) {
     store.append(&[OwnedDraft::new("ordered", "/shop", "").tag(tag)]).unwrap();
 }

@@ -87,6 +87,8 @@ pub struct Event<'a> {
     pub payload: &'a [u8],
 }
 
+/// Copies the fields of an event. These include neither its tags nor [whether it is erased](Tags::is_erased), which
+/// `strandline export` and `strandline import` keep.
 impl<'a> From<Event<'a>> for EventDraft<'a> {
     fn from(event: Event<'a>) -> Self {
         let Event { domain, event_type, source, payload, timestamp, .. } = event;

@@ -7,18 +7,22 @@
 //! |---|---|
 //! | which events lose their payloads, and which are refused | [`Planner`] |
 //! | which files can have payloads | [`Contents`] |
+//! | what a copy with new numbers does to notices, checkpoints and erased events | `copies.rs` |
 //! | the bytes of the new segments | [`Rewriter`] |
 //! | which files of a backup an update has not reached | [`Erasure::reach_backup`] |
 //!
 //! The new segments and the manifest replace the old ones in one [`Switch`](crate::directory::copy::Switch). Erasing in place would
 //! leave a frame with half a payload after a crash, and recovery would take that for corruption.
 
+mod copies;
 mod files;
 mod notice;
 mod numbers;
 mod plan;
 mod rewrite;
 
+#[doc(hidden)]
+pub use copies::{Copies, erased_id, without_copied_numbers};
 pub use files::{Contents, OldSegment};
 pub use notice::{NOTICE_TYPE, notices, numbers_in_notice, renumbered_notice};
 pub use numbers::Numbers;

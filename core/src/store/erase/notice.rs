@@ -1,9 +1,11 @@
 //! The ordinary event that tells read models which events were erased.
 
 use alloc::format;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use crate::base::content::content_of;
+use crate::base::content::json::Members;
 use crate::{Event, EventDraft, Filter, OwnedDraft, Query, Seq};
 
 /// The type of a notice. Released clients refuse the types that begin with `strandline.`.
@@ -39,13 +41,43 @@ pub fn numbers_in_notice(event: &Event<'_>) -> Option<Vec<Seq>> {
     (notice_of(&numbers).as_draft().payload == event.payload).then_some(numbers)
 }
 
-/// Returns the event that replaces a notice if an import gives it another number. `None` for any other event.
+/// Returns the event that replaces a notice if a copy gives it another number. `None` for any other event, and for
+/// one without a time.
 ///
 /// The old numbers would make a read model remove other events. It needs none, because it gets these events erased.
 #[must_use]
 pub fn renumbered_notice(draft: &OwnedDraft) -> Option<OwnedDraft> {
-    let EventDraft { domain, event_type, source, payload, timestamp } = draft.as_draft();
-    let event = Event { seq: Seq::ZERO, timestamp: timestamp?, domain, event_type, source, payload };
-    numbers_in_notice(&event)?;
-    Some(notice_of(&[]).at(event.timestamp))
+    let event = draft.as_draft();
+    event.timestamp?;
+    let payload = emptied_notice(event)?;
+    Some(OwnedDraft::from(EventDraft { payload: payload.as_bytes(), ..event }).tagged(draft.tags()))
+}
+
+/// Returns the payload of a notice without its numbers. On its way, the notice may have got other spacing, or become
+/// the data of a CloudEvent.
+pub(super) fn emptied_notice(event: EventDraft<'_>) -> Option<String> {
+    if event.event_type != NOTICE_TYPE || event.source != SOURCE {
+        return None;
+    }
+    let content = content_of(event.payload);
+    let emptied = with_member(&content, &["events"], r#""events":[]"#)?;
+    if content.len() == event.payload.len() {
+        return Some(emptied);
+    }
+    with_member(event.payload, &["data", "data_base64", "datacontenttype"], &format!(r#""data":{emptied}"#))
+}
+
+/// Replaces the members with these names by a new one. `None` unless the JSON is an object with one of them.
+fn with_member(json: &[u8], names: &[&str], new: &str) -> Option<String> {
+    let mut members = Vec::new();
+    let mut has_name = false;
+    Members::new(str::from_utf8(json).ok()?).read(|name, value| {
+        if name.text().is_some_and(|name| names.contains(&&*name)) {
+            has_name = true;
+        } else {
+            members.push(format!("{}:{}", name.json(), value.json()));
+        }
+    })?;
+    members.push(new.into());
+    has_name.then(|| format!("{{{}}}", members.join(",")))
 }
