@@ -189,3 +189,13 @@ fn a_missing_permission_is_not_reported_as_corruption() {
         assert_eq!(place.run("tail", &[]).succeeds().lines().len(), 10, "newer segments are readable");
     });
 }
+
+#[test]
+fn a_program_that_expects_a_missing_store_learns_to_delete_the_empty_one() {
+    let place = Place::new();
+    let open = || strandline::EventStore::open(&place.journal).unwrap();
+    let refusal = || open().expecting("9f3b5c0d12e4a678").unwrap_err().to_string();
+    assert!(refusal().contains("delete it before you restore"));
+    open().append(&[strandline::OwnedDraft::new("t", "/s", "")]).unwrap();
+    assert!(refusal().contains("another store") && !refusal().contains("delete"));
+}

@@ -62,7 +62,12 @@ impl Local {
         let performer = &self.journal.shared().performer;
         let found = store_id_of(&**performer.disk(), performer.journal());
         let path = performer.disk().location().unwrap_or_default();
-        check_store(store, found).map_err(|failure| failure.at(&path.display()).into())
+        let Err(mut failure) = check_store(store, found) else { return Ok(()) };
+        if self.journal.durable_end() == Seq::new(1) {
+            let remedy = "This store is empty, so opening has probably created it; delete it before you restore a backup here";
+            failure.message = format!("{}. {remedy}", failure.message);
+        }
+        Err(failure.at(&path.display()).into())
     }
 
     /// Returns the journal, unless a cluster decides on its events.
