@@ -139,7 +139,7 @@ impl Gate {
 fn token_in(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     let credentials = header(headers, AUTHORIZATION.as_str())?.unwrap_or_default();
     let (scheme, token) = credentials.split_once(' ').unwrap_or_default();
-    Ok(scheme.eq_ignore_ascii_case("Bearer").then_some(token))
+    Ok(scheme.eq_ignore_ascii_case("Bearer").then_some(token.trim_start_matches(' ')))
 }
 
 /// Refuses requests from web pages of other origins. This includes pages from other ports of this machine,

@@ -105,6 +105,8 @@ pub use compact::{CompactDocument, CompactRequest, LossDescription};
 pub use connections::{BusStopped, ConnectionLimits, Listener, OwnSocket};
 pub use follow::{FilterDescription, Gap, SubscriptionDescription, SubscriptionDocument};
 pub use guard::Guard;
+#[doc(hidden)]
+pub use observe::SecurityState;
 pub use observe::{DiskMeasures, MeasuredDisk};
 pub use origin::{Origin, OriginError};
 pub use problem::Problem;

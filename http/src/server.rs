@@ -204,6 +204,12 @@ impl Server {
         self.tokens.replace(access);
     }
 
+    /// Shows the state of the files with the tokens and the certificate in the metrics.
+    #[doc(hidden)]
+    pub fn set_security_state(&self, state: observe::SecurityState) {
+        self.streams.metrics.security.set(state);
+    }
+
     /// Lets the web pages of these origins use all routes (CORS). They still need the token, if the server has
     /// one. By default, the server refuses pages of other origins than its own.
     #[must_use]

@@ -190,9 +190,11 @@ def test_tls_needs_a_trusted_certificate_with_the_name_of_the_server(alone, tmp_
         subprocess.run([sys.executable, "-c", program], check=True)
 
 
-def self_signed(folder, name):
+def self_signed(folder, name, flags=""):
     request = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={name} -addext subjectAltName=IP:127.0.0.1"
-    subprocess.run(f"{request} -keyout {name}.key -out {name}".split(), cwd=folder, check=True, capture_output=True)
+    subprocess.run(
+        f"{request} -keyout {name}.key -out {name} {flags}".split(), cwd=folder, check=True, capture_output=True
+    )
     return folder / name
 
 
@@ -212,13 +214,26 @@ def test_a_handle_trusts_only_the_current_contents_of_its_own_file(alone, tmp_pa
         assert journal.append(EVENT) == range(1, 2)
 
 
+def test_a_handle_can_trust_an_intermediate_authority(alone, tmp_path):
+    self_signed(tmp_path, "root")
+    middle = self_signed(tmp_path, "middle", "-CA root -CAkey root.key -addext keyUsage=keyCertSign")
+    server = self_signed(tmp_path, "server", "-CA middle -CAkey middle.key -addext basicConstraints=CA:FALSE")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(server, tmp_path / "server.key")
+    with Proxy(alone.address, tls) as proxy, strandline.open(proxy.address, timeout=600, ca_file=middle) as journal:
+        assert journal.append(EVENT) == range(1, 2)
+
+
 def test_an_unusable_ca_file_is_refused_at_once(tmp_path):
     authority = self_signed(tmp_path, "authority")
     (tmp_path / "empty").touch()
+    with open(tmp_path / "huge", "wb") as huge:
+        huge.truncate((16 << 20) + 1)
     for address, ca_file, words in [
         ("https://localhost,http://localhost", authority, "ca_file needs https://"),
         ("https://localhost", tmp_path / "missing", "cannot be read"),
         ("https://localhost", tmp_path, "not a regular file"),
+        ("https://localhost", tmp_path / "huge", "longer than 16 MiB"),
         ("https://localhost", tmp_path / "empty", "no complete certificates"),
         ("https://localhost", tmp_path / "authority.key", "no complete certificates"),
     ]:

@@ -213,7 +213,10 @@ impl RunningServer {
         };
         let client = client.with_directory(&identity(directory).map_err(Failure::cannot_run)?);
         let client = match tokens {
-            Some(tokens) => client.with_token(&tokens.token().map_err(Failure::cannot_run)?),
+            Some(tokens) => {
+                tokens.check_rereadable().map_err(Failure::cannot_run)?;
+                client.with_token(&tokens.token().map_err(Failure::cannot_run)?)
+            }
             None => client,
         };
         Ok(Self { client, address, locked })

@@ -87,6 +87,15 @@ fn cannot_read(path: &Path, what: &str) -> String {
     format!("{}: cannot read {what}", path.display())
 }
 
+/// This only causes a warning, so it can suspect more tokens than an access file refuses.
+fn may_be_placeholder(token: &str) -> bool {
+    let letters = token.to_ascii_lowercase().replace(['-', '_'], "");
+    let words = ["changeme", "replaceme", "placeholder", "yourtoken", "strandlinetoken"];
+    let has_word = words.iter().any(|word| letters.contains(word));
+    let is_enclosed = ["%", "@", "__"].iter().any(|sign| token.starts_with(sign) && token.ends_with(sign));
+    Access::is_placeholder(token) || has_word || is_enclosed
+}
+
 /// The file with the tokens of a server.
 #[derive(Clone, Debug)]
 pub(crate) enum TokenSource {
@@ -111,11 +120,32 @@ impl TokenSource {
     /// Returns the tokens that a server accepts.
     pub(crate) fn access(&self, file: &SecretFile) -> anyhow::Result<Access> {
         let access = match self {
-            Self::TokenFile(_) => Access::of_token(file.token()?),
+            Self::TokenFile(path) => {
+                let token = file.token()?;
+                if may_be_placeholder(token) {
+                    warn(format_args!(
+                        "{}: the token looks like a placeholder of a template, which anybody can guess; replace it with the output of `openssl rand -hex 16`",
+                        path.display()
+                    ));
+                }
+                Access::of_token(token)
+            }
             Self::AccessFile(path) => file.text()?.parse().with_context(|| path.display().to_string())?,
         };
         file.warn_if_public();
         Ok(access)
+    }
+
+    /// Refuses a file that a server has already read, unless it can be read again. Opening a pipe would block.
+    pub(crate) fn check_rereadable(&self) -> anyhow::Result<()> {
+        let (Self::TokenFile(path) | Self::AccessFile(path)) = self;
+        if path.metadata().is_ok_and(|found| !found.is_file()) {
+            bail!(
+                "{}: the server has read its tokens from this pipe, so this command cannot get one; stop the server first, or start it with a regular file",
+                path.display()
+            );
+        }
+        Ok(())
     }
 
     /// Reads the token that a command sends.

@@ -21,6 +21,10 @@ impl Certificate {
         match self.0 {}
     }
 
+    pub(crate) fn expiry(&self) -> Option<u64> {
+        match self.0 {}
+    }
+
     pub(crate) fn secure(&self, _plain: TcpStream) -> Box<dyn Stream> {
         match self.0 {}
     }

@@ -1,6 +1,7 @@
 //! HTTPS in the server, and in the commands that find a server through its directory.
 
 mod certificate;
+mod chain;
 mod connection;
 mod own_server;
 

@@ -1,6 +1,8 @@
 //! The files with the tokens of `serve`, their rotation, and the log.
 
 use std::fs::{self, File};
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -92,6 +94,48 @@ fn a_file_that_everybody_can_change_gets_a_warning() {
     crate::program::set_mode(&path, 0o666);
     let server = Logged::start(&place, "--access-file", &path);
     wait_until("the server warns", || server.log().contains("can change the tokens; run `chmod o-rw "));
+}
+
+#[test]
+fn a_token_like_a_placeholder_gets_a_warning_and_works() {
+    for (token, is_warned) in [
+        ("${TOKEN_OF_SERVER}", true),
+        ("%TOKEN_OF_SERVER%", true),
+        ("Change-Me-Before-Use", true),
+        (NEW, false),
+    ] {
+        let place = Place::new();
+        write_private(&place.sibling("own"), token);
+        let server = Logged::start(&place, "--token-file", &place.sibling("own"));
+        server.publish(token).succeeds();
+        assert_eq!(server.log().contains("looks like a placeholder"), is_warned, "{token}");
+        assert!(!server.log().contains(token));
+    }
+}
+
+#[test]
+fn a_token_with_too_low_a_role_gets_a_challenge() {
+    let place = Place::new();
+    write_private(&place.sibling("access"), format!("reader read {OLD}"));
+    let server = Logged::start(&place, "--access-file", &place.sibling("access"));
+    let mut stream = TcpStream::connect(server.address.strip_prefix("http://").unwrap()).unwrap();
+    write!(stream, "POST /v1/events HTTP/1.0\r\nHost: localhost\r\nAuthorization: Bearer {OLD}\r\n\r\n")
+        .unwrap();
+    let answer = std::io::read_to_string(stream).unwrap();
+    assert!(answer.contains(r#"Bearer realm="strandline", error="insufficient_scope""#), "{answer}");
+}
+
+#[test]
+#[cfg(unix)]
+fn a_command_does_not_wait_for_the_pipe_from_which_the_server_has_read_its_tokens() {
+    let place = Place::new();
+    let pipe = place.sibling("pipe");
+    assert!(Command::new("mkfifo").args(["-m", "600"]).arg(&pipe).status().unwrap().success());
+    let _server = std::thread::scope(|scope| {
+        scope.spawn(|| fs::write(&pipe, format!("operator admin {OLD}")).unwrap());
+        Logged::start(&place, "--access-file", &pipe)
+    });
+    place.run("compact", &["--max-size", "1GB"]).fails(2, &["from this pipe", "stop the server"]);
 }
 
 #[test]

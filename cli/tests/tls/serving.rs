@@ -114,6 +114,8 @@ fn a_client_trusts_only_its_own_file_and_only_over_tls() {
         let distrusted = feed(distrusting.env("SSL_CERT_FILE", "first.pem"), b"1\n");
         distrusted.publishes_nothing("add the authority of the server to");
         site.publish(&url, "missing.pem").fails(2, &["--ca-file", "missing.pem", "cannot be read"]);
+        File::create(site.place.sibling("huge")).unwrap().set_len((16 << 20) + 1).unwrap();
+        site.publish(&url, "huge").fails(2, &["longer than 16 MiB"]);
         site.publish(&url, "server.key").fails(2, &["has no complete certificates"]);
 
         let plain = url.replace("https", "http");
@@ -184,6 +186,76 @@ fn a_new_certificate_applies_once_its_key_matches_and_a_handle_follows_its_file(
         site.copy("second.pem", "trusted.pem");
         append().unwrap();
         assert!(subscriber.line().starts_with(r#"{"sequence":2,"#), "an open connection continues");
+    });
+}
+
+#[test]
+fn the_metrics_show_a_refused_file_and_the_end_of_the_certificate() {
+    with_site(|site| {
+        write_private(&site.place.sibling("token"), "0123456789abcdef");
+        let (_server, url) = site.serve(&["--token-file", "token"]);
+        let curl = need!(Curl);
+        let metric = |name: &str| {
+            let mut get = Command::new(&curl);
+            get.args([
+                "-s",
+                "--noproxy",
+                "*",
+                "--cacert",
+                "first.pem",
+                "--oauth2-bearer",
+                "0123456789abcdef",
+            ]);
+            let ran = feed(get.arg(format!("{url}/metrics")).current_dir(site.place.sibling("")), b"");
+            let value = ran.text().lines().find_map(|line| line.strip_prefix(&format!("strandline_{name} ")));
+            value.unwrap().parse::<i64>().unwrap()
+        };
+        let failed =
+            || ["access", "certificate"].map(|file| metric(&format!("reload_failed{{file=\"{file}\"}}")));
+        assert_eq!(failed(), [0, 0]);
+        let expiry = metric("certificate_expiry_timestamp_seconds");
+        let days = (expiry - strandline::timestamp().as_millis() / 1_000) / 86_400;
+        assert!((29..=30).contains(&days), "{days}");
+
+        let chain = fs::read_to_string(site.place.sibling("server.pem")).unwrap();
+        write_private(&site.place.sibling("server.pem"), format!("{chain}---"));
+        wait_until("the certificate is refused", || failed() == [0, 1]);
+        write_private(&site.place.sibling("token"), "short");
+        wait_until("the token is refused", || failed() == [1, 1]);
+
+        let mut renew = Command::new(need!(Openssl));
+        renew.args(
+            "req -x509 -key server.key -CA first.pem -CAkey first.key -days 90 -subj /CN=next".split(' '),
+        );
+        renew.args(
+            "-addext subjectAltName=DNS:localhost -addext basicConstraints=CA:FALSE -out next.pem".split(' '),
+        );
+        assert_eq!(feed(renew.current_dir(site.place.sibling("")), b"").code, 0);
+        site.copy("next.pem", "server.pem");
+        wait_until("the certificate is reloaded", || failed() == [1, 0]);
+        assert!(metric("certificate_expiry_timestamp_seconds") >= expiry + 60 * 86_400);
+    });
+}
+
+#[test]
+fn the_advice_for_a_key_without_its_public_part_works() {
+    with_site(|site| {
+        let openssl = |arguments: &str| {
+            let mut openssl = Command::new(need!(Openssl));
+            assert_eq!(
+                feed(openssl.args(arguments.split(' ')).current_dir(site.place.sibling("")), b"").code,
+                0
+            );
+        };
+        openssl("ec -in server.key -no_public -out OLD");
+        let flags =
+            ["journal", "--listen", "127.0.0.1:0", "--https-cert", "server.pem", "--https-key", "OLD"];
+        let refused = feed(&mut site.command("serve", &flags), b"");
+        refused.fails(2, &["must include its public key"]);
+        openssl(refused.err.split('`').nth(1).unwrap().strip_prefix("openssl ").unwrap());
+        site.copy("NEW", "server.key");
+        let (_server, url) = site.serve(&[]);
+        site.publish(&url, "first.pem").succeeds();
     });
 }
 

@@ -85,6 +85,13 @@ impl Access {
         text.len() >= TOKEN_BYTES_MIN && text.bytes().all(|byte| byte.is_ascii_graphic())
     }
 
+    /// Returns whether a token begins like a variable that a template has not replaced. Anybody could guess its name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_placeholder(token: &str) -> bool {
+        ["\"", "'", "$", "{{", "<"].iter().any(|start| token.starts_with(start))
+    }
+
     /// Returns the first token with the highest role in the text of an access file.
     ///
     /// # Errors
@@ -158,8 +165,7 @@ fn parse_line(number: usize, line: &str) -> Result<Option<Entry<'_>>, LineFault>
     if !Access::is_token(token) {
         return Err(LineFault::Token);
     }
-    // Anybody could guess the name of a variable that a template has not replaced.
-    if ["\"", "'", "$", "{{", "<"].iter().any(|start| token.starts_with(start)) {
+    if Access::is_placeholder(token) {
         return Err(LineFault::Placeholder);
     }
     Ok(Some(Entry { number, grant: Grant { name: name.into(), role }, token }))

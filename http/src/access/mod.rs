@@ -16,6 +16,24 @@ use crate::problem::Problem;
 pub use file::{Access, AccessError};
 pub(crate) use routes::role_of_route;
 
+/// The beginnings of two refusals. A [`Problem`] cannot get another field to tell them apart.
+const UNKNOWN_TOKEN: &str = "the token is missing or wrong: the server does not know this one";
+const WEAK_TOKEN: &str = "this request needs the role";
+
+/// Returns the header `WWW-Authenticate` of a refusal, as in section 3 of RFC 6750.
+pub(crate) fn challenge(Problem { status, detail }: &Problem) -> Option<&'static str> {
+    match *status {
+        StatusCode::UNAUTHORIZED if detail.starts_with(UNKNOWN_TOKEN) => {
+            Some(r#"Bearer realm="strandline", error="invalid_token""#)
+        }
+        StatusCode::UNAUTHORIZED => Some(r#"Bearer realm="strandline""#),
+        StatusCode::FORBIDDEN if detail.starts_with(WEAK_TOKEN) => {
+            Some(r#"Bearer realm="strandline", error="insufficient_scope""#)
+        }
+        _ => None,
+    }
+}
+
 /// What a token may do. Each role includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
@@ -105,14 +123,17 @@ impl Caller {
     /// Fails unless the token has this role now.
     pub(crate) fn require(&self, needed: Role) -> Result<Grant, Problem> {
         let Some(grant) = self.tokens.grant(self.digest.as_ref()) else {
-            let detail = "the token is missing or wrong; send `Authorization: Bearer TOKEN`, or use --token-file on the command line";
+            let cause = if self.digest.is_some() { UNKNOWN_TOKEN } else { "the token is missing or wrong" };
+            let detail = format!(
+                "{cause}; send `Authorization: Bearer TOKEN`, or use --token-file on the command line"
+            );
             return Err(Problem::new(StatusCode::UNAUTHORIZED, detail));
         };
         if grant.role >= needed {
             return Ok(grant);
         }
         let detail = format!(
-            "this request needs the role `{}`, but the token `{}` has the role `{}`; use another token",
+            "{WEAK_TOKEN} `{}`, but the token `{}` has the role `{}`; use another token",
             needed.label(),
             grant.name,
             grant.role.label()

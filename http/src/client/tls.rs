@@ -15,6 +15,9 @@ use super::connect::{Connect, Connecting, Host};
 use super::error::ClientError;
 use crate::transport::Stream;
 
+/// A bundle of all public authorities takes a fiftieth of this.
+const CA_FILE_BYTES_MAX: u64 = 16 << 20;
+
 /// Opens connections to a server whose certificate has its name, and comes from a trusted authority.
 #[derive(Debug)]
 pub(super) struct Tls {
@@ -82,6 +85,7 @@ fn read_ca_file(path: &Path) -> Result<Vec<u8>, ClientError> {
     let read = match path.metadata() {
         // A pipe could be read only once, and a device may never end.
         Ok(found) if !found.is_file() => Err(io::Error::other("it is not a regular file")),
+        Ok(found) if found.len() > CA_FILE_BYTES_MAX => Err(io::Error::other("it is longer than 16 MiB")),
         _ => std::fs::read(path),
     };
     read.map_err(|error| {

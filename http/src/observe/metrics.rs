@@ -21,6 +21,7 @@ use strandline_core::bus::lifecycle::SubscriptionState;
 
 use super::follower_metrics::FollowerMetrics;
 use super::node_metrics::NodeMetrics;
+use super::security_metrics::SecurityMetrics;
 use super::store_metrics::StoreMetrics;
 use crate::backend::{Backend, JournalStatus};
 use crate::server::ServerSettings;
@@ -60,6 +61,7 @@ pub(crate) struct Metrics {
     pub(crate) connections: Gauge,
     pub(crate) store: StoreMetrics,
     pub(crate) followers: FollowerMetrics,
+    pub(crate) security: SecurityMetrics,
     commits: CommitMetrics,
     node: NodeMetrics,
     current: Mutex<CurrentValues>,
@@ -102,6 +104,8 @@ impl Metrics {
         let commits = CommitMetrics::default();
         let node = NodeMetrics::default();
         let followers = FollowerMetrics::default();
+        let security = SecurityMetrics::default();
+        registry.register_collector(Box::new(security.clone()));
         registry.register_collector(Box::new(followers.clone()));
         registry.register_collector(Box::new(node.clone()));
         registry.register_collector(Box::new(commits.clone()));
@@ -124,6 +128,7 @@ impl Metrics {
             connections,
             store,
             followers,
+            security,
             commits,
             node,
             current,

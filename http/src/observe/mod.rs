@@ -5,6 +5,7 @@ mod measured_disk;
 mod metrics;
 mod node_metrics;
 mod recent_shortage;
+mod security_metrics;
 mod store_metrics;
 
 use axum::extract::State;
@@ -23,6 +24,7 @@ use crate::store::with_identity;
 pub use measured_disk::{DiskMeasures, MeasuredDisk};
 pub(crate) use metrics::Metrics;
 pub(crate) use recent_shortage::RecentShortage;
+pub use security_metrics::SecurityState;
 pub(crate) use store_metrics::{MeasuredRequest, StoreOutcome};
 
 /// The answer of `/v1/journal`.

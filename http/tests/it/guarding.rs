@@ -92,6 +92,15 @@ fn requests_without_the_token_are_refused() {
             answer.refuses(401, "token");
             assert!(answer.head.contains("www-authenticate: bearer"), "{answer:?}");
         }
+        for (shown, parameters) in
+            [("X: y", "\r\n"), ("Authorization: Bearer other", ", error=\"invalid_token\"")]
+        {
+            let answer = running.send("GET", "/v1/journal", &[shown], b"").await;
+            let challenge = format!("www-authenticate: bearer realm=\"strandline\"{parameters}");
+            assert!(answer.head.contains(&challenge), "{answer:?}");
+        }
+        let spaced = format!("Authorization: bearer   {token}");
+        assert_eq!(running.send("GET", "/v1/journal", &[&spaced], b"").await.status, 200);
         let good = format!("Authorization: Bearer {token}");
         running.send("GET", "/v1/journal", &[&good, &good], b"").await.refuses(400, "twice");
         let lower = format!("Authorization: bearer {token}");

@@ -26,6 +26,7 @@ REMEDIES = {
     (62, 64): "use a name of the certificate in the address",
 }
 OTHER_REMEDY = "issue the certificate of the server or its authority again, without this fault"
+CA_FILE_BYTES_MAX = 16 << 20
 
 
 def wrapped(plain: socket.socket, host: str, ca_file: str | None) -> ssl.SSLSocket:
@@ -40,8 +41,11 @@ def context_of(ca_file: str | None) -> ssl.SSLContext:
 
     try:
         # A pipe could be read only once, and a device may never end.
-        if not stat.S_ISREG(os.stat(ca_file).st_mode):
+        found = os.stat(ca_file)
+        if not stat.S_ISREG(found.st_mode):
             raise _unusable(ca_file, "is not a regular file")
+        if found.st_size > CA_FILE_BYTES_MAX:
+            raise _unusable(ca_file, "is longer than 16 MiB")
         with open(ca_file, "rb") as file:
             # The comments of a bundle can have other characters, which `ssl` would refuse.
             pem = file.read().decode("ascii", errors="ignore")
@@ -63,7 +67,13 @@ def _unusable(ca_file: str, fault: str) -> Broken:
 
 @functools.lru_cache(maxsize=8)
 def _context_with(pem: str, _kind: type) -> ssl.SSLContext:
-    return ssl.create_default_context(cadata=pem)
+    return _trusting_intermediates(ssl.create_default_context(cadata=pem))
+
+
+def _trusting_intermediates(context: ssl.SSLContext) -> ssl.SSLContext:
+    """Lets a trusted authority count even if it is not a root, as in Rust, and in Python since 3.13."""
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    return context
 
 
 def shake_hands(secure: ssl.SSLSocket) -> None:
@@ -87,4 +97,4 @@ def _context(file: str | None, _folder: str | None, _kind: type) -> ssl.SSLConte
     # The authorities of the system can remain, and would hide this mistake behind an unknown issuer.
     if file and not os.access(file, os.R_OK):
         raise Broken(f"SSL_CERT_FILE names {file!r}, which cannot be read; correct it", is_lasting=True)
-    return ssl.create_default_context()
+    return _trusting_intermediates(ssl.create_default_context())

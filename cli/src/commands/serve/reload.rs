@@ -16,10 +16,12 @@ const READ_EVERY: Duration = Duration::from_millis(500);
 /// The time after which an error is logged again. Meanwhile, a token may work that the operator has meant to remove.
 const REMIND_AFTER: Duration = Duration::from_secs(60);
 
-/// Passes each new state of some files to `apply`, which has to change nothing if it fails.
+/// Passes each new state of some files to `apply`, which has to change nothing if it fails. It then gets the same
+/// state again and again, because a certificate can become valid later. `report` learns whether it has failed.
 pub(super) async fn reload<const N: usize>(
     files: [SecretFile; N],
     apply: impl Fn(&[SecretFile; N]) -> anyhow::Result<()>,
+    report: impl Fn(bool),
 ) {
     let SecretFile { path, what, .. } = &files[0];
     if let Some(pipe) = files.iter().find(|file| !file.is_regular) {
@@ -37,12 +39,16 @@ pub(super) async fn reload<const N: usize>(
         sleep(READ_EVERY).await;
         let earlier = files.clone();
         let Ok(reading) = spawn_blocking(move || read_again(earlier)).await else { continue };
-        if let Some(reading) = changes.settled(reading) {
-            failure = match reading {
+        let is_new = changes.settled(reading).is_some();
+        if is_new {
+            log_at = Instant::now();
+        }
+        if is_new || failure.is_some() {
+            failure = match &changes.reported {
                 Ok(files) => apply(files).err().map(|error| format!("{error:#}")),
                 Err(unreadable) => Some(unreadable.clone()),
             };
-            log_at = Instant::now();
+            report(failure.is_some());
             if failure.is_none() {
                 tracing::info!("{}: the server has reloaded {what}", path.display());
             }
@@ -106,5 +112,24 @@ mod tests {
         let reads = ["old", "half", "old", "half", "new", "new", "new", "new", "old", "old"];
         let reported: Vec<_> = reads.into_iter().filter_map(|read| changes.settled(read).copied()).collect();
         assert_eq!(reported, ["new", "old"]);
+    }
+
+    #[tokio::test]
+    async fn a_refused_file_is_taken_later_without_another_change() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let first = SecretFile::read(file.path(), "the certificate").unwrap();
+        std::fs::write(&file, "valid soon").unwrap();
+        let (sender, mut reports) = tokio::sync::mpsc::unbounded_channel();
+        let attempts = std::sync::atomic::AtomicUsize::new(0);
+        let apply =
+            move |_: &[SecretFile; 1]| match attempts.fetch_add(1, std::sync::atomic::Ordering::SeqCst) {
+                0 => bail!("not valid yet"),
+                _ => Ok(()),
+            };
+        tokio::spawn(reload([first], apply, move |has_failed| sender.send(has_failed).unwrap()));
+        for has_failed in [true, false] {
+            let report = tokio::time::timeout(strandline_testkit::PATIENCE, reports.recv()).await;
+            assert_eq!(report, Ok(Some(has_failed)));
+        }
     }
 }

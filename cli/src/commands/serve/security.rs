@@ -5,7 +5,7 @@ use std::future::pending;
 use std::path::PathBuf;
 
 use clap::Args;
-use strandline_http::{Access, Server};
+use strandline_http::{Access, SecurityState, Server};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
@@ -35,10 +35,13 @@ pub(super) struct SecurityFlags {
     https_key: Option<PathBuf>,
 }
 
+type SharedState = watch::Sender<SecurityState>;
+
 /// The current tokens and the current certificate.
 pub(super) struct Security {
     access: Option<watch::Receiver<Access>>,
     pub(super) certificate: Option<Certificate>,
+    state: SharedState,
 }
 
 impl SecurityFlags {
@@ -49,27 +52,45 @@ impl SecurityFlags {
     /// Reads the files, and lets the runtime reload them from now on. Verifying a journal or joining a cluster can take
     /// so long that they change before the first request.
     pub(super) fn load(&self, runtime: &Runtime) -> anyhow::Result<Security> {
-        Ok(Security { access: self.load_access(runtime)?, certificate: self.load_certificate(runtime)? })
+        let state = SharedState::default();
+        let access = self.load_access(runtime, state.clone())?;
+        let certificate = self.load_certificate(runtime, state.clone())?;
+        Ok(Security { access, certificate, state })
     }
 
-    fn load_access(&self, runtime: &Runtime) -> anyhow::Result<Option<watch::Receiver<Access>>> {
+    fn load_access(
+        &self,
+        runtime: &Runtime,
+        state: SharedState,
+    ) -> anyhow::Result<Option<watch::Receiver<Access>>> {
         let Some(source) = self.token_source() else { return Ok(None) };
         let file = source.read()?;
         let (sender, receiver) = watch::channel(source.access(&file)?);
-        runtime.spawn(reload([file], move |[file]| {
+        let apply = move |[file]: &[SecretFile; 1]| {
             sender.send_replace(source.access(file)?);
             Ok(())
-        }));
+        };
+        let report = move |has_failed| state.send_modify(|state| state.has_refused_access = Some(has_failed));
+        report(false);
+        runtime.spawn(reload([file], apply, report));
         Ok(Some(receiver))
     }
 
-    fn load_certificate(&self, runtime: &Runtime) -> anyhow::Result<Option<Certificate>> {
+    fn load_certificate(&self, runtime: &Runtime, state: SharedState) -> anyhow::Result<Option<Certificate>> {
         let (Some(chain), Some(key)) = (&self.https_cert, &self.https_key) else { return Ok(None) };
         let chain = SecretFile::read(chain, "the certificate")?;
         let key = SecretFile::read(key, "the key")?;
         let certificate = Certificate::load(&chain, &key)?;
         let reloaded = certificate.clone();
-        runtime.spawn(reload([chain, key], move |[chain, key]| reloaded.replace(chain, key)));
+        let reported = certificate.clone();
+        let report = move |has_failed| {
+            state.send_modify(|state| {
+                state.has_refused_certificate = Some(has_failed);
+                state.certificate_expiry = reported.expiry();
+            });
+        };
+        report(false);
+        runtime.spawn(reload([chain, key], move |[chain, key]| reloaded.replace(chain, key), report));
         Ok(Some(certificate))
     }
 }
@@ -85,11 +106,18 @@ impl Security {
         if let Some(access) = &mut access {
             server.set_access(access.borrow_and_update().clone());
         }
+        let mut state = self.state.subscribe();
+        server.set_security_state(*state.borrow_and_update());
         async move {
-            while let Some(access) = &mut access
-                && access.changed().await.is_ok()
-            {
-                server.set_access(access.borrow_and_update().clone());
+            // Each reload of the tokens is reported in the state, after it has replaced them.
+            while state.changed().await.is_ok() {
+                let current = *state.borrow_and_update();
+                if let Some(access) = &mut access
+                    && access.has_changed().unwrap_or(false)
+                {
+                    server.set_access(access.borrow_and_update().clone());
+                }
+                server.set_security_state(current);
             }
             pending().await
         }
