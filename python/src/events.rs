@@ -3,8 +3,7 @@
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use strandline::core::content::content_of;
-use strandline::core::store::erase::{self, NOTICE_TYPE};
-use strandline::core::store::named::CHECKPOINT_TYPE;
+use strandline::core::store::erase;
 use strandline::core::{CallId, EventDraft};
 
 /// Returns the data of a CloudEvent, or any other payload without copying it.
@@ -31,9 +30,8 @@ pub struct Copies(erase::Copies);
 
 #[pymethods]
 impl Copies {
-    /// The types of the events that have numbers in their payloads.
     #[classattr]
-    const TYPES: [&str; 2] = [NOTICE_TYPE, CHECKPOINT_TYPE];
+    const TYPES: [&str; 2] = erase::Copies::TYPES;
 
     #[new]
     fn new() -> Self {
@@ -43,6 +41,10 @@ impl Copies {
     /// Returns the payload to store instead of this one, if any.
     fn renumber(&mut self, event_type: &str, source: &str, payload: &[u8]) -> Option<String> {
         self.0.renumber(EventDraft::new(event_type, source, payload))
+    }
+
+    fn note_built(&mut self, event_type: &str, source: &str, payload: &[u8]) {
+        self.0.note_built(EventDraft::new(event_type, source, payload));
     }
 
     fn note_lost_mark(&mut self) {

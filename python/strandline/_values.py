@@ -24,10 +24,6 @@ Texts = str | Iterable[str]
 Typed = TypeVar("Typed", bound="TypedEvent")
 
 NUMBERED_TYPES = frozenset(_native.Copies.TYPES)
-_BUILT_WARNING = (
-    "a new event is the notice of an erasure or a checkpoint, which names other events by their numbers; if it is a "
-    "copy from another store, it now names the wrong ones, so append the stored event itself, or leave it out"
-)
 
 
 @dataclass(frozen=True, init=False)
@@ -233,21 +229,17 @@ def listed(name: str, events: Any) -> list[Event]:
 def _renumbered(events: list[Event]) -> list[Event]:
     """Applies the core's rule for copies. An event that the program has built itself only gets a warning."""
     copies = _native.Copies()
-    built = _native.Copies()
-    log = logging.getLogger("strandline")
     for index, event in enumerate(events):
         if isinstance(event, StoredEvent) and event.is_erased:
             copies.note_lost_mark()
         if event.type not in NUMBERED_TYPES:
             continue
         if not isinstance(event, StoredEvent):
-            built.renumber(event.type, event.source, event.data)
+            copies.note_built(event.type, event.source, event.data)
         elif changed := copies.renumber(event.type, event.source, event.data):
             events[index] = Event(event.type, event.source, changed, event.tags)
     for warning in copies.take_warnings():
-        log.warning("%s", warning)
-    if built.take_warnings():
-        log.warning(_BUILT_WARNING)
+        logging.getLogger("strandline").warning("%s", warning)
     return events
 
 

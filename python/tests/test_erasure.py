@@ -429,4 +429,4 @@ def test_a_copied_notice_names_no_events_and_each_lost_meaning_is_logged(path, t
         notice = others[-1]
         store([Event(notice.type, notice.source, notice.data)])
         assert target.select(source="strandline")[1].data == notice.data == b'{"events":[2]}'
-        assert "append the stored event itself" in caplog.text
+        assert "it now names the wrong ones" in caplog.text

@@ -14,13 +14,14 @@ pub(crate) mod named;
 pub(crate) mod remote;
 pub(crate) mod selection;
 
+use std::borrow::Cow;
 use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
 use strandline_core::remote::parse_store_id;
-use strandline_core::store::erase::without_copied_numbers;
+use strandline_core::store::erase::Copies;
 use strandline_core::store::{After, Cause, Failure, Read, Request, StoreAnswer};
 use strandline_core::{Config, Filter, OwnedDraft, Position, Scope, Seq};
 
@@ -136,7 +137,7 @@ impl EventStore {
     /// # Errors
     /// Fails if an event is [invalid](StoreError::Invalid), or cannot be stored.
     pub fn append(&self, events: &[OwnedDraft]) -> Result<Range<Seq>, StoreError> {
-        let events = &*without_copied_numbers(events);
+        let events = &*renumbered(events);
         match &self.backend {
             Backend::Local(local) => local.append(None, events),
             Backend::Remote(remote) => block_on(remote.append(events, Waits::AsThread)),
@@ -148,7 +149,7 @@ impl EventStore {
     /// # Errors
     /// Returns the errors of that call.
     pub async fn append_async(&self, events: &[OwnedDraft]) -> Result<Range<Seq>, StoreError> {
-        let events = &*without_copied_numbers(events);
+        let events = &*renumbered(events);
         match &self.backend {
             Backend::Local(local) => local.append_async(None, events).await,
             Backend::Remote(remote) => remote.append(events, Waits::AsTask).await,
@@ -166,7 +167,7 @@ impl EventStore {
         unmatched: impl Into<Scope>,
         events: &[OwnedDraft],
     ) -> Result<Range<Seq>, StoreError> {
-        let events = &*without_copied_numbers(events);
+        let events = &*renumbered(events);
         match &self.backend {
             Backend::Local(local) => local.append(Some(unmatched.into()), events),
             Backend::Remote(remote) => {
@@ -184,7 +185,7 @@ impl EventStore {
         unmatched: impl Into<Scope>,
         events: &[OwnedDraft],
     ) -> Result<Range<Seq>, StoreError> {
-        let events = &*without_copied_numbers(events);
+        let events = &*renumbered(events);
         match &self.backend {
             Backend::Local(local) => local.append_async(Some(unmatched.into()), events).await,
             Backend::Remote(remote) => {
@@ -366,6 +367,16 @@ impl EventBus {
     pub fn store(&self) -> EventStore {
         EventStore { backend: Backend::Local(Local::new(self.events().clone(), Some(self.clone()))) }
     }
+}
+
+/// Applies the core's rule for copies.
+fn renumbered(events: &[OwnedDraft]) -> Cow<'_, [OwnedDraft]> {
+    let mut copies = Copies::default();
+    let stored = copies.of_append(events);
+    for warning in copies.take_warnings("STORE") {
+        tracing::warn!("{warning}");
+    }
+    stored
 }
 
 impl fmt::Debug for EventStore {

@@ -12,8 +12,8 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::notice::{emptied_notice, renumbered_notice};
-use crate::store::named::Name;
+use super::notice::{NOTICE_TYPE, emptied_notice, with_payload};
+use crate::store::named::{CHECKPOINT_TYPE, Name};
 use crate::{Event, EventDraft, OwnedDraft, Seq, Tags, Timestamp};
 
 /// A warning has at most this many names.
@@ -21,6 +21,7 @@ const SHOWN_MAX: usize = 10;
 
 const NOTICES: &str = "the copied notices of erasures now name no events, because the numbers have changed; if you have copied any of those events before their erasure, erase them in the copy too";
 const MARKS: &str = "erased events are copied as ordinary events without data, so `is_erased` is false for the copies; to keep that mark, pipe `strandline export` into `strandline import --renumber`";
+const BUILT: &str = "a new event is the notice of an erasure or a checkpoint, and so names other events by their numbers; if it is a copy from another store, it now names the wrong ones, so leave it out";
 
 /// Applies the rule to the events of one copy, and gives each warning once.
 #[derive(Debug, Default)]
@@ -32,6 +33,9 @@ pub struct Copies {
 }
 
 impl Copies {
+    /// The types of the events that have numbers in their payloads.
+    pub const TYPES: [&str; 2] = [NOTICE_TYPE, CHECKPOINT_TYPE];
+
     /// Takes an event that gets another number. Returns the payload to store instead of its own, if any.
     #[must_use]
     pub fn renumber(&mut self, event: EventDraft<'_>) -> Option<String> {
@@ -49,6 +53,31 @@ impl Copies {
         Some(emptied)
     }
 
+    /// Takes an event that a program has built field by field. That need not be a copy, so it stays as it is.
+    pub fn note_built(&mut self, event: EventDraft<'_>) {
+        if !Self::TYPES.contains(&event.event_type) {
+            return;
+        }
+        let mut own = Self::default();
+        if own.renumber(event).is_some() || !own.due_followers.is_empty() {
+            self.due.insert(BUILT);
+        }
+    }
+
+    /// Returns the events that an append stores. One that has a time of its own counts as a copy.
+    pub fn of_append<'a>(&mut self, events: &'a [OwnedDraft]) -> Cow<'a, [OwnedDraft]> {
+        let mut stored = Cow::Borrowed(events);
+        for (index, event) in events.iter().enumerate() {
+            let draft = event.as_draft();
+            if draft.timestamp.is_none() {
+                self.note_built(draft);
+            } else if let Some(payload) = self.renumber(draft) {
+                stored.to_mut()[index] = with_payload(event, &payload);
+            }
+        }
+        stored
+    }
+
     /// Notes an erased event whose copy is not marked.
     pub fn note_lost_mark(&mut self) {
         self.due.insert(MARKS);
@@ -56,6 +85,9 @@ impl Copies {
 
     /// Returns the new warnings. `store` is the target of the copy, as a word of a command.
     pub fn take_warnings(&mut self, store: &str) -> Vec<String> {
+        if self.due.is_empty() && self.due_followers.is_empty() {
+            return Vec::new();
+        }
         let mut warnings = Vec::from_iter(self.due.difference(&self.given).map(ToString::to_string));
         self.given.append(&mut self.due);
         if self.due_followers.is_empty() {
@@ -73,18 +105,6 @@ impl Copies {
         ));
         warnings
     }
-}
-
-/// Returns the events that an append stores. A notice that has a time of its own is a copy.
-#[must_use]
-pub fn without_copied_numbers(events: &[OwnedDraft]) -> Cow<'_, [OwnedDraft]> {
-    let mut stored = Cow::Borrowed(events);
-    for (index, event) in events.iter().enumerate() {
-        if let Some(emptied) = renumbered_notice(event) {
-            stored.to_mut()[index] = emptied;
-        }
-    }
-    stored
 }
 
 /// Returns the CloudEvent `id` of an erased event that had one from its producer.

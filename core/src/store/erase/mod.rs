@@ -22,7 +22,7 @@ mod plan;
 mod rewrite;
 
 #[doc(hidden)]
-pub use copies::{Copies, erased_id, without_copied_numbers};
+pub use copies::{Copies, erased_id};
 pub use files::{Contents, OldSegment};
 pub use notice::{NOTICE_TYPE, notices, numbers_in_notice, renumbered_notice};
 pub use numbers::Numbers;

@@ -49,8 +49,11 @@ pub fn numbers_in_notice(event: &Event<'_>) -> Option<Vec<Seq>> {
 pub fn renumbered_notice(draft: &OwnedDraft) -> Option<OwnedDraft> {
     let event = draft.as_draft();
     event.timestamp?;
-    let payload = emptied_notice(event)?;
-    Some(OwnedDraft::from(EventDraft { payload: payload.as_bytes(), ..event }).tagged(draft.tags()))
+    Some(with_payload(draft, &emptied_notice(event)?))
+}
+
+pub(super) fn with_payload(draft: &OwnedDraft, payload: &str) -> OwnedDraft {
+    OwnedDraft::from(EventDraft { payload: payload.as_bytes(), ..draft.as_draft() }).tagged(draft.tags())
 }
 
 /// Returns the payload of a notice without its numbers. On its way, the notice may have got other spacing, or become
