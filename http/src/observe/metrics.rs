@@ -16,12 +16,14 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Metric, Registry};
 use strandline::CommitCounts;
 use strandline::bus::{BusReport, GapReason, SubscriptionStatus, TrimReason};
+use strandline::tools::DiskSpace;
 use strandline_core::Verdict;
 use strandline_core::bus::lifecycle::SubscriptionState;
 
 use super::follower_metrics::FollowerMetrics;
 use super::node_metrics::NodeMetrics;
 use super::security_metrics::SecurityMetrics;
+use super::space_metrics::SpaceMetrics;
 use super::store_metrics::StoreMetrics;
 use crate::backend::{Backend, JournalStatus};
 use crate::server::ServerSettings;
@@ -44,6 +46,10 @@ const TRIM_REASONS: [TrimReason; 4] =
 const GAP_REASONS: [GapReason; 4] =
     [GapReason::TooMany, GapReason::Expired, GapReason::PastEnd, GapReason::Corrupt];
 
+/// The statuses for which the server is the cause. The metrics report 0 before the first refusal, because Prometheus
+/// sees no increase in the first sample of a series.
+const FAILURE_STATUSES: [u16; 5] = [429, 500, 501, 503, 507];
+
 /// The metrics of a server.
 #[derive(Debug)]
 pub(crate) struct Metrics {
@@ -64,6 +70,7 @@ pub(crate) struct Metrics {
     pub(crate) security: SecurityMetrics,
     commits: CommitMetrics,
     node: NodeMetrics,
+    space: SpaceMetrics,
     current: Mutex<CurrentValues>,
 }
 
@@ -88,7 +95,11 @@ impl Metrics {
         let help = "Published events that were not stored again, because the bus already had them";
         let deduplicated: Counter = add(&mut registry, "events_deduplicated", help);
         registry.register("events_repeated", "Deprecated name of events_deduplicated", deduplicated.clone());
-        let refused = add(&mut registry, "requests_refused", "Requests that were refused, by status");
+        let help = "Requests that were refused, by status";
+        let refused: Family<Labels, Counter> = add(&mut registry, "requests_refused", help);
+        for status in FAILURE_STATUSES {
+            refused.get_or_create(&[("status", status.to_string())]).inc_by(0);
+        }
         let delivered = add(&mut registry, "events_delivered", "Events delivered to streams");
         let gaps: Family<Labels, Counter> = add(&mut registry, "gaps", "Gaps reported to streams, by reason");
         for reason in GAP_REASONS {
@@ -98,16 +109,21 @@ impl Metrics {
         let help = "Streams that the server ended because the memory for unread messages was full";
         let streams_evicted = add(&mut registry, "streams_evicted", help);
         let connections = add(&mut registry, "connections", "Open connections");
+        let started: Gauge =
+            add(&mut registry, "start_timestamp_seconds", "The Unix time of the server's start");
+        started.set(strandline::timestamp().as_millis() / 1_000);
         let current = Mutex::new(CurrentValues::register(&mut registry));
         let store = StoreMetrics::register(&mut registry);
 
         let commits = CommitMetrics::default();
         let node = NodeMetrics::default();
+        let space = SpaceMetrics::default();
         let followers = FollowerMetrics::default();
         let security = SecurityMetrics::default();
         registry.register_collector(Box::new(security.clone()));
         registry.register_collector(Box::new(followers.clone()));
         registry.register_collector(Box::new(node.clone()));
+        registry.register_collector(Box::new(space.clone()));
         registry.register_collector(Box::new(commits.clone()));
         if let Some(opened) = &settings.opened {
             register_recovery(&mut registry, opened);
@@ -131,12 +147,13 @@ impl Metrics {
             security,
             commits,
             node,
+            space,
             current,
         }
     }
 
     /// Returns all metrics as text.
-    pub(crate) fn to_text(&self, backend: &impl Backend) -> String {
+    pub(crate) fn to_text(&self, backend: &impl Backend, space: Option<DiskSpace>) -> String {
         // Hold the lock until the end. Otherwise, another request could change some values before they are
         // written.
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
@@ -147,6 +164,7 @@ impl Metrics {
         }
         self.commits.set(backend.commits());
         self.node.set(backend.health());
+        self.space.set(space);
 
         let mut text = String::new();
         if encode(&mut text, &self.registry).is_err() {

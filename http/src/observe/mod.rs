@@ -6,6 +6,7 @@ mod metrics;
 mod node_metrics;
 mod recent_shortage;
 mod security_metrics;
+mod space_metrics;
 mod store_metrics;
 
 use axum::extract::State;
@@ -14,12 +15,14 @@ use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use serde::Serialize;
+use strandline::tools::DiskSpace;
 
 use crate::access::{Caller, Role};
 use crate::backend::{Backend, JournalStatus};
 use crate::parameters::Parameters;
 use crate::problem::Problem;
 use crate::server::SharedState;
+use crate::store::reads::StoreHandle;
 use crate::store::with_identity;
 pub use measured_disk::{DiskMeasures, MeasuredDisk};
 pub(crate) use metrics::Metrics;
@@ -34,6 +37,19 @@ struct JournalDocument {
     status: JournalStatus,
     /// The role of the request's token, so that a page can hide what it cannot use.
     role: &'static str,
+    /// The reason why the last append was refused, if that was a lack of space or of file descriptors.
+    shortage: Option<String>,
+    /// Absent if the backend has no store.
+    #[serde(flatten)]
+    store: Option<StoreDocument>,
+}
+
+/// The members of `/v1/journal` that only the bus itself knows.
+#[derive(Serialize)]
+struct StoreDocument {
+    store_id: Option<String>,
+    /// The size at which retention begins to drop events. `None` if all events are kept.
+    drops_above: Option<u64>,
 }
 
 pub(crate) async fn journal<S: Backend>(
@@ -41,13 +57,19 @@ pub(crate) async fn journal<S: Backend>(
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, Problem> {
     let role = caller.require(Role::Read)?.role.label();
-    Ok(Json(JournalDocument { status: shared.backend.journal(), role }).into_response())
+    let shortage = shared.shortage.last().map(|error| error.to_string());
+    let store = shared.backend.store_reads().map(|StoreHandle(reads)| StoreDocument {
+        store_id: reads.served_store().identity.map(|identity| identity.store.to_string()),
+        drops_above: reads.drops_above(),
+    });
+    Ok(Json(JournalDocument { status: shared.backend.journal(), role, shortage, store }).into_response())
 }
 
 /// Returns whether events can be published.
 pub(crate) async fn ready<S: Backend>(State(shared): SharedState<S>) -> Result<Response, Problem> {
     let shutdown = || shared.streams.shutdown.has_begun().then(|| "the server is shutting down".to_string());
-    let shortage = || shared.shortage.now().map(|error| error.to_string());
+    let shortage = shared.shortage.now(disk_space(&shared.backend)).await;
+    let shortage = || shortage.map(|error| error.to_string());
     let node = || match shared.backend.health() {
         Some(health) => health.trouble().map(str::to_string),
         None => shared.store.refusal(),
@@ -65,9 +87,14 @@ pub(crate) async fn metrics<S: Backend>(
 ) -> Result<Response, Problem> {
     Parameters::parse(uri.query(), &[])?;
     shared.streams.metrics.followers.refresh(&shared.backend).await;
-    let text = shared.streams.metrics.to_text(&shared.backend);
+    let space = disk_space(&shared.backend).await;
+    let text = shared.streams.metrics.to_text(&shared.backend, space);
     let mut response = text.into_response();
     let text_format = HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
     response.headers_mut().insert(CONTENT_TYPE, text_format);
     Ok(response)
+}
+
+async fn disk_space(backend: &impl Backend) -> Option<DiskSpace> {
+    backend.store_reads()?.0.disk_space().await
 }

@@ -5,21 +5,25 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use strandline::AppendError;
+use strandline::tools::DiskSpace;
 use tokio::time::Instant;
 
 use crate::problem::Problem;
 
-/// The time for which `/readyz` reports a shortage. Afterwards, the server reports that it is ready, although
-/// no event was published since. Otherwise, a load balancer would send no events, and the server would never
-/// notice that the shortage has ended.
+/// The time for which `/readyz` reports a shortage that it cannot measure, such as a quota. Afterwards, the server
+/// reports that it is ready, although no event was published since. Otherwise, a load balancer would send no events,
+/// and the server would never notice that the shortage has ended.
 const COUNTS_FOR: Duration = Duration::from_secs(10);
+
+/// With less free space, a disk that has refused an event is still full. File systems refuse writes before they reach 0.
+const FULL_BELOW_BYTES: u64 = 1 << 20;
 
 /// The shortest time between two lines in the log. Clients can repeat their requests thousands of times.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(crate) struct RecentShortage {
-    /// The error of the last publish if it was a shortage, and the time until which `/readyz` reports it.
+    /// The error of the last publish if it was a shortage, and the end of [`COUNTS_FOR`].
     current: Mutex<Option<(Instant, AppendError)>>,
     logged_at: Mutex<Option<Instant>>,
 }
@@ -46,11 +50,19 @@ impl RecentShortage {
         }
     }
 
-    /// Returns the current shortage.
-    pub(crate) fn now(&self) -> Option<AppendError> {
-        let shortage = *self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        let (until, error) = shortage?;
-        if Instant::now() < until { Some(error) } else { None }
+    /// Returns the last shortage, unless an event was stored since.
+    pub(crate) fn last(&self) -> Option<AppendError> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).map(|(_, error)| error)
+    }
+
+    /// Returns the current shortage. Awaits `space` only if the result depends on it.
+    pub(crate) async fn now(&self, space: impl Future<Output = Option<DiskSpace>>) -> Option<AppendError> {
+        let (until, error) = (*self.current.lock().unwrap_or_else(PoisonError::into_inner))?;
+        if Instant::now() < until {
+            return Some(error);
+        }
+        let is_full = error == AppendError::NoSpace && space.await?.free_bytes < FULL_BELOW_BYTES;
+        is_full.then_some(error)
     }
 }
 
@@ -61,17 +73,17 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_shortage_ends_with_a_new_event_or_after_a_while() {
         let shortage = RecentShortage::default();
-        assert_eq!(shortage.now(), None);
+        assert_eq!(shortage.now(async { None }).await, None);
         shortage.note(Some(AppendError::NoSpace), 0);
         shortage.note(None, 0);
-        assert_eq!(shortage.now(), Some(AppendError::NoSpace), "no new event was stored");
+        assert_eq!(shortage.now(async { None }).await, Some(AppendError::NoSpace), "no new event was stored");
         shortage.note(None, 1);
-        assert_eq!(shortage.now(), None);
+        assert_eq!(shortage.now(async { None }).await, None);
         shortage.note(Some(AppendError::TooManyFiles), 3);
-        assert_eq!(shortage.now(), Some(AppendError::TooManyFiles));
+        assert_eq!(shortage.now(async { None }).await, Some(AppendError::TooManyFiles));
         tokio::time::advance(COUNTS_FOR).await;
-        assert_eq!(shortage.now(), None, "the shortage has expired");
+        assert_eq!(shortage.now(async { None }).await, None, "the shortage has expired");
         shortage.note(Some(AppendError::Closed), 0);
-        assert_eq!(shortage.now(), None, "a closed bus is not a temporary shortage");
+        assert_eq!(shortage.now(async { None }).await, None, "a closed bus is not a temporary shortage");
     }
 }

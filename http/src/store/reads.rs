@@ -4,10 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use strandline::bus::EventBus;
+use strandline::tools::DiskSpace;
 use strandline_core::remote::{ServedStore, Wake};
 use strandline_core::store::{Failure, LookedUp, Place, Request};
 use strandline_core::{Condition, Seq};
 
+use crate::backend::blocking;
 use crate::transport::BoxFuture;
 
 /// What a server needs from a bus to serve a store. You get it from [`Backend::store_reads`](crate::Backend::store_reads)
@@ -50,6 +52,16 @@ pub trait StoreReads: Send + Sync {
     /// Returns what tells this store from others. The default is that of a new store.
     fn served_store(&self) -> ServedStore {
         ServedStore::default()
+    }
+
+    /// Returns the size at which the bus begins to drop events, or `None` if it keeps them all.
+    fn drops_above(&self) -> Option<u64> {
+        None
+    }
+
+    /// Measures the file system of the journal. Returns `None` if that is not possible.
+    fn disk_space(&self) -> BoxFuture<'static, Option<DiskSpace>> {
+        Box::pin(async { None })
     }
 
     /// Wraps these reads for a backend.
@@ -98,5 +110,14 @@ impl StoreReads for EventBus {
 
     fn served_store(&self) -> ServedStore {
         Self::served_store(self)
+    }
+
+    fn drops_above(&self) -> Option<u64> {
+        Self::drops_above(self)
+    }
+
+    fn disk_space(&self) -> BoxFuture<'static, Option<DiskSpace>> {
+        let disk = Arc::clone(self.disk());
+        Box::pin(blocking(move || disk.disk_space()))
     }
 }

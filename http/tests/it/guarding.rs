@@ -135,7 +135,8 @@ fn a_connection_above_the_limit_is_refused() {
                 break answer.body;
             }
         };
-        assert!(metrics.contains("requests_refused_total{status=\"503\"} "), "{metrics}");
+        let (_, count) = metrics.split_once("requests_refused_total{status=\"503\"} ").unwrap();
+        assert!(!count.starts_with('0'), "{metrics}");
     });
 }
 

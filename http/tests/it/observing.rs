@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -12,13 +12,14 @@ use http_body_util::BodyExt as _;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
+use strandline::tools::DiskSpace;
 use strandline::tools::codes::{BROKEN_DISK, NO_SPACE};
 use strandline::{Disk, DiskFile, DiskLayer, ReadStep, ReadUpTo, StdDisk};
 use strandline_core::Seq;
 use strandline_http::{ConnectionLimits, DiskMeasures, Server, ServerSettings};
 use tokio::net::TcpStream;
 
-use crate::server::{Running, with, with_disk, with_server};
+use crate::server::{Running, until, with, with_disk, with_server, with_stopped_clock};
 
 fn event(id: &str) -> String {
     format!(r#"{{"specversion":"1.0","id":"{id}","source":"/s","type":"t"}}"#)
@@ -77,6 +78,98 @@ fn a_server_without_space_is_not_ready_until_a_publish_succeeds() {
         assert_eq!(running.publish(&event("2")).await.status, 201);
         assert_eq!(running.get("/readyz").await.status, 200);
     });
+}
+
+/// A disk that reports the given free space.
+struct Filling(Failing, Arc<AtomicU64>);
+
+impl DiskLayer for Filling {
+    fn below(&self) -> &dyn Disk {
+        &self.0
+    }
+
+    fn disk_space(&self) -> Option<DiskSpace> {
+        Some(DiskSpace { free_bytes: self.1.load(Ordering::SeqCst), size_bytes: 1 << 30 })
+    }
+}
+
+#[test]
+fn a_server_is_not_ready_while_the_disk_that_has_refused_an_event_stays_full() {
+    let (write, _, failing) = failing();
+    let free = Arc::new(AtomicU64::new(4_096));
+    let layer = |disk| Filling(failing(disk), Arc::clone(&free));
+    let free = &free;
+    with_disk(ServerSettings::default(), ConnectionLimits::default(), layer, |running| async move {
+        assert_eq!(running.get("/readyz").await.status, 200, "a segment can have preallocated space");
+        write.store(NO_SPACE, Ordering::SeqCst);
+        running.publish(&event("1")).await.refuses(507, "no space left");
+        tokio::time::advance(Duration::from_secs(3_600)).await;
+        running.get("/readyz").await.refuses(503, "no space left");
+        let measured = metrics(&running).await;
+        assert_eq!(measured["strandline_disk_free_bytes"], 4_096.0);
+        assert_eq!(measured["strandline_disk_size_bytes"], f64::from(1 << 30));
+
+        // A balancer sends no event before the server is ready.
+        free.store(1 << 20, Ordering::SeqCst);
+        assert_eq!(running.get("/readyz").await.status, 200);
+        let shortage = async || running.get("/v1/journal").await.json()["shortage"].take();
+        assert!(shortage().await.as_str().unwrap().contains("no space left"));
+        write.store(0, Ordering::SeqCst);
+        assert_eq!(running.publish(&event("1")).await.status, 201);
+        assert_eq!(shortage().await, Value::Null);
+    });
+}
+
+/// A disk whose syncs hang while `hangs` is set. A hanging sync sets `has_begun`.
+struct Hanging {
+    disk: StdDisk,
+    hangs: Arc<AtomicBool>,
+    has_begun: Arc<AtomicBool>,
+}
+
+impl DiskLayer for Hanging {
+    fn below(&self) -> &dyn Disk {
+        &self.disk
+    }
+
+    fn sync(&self, file: &DiskFile) -> io::Result<()> {
+        if self.hangs.load(Ordering::SeqCst) {
+            self.has_begun.store(true, Ordering::SeqCst);
+            strandline_testkit::wait_until("the sync may end", || !self.hangs.load(Ordering::SeqCst));
+        }
+        self.disk.sync(file)
+    }
+}
+
+#[test]
+fn a_sync_is_measured_while_it_hangs_and_afterwards_for_a_bus_and_a_store() {
+    let append = json!({"append": {"id": "0".repeat(31) + "1", "events": [{"type": "t", "source": "/s"}]}});
+    for (path, body) in [("/v1/events?type=t&source=/s", "1".to_string()), ("/v1/store", append.to_string())]
+    {
+        let measures = DiskMeasures::default();
+        let settings = ServerSettings { disk: Some(measures.clone()), ..ServerSettings::default() };
+        let (hangs, has_begun) = (&Arc::<AtomicBool>::default(), &Arc::<AtomicBool>::default());
+        let layer = |disk| measures.of(Hanging { disk, hangs: hangs.clone(), has_begun: has_begun.clone() });
+        with_stopped_clock(async {
+            let running = Running::store_on(settings, layer).await;
+            hangs.store(true, Ordering::SeqCst);
+            let appends = running.send("POST", path, &["Content-Type: application/json"], body.as_bytes());
+            let measures = async {
+                until("a sync hangs", || has_begun.load(Ordering::SeqCst)).await;
+                let during = metrics(&running).await;
+                hangs.store(false, Ordering::SeqCst);
+                during
+            };
+            let (answer, during) = tokio::join!(appends, measures);
+            assert!(answer.status < 300, "{answer:?}");
+            assert!(during["strandline_sync_running_seconds"] > 0.0, "{path}");
+
+            running.bus.close().unwrap();
+            let after = metrics(&running).await;
+            assert_eq!(after["strandline_sync_running_seconds"], 0.0, "{path}");
+            assert!(after["strandline_sync_seconds_sum"] > during["strandline_sync_seconds_sum"], "{path}");
+        });
+    }
 }
 
 #[test]

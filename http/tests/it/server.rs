@@ -156,6 +156,17 @@ impl Running {
         Self::serve(root, bus, ServerSettings { opened: Some(report), ..settings }, limits).await
     }
 
+    /// Starts a server that keeps all events, as a store needs, on a layer over its disk.
+    pub(crate) async fn store_on<D: Disk>(
+        settings: ServerSettings,
+        layer: impl FnOnce(StdDisk) -> D,
+    ) -> Self {
+        let root = new_root();
+        let directory = Directory::open_through(root.path(), layer).unwrap();
+        let (bus, _) = EventBus::open_with(&directory, BusSettings::keep_all()).unwrap();
+        Self::serve(root, bus, settings, ConnectionLimits::default()).await
+    }
+
     /// Starts a server on a bus with other settings. A restart keeps its limits.
     pub(crate) async fn with_bus(bus_settings: BusSettings, settings: ServerSettings) -> Self {
         let root = new_root();

@@ -40,6 +40,15 @@ impl EventBus {
         self.inner.has_default_size
     }
 
+    /// Returns the size at which the bus begins to drop events, or `None` if it keeps them all.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn drops_above(&self) -> Option<u64> {
+        let retention = self.inner.budget.config.retention;
+        let bytes = retention.compact_above.min(retention.bytes_max);
+        (bytes < u64::MAX).then_some(bytes)
+    }
+
     /// Returns what a server of this bus knows about its store.
     #[doc(hidden)]
     #[must_use]

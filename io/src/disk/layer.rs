@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use crate::disk::{Access, Disk, DiskFile, Entry, Named};
+use crate::disk::{Access, Disk, DiskFile, DiskSpace, Entry, Named};
 
 /// A layer over another disk. Operations that the layer does not implement go to the disk below. Every layer
 /// is also a [`Disk`]:
@@ -102,6 +102,11 @@ pub trait DiskLayer: Send + Sync + 'static {
     fn sweep(&self) {
         self.below().sweep();
     }
+
+    #[doc(hidden)]
+    fn disk_space(&self) -> Option<DiskSpace> {
+        self.below().disk_space()
+    }
 }
 
 impl DiskLayer for Box<dyn Disk> {
@@ -177,5 +182,9 @@ impl<L: DiskLayer> Disk for L {
 
     fn undeleted(&self) -> io::Result<Vec<String>> {
         self.below().undeleted()
+    }
+
+    fn disk_space(&self) -> Option<DiskSpace> {
+        DiskLayer::disk_space(self)
     }
 }

@@ -162,6 +162,22 @@ pub trait Disk: Send + Sync + 'static {
     fn undeleted(&self) -> io::Result<Vec<String>> {
         Ok(Vec::new())
     }
+
+    /// Measures the file system of the directory. Returns `None` if that is not possible.
+    #[doc(hidden)]
+    fn disk_space(&self) -> Option<DiskSpace> {
+        None
+    }
+}
+
+/// The space of a file system, without the reserve that only root can use. Quotas are not considered.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// The bytes that are still available.
+    pub free_bytes: u64,
+    /// The used and the available bytes together.
+    pub size_bytes: u64,
 }
 
 impl fmt::Debug for dyn Disk {

@@ -10,7 +10,7 @@ use strandline_core::names::is_removed_name;
 
 use crate::disk::address::address_in;
 use crate::disk::sharing::{patiently, sweep};
-use crate::disk::{Access, DirectoryError, Disk, DiskFile, Entry, Named, steady};
+use crate::disk::{Access, DirectoryError, Disk, DiskFile, DiskSpace, Entry, Named, steady};
 use crate::platform::{self, Folder, Lock};
 
 /// A directory of the operating system's file system. Opening and listing files follows symbolic links.
@@ -183,6 +183,10 @@ impl Disk for StdDisk {
 
     fn undeleted(&self) -> io::Result<Vec<String>> {
         Ok(self.folder.names()?.into_iter().filter(|name| is_removed_name(name)).collect())
+    }
+
+    fn disk_space(&self) -> Option<DiskSpace> {
+        self.folder.space()
     }
 }
 

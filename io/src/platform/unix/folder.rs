@@ -8,15 +8,15 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
 use rustix::fs::{
-    AtFlags, Dir, FileType, Mode, OFlags, Stat, StatVfsMountFlags, fstatvfs, openat, renameat, statat,
-    unlinkat,
+    AtFlags, Dir, FileType, Mode, OFlags, Stat, StatVfs, StatVfsMountFlags, fstatvfs, openat, renameat,
+    statat, unlinkat,
 };
 use rustix::io::{Errno, retry_on_intr};
 
 use crate::disk::failure::DirectoryRemoved;
 use crate::disk::sharing::SharedNames;
 use crate::disk::std_disk::{FileStatus, Links};
-use crate::disk::{Access, Entry};
+use crate::disk::{Access, DiskSpace, Entry};
 
 /// Records can be private, so only the owner can read the files, whatever the umask is.
 const FILE_MODE: u32 = 0o600;
@@ -155,6 +155,18 @@ impl Folder {
     pub(crate) fn sync(&self) -> io::Result<()> {
         self.directory.sync_all()
     }
+
+    pub(crate) fn space(&self) -> Option<DiskSpace> {
+        usable_space(&fstatvfs(&self.directory).ok()?)
+    }
+}
+
+/// Leaves out the reserve of root, as the percentage of `df` does. Some file systems report no blocks at all.
+fn usable_space(found: &StatVfs) -> Option<DiskSpace> {
+    let used_blocks = found.f_blocks.saturating_sub(found.f_bfree);
+    let free_bytes = found.f_bavail.saturating_mul(found.f_frsize);
+    let size_bytes = used_blocks.saturating_mul(found.f_frsize).saturating_add(free_bytes);
+    (size_bytes > 0).then_some(DiskSpace { free_bytes, size_bytes })
 }
 
 /// An open file blocks nothing, so one attempt is enough.
@@ -268,4 +280,17 @@ impl From<Stat> for FileStatus {
 
 fn is_symbolic_link(mode: rustix::fs::RawMode) -> bool {
     FileType::from_raw_mode(mode) == FileType::Symlink
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserve_of_root_is_neither_free_nor_a_part_of_the_size() {
+        let real = || rustix::fs::statvfs("/").unwrap();
+        let reserved = StatVfs { f_frsize: 512, f_blocks: 100, f_bfree: 30, f_bavail: 10, ..real() };
+        assert_eq!(usable_space(&reserved), Some(DiskSpace { free_bytes: 10 * 512, size_bytes: 80 * 512 }));
+        assert_eq!(usable_space(&StatVfs { f_blocks: 0, f_bfree: 0, f_bavail: 0, ..real() }), None);
+    }
 }

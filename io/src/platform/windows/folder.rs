@@ -16,7 +16,7 @@ use windows_sys::Win32::Storage::FileSystem::{
 use crate::disk::sharing::{SharedNames, patiently, remove_aside};
 use crate::disk::std_disk::{FileStatus, Links};
 use crate::disk::whole_file::if_found;
-use crate::disk::{Access, Entry};
+use crate::disk::{Access, DiskSpace, Entry};
 use crate::sync::Locked;
 
 #[derive(Debug)]
@@ -44,6 +44,11 @@ impl Folder {
     /// On NTFS, flushing a directory also makes the path to it durable.
     pub(crate) fn sync_parents(&self, _path: &Path, _created: usize) -> io::Result<()> {
         self.sync()
+    }
+
+    /// No dependency offers the system's call without unsafe code.
+    pub(crate) fn space(&self) -> Option<DiskSpace> {
+        None
     }
 
     pub(super) fn path_of(&self, name: &str) -> PathBuf {
