@@ -67,6 +67,11 @@ export async function json(path) {
   return response.json();
 }
 
+/** Calls `listener` whenever the requests begin to wait for a token. */
+export function onTokenNeeded(listener) {
+  form.addEventListener('needed', listener);
+}
+
 /** Returns the state of the journal, and shows the controls for the role that it names. */
 export async function journalWithRole() {
   for (;;) {
@@ -108,6 +113,7 @@ function askForToken(wasRefused, signal) {
     asking = Promise.withResolvers();
     resetRole();
     form.hidden = false;
+    form.dispatchEvent(new Event('needed'));
     problem.textContent = wasRefused ? 'The server refused this token.' : '';
     // Keep the focus if the user is typing in another field.
     if (document.activeElement === document.body) field.focus();

@@ -33,7 +33,9 @@ export function reconcile(parent, items, key, make, update) {
 
 const COUNT = new Intl.NumberFormat('en');
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
+const TIME_UNITS = [[86_400, 'd'], [3_600, 'h'], [60, 'min']];
 
+/** Formats a quantity. Do not use it for sequence numbers, because users paste those into commands. */
 export const count = (number) => COUNT.format(number);
 
 export function size(bytes) {
@@ -41,6 +43,11 @@ export function size(bytes) {
   let number = bytes;
   for (; number >= 1024 && unit < UNITS.length - 1; unit += 1) number /= 1024;
   return `${number >= 100 || unit === 0 ? Math.round(number) : number.toFixed(1)} ${UNITS[unit]}`;
+}
+
+export function duration(seconds) {
+  const [length, unit] = TIME_UNITS.find(([one]) => seconds >= 2 * one) ?? [1, 's'];
+  return `${count(Math.floor(seconds / length))} ${unit}`;
 }
 
 /** Returns a number with its unit, in the singular or the plural. */

@@ -9,6 +9,8 @@ import { eventTime, time } from './times.js';
 const ROWS_MAX = 200;
 const CHARACTERS_MAX = 16 << 20; // in all rows, because one event can have 16 MiB
 const SHOWN_MAX = 256 << 10; // of the data of one event
+const PREVIEW_MAX = 500; // more than fits into the lines of a row
+const CHECKPOINT_TYPES = ['follower.checkpoint', 'follower.names'];
 
 const REASONS = {
   too_many: 'more events were missed than a replay delivers',
@@ -21,7 +23,6 @@ export class EventList {
   #list = byId('events');
   #waiting = []; // newest last; limited, because a hidden page draws nothing
   #characters = 0;
-  #seen = 0;
   #frame = null;
   #rowsMax = ROWS_MAX; // grows if the user loads more
   #hasOlder = false; // whether the journal may have events before the last row
@@ -48,7 +49,6 @@ export class EventList {
       this.#waiting.shift();
       this.#hasOlder = true;
     }
-    if (!isNotice(message)) this.#seen += 1;
     this.#frame ??= requestAnimationFrame(() => this.#draw());
   }
 
@@ -57,10 +57,7 @@ export class EventList {
     this.#draw();
     if (this.oldest !== before) return;
     const at = new Date();
-    for (const message of messages) {
-      this.#characters += message.data.length;
-      if (!isNotice(message)) this.#seen += 1;
-    }
+    for (const message of messages) this.#characters += message.data.length;
     this.#list.append(...messages.map((message) => row(message, at)).reverse());
     this.#hasOlder = hasOlder;
     // Leave room for new events, so that they do not displace the loaded ones at once.
@@ -73,8 +70,13 @@ export class EventList {
     this.#hasOlder = false;
     this.#waiting = [];
     this.#characters = 0;
-    this.#seen = 0;
     this.#list.replaceChildren();
+    this.#drawCount();
+  }
+
+  /** Shows or hides the events in which named followers store their positions. */
+  showCheckpoints(areShown) {
+    this.#list.classList.toggle('with-checkpoints', areShown);
     this.#drawCount();
   }
 
@@ -101,10 +103,14 @@ export class EventList {
   }
 
   #drawCount() {
-    const shown = this.#list.querySelectorAll('.event').length;
+    const checkpoints = this.#list.querySelectorAll('.checkpoint').length;
+    const hidden = this.#list.classList.contains('with-checkpoints') ? 0 : checkpoints;
+    const shown = this.#list.querySelectorAll('.event').length - hidden;
+    const rest = hidden === 0 ? '' : `, ${plural(hidden, 'checkpoint')} hidden`;
+    byId('checkpoints-field').hidden = checkpoints === 0;
     byId('no-events').hidden = this.#list.childElementCount > 0;
     byId('older').hidden = !this.#hasOlder || this.oldest === null;
-    setText(byId('event-count'), this.#seen === 0 ? '' : `${count(shown)} of ${plural(this.#seen, 'event')} shown`);
+    setText(byId('event-count'), shown + hidden === 0 ? '' : `${count(shown)} listed${rest}`);
   }
 }
 
@@ -122,6 +128,7 @@ function row(message, at) {
 function eventRow(message, at) {
   const event = members(message.data);
   const made = element('li', 'event');
+  made.classList.toggle('checkpoint', isCheckpoint(event));
   const details = element('details');
   const summary = element('summary');
   summary.append(
@@ -139,6 +146,11 @@ function eventRow(message, at) {
   });
   made.append(details);
   return made;
+}
+
+function isCheckpoint(event) {
+  const isOfFollower = string(event.get('source'))?.startsWith('/strandline/follower') ?? false;
+  return isOfFollower && CHECKPOINT_TYPES.includes(string(event.get('type')));
 }
 
 /** Returns one element with all tags, or none. */
@@ -159,7 +171,7 @@ function tagButton(encoded) {
 function preview(event) {
   if (event.has(ERASED)) return 'erased';
   const data = event.get('data');
-  if (data !== undefined) return data.slice(0, 160).replace(/\s+/g, ' ');
+  if (data !== undefined) return data.slice(0, PREVIEW_MAX).replace(/\s+/g, ' ') + (data.length > PREVIEW_MAX ? '…' : '');
   const bytes = string(event.get('data_base64'));
   if (bytes === null) return 'no data';
   const padding = bytes.endsWith('==') ? 2 : Number(bytes.endsWith('='));
@@ -197,7 +209,7 @@ function notice({ type, data }) {
       return ['Gap', gap(JSON.parse(data))];
     case 'strandline.missing': {
       const { from, to, reason } = JSON.parse(data);
-      return ['Gap', `events ${count(from)} to ${count(to)} are missing: ${REASONS[reason] ?? reason}.`];
+      return ['Gap', `events ${from} to ${to} are missing: ${REASONS[reason] ?? reason}.`];
     }
     case 'strandline.incomplete':
       return ['Gap', data];
@@ -214,7 +226,7 @@ function notice({ type, data }) {
 }
 
 function gap({ from, to, count: wanted, reason, resume_after: resumeAfter }) {
-  const which = to < from ? 'no events are left to deliver' : `events ${count(from)} to ${count(to)} are not delivered`;
+  const which = to < from ? 'no events are left to deliver' : `events ${from} to ${to} are not delivered`;
   const many = wanted === null ? '' : ` (${count(wanted)} match the filter)`;
-  return `${which}${many}: ${REASONS[reason] ?? reason}. Delivery continues after ${count(resumeAfter)}.`;
+  return `${which}${many}: ${REASONS[reason] ?? reason}. Delivery continues after ${resumeAfter}.`;
 }

@@ -1,26 +1,44 @@
 // Shows the named followers, if the metrics have any.
 
-import { byId, count, element, reconcile, setText } from './dom.js';
-import { samples, value } from './metrics.js';
+import { byId, count, duration, element, plural, reconcile, setText } from './dom.js';
+import { value } from './metrics.js';
 
 const PREFIX = 'strandline_follower_';
 const PENDING_MAX = 1000; // the server counts no further
 const OUTDATED_SECONDS = 10;
-const UNITS = [[86_400, 'd'], [3_600, 'h'], [60, 'min']];
+const STALLED_SECONDS = 60; // twice the default patience, after which another instance takes over
+const PROBLEMS_MAX = 3;
 
-/** Shows the followers in the text of the metrics. */
-export function show(text) {
-  const all = samples(text);
-  const followers = followersIn(all);
+let earlier = new Map(); // the followers of the previous call, by name
+
+/** Shows the followers in the samples of the metrics. Returns their `count`, `problems` and `doubts`. */
+export function show(all) {
+  const followers = followersIn(all).map(withProgress);
+  earlier = new Map(followers.map((follower) => [follower.name, follower]));
   const age = value(all, 'strandline_followers_read_age_seconds') ?? 0;
-  const isOutdated = age >= OUTDATED_SECONDS;
+  // The list is also empty until the server has read the names for the first time.
+  const isOutdated = age >= (followers.length === 0 ? 1 : OUTDATED_SECONDS);
+  const troubled = followers.filter(isTroubled);
   const hints = [
     isOutdated ? `These values are ${duration(age)} old.` : '',
-    isOutdated || followers.some(isTroubled) ? 'The command “strandline followers” shows the cause.' : '',
+    isOutdated || troubled.length > 0 ? 'The command “strandline followers” shows the cause.' : '',
   ];
   reconcile(byId('followers'), followers, ({ name }) => name, make, update);
   setText(byId('followers-hint'), hints.join(' ').trim());
   byId('followers-card').hidden = followers.length === 0 && !isOutdated;
+
+  const problems = troubled.slice(0, PROBLEMS_MAX).map(problemOf);
+  const others = troubled.length - PROBLEMS_MAX;
+  if (others > 0) problems.push(`${plural(others, 'more follower needs', 'more followers need')} attention.`);
+  const doubts = isOutdated ? [`The server has not read its followers for ${duration(age)}.`] : [];
+  return { count: followers.length, problems, doubts };
+}
+
+/** Adds the time at which the page last saw the lag shrink. A follower with old events may be catching up. */
+function withProgress(follower) {
+  const before = earlier.get(follower.name);
+  const hasShrunk = follower.lag_seconds < before?.lag_seconds || follower.lag_events < before?.lag_events;
+  return { ...follower, progressAt: hasShrunk ? performance.now() : (before?.progressAt ?? -Infinity) };
 }
 
 /** Returns an object for each name, with a member for each of its gauges. */
@@ -34,17 +52,25 @@ function followersIn(all) {
   return [...found.keys()].sort().map((name) => found.get(name));
 }
 
-const isTroubled = (follower) => follower.needs_operator === 1 || follower.handler_failing === 1;
+const isTroubled = (follower) => follower.needs_operator === 1 || follower.handler_failing === 1 || isStalled(follower);
+
+function isStalled({ lag_seconds: lag, progressAt }) {
+  return lag >= STALLED_SECONDS && performance.now() - progressAt >= STALLED_SECONDS * 1_000;
+}
 
 function stateOf(follower) {
   if (follower.needs_operator === 1) return 'needs an operator';
   if (follower.handler_failing === 1) return 'handler fails';
+  if (isStalled(follower)) return 'stalled';
   return follower.lag_events > 0 ? 'behind' : 'caught up';
 }
 
-function duration(seconds) {
-  const [length, unit] = UNITS.find(([one]) => seconds >= 2 * one) ?? [1, 's'];
-  return `${count(Math.floor(seconds / length))} ${unit}`;
+function problemOf(follower) {
+  const subject = `The follower “${follower.name}”`;
+  if (follower.needs_operator === 1) return `${subject} cannot continue without an operator.`;
+  if (follower.handler_failing === 1) return `${subject} fails on an event. See the log of its program.`;
+  const age = duration(follower.lag_seconds);
+  return `${subject} is stalled: its next event is ${age} old. Check that its program runs.`;
 }
 
 function make({ name }) {

@@ -1,6 +1,7 @@
-// Shows the segments of the journal as a strip, oldest first.
+// Shows the figures of the journal. If it drops events, also shows its segments as a strip, oldest first.
 
-import { byId, count, element, plural, reconcile, setText, size } from './dom.js';
+import { byId, element, plural, reconcile, setText, size } from './dom.js';
+import { value } from './metrics.js';
 
 const BLOCKS_MAX = 120; // with more segments, several share a block
 const EXPIRED_MAX = 12;
@@ -9,8 +10,8 @@ export class JournalStrip {
   #expired = []; // segments that were removed while the page was open, oldest first
   #before = [];
 
-  /** Shows the journal, and which segments the subscriptions pin. */
-  show(journal, subscriptions) {
+  /** Shows the journal, and which segments the subscriptions pin. `all` has the samples of the metrics. */
+  show(journal, subscriptions, all) {
     const { segments } = journal;
     this.#noteExpired(journal);
     const pins = subscriptions.map((subscription) => subscription.pins).filter((pin) => pin !== null);
@@ -21,14 +22,14 @@ export class JournalStrip {
     reconcile(byId('strip'), blocks, key, () => element('span'), drawBlock);
     reconcile(byId('segment-list'), blocks, key, () => element('li'), (item, block) => setText(item, words(block)));
     const events = journal.next - journal.first;
-    setText(byId('first'), events === 0 ? '–' : count(journal.first));
-    setText(byId('next'), count(journal.next));
+    setText(byId('first'), events === 0 ? '–' : String(journal.first));
+    setText(byId('next'), String(journal.next));
     setText(byId('kept'), plural(events, 'event'));
     setText(byId('bytes'), `${size(journal.bytes)} in ${plural(segments.length, 'segment')}`);
-    setText(byId('pinned'), pin === Infinity ? 'nothing' : `from event ${count(pin)}`);
-    const why = journal.stopped;
-    byId('stopped').hidden = why === null;
-    setText(byId('stopped'), why === null ? '' : `The journal stopped: ${why}`);
+    setText(byId('pinned'), pin === Infinity ? 'nothing' : `from event ${pin}`);
+    setText(byId('store-id'), journal.store_id ?? '–');
+    showSpace(all);
+    showRetention(journal);
   }
 
   #noteExpired({ segments, next }) {
@@ -37,6 +38,20 @@ export class JournalStrip {
     this.#expired = [...this.#expired, ...this.#before].filter(isGone).slice(-EXPIRED_MAX);
     this.#before = segments;
   }
+}
+
+function showSpace(all) {
+  const free = value(all, 'strandline_disk_free_bytes');
+  const total = value(all, 'strandline_disk_size_bytes');
+  setText(byId('free'), free === null ? 'unknown' : `${size(free)} of ${size(total)}`);
+}
+
+/** `limit` is null if the journal keeps all events, and undefined if the backend does not report it. */
+function showRetention({ drops_above: limit, bytes }) {
+  byId('journal').classList.toggle('keeps-all', limit === null);
+  byId('strip').style.width = limit ? `${Math.min(bytes / limit, 1) * 100}%` : '';
+  const policy = limit === null ? 'keeps all events' : `drops old events above ${size(limit)}`;
+  setText(byId('retention'), limit === undefined ? '' : policy);
 }
 
 const key = (block) => block.first;
@@ -65,7 +80,7 @@ function drawBlock(block, described) {
 }
 
 function words({ first, end, bytes, state, segments = 1 }) {
-  const range = end - 1 === first ? `event ${count(first)}` : `events ${count(first)} to ${count(end - 1)}`;
+  const range = end - 1 === first ? `event ${first}` : `events ${first} to ${end - 1}`;
   const events = end > first ? range : 'no events yet';
   const many = segments > 1 ? `, ${plural(segments, 'segment')}` : '';
   return `${events}, ${size(bytes)}${many}, ${state}`;

@@ -12,9 +12,9 @@ export function samples(text) {
   return found;
 }
 
-/** Returns the value of a counter or gauge without labels, or null without one. */
-export function value(all, name) {
-  return all.find((sample) => sample.name === name && sample.labels === '')?.value ?? null;
+/** Returns the value of a counter or gauge with exactly these labels, or null without one. */
+export function value(all, name, labels = '') {
+  return all.find((sample) => sample.name === name && sample.labels === labels)?.value ?? null;
 }
 
 /** Returns the buckets of a histogram as `{ le, count }`. Each count includes the buckets before it. */

@@ -21,7 +21,7 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the media type and the text of each file.
-const FILES: [(&str, &str, &str); 23] = [
+const FILES: [(&str, &str, &str); 24] = [
     // A program that merges these routes may have its own `/index.html`.
     ("/strandline.html", HTML, INDEX),
     ("/page/icon.svg", "image/svg+xml", include_str!("icon.svg")),
@@ -46,6 +46,7 @@ const FILES: [(&str, &str, &str); 23] = [
     ("/page/stream.js", SCRIPT, include_str!("stream.js")),
     ("/page/subscriptions.js", SCRIPT, include_str!("subscriptions.js")),
     ("/page/times.js", SCRIPT, include_str!("times.js")),
+    ("/page/verdict.js", SCRIPT, include_str!("verdict.js")),
 ];
 
 /// Returns the routes of the page. They need no token: the page asks the user for one, and sends it with its

@@ -1,6 +1,6 @@
 // Connects the parts of the page: the stream of events, the data that is refreshed regularly, and the controls.
 
-import { journalWithRole, json, request } from './api.js';
+import { journalWithRole, json, onTokenNeeded, request } from './api.js';
 import { byId, setText } from './dom.js';
 import { EntitySource } from './entity.js';
 import { EventList } from './events.js';
@@ -8,10 +8,12 @@ import { FilteredSource } from './filtered.js';
 import * as followers from './followers.js';
 import { JournalStrip } from './journal.js';
 import { fromFragment, toFragment } from './link.js';
+import { samples, value } from './metrics.js';
 import * as publish from './publish.js';
 import { Rates } from './rates.js';
 import { EventStream } from './stream.js';
 import * as subscriptions from './subscriptions.js';
+import * as verdict from './verdict.js';
 
 const REFRESH_MS = 2_000;
 const STATES = {
@@ -86,6 +88,9 @@ function begin() {
   shown?.requests.abort();
   shown = { source: source(fields), requests: new AbortController() };
   events.clear();
+  // A filter by type or source has checkpoints only if the user asks for them.
+  byId('checkpoints').checked = fields.type.length + fields.source.length > 0;
+  events.showCheckpoints(byId('checkpoints').checked);
   setText(byId('older-problem'), '');
   setText(byId('link-problem'), '');
   document.title = [...fields.tag, 'Strandline'].join(' – ');
@@ -150,36 +155,50 @@ window.addEventListener('hashchange', applyAddress);
 byId('skip').addEventListener('click', (event) => {
   // The browser would replace the selection in the address.
   event.preventDefault();
-  byId('rates-title').focus();
+  byId('side').focus();
 });
 byId('events').addEventListener('click', ({ target }) => {
   if (target.matches('.tag')) selectTag(target.textContent);
 });
+byId('checkpoints').addEventListener('change', ({ target }) => events.showCheckpoints(target.checked));
 byId('older').addEventListener('click', loadOlder);
 byId('pause').addEventListener('click', () => (stream.isRunning ? stream.pause() : stream.resume()));
 
 // The data that is refreshed regularly.
 
+/** Returns the samples of the metrics, or null. The page also works without them. */
 async function metrics() {
   try {
     const response = await request('metrics', { timeoutMs: 10_000 });
-    return await response.text();
+    const all = samples(await response.text());
+    // A proxy can answer with its own metrics, or with a web page.
+    return value(all, 'strandline_journal_bytes') === null ? null : all;
   } catch {
-    return null; // the page also works without metrics
+    return null;
+  }
+}
+
+async function askReadiness() {
+  try {
+    await request('readyz', { timeoutMs: 10_000 });
+    return { problems: [], doubts: [] };
+  } catch (error) {
+    if (error.status === 503) return { problems: [`The server is not ready: ${error.message}`], doubts: [] };
+    return { problems: [], doubts: [`The page cannot ask whether the server is ready: ${error.message}`] };
   }
 }
 
 async function refresh() {
   try {
-    const requests = [journalWithRole(), json('v1/subscriptions'), metrics()];
-    const [journal, { subscriptions: all }, text] = await Promise.all(requests);
-    strip.show(journal, all);
-    subscriptions.show(all);
-    rates.show(journal, text);
-    if (text !== null) followers.show(text);
-    setText(byId('look-problem'), '');
+    const requests = [journalWithRole(), json('v1/subscriptions'), metrics(), askReadiness()];
+    const [journal, { subscriptions: listed }, all, readiness] = await Promise.all(requests);
+    strip.show(journal, listed, all ?? []);
+    subscriptions.show(listed);
+    rates.show(journal, all ?? []);
+    const named = followers.show(all ?? []);
+    verdict.show({ journal, subscriptions: listed, readiness, followers: named, all, rates });
   } catch (error) {
-    setText(byId('look-problem'), `The data below may be outdated: ${error.message}`);
+    verdict.showUnknown(`The page cannot read the server's state, so the data below may be outdated: ${error.message}`);
   }
 }
 
@@ -190,6 +209,9 @@ async function keepRefreshing() {
   }
 }
 
+onTokenNeeded(() => verdict.showUnknown('The page needs a token to check the server.'));
+// A hidden page is not refreshed, so its verdict can be hours old when the user returns.
+document.addEventListener('visibilitychange', () => verdict.showUnknown('The page is checking the server.'));
 publish.listen();
 subscriptions.listen(refresh);
 applyAddress();

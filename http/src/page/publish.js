@@ -1,7 +1,7 @@
 // Handles the form that publishes an event.
 
 import { Refused, request } from './api.js';
-import { byId, count } from './dom.js';
+import { byId } from './dom.js';
 
 const form = byId('publish');
 const outcome = byId('publish-outcome');
@@ -56,7 +56,7 @@ async function publish(id, data) {
   const response = await request(path, { method: 'POST', headers, body: cloudEvent(id, tags, data) });
   const { sequence } = await response.json();
   const words = response.status === 201 ? 'Published as' : 'Already published as';
-  report(`${words} ${count(sequence)}.`, false);
+  report(`${words} ${sequence}.`, false);
 }
 
 async function submit(event) {

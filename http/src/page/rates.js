@@ -1,9 +1,10 @@
 // Shows rates and latencies in small charts.
 
-import { byId, setText } from './dom.js';
-import { added, buckets, quantile, rate, samples, value } from './metrics.js';
+import { byId, duration, setText } from './dom.js';
+import { added, buckets, quantile, rate, value } from './metrics.js';
 
 const POINTS = 60;
+const SYNCS_MIN = 3;
 const WIDTH = 240;
 const HEIGHT = 48;
 
@@ -47,36 +48,58 @@ function line(points, most) {
 const perSecond = (number) => (number >= 100 ? Math.round(number).toLocaleString('en') : number.toFixed(1));
 const rateWords = (now, most) => (now === null ? '–' : `${perSecond(now)}/s, at most ${perSecond(most)}/s`);
 
-function duration(seconds) {
+function latency(seconds) {
   const ms = seconds * 1_000;
   return ms < 1 ? `${Math.round(ms * 1_000)} µs` : `${ms < 100 ? ms.toFixed(1) : Math.round(ms)} ms`;
 }
 
 function syncWords(now, most) {
-  const words = now === null ? 'no syncs' : `99 % within ${duration(now)}`;
-  return most > 0 ? `${words}, at most ${duration(most)}` : words;
+  if (most === 0) return 'none seen';
+  const words = now === null ? 'none just now' : `99 % within ${latency(now)}`;
+  return `${words}, at most ${latency(most)}`;
 }
 
 export class Rates {
   #published = new Chart('published', rateWords);
   #delivered = new Chart('delivered', rateWords);
   #sync = new Chart('sync', syncWords);
-  #before = null;
+  #looks = []; // the values at both ends of each point, oldest first
 
-  /** Adds the current values to the charts. `metrics` is the text from the server, or null without metrics. */
-  show(journal, metrics) {
-    const all = metrics === null ? [] : samples(metrics);
+  /** Adds the current values to the charts. `all` has the samples of the metrics. */
+  show(journal, all) {
     const now = {
       at: performance.now(),
       // This includes events that the process of the server publishes itself, without a request.
       published: journal.next,
       delivered: value(all, 'strandline_events_delivered_total'),
       syncs: buckets(all, 'strandline_sync_seconds'),
+      failures: value(all, 'strandline_store_requests_total', 'outcome="failed"'),
+      syncCount: value(all, 'strandline_sync_seconds_count'),
+      syncSum: value(all, 'strandline_sync_seconds_sum'),
     };
     byId('delivered').hidden = now.delivered === null;
     byId('sync').hidden = now.syncs.length === 0;
-    if (this.#before !== null) this.#push(this.#before, now);
-    this.#before = now;
+    this.#looks = [...this.#looks.slice(-POINTS), now];
+    if (this.#looks.length === 1) return;
+    this.#push(this.#looks.at(-2), now);
+    const seen = duration((now.at - this.#looks[0].at) / 1_000);
+    setText(byId('rates-hint'), `The last ${seen}. The charts begin when you open the page.`);
+  }
+
+  /** The average time of the syncs in the chart, in seconds; null if they are too few to judge the disk. */
+  get syncSeconds() {
+    const syncs = this.#growth('syncCount');
+    return syncs >= SYNCS_MIN ? this.#growth('syncSum') / syncs : null;
+  }
+
+  /** The number of requests to the store that have failed during the time of the charts. */
+  get failures() {
+    return this.#growth('failures');
+  }
+
+  #growth(counter) {
+    const values = this.#looks.map((look) => look[counter]).filter((found) => found !== null);
+    return values.length === 0 ? 0 : Math.max(values.at(-1) - values[0], 0);
   }
 
   #push(before, now) {

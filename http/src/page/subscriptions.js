@@ -36,10 +36,10 @@ function update(row, { name, state, since, acknowledged, lag_events: lag, lag_by
   setText(stateCell, state.toLowerCase());
   stateCell.dataset.state = state;
   stateCell.title = since === null ? '' : `since ${since}`;
-  setText(acknowledgedCell, count(acknowledged));
+  setText(acknowledgedCell, String(acknowledged));
   setText(lagCell, count(lag));
   lagCell.title = `${plural(lag, 'event')}, ${size(bytes)}`;
-  setText(pinsCell, pins === null ? '–' : count(pins));
+  setText(pinsCell, pins === null ? '–' : String(pins));
 }
 
 function describe({ domains = [], sources = [], types = [] }) {

@@ -102,10 +102,7 @@ fn back_and_forward_return_to_each_selection() {
         select(page, "even");
         select(page, "even");
         page.click("#skip");
-        assert_eq!(
-            page.evaluate("[location.hash, document.activeElement.id]"),
-            json!(["#tag=even", "rates-title"])
-        );
+        assert_eq!(page.evaluate("[location.hash, document.activeElement.id]"), json!(["#tag=even", "side"]));
         page.evaluate("history.back()");
         shows(page, "3 1");
         assert_eq!(page.evaluate("document.title"), "odd – Strandline");

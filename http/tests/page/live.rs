@@ -114,12 +114,12 @@ fn a_gap_is_shown_and_the_list_has_a_maximum_length() {
         page.show_all_events();
         page.wait_for("document.querySelector('#events .gap') !== null");
         let gap = page.texts("#events .gap").join("");
-        assert!(gap.contains("events 1 to 1,001 are not delivered (1,001 match the filter)"), "{gap}");
+        assert!(gap.contains("events 1 to 1001 are not delivered (1,001 match the filter)"), "{gap}");
         publish(&running, 500);
         page.wait_for("document.querySelector('#events .seq')?.textContent === '1501'");
         let rows = page.texts("#events > li");
         assert_eq!(rows.len(), 200);
-        assert_eq!(page.texts("#event-count"), ["200 of 500 events shown"]);
+        assert_eq!(page.texts("#event-count"), ["200 listed"]);
         running
     });
 }
@@ -175,7 +175,7 @@ fn the_page_opens_with_the_newest_events_and_loads_older_ones_without_gaps_or_re
         let history = running.bus.history().unwrap().to_string();
         assert_eq!(page.evaluate("histories"), serde_json::json!([history, history, history]));
         let last = page.texts("#events > li:last-child").join("");
-        assert!(last.contains("events 1 to 1,880 are missing: retention has dropped them"), "{last}");
+        assert!(last.contains("events 1 to 1880 are missing: retention has dropped them"), "{last}");
         assert_eq!(page.evaluate("document.getElementById('older').hidden"), true);
         running
     });
@@ -205,21 +205,22 @@ fn each_notice_has_a_title_and_a_text() {
 fn the_latency_of_syncs_is_hidden_without_metrics() {
     with_page(Running::new(), |running, page| {
         let shown = page.evaluate(
-            "import('/page/rates.js').then(({ Rates }) => {
+            "Promise.all([import('/page/rates.js'), import('/page/metrics.js')]).then(([{ Rates }, { samples }]) => {
                const rates = new Rates();
                const look = (text) => {
-                 rates.show({ next: 1 }, text);
+                 rates.show({ next: 1 }, samples(text));
                  const is = document.getElementById('sync').hidden ? 'hidden' : 'shown';
                  return `${is}: ${document.getElementById('sync-figure').textContent}`;
                };
                const metrics = (fast, all) => [['0.001', fast], ['0.002', all], ['+Inf', all]]
                  .map(([le, count]) => `strandline_sync_seconds_bucket{le=\"${le}\"} ${count}`).join('\\n');
-               return [look(null), look(metrics(5, 5)), look(metrics(5, 105)), look(metrics(5, 105))];
+               return [look(''), look(metrics(5, 5)), look(metrics(5, 105)), look(metrics(5, 105))];
              })",
         );
-        assert_eq!(shown[0], "hidden: –");
+        assert!(shown[0].as_str().unwrap().starts_with("hidden: "), "{shown}");
+        assert_eq!(shown[1], "shown: none seen");
         assert_eq!(shown[2], "shown: 99 % within 2.0 ms, at most 2.0 ms");
-        assert_eq!(shown[3], "shown: no syncs, at most 2.0 ms");
+        assert_eq!(shown[3], "shown: none just now, at most 2.0 ms");
         running
     });
 }

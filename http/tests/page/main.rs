@@ -12,3 +12,4 @@ mod live; // The page of a running bus.
 mod pure; // The scripts that need no document.
 mod roles; // The controls for each role of a token.
 mod server; // Helpers: a server for each test.
+mod verdict; // The first screen: whether the server is well.

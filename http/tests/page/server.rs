@@ -6,12 +6,26 @@ use std::sync::Arc;
 
 use axum::Router;
 use strandline::bus::{BusSettings, EventBus};
-use strandline::{Directory, EventDraft};
+use strandline::tools::DiskSpace;
+use strandline::{Directory, Disk, DiskLayer, EventDraft, StdDisk};
 use strandline_http::{ConnectionLimits, Guard, Server, ServerSettings};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
+
+/// A disk whose free space does not depend on the machine.
+struct HalfFull(StdDisk);
+
+impl DiskLayer for HalfFull {
+    fn below(&self) -> &dyn Disk {
+        &self.0
+    }
+
+    fn disk_space(&self) -> Option<DiskSpace> {
+        Some(DiskSpace { free_bytes: 5 << 30, size_bytes: 10 << 30 })
+    }
+}
 
 pub(crate) struct Running {
     root: Arc<TempDir>,
@@ -54,7 +68,8 @@ impl Running {
     ) -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        let (bus, _) = EventBus::open_with(&Directory::open(root.path()).unwrap(), settings).unwrap();
+        let directory = Directory::open_through(root.path(), HalfFull).unwrap();
+        let (bus, _) = EventBus::open_with(&directory, settings).unwrap();
         let settings = ServerSettings { guard, ..ServerSettings::default() };
         let (router, server) = routes(runtime.block_on(Server::new(bus.clone(), settings)).unwrap());
         let address = listener.local_addr().unwrap();
