@@ -90,6 +90,7 @@ archive() {
   mkdir "$work/from-archive"
   tar -x -f "$work"/packages/*.tar.gz -C "$work/from-archive" --strip-components=1
   works "$work/from-archive/strandline"
+  cmp packaging/alerts.yml "$work/from-archive/alerts.yml"
   # The features `nats` and `tls` are included, and a missing simulator is explained.
   "$work/from-archive/strandline" serve --help | grep -e --servers >/dev/null
   { PATH='' "$work/from-archive/strandline" sim 2>&1 || true; } | grep -F 'cargo install'
@@ -153,6 +154,7 @@ debian() {
   need_packages
   dpkg-deb --extract "$work"/packages/*.deb "$root"
   ls "$root"/usr/share/{man/man1/strandline{,-serve}.1.gz,bash-completion/completions/strandline} >/dev/null
+  cmp packaging/alerts.yml "$root/usr/share/strandline/alerts.yml"
   if may_install; then
     from_debian adduser setpriv:util-linux systemd-analyze:systemd
     install_and_purge "$work"/packages/*.deb

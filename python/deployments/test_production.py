@@ -215,6 +215,7 @@ def test_the_balancer_and_the_alerts_of_the_guide_fit_a_cluster(cluster):
         with opener.open(f"{cluster.addresses[1]}/metrics") as response:
             return response.read().decode()
 
-    for name in re.findall(r"strandline_cluster_\w+", blocks("yaml")[1]):
+    alerts = (Path(__file__).parents[2] / "packaging/alerts.yml").read_text()
+    for name in re.findall(r"strandline_cluster_\w+", alerts):
         assert f"\n{name}" in metrics()
     until(lambda: 0 < int(re.search(r"\nstrandline_cluster_log_covered_seconds (\d+)", metrics())[1]) < 3600)

@@ -216,6 +216,17 @@ impl Site {
 }
 
 #[test]
+fn a_node_has_the_metrics_of_its_cluster_and_its_disk_that_the_alerts_name() {
+    let site = Site::new(need!(Nats));
+    let node = site.join("a");
+    site.publish(&node, "1");
+    wait_until("the node knows the age of its log", || node.get("/metrics").contains("log_covered_seconds"));
+    let mut missing = strandline_testkit::alerts::unexposed_by(&node.get("/metrics"));
+    missing.retain(|name| ["_cluster_", "_disk_", "_sync_"].iter().any(|part| name.contains(part)));
+    assert_eq!(missing, [""; 0]);
+}
+
+#[test]
 fn an_existing_bus_joins_goes_back_to_one_machine_and_returns() {
     let site = Site::new(need!(Nats));
     site.run("record a", &(event("1") + "\n")).unwrap();

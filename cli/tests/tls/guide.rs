@@ -1,10 +1,12 @@
-//! The commands and the alerts of `docs/http-server.md`. `python/deployments` tests its balancer and its Python.
+//! The commands of `docs/http-server.md`, and the shipped alerts.
+//! `python/deployments` tests its balancer and its Python.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use strandline_testkit::{ReservedPort, need, page, wait_until};
+use serde_json::json;
+use strandline_testkit::{ReservedPort, alerts, need, page, wait_until};
 
 use crate::program::{Place, Ran, Running, feed};
 
@@ -86,60 +88,69 @@ fn chromium_loads_the_page_over_tls() {
     assert!(ran.text().contains("id=\"token\""), "{ran:?}");
 }
 
-/// Each alert fires for one instance, and none for a healthy one with followers and a new log.
-const CASES: &str = r#"
-rule_files: [alerts.yml]
-tests:
-  - interval: 1m
-    input_series:
-      - {series: 'up{job="strandline",instance="healthy"}', values: 1x120}
-      - {series: 'strandline_requests_refused_total{instance="healthy",status="403"}', values: 0+9x120}
-      - {series: 'strandline_store_request_seconds_bucket{instance="healthy",outcome="read",le="0.01"}', values: 0+9x120}
-      - {series: 'strandline_store_request_seconds_bucket{instance="healthy",outcome="read",le="5.0"}', values: 0+9x120}
-      - {series: 'strandline_store_request_seconds_bucket{instance="healthy",outcome="read",le="+Inf"}', values: 0+9x120}
-      - {series: 'strandline_store_request_seconds_bucket{instance="healthy",outcome="followed",le="+Inf"}', values: 0+9x120}
-      - {series: 'strandline_cluster_condition{instance="healthy",condition="disk_full"}', values: 0x120}
-      - {series: 'strandline_cluster_log_covered_seconds{instance="healthy"}', values: 0+60x120}
-      - {series: 'up{job="strandline",instance="down"}', values: 0x120}
-      - {series: 'strandline_requests_refused_total{instance="full",status="507"}', values: 0+9x120}
-      - {series: 'strandline_store_request_seconds_bucket{instance="slow",outcome="stored",le="5.0"}', values: 0+9x120}
-      - {series: 'strandline_store_request_seconds_bucket{instance="slow",outcome="stored",le="+Inf"}', values: 0+9x120}
-      - {series: 'strandline_cluster_nodes_missing{instance="lonely"}', values: 1x120}
-      - {series: 'strandline_cluster_log_covered_seconds{instance="short"}', values: 600x120}
-    promql_expr_test:
-      - expr: group by (alertname, instance) (max_over_time(ALERTS{alertstate="firing"}[2h]))
-        eval_time: 2h
-        exp_samples:
-          - {labels: '{alertname="StrandlineDown",instance="down"}', value: 1}
-          - {labels: '{alertname="StrandlineFails",instance="full"}', value: 1}
-          - {labels: '{alertname="StrandlineSlow",instance="slow"}', value: 1}
-          - {labels: '{alertname="StrandlineClusterDegraded",instance="lonely"}', value: 1}
-          - {labels: '{alertname="StrandlineLogShort",instance="short"}', value: 1}
-"#;
-
 #[test]
-fn the_alerts_of_the_guide_fire_and_name_metrics_that_exist() {
+fn each_alert_fires_in_its_outage_and_is_listed_in_the_guide() {
+    need!(Promtool);
+    let place = Place::new();
+    let rules = page("packaging/alerts.yml");
+    let cases = page("packaging/alerts_test.yml");
+    let [scrape] = blocks("yaml", 7878);
+    fs::write(place.sibling("prometheus.yml"), scrape).unwrap();
+    fs::write(place.sibling("alerts.yml"), &rules).unwrap();
+    fs::write(place.sibling("cases.yml"), &cases).unwrap();
+    run(&place, "touch ca.pem monitor.token");
+    let names: Vec<_> = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
+    let checked = run(&place, "promtool check config prometheus.yml");
+    assert!(checked.text().contains(&format!(" {} rules found", names.len())), "{checked:?}");
+    run(&place, "promtool test rules cases.yml");
+
+    let guide = page("docs/http-server.md");
+    for name in names {
+        assert!(cases.contains(&format!("alertname=\"{name}\"")), "{name} has no case");
+        assert!(guide.contains(&format!("`{name}`")), "{name} is not in the guide");
+    }
+}
+
+/// Returns an append that registers a follower.
+fn follower() -> String {
+    let names = json!({"version": 1, "names": ["mailer"], "complete": true});
+    let checkpoint = json!({
+        "version": 1, "state": "held", "through": 0, "patience_ms": 1000, "landmarks": [], "query": [{"types": ["t"]}],
+    });
+    let events = [
+        json!({"type": "follower.names", "source": "/strandline/followers", "text": names.to_string()}),
+        json!({"type": "follower.checkpoint", "source": "/strandline/follower/mailer", "text": checkpoint.to_string()}),
+    ];
+    json!({"append": {"id": "00000000000000000000000000000001", "events": events}}).to_string()
+}
+
+/// The tests with NATS check the metrics of a node.
+#[test]
+#[cfg_attr(windows, ignore = "the free space is not measured")]
+fn a_server_has_the_metrics_and_labels_that_the_alerts_name() {
     need!(Openssl);
     need!(Curl);
-    need!(Promtool);
     let place = Place::new();
     let port = ReservedPort::take();
     let _server = start(&place, port.address().port());
-    let [scrape, alerts] = blocks("yaml", port.address().port());
-    fs::write(place.sibling("prometheus.yml"), scrape).unwrap();
-    fs::write(place.sibling("alerts.yml"), &alerts).unwrap();
-    fs::write(place.sibling("cases.yml"), CASES).unwrap();
-    assert!(run(&place, "promtool check config prometheus.yml").text().contains("5 rules found"));
-    run(&place, "promtool test rules cases.yml");
+    let curl = |path: &str, flags: &str| {
+        let url = format!("https://localhost:{}/{path}", port.address().port());
+        run(&place, &format!("curl {url} --cacert ca.pem {flags}")).text().to_string()
+    };
+    assert!(curl("metrics", "").contains("401"));
+    fs::write(place.sibling("follower.json"), follower()).unwrap();
+    let as_writer = "--oauth2-bearer $(cat billing.token) -H Content-Type:application/json";
+    curl("v1/store", &format!("{as_writer} --fail -d @follower.json"));
 
-    let curl = format!("curl https://localhost:{}/metrics --cacert ca.pem", port.address().port());
-    assert!(run(&place, &curl).text().contains("401"));
-    let metrics = run(&place, &format!("{curl} --oauth2-bearer \"$(cat monitor.token)\""));
-    let words = alerts.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    let names: Vec<_> =
-        words.filter(|word| word.starts_with("strandline_") && !word.contains("cluster")).collect();
-    assert_eq!(names.len(), 4);
-    for name in names {
-        assert!(metrics.lines().iter().any(|line| line.starts_with(name)), "{name}");
-    }
+    let mut metrics = String::new();
+    wait_until("the server has read its followers", || {
+        metrics = curl("metrics", "--oauth2-bearer $(cat monitor.token)");
+        metrics.contains("mailer")
+    });
+    let mut missing = alerts::unexposed_by(&metrics);
+    missing.retain(|name| !name.starts_with("strandline_cluster_"));
+    assert_eq!(
+        missing,
+        [""; 0]
+    );
 }

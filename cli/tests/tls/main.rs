@@ -1,7 +1,7 @@
 //! HTTPS in the server and in its clients.
 #![allow(clippy::unwrap_used, reason = "a failed `unwrap` fails the test")]
 
-mod guide; // The commands and the alerts of `docs/http-server.md`.
+mod guide; // The commands of `docs/http-server.md`, and the shipped alerts.
 #[path = "../it/program.rs"]
 #[allow(dead_code, reason = "the other tests use the rest")]
 mod program;

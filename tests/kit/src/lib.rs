@@ -1,6 +1,7 @@
 //! The only way for a test to end without running: [`skip`]. In CI, that is a failure. Elsewhere, it prints
 //! a line that starts with `SKIPPED`. `skip.sh` does the same for scripts.
 
+pub mod alerts;
 mod authority;
 #[cfg(unix)]
 mod permissions;
