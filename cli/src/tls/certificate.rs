@@ -28,10 +28,11 @@ impl Certificate {
     /// Only warns of most faults, because some clients may accept the chain, and there is no better one.
     pub(crate) fn load(chain: &SecretFile, key: &SecretFile) -> anyhow::Result<Self> {
         let loaded = read(chain, key)?;
-        match loaded.chain.fault(UnixTime::now()) {
-            Some(fault @ Fault::Expired) => bail!("{}: {fault}", chain.path.display()),
-            Some(fault) => warn(format_args!("{}: {fault}", chain.path.display())),
-            None => {}
+        for fault in loaded.chain.faults(UnixTime::now()) {
+            if fault == Fault::Expired {
+                bail!("{}: {fault}", chain.path.display());
+            }
+            warn(format_args!("{}: {fault}", chain.path.display()));
         }
         key.warn_if_public();
         Ok(Self(Arc::new(RwLock::new(loaded))))

@@ -5,23 +5,20 @@
 
 use std::time::Duration;
 
-use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
-use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
-use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
-use webpki::EndEntityCert;
+use tokio_rustls::rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
+use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 
 /// The certificates of a file. The first one is the server's own.
 pub(super) struct Chain {
-    pub(super) certificates: Vec<CertificateDer<'static>>,
+    certificates: Vec<CertificateDer<'static>>,
     /// Whether the file has a part of another certificate, which the PEM parser has skipped.
     has_fragment: bool,
 }
 
-/// The reason why clients would refuse a chain.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+/// A reason why clients would refuse a chain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Fault {
     #[error("the certificate has expired; renew it, or correct the clock")]
     Expired,
@@ -35,18 +32,22 @@ pub(super) enum Fault {
         "an intermediate certificate has expired or is not valid yet; get the current one, or correct the clock"
     )]
     Untimely,
-    #[error("no other certificate in it has issued the first one; add the right intermediate certificate")]
+    #[error(
+        "its other certificates are not the authorities that have issued the first one; add the right ones"
+    )]
     Unlinked,
     #[error(
-        "it lacks an intermediate certificate that is in use now; add it, or restart if no client needs it"
+        "it seems to lack an intermediate certificate; use the full chain, or restart if no client needs more"
     )]
     Shortened,
-    #[error("the certificate has no `subjectAltName` with a host; issue it again with the server's names")]
+    #[error("the certificate has no `subjectAltName`; issue it again with the server's names")]
     Nameless,
+    #[error("the certificate is not meant for servers; issue it again with `extendedKeyUsage=serverAuth`")]
+    NotForServers,
     #[error(
-        "clients would refuse the certificate ({0}); issue it again for a server, with `basicConstraints=CA:FALSE`"
+        "some clients refuse the certificate of an authority; issue it again with `basicConstraints=CA:FALSE`"
     )]
-    Unfit(String),
+    Authority,
 }
 
 impl Chain {
@@ -54,70 +55,84 @@ impl Chain {
     pub(super) fn new(certificates: Vec<CertificateDer<'static>>, pem: &str) -> Self {
         let has_skipped = pem.matches(" CERTIFICATE-----").count() != 2 * certificates.len();
         let last_line = pem.trim_end().lines().next_back().unwrap_or_default();
-        Self { certificates, has_fragment: has_skipped || BEGIN.starts_with(last_line) }
+        let has_garbage = certificates.iter().any(|der| anchor_from_trusted_cert(der).is_err());
+        Self { certificates, has_fragment: has_skipped || has_garbage || BEGIN.starts_with(last_line) }
     }
 
-    /// Returns the first second at which a certificate that clients need has expired, in Unix time.
+    /// Returns the last second in which all certificates that clients need are valid, in Unix time.
     pub(super) fn expiry(&self, now: UnixTime) -> Option<u64> {
-        self.path(now).into_iter().filter_map(|link| not_after(link.der)).min()
+        self.path(now).iter().filter_map(Link::not_after).min()
     }
 
-    /// Returns the first fault of the chain itself.
-    pub(super) fn fault(&self, now: UnixTime) -> Option<Fault> {
-        let (own, others) = self.certificates.split_first()?;
-        if let Some(fault) = untimely(own, now) {
-            return Some(fault);
-        }
-        let mut roots = RootCertStore::empty();
-        let (_, unparsed) = roots.add_parsable_certificates(others.iter().cloned());
-        if self.has_fragment || unparsed > 0 {
-            return Some(Fault::Fragment);
-        }
-        if self.path(now).iter().any(|link| untimely(link.der, now).is_some()) {
-            return Some(Fault::Untimely);
-        }
-
-        // The verifier of a client checks the first certificate, as if it trusted all others.
-        let needs_issuer = !others.is_empty() && !Link::of(own)?.is_self_signed();
-        match verify(own, &roots, now) {
-            Err(CertificateError::UnknownIssuer | CertificateError::BadSignature) if needs_issuer => {
-                Some(Fault::Unlinked)
-            }
-            Ok(()) | Err(CertificateError::UnknownIssuer) => lacks_names(own).then_some(Fault::Nameless),
-            Err(error) => Some(Fault::Unfit(error.to_string())),
-        }
+    /// Returns the faults of the chain itself.
+    pub(super) fn faults(&self, now: UnixTime) -> Vec<Fault> {
+        let path = self.path(now);
+        let Some((own, issuers)) = path.split_first() else { return Vec::new() };
+        let mut faults = Vec::from_iter(own.fault(now));
+        let others = [
+            (self.has_fragment, Fault::Fragment),
+            (issuers.iter().any(|link| link.is_untimely(now)), Fault::Untimely),
+            (self.is_unlinked(&path, now), Fault::Unlinked),
+            (own.lacks_names(), Fault::Nameless),
+        ];
+        faults.extend(others.into_iter().filter_map(|(is_found, fault)| is_found.then_some(fault)));
+        faults
     }
 
-    /// Refuses this chain if it is worse than the one in use. Not every client minds every fault, so any current
-    /// certificate is better than an expired one.
+    /// Refuses this chain if it is not valid now, or has a fault that the one in use does not have.
+    ///
+    /// That also holds after the one in use has expired. Taking a faulty chain would end the alerts, but not the outage.
     pub(super) fn check_replaces(&self, used: &Self, now: UnixTime) -> Result<(), Fault> {
-        match (self.fault(now), used.fault(now)) {
-            (Some(new @ (Fault::Expired | Fault::Early)), _) => Err(new),
-            (_, Some(Fault::Expired | Fault::Early)) => Ok(()),
-            (Some(new), old) if old.as_ref() != Some(&new) => Err(new),
-            (_, None) if self.lacks_link_of(used, now) => Err(Fault::Shortened),
-            _ => Ok(()),
+        // The expiry of the one in use must not hide its other faults.
+        let last_valid = used.path(now).first().and_then(Link::not_after).map(Duration::from_secs);
+        let tolerated = used.faults(last_valid.map_or(now, UnixTime::since_unix_epoch).min(now));
+        let is_worse =
+            |fault: &Fault| matches!(fault, Fault::Expired | Fault::Early) || !tolerated.contains(fault);
+        match self.faults(now).into_iter().find(is_worse) {
+            Some(fault) => Err(fault),
+            None if self.is_shorter_than(used, now) => Err(Fault::Shortened),
+            None => Ok(()),
         }
     }
 
-    fn lacks_link_of(&self, used: &Self, now: UnixTime) -> bool {
-        let Some(top) = self.path(now).pop().filter(|top| !top.is_self_signed()) else { return false };
-        used.links().skip(1).any(|link| link.has_issued(&top) && !link.is_self_signed())
+    /// Whether this chain ends below an intermediate authority, as far as the one in use can show that.
+    fn is_shorter_than(&self, used: &Self, now: UnixTime) -> bool {
+        let path = self.path(now);
+        let used = used.path(now);
+        let (Some(top), Some(used_top)) = (path.last(), used.last()) else { return false };
+        if top.is_self_signed() || top.parsed.issuer() == used_top.parsed.issuer() {
+            return false;
+        }
+        let mut intermediates = used.iter().skip(1).filter(|link| !link.is_self_signed());
+        // Authorities take turns with their intermediates, so a lone certificate can need an unknown one.
+        intermediates.any(|link| path.len() == 1 || link.has_issued(top))
     }
 
-    fn links(&self) -> impl Iterator<Item = Link<'_>> {
-        self.certificates.iter().filter_map(Link::of)
+    /// Lets the verifier of a client check the signatures, as if it trusted the end of the path.
+    fn is_unlinked(&self, path: &[Link<'_>], now: UnixTime) -> bool {
+        let others = &self.certificates[1..];
+        let (own, anchors) = match path {
+            [own] if others.is_empty() || own.is_self_signed() => return false,
+            // A root can have an old format, which is not parsed as a link.
+            [own] => (own, Vec::from_iter(others)),
+            [own, .., top] => (own, vec![top.der]),
+            [] => return false,
+        };
+        let anchors = Vec::from_iter(anchors.into_iter().flat_map(anchor_from_trusted_cert));
+        let is_wrong = matches!(
+            own.verify(&anchors, others, now),
+            Err(Error::UnknownIssuer | Error::InvalidSignatureForPublicKey | Error::EndEntityUsedAsCa)
+        );
+        let is_no_authority = |link: &Link<'_>| matches!(link.fault(now), None | Some(Fault::NotForServers));
+        is_wrong || path[1..].iter().any(|link| !link.is_self_signed() && is_no_authority(link))
     }
 
     /// Returns the first certificate, its issuer, and so on. Clients ignore the other ones.
     fn path(&self, now: UnixTime) -> Vec<Link<'_>> {
-        let mut others = Vec::from_iter(self.links());
-        if others.is_empty() {
-            return others;
-        }
-        let mut path = vec![others.remove(0)];
+        let mut path = Vec::from_iter(self.certificates.first().and_then(Link::of));
+        let mut others = Vec::from_iter(self.certificates.iter().skip(1).filter_map(Link::of));
         // Of two certificates with one name, a client takes the valid one.
-        others.sort_by_key(|link| untimely(link.der, now).is_some());
+        others.sort_by_key(|link| link.is_untimely(now));
         while let Some(top) = path.last().filter(|top| !top.is_self_signed())
             && let Some(index) = others.iter().position(|link| link.has_issued(top))
         {
@@ -127,7 +142,7 @@ impl Chain {
     }
 }
 
-/// A certificate that could be parsed.
+/// A certificate that could be parsed. The verifier reveals most of its contents only in errors.
 struct Link<'a> {
     der: &'a CertificateDer<'a>,
     parsed: EndEntityCert<'a>,
@@ -145,41 +160,47 @@ impl<'a> Link<'a> {
     fn is_self_signed(&self) -> bool {
         self.has_issued(self)
     }
-}
 
-fn verify(der: &CertificateDer<'_>, roots: &RootCertStore, at: UnixTime) -> Result<(), CertificateError> {
-    let algorithms = super::provider().signature_verification_algorithms.all;
-    let parsed = ParsedCertificate::try_from(der).map_err(|_| CertificateError::BadEncoding)?;
-    match verify_server_cert_signed_by_trust_anchor(&parsed, roots, &[], at, algorithms) {
-        Err(Error::InvalidCertificate(error)) => Err(error),
-        _ => Ok(()),
+    fn verify(
+        &self,
+        anchors: &[TrustAnchor<'_>],
+        others: &[CertificateDer<'_>],
+        at: UnixTime,
+    ) -> Result<(), Error> {
+        let algorithms = super::provider().signature_verification_algorithms.all;
+        self.parsed
+            .verify_for_usage(algorithms, anchors, others, at, KeyUsage::server_auth(), None, None)
+            .map(drop)
     }
-}
 
-/// The verifier checks the times of any certificate first, so it needs no authorities for that.
-fn untimely(der: &CertificateDer<'_>, now: UnixTime) -> Option<Fault> {
-    match verify(der, &RootCertStore::empty(), now).err()? {
-        CertificateError::Expired | CertificateError::ExpiredContext { .. } => Some(Fault::Expired),
-        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => Some(Fault::Early),
-        _ => None,
+    /// Returns the first fault that it has as the certificate of a server, whoever has issued it.
+    fn fault(&self, now: UnixTime) -> Option<Fault> {
+        match self.verify(&[], &[], now).err()? {
+            Error::CertExpired { .. } => Some(Fault::Expired),
+            Error::CertNotValidYet { .. } => Some(Fault::Early),
+            Error::CaUsedAsEndEntity => Some(Fault::Authority),
+            Error::RequiredEkuNotFoundContext(_) => Some(Fault::NotForServers),
+            _ => None,
+        }
     }
-}
 
-/// The verifier reveals this time only in an error.
-fn not_after(der: &CertificateDer<'_>) -> Option<u64> {
-    let end_of_time = UnixTime::since_unix_epoch(Duration::MAX);
-    match verify(der, &RootCertStore::empty(), end_of_time).err()? {
-        CertificateError::ExpiredContext { not_after, .. } => Some(not_after.as_secs()),
-        _ => None,
+    fn is_untimely(&self, now: UnixTime) -> bool {
+        matches!(self.fault(now), Some(Fault::Expired | Fault::Early))
     }
-}
 
-/// The verifier lists the names of a certificate only in an error, too.
-fn lacks_names(der: &CertificateDer<'_>) -> bool {
-    let (Ok(parsed), Ok(nobody)) = (EndEntityCert::try_from(der), "invalid".try_into()) else { return false };
-    match parsed.verify_is_valid_for_subject_name(&nobody) {
-        Err(webpki::Error::CertNotValidForName(names)) => names.presented.is_empty(),
-        _ => false,
+    fn not_after(&self) -> Option<u64> {
+        match self.verify(&[], &[], UnixTime::since_unix_epoch(Duration::MAX)) {
+            Err(Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
+            _ => None,
+        }
+    }
+
+    fn lacks_names(&self) -> bool {
+        let Ok(nobody) = "invalid".try_into() else { return false };
+        match self.parsed.verify_is_valid_for_subject_name(&nobody) {
+            Err(Error::CertNotValidForName(names)) => names.presented.is_empty(),
+            _ => false,
+        }
     }
 }
 
@@ -240,6 +261,8 @@ mod tests {
         let new = &*issuer.issue("new", "middle", 60, SERVER);
         let below_brief = &*issuer.issue("below", "brief", 60, SERVER);
         let direct = &*issuer.issue("direct", "root", 60, SERVER);
+        let below_direct = &*issuer.issue("second", "direct", 60, SERVER);
+        let root_twin = &*issuer.issue("root-twin", "root-twin", 100, "");
         let nameless = &*issuer.issue("nameless", "root", 60, "-addext basicConstraints=CA:FALSE");
         let for_clients = format!("{SERVER} -addext extendedKeyUsage=clientAuth");
         let for_clients = &*issuer.issue("client", "root", 60, &for_clients);
@@ -259,19 +282,26 @@ mod tests {
             (&[new.trim_end(), middle], Fault::Fragment),
             (&[new, BEGIN, "\nAAAA\n-----END CERTIFICATE-----\n"], Fault::Fragment),
             (&[below_brief, brief], Fault::Untimely),
+            (&[below_brief], Fault::Shortened),
+            (&[below_direct, direct], Fault::Unlinked),
+            (&[new, middle, root_twin], Fault::Unlinked),
             (&[nameless], Fault::Nameless),
+            (&[for_clients], Fault::NotForServers),
         ] {
             assert_eq!(check(parts, now), Err(fault));
-            assert_eq!(check(parts, at(end + 1)), Ok(()), "the one in use has expired");
+            assert_eq!(check(parts, at(end + 1)), Err(fault), "also after the one in use has expired");
         }
-        assert!(matches!(check(&[for_clients], now), Err(Fault::Unfit(_))));
+        assert_eq!(check(&[new, middle], at(end + 1)), Ok(()));
         assert_eq!(check(&[new, middle], at(end - 11 * DAY)), Err(Fault::Early));
         assert_eq!(check(&[new, middle], at(end + 51 * DAY)), Err(Fault::Expired));
 
         // Many clients accept a certificate that is its own authority, so it can be renewed.
-        let own_authority = chain(&[root]);
-        assert_eq!(chain(&[middle]).check_replaces(&own_authority, now), Ok(()));
-        assert_eq!(chain(&[middle, "--"]).check_replaces(&own_authority, now), Err(Fault::Fragment));
+        let own = &*issuer.issue("own", "own", 10, "-addext subjectAltName=DNS:localhost");
+        let renewed = &*issuer.issue("next", "next", 60, "-addext subjectAltName=DNS:localhost");
+        for now in [now, at(end + DAY)] {
+            assert_eq!(chain(&[renewed]).check_replaces(&chain(&[own]), now), Ok(()));
+            assert_eq!(chain(&[root]).check_replaces(&chain(&[own]), now), Err(Fault::Nameless));
+        }
         assert_eq!(chain(&[new, middle, brief]).expiry(now), chain(&[middle]).expiry(now));
     }
 }

@@ -149,8 +149,5 @@ fn a_server_has_the_metrics_and_labels_that_the_alerts_name() {
     });
     let mut missing = alerts::unexposed_by(&metrics);
     missing.retain(|name| !name.starts_with("strandline_cluster_"));
-    assert_eq!(
-        missing,
-        [""; 0]
-    );
+    assert_eq!(missing, [""; 0]);
 }
