@@ -232,9 +232,10 @@ def _renumbered(events: list[Event]) -> list[Event]:
     for index, event in enumerate(events):
         if isinstance(event, StoredEvent) and event.is_erased:
             copies.note_lost_mark()
-        if event.type not in NUMBERED_TYPES:
+            events[index] = Event(event.type, event.source, tags=event.tags)
+        elif event.type not in NUMBERED_TYPES:
             continue
-        if not isinstance(event, StoredEvent):
+        elif not isinstance(event, StoredEvent):
             copies.note_built(event.type, event.source, event.data)
         elif changed := copies.renumber(event.type, event.source, event.data):
             events[index] = Event(event.type, event.source, changed, event.tags)

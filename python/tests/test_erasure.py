@@ -419,7 +419,7 @@ def test_a_copied_notice_names_no_events_and_each_lost_meaning_is_logged(path, t
     with strandline.open(tmp_path / "copy") as target:
         store = target.append if way == "append" else lambda events: target.decide_on(state_of(), lambda _: events)
         caplog.clear()
-        store([live, Event("strandline-erasure", "/hotel", '{"events":[1]}')])
+        store([live, Event("follower.checkpoint", "/hotel", "{}")])
         assert not caplog.text
         store(others)
         assert target.select(source="strandline")[0].data == b'{"events":[]}'

@@ -239,6 +239,7 @@ impl EventStore {
         states: T,
         mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
+        let mut rule = move |values: T::Values<'_>| rule(values).map(renumbered_owned);
         match &self.backend {
             Backend::Local(local) => local.decide_on(states, rule),
             Backend::Remote(remote) => {
@@ -257,6 +258,7 @@ impl EventStore {
         states: T,
         mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
+        let mut rule = move |values: T::Values<'_>| rule(values).map(renumbered_owned);
         match &self.backend {
             Backend::Local(local) => local.decide_on_async(states, rule).await,
             Backend::Remote(remote) => {
@@ -377,6 +379,13 @@ fn renumbered(events: &[OwnedDraft]) -> Cow<'_, [OwnedDraft]> {
         tracing::warn!("{warning}");
     }
     stored
+}
+
+fn renumbered_owned(events: Vec<OwnedDraft>) -> Vec<OwnedDraft> {
+    match renumbered(&events) {
+        Cow::Owned(changed) => changed,
+        Cow::Borrowed(_) => events,
+    }
 }
 
 impl fmt::Debug for EventStore {

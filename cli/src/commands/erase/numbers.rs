@@ -33,7 +33,15 @@ impl Listed {
             );
         }
         let words = text.split_whitespace().map(|word| word.trim_matches(','));
-        Ok(Self { numbers, doubtful: words.filter_map(Doubtful::of).collect() })
+        let mut doubtful = Vec::from_iter(words.clone().filter_map(Doubtful::of));
+        // Several such numbers in one list, as in `1,105,1,106`, make it go back and forth.
+        if !numbers.is_sorted() {
+            for word in words {
+                let parts = Vec::from_iter(word.split(','));
+                doubtful.extend(parts.windows(2).filter_map(|pair| Doubtful::of(&pair.join(","))));
+            }
+        }
+        Ok(Self { numbers, doubtful })
     }
 
     /// Refuses a list that could also be the number of an event before `end`.

@@ -12,7 +12,7 @@ use crate::output::terminal::shell_word;
 pub(super) struct Renumbered {
     /// Whether `--renumber` is set. Without it, an exported event keeps its number, or is refused.
     may_shift: bool,
-    /// The last number up to which the journal has only events of this import, each under its own number.
+    /// The last number up to which the journal has only events of the input, each under its own number.
     unshifted: u64,
     copies: Copies,
 }
@@ -22,13 +22,27 @@ impl Renumbered {
         Self { may_shift, unshifted: 0, copies: Copies::default() }
     }
 
+    /// Notes that the journal has no event before this number.
+    pub(super) const fn begin_at(&mut self, first: u64) {
+        self.unshifted = first.saturating_sub(1);
+    }
+
+    /// Notes an event of the input that the journal already has.
+    pub(super) const fn note_repeated(&mut self, number: u64) {
+        if number == self.unshifted + 1 {
+            self.unshifted = number;
+        }
+    }
+
     /// Prepares an event that gets this number.
     pub(super) fn prepare(&mut self, imported: &mut Imported, number: u64) {
         // A notice can keep its own number although the events that it names have got other ones.
-        let follows_unshifted = !self.may_shift || number == self.unshifted + 1;
-        if imported.sequence == Some(number) && follows_unshifted {
+        if imported.sequence == Some(number) && number == self.unshifted + 1 {
             self.unshifted = number;
             return;
+        }
+        if imported.sequence.is_some() && !self.may_shift {
+            return self.copies.note_continued(imported.event.as_draft());
         }
         match imported.form {
             Form::Plain => return,

@@ -179,6 +179,9 @@ impl Writer {
                 .map_err(|error| Failure::from(error).context(self.directory.display().to_string()))?;
         self.departure = Some(leave_cluster(&directory, &self.directory, &journal, Writes::Events)?);
         self.next = journal.durable_end();
+        if first_seq == Some(self.next) && journal.events(..).next().is_none() {
+            self.renumbered.begin_at(self.next.get());
+        }
         self.journal = Some(journal);
         Ok(())
     }
@@ -228,7 +231,10 @@ impl Writer {
             let line = if found.is_erased() { EventDraft { payload: &[], ..line } } else { line };
             found.seq() == number && found.stored_tags() == tags && line == found.as_event().into()
         });
-        self.repeated += u64::from(is_same);
+        if is_same {
+            self.repeated += 1;
+            self.renumbered.note_repeated(number.get());
+        }
         Ok(is_same)
     }
 }

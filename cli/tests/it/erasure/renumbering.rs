@@ -1,7 +1,7 @@
 //! A copy under new numbers never lets an erasure affect other events.
 
 use serde_json::{Value, json};
-use strandline::{EventDraft, EventStore, Filter, OwnedDraft, OwnedEvent};
+use strandline::{EventDraft, EventStore, Filter, OwnedDraft, OwnedEvent, Query, States, StoreError};
 
 use super::{append, erase, events, hotel, registered};
 use crate::http::serve;
@@ -72,6 +72,23 @@ fn a_notice_that_keeps_its_number_keeps_its_events_only_if_they_keep_theirs() {
 }
 
 #[test]
+fn an_import_warns_of_a_notice_that_it_cannot_empty() {
+    let exported = erased_hotel().run("export", &[]);
+    let notice = exported.lines()[5];
+    assert!(hotel().feed("import", &[], notice.as_bytes()).err.contains("an import erases nothing"));
+    let later = Place::new();
+    later.feed("import", &[], exported.lines()[3..].join("\n").as_bytes()).succeeds();
+    let resumed = Place::new();
+    resumed.feed("import", &[], exported.lines()[..4].join("\n").as_bytes()).succeeds();
+    assert!(!resumed.feed("import", &[], &exported.out).err.contains("erases nothing"));
+
+    let moved = notice.replace(r#""source":""#, r#""source":"old/"#);
+    assert!(
+        Place::new().feed("import", &["--renumber"], moved.as_bytes()).err.contains("names the wrong ones")
+    );
+}
+
+#[test]
 fn every_command_that_takes_delivered_events_empties_notices_and_warns() {
     let place = erased_hotel();
     let (_server, address) = serve(&place, "127.0.0.1:0", &["--max-size", "none"]);
@@ -107,9 +124,11 @@ fn a_store_empties_a_copied_notice_but_keeps_one_that_a_program_has_built() {
     let copy = Place::new();
     let store = EventStore::open(&copy.journal).unwrap();
     store.append(&[copied.clone(), built]).unwrap();
-    store.append_if(Filter::all().event_type("other"), &[copied]).unwrap();
+    store.append_if(Filter::all().event_type("other"), std::slice::from_ref(&copied)).unwrap();
+    let state = States::new(1, (), |(), _| Ok(())).of(Query::tagged("other"));
+    store.decide_on(state, |()| Ok::<_, StoreError>(vec![copied.clone()])).unwrap();
     let stored = Vec::from_iter(store.select(Filter::all()).map(Result::unwrap));
-    assert_eq!(named(&stored), [json!([]), json!([2]), json!([])]);
+    assert_eq!(named(&stored), [json!([]), json!([2]), json!([]), json!([])]);
 }
 
 #[test]

@@ -88,7 +88,8 @@ pub struct Event<'a> {
 }
 
 /// Copies the fields of an event. These include neither its tags nor [whether it is erased](Tags::is_erased), which
-/// `strandline export` and `strandline import` keep.
+/// `strandline export` and `strandline import` keep. A journal or a bus stores the draft as it is, so leave out the
+/// notices of erasures and the checkpoints of followers, whose payloads have the old numbers.
 impl<'a> From<Event<'a>> for EventDraft<'a> {
     fn from(event: Event<'a>) -> Self {
         let Event { domain, event_type, source, payload, timestamp, .. } = event;

@@ -12,16 +12,17 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::notice::{NOTICE_TYPE, emptied_notice, with_payload};
+use super::notice::{NOTICE_TYPE, SOURCE, emptied_notice, with_payload};
 use crate::store::named::{CHECKPOINT_TYPE, Name};
 use crate::{Event, EventDraft, OwnedDraft, Seq, Tags, Timestamp};
 
 /// A warning has at most this many names.
 const SHOWN_MAX: usize = 10;
 
-const NOTICES: &str = "the copied notices of erasures now name no events, because the numbers have changed; if you have copied any of those events before their erasure, erase them in the copy too";
-const MARKS: &str = "erased events are copied as ordinary events without data, so `is_erased` is false for the copies; to keep that mark, pipe `strandline export` into `strandline import --renumber`";
-const BUILT: &str = "a new event is the notice of an erasure or a checkpoint, and so names other events by their numbers; if it is a copy from another store, it now names the wrong ones, so leave it out";
+const NOTICES: &str = "the copied notices of erasures now name no events, because their numbers may have changed; if you have copied any of those events before their erasure, erase them in the copy too";
+const MARKS: &str = "erased events are copied as ordinary events without data, so `is_erased` is false for the copies, and a receiver can take one for a duplicate of a live CloudEvent; leave them out, or pipe `strandline export` into `strandline import --renumber`";
+const BUILT: &str = "a new event has the type of a checkpoint or of the notice of an erasure, and so names other events by their numbers; if it is a copy from another store, it now names the wrong ones, so leave it out";
+const CONTINUED: &str = "the notice of an erasure may name events that this journal already had; read models will delete their rows, but an import erases nothing, so check those events, and erase them here too";
 
 /// Applies the rule to the events of one copy, and gives each warning once.
 #[derive(Debug, Default)]
@@ -48,7 +49,12 @@ impl Copies {
             self.due_followers.insert(name);
         }
 
-        let emptied = emptied_notice(event).filter(|emptied| emptied.as_bytes() != payload)?;
+        let emptied = changed_notice(event)?;
+        if source != SOURCE {
+            // This may be an event of the user, but read models look only at the type.
+            self.due.insert(BUILT);
+            return None;
+        }
         self.due.insert(NOTICES);
         Some(emptied)
     }
@@ -59,7 +65,7 @@ impl Copies {
             return;
         }
         let mut own = Self::default();
-        if own.renumber(event).is_some() || !own.due_followers.is_empty() {
+        if own.renumber(event).is_some() || !own.due.is_empty() || !own.due_followers.is_empty() {
             self.due.insert(BUILT);
         }
     }
@@ -76,6 +82,13 @@ impl Copies {
             }
         }
         stored
+    }
+
+    /// Takes an event that keeps its number, in a journal whose earlier events may not be those of the original.
+    pub fn note_continued(&mut self, event: EventDraft<'_>) {
+        if changed_notice(event).is_some() {
+            self.due.insert(CONTINUED);
+        }
     }
 
     /// Notes an erased event whose copy is not marked.
@@ -105,6 +118,10 @@ impl Copies {
         ));
         warnings
     }
+}
+
+fn changed_notice(event: EventDraft<'_>) -> Option<String> {
+    emptied_notice(event).filter(|emptied| emptied.as_bytes() != event.payload)
 }
 
 /// Returns the CloudEvent `id` of an erased event that had one from its producer.

@@ -10,7 +10,7 @@ use crate::{Event, EventDraft, Filter, OwnedDraft, Query, Seq};
 
 /// The type of a notice. Released clients refuse the types that begin with `strandline.`.
 pub const NOTICE_TYPE: &str = "strandline-erasure";
-const SOURCE: &str = "strandline";
+pub(super) const SOURCE: &str = "strandline";
 const BEFORE_NUMBERS: &str = r#"{"events":["#;
 const AFTER_NUMBERS: &str = "]}";
 /// The most events of one notice.
@@ -48,7 +48,9 @@ pub fn numbers_in_notice(event: &Event<'_>) -> Option<Vec<Seq>> {
 #[must_use]
 pub fn renumbered_notice(draft: &OwnedDraft) -> Option<OwnedDraft> {
     let event = draft.as_draft();
-    event.timestamp?;
+    if event.timestamp.is_none() || event.source != SOURCE {
+        return None;
+    }
     Some(with_payload(draft, &emptied_notice(event)?))
 }
 
@@ -59,7 +61,7 @@ pub(super) fn with_payload(draft: &OwnedDraft, payload: &str) -> OwnedDraft {
 /// Returns the payload of a notice without its numbers. On its way, the notice may have got other spacing, or become
 /// the data of a CloudEvent.
 pub(super) fn emptied_notice(event: EventDraft<'_>) -> Option<String> {
-    if event.event_type != NOTICE_TYPE || event.source != SOURCE {
+    if event.event_type != NOTICE_TYPE {
         return None;
     }
     let content = content_of(event.payload);
