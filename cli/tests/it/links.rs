@@ -1,4 +1,5 @@
-//! Checks the relative links of all Markdown pages in the repository.
+//! Checks the relative links of all Markdown pages in the repository, and the tests that `docs/origins.md`
+//! names.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -70,4 +71,26 @@ fn every_relative_link_leads_to_a_file_and_its_heading() {
         broken.extend(links.map(|link| format!("{name}: {link}")));
     }
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn every_test_that_the_page_of_origins_names_is_in_its_linked_file() {
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().join("docs");
+    let text = prose(&docs.join("origins.md"));
+    let (mut checked, mut missing) = (0, Vec::new());
+    // The last cell of a row names the tests, each as a link whose text is the name in backticks.
+    for (_, cell) in text.lines().filter_map(|line| line.strip_suffix(" |")?.rsplit_once(" | ")) {
+        assert_eq!(cell.matches('`').count(), 2 * cell.matches("[`").count(), "a test has no link: {cell}");
+        for link in cell.split("[`").skip(1) {
+            let (name, rest) = link.split_once("`](").unwrap();
+            let (file, _) = rest.split_once(')').unwrap();
+            let code = fs::read_to_string(docs.join(file)).unwrap_or_default();
+            if !code.contains(&format!("fn {name}(")) {
+                missing.push(format!("{file}: {name}"));
+            }
+            checked += 1;
+        }
+    }
+    assert!(checked > 0, "the tables of docs/origins.md were not found");
+    assert!(missing.is_empty(), "docs/origins.md names missing tests:\n{}", missing.join("\n"));
 }
