@@ -61,7 +61,8 @@ pub(crate) struct Flags {
     /// Size limit of the directory, or `none`. A store needs `none`, because its decisions fail once any event
     /// is dropped. Above 80% of a limit, the oldest events that no durable subscriber
     /// needs are dropped, at any age; at the limit, needed ones too. The directory stores this limit and
-    /// the next two; a default applies only if none is stored. A plain journal with events gets `none`
+    /// the next two; a default applies only if none is stored. A small plain journal with events
+    /// gets `none`, and a large one needs this flag
     /// [default: 50MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size_limit)]
     max_size: Option<u64>,
