@@ -85,12 +85,25 @@ need_packages() {
   (cd "$work/packages" && sha256sum --check SHA256SUMS)
 }
 
+# check_manual FOLDER
+check_manual() {
+  from_debian chromium
+  python3 -B tests/manual.py "$1"
+}
+
+manual() {
+  build_manual "$work/manual"
+  check_manual "$work/manual"
+}
+
 archive() {
   need_packages
   mkdir "$work/from-archive"
-  tar -x -f "$work"/packages/*.tar.gz -C "$work/from-archive" --strip-components=1
+  tar -x -f "$work"/packages/*-linux.tar.gz -C "$work/from-archive" --strip-components=1
   works "$work/from-archive/strandline"
   cmp packaging/alerts.yml "$work/from-archive/alerts.yml"
+  diff -r packaging/off-site "$work/from-archive/off-site"
+  check_manual "$work/from-archive/manual"
   # The features `nats` and `tls` are included, and a missing simulator is explained.
   "$work/from-archive/strandline" serve --help | grep -e --servers >/dev/null
   { PATH='' "$work/from-archive/strandline" sim 2>&1 || true; } | grep -F 'cargo install'
@@ -106,6 +119,16 @@ wheel() {
   PATH=$bin works strandline
   PATH=$bin pip install -q --disable-pip-version-check -c python/tests/requirements.txt 'strandline[eventsourcing,pydantic]' pytest
   PATH=$bin python_tests python/tests/test_{guide,command}.py
+}
+
+# Builds the module from its source distribution alone.
+sdist() {
+  need_packages
+  new_venv "$work/from-sdist"
+  local -x PATH=$work/from-sdist/bin:$PATH MATURIN_PEP517_ARGS='--locked --profile dev'
+  CARGO_TARGET_DIR=$target/python pip install -q --disable-pip-version-check --no-cache-dir \
+    -c python/tests/requirements.txt "$work/packages/strandline-$version.tar.gz[eventsourcing,pydantic]" pytest
+  python_tests python/tests/test_guide.py
 }
 
 # service_works ROOT [RUNNER...]: runs the command of the unit below ROOT, publishes the webhooks, and stops it.
@@ -155,6 +178,8 @@ debian() {
   dpkg-deb --extract "$work"/packages/*.deb "$root"
   ls "$root"/usr/share/{man/man1/strandline{,-serve}.1.gz,bash-completion/completions/strandline} >/dev/null
   cmp packaging/alerts.yml "$root/usr/share/strandline/alerts.yml"
+  diff -r packaging/off-site "$root/usr/share/doc/strandline/off-site"
+  check_manual "$root/usr/share/doc/strandline/manual"
   if may_install; then
     from_debian adduser setpriv:util-linux systemd-analyze:systemd
     install_and_purge "$work"/packages/*.deb

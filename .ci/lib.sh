@@ -44,6 +44,12 @@ from_conda() {
   echo "${*:2}" >"$tools/$1/packages"
 }
 
+# build_manual FOLDER
+build_manual() {
+  from_conda mdbook mdbook=0.5
+  PATH=$tools/mdbook/bin:$PATH python3 -B packaging/manual/build.py "$1"
+}
+
 # Puts the oldest supported Rust on the PATH. It has the standard library for macOS, Windows and Arm, and its source.
 use_oldest_rust() {
   from_conda "rust-$oldest" {rust,rust-src,rust-std-{x86_64-{apple-darwin,pc-windows-msvc},aarch64-unknown-linux-gnu}}"=$oldest"

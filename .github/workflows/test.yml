@@ -33,8 +33,19 @@ jobs:
       matrix:
         include:
           - { os: ubuntu-24.04, script: .ci/run }
-          # The test of file systems unpacks packages of Debian 12.
-          - { os: ubuntu-24.04, script: .ci/release, container: "rust:bookworm" }
+          # The test of file systems unpacks packages of Debian 12. The parts of one job share their builds.
+          - os: ubuntu-24.04
+            container: rust:bookworm
+            script: .ci/release dependencies workflow oldest_rust macos windows wine arm bench doc_links manual api
+          - os: ubuntu-24.04
+            container: rust:bookworm
+            script: .ci/release replay simulations fuzz cargo_fuzz dcb accounts file_systems
+          - os: ubuntu-24.04
+            container: rust:bookworm
+            script: .ci/release programs workers nodes proxies
+          - os: ubuntu-24.04
+            container: rust:bookworm
+            script: .ci/release guides crates git_url archive debian wheel sdist
           - { os: macos-latest, script: .ci/test }
           - { os: windows-latest, script: .ci/test }
     steps:
