@@ -2,6 +2,7 @@
 
 import subprocess
 
+from off_site import install
 from test_erasure_guide import KEPT, SECRET, block, fill, holders, shell
 
 import strandline
@@ -19,11 +20,7 @@ def is_stored(text):
 
 def test_the_secret_leaves_the_repository_and_the_other_events_can_be_recovered(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    for name in "DATA", "COPY", "RESTIC_REPOSITORY", "RESTIC_CACHE_DIR":
-        monkeypatch.setenv(name, str(tmp_path / name.lower()))
-    monkeypatch.setenv("RESTIC_PASSWORD", "secret")
-    (tmp_path / "shop-upload").write_text(block("Upload", "off-site.md"))
-    upload = block("Upload again").replace("/usr/local/bin/", "./")
+    install(tmp_path, tmp_path, monkeypatch)
 
     with strandline.open("data") as journal:
         fill(journal)
@@ -31,12 +28,12 @@ def test_the_secret_leaves_the_repository_and_the_other_events_can_be_recovered(
     for tag in "all", "quick":
         shell(f'cd "$COPY" && restic backup --host shop --tag {tag} --time "$(date -d yesterday "+%F %T")" .')
     shell(block("Erase"))
-    shell(upload)
+    shell(block("Upload again"))
     assert is_stored(SECRET)
 
     shell(block("Forget"))
     assert not is_stored(SECRET)
-    shell(block("Check", "off-site.md"))
+    shell("off-site-check")
     shell("rm -r data copy")
     shell(block("Recover", "off-site.md"))
     assert not holders(tmp_path)

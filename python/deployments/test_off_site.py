@@ -1,4 +1,4 @@
-"""Runs the scripts of docs/off-site.md with restic and a local repository, while an application writes."""
+"""Runs the scripts of packaging/off-site with restic and a local repository, while an application writes."""
 
 import json
 import os
@@ -12,13 +12,22 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from off_site import FILES, install
+from reader import ROOT, page
+from test_erasure_guide import block
 
 import strandline
 from strandline import Event
 
-PAGE = (Path(__file__).parents[2] / "docs/off-site.md").read_text()
-SCRIPTS = dict(re.findall(r"```sh\n# (.*?)\n(.*?)```", PAGE, re.DOTALL))
-UNITS = dict(re.findall(r"```ini\n# (.*?)\n(.*?)```", PAGE, re.DOTALL))
+SCRIPTS = {
+    "Set up": block("Set up", "off-site.md"),
+    "Upload": 'off-site-upload "$@"',
+    "Check": 'off-site-check "$@"',
+    "Recover": block("Recover", "off-site.md"),
+}
+UNITS = {file.name: file.read_text() for file in FILES.glob("*@.*")}
+# The scripts that readers of 0.6.0 have copied from its guide.
+EARLIER = ROOT / "tests/releases/guides/328475e2"
 NAMES = ["orders", "invoices", "mails"]
 
 
@@ -38,7 +47,7 @@ def counts(data):
 
 def kill_an_upload(locks):
     slow = 'restic() { command restic --limit-upload 1 "$@"; }\n'
-    with subprocess.Popen(["sh", "-c", slow + SCRIPTS["Upload"], "sh", "quick"], start_new_session=True) as upload:
+    with subprocess.Popen(["sh", "-c", slow + ". off-site-upload", "sh", "quick"], start_new_session=True) as upload:
         while not any(locks.glob("?" * 64)):
             assert upload.poll() is None
             time.sleep(0.01)
@@ -55,11 +64,7 @@ def snapshots():
 @pytest.fixture
 def machine(tmp_path, monkeypatch):
     machine = tmp_path / "machine"
-    monkeypatch.setenv("DATA", str(machine / "data"))
-    monkeypatch.setenv("COPY", str(machine / "copy"))
-    monkeypatch.setenv("RESTIC_CACHE_DIR", str(machine / "cache"))
-    monkeypatch.setenv("RESTIC_REPOSITORY", str(tmp_path / "repository"))
-    monkeypatch.setenv("RESTIC_PASSWORD", "secret")
+    install(tmp_path, machine, monkeypatch)
     return machine
 
 
@@ -103,10 +108,107 @@ def test_the_scripts_ignore_snapshots_of_other_hosts_paths_and_tags(machine):
 
 
 def test_each_service_has_a_timeout_and_no_timer_uses_local_time():
-    for name in "shop-upload", "shop-verify":
+    for name in "off-site-upload@", "off-site-verify@":
         assert "\nTimeoutStartSec=" in UNITS[f"{name}.service"]
         for calendar in re.findall("OnCalendar=(.*)", UNITS[f"{name}.timer"]):
             assert calendar.endswith(" UTC")
+
+
+def test_the_timers_of_the_guide_make_both_kinds_of_upload_as_the_given_user(machine, tmp_path):
+    sell(machine / "data")
+    assert run("Set up") == 0
+    (timers,) = set(re.findall("systemctl enable --now (.*)", page("off-site.md")))
+    for timer in timers.split():
+        name = timer.removesuffix("shop.timer")
+        assert (tmp_path / f"etc/systemd/system/{name}.timer").exists()
+        service = (tmp_path / f"etc/systemd/system/{name}.service").read_text()
+        assert "\nUser=%i\nEnvironmentFile=/etc/off-site.env\n" in service
+        (command,) = re.findall("ExecStart=(.*)", service)
+        assert run(f"{tmp_path}{command}") == 0
+    assert run('restic snapshots --json | jq -e \'map(.tags[]) == ["quick", "all"]\'') == 0
+
+
+def upload_at(when):
+    """Adds a verified snapshot with an earlier time, and returns a set with its id."""
+    before = snapshots()
+    moment = subprocess.check_output(["date", "-d", when, "+%F %T"], text=True).strip()
+    command = ["restic", "backup", "--host", os.environ["SNAPSHOT_HOST"], "--tag", "all", "--time", moment, "."]
+    subprocess.check_call(command, cwd=os.environ["COPY"])
+    return snapshots() - before
+
+
+def test_a_switch_from_the_earlier_scripts_keeps_their_snapshots(machine, monkeypatch):
+    sell(machine / "data")
+    assert run("Set up") == 0
+    upload_at("2020-01-01")
+    for name in "SNAPSHOT_HOST", "KEEP_VERIFIED", "MAX_AGE", "MAX_VERIFIED_AGE":
+        monkeypatch.delenv(name)
+    assert run(f"sh {EARLIER}/shop-upload.sh") == 0
+    sell(machine / "data")
+    assert run(f"sh {EARLIER}/shop-upload.sh quick") == 0
+    earlier = snapshots()
+    assert len(earlier) == 3
+    assert run("Upload") != 0
+
+    switched = "set -a\n" + block("Additional settings", "off-site.md")
+    assert run(switched + "off-site-check quick") == 0
+    shutil.rmtree(machine)
+    assert run(switched + "off-site-recover") == 0
+    assert counts(machine / "data") == [2, 2, 2]
+    assert run(switched + "off-site-upload quick") == 0
+    assert earlier < snapshots()
+    assert run(switched + "off-site-upload") == 0
+    # The new verified snapshot replaces at most the one of the same day.
+    assert len(earlier & snapshots()) >= 2
+    assert run("restic snapshots --json | jq -e '.[0].time | startswith(\"2020\")'") == 0
+    assert run(f"sh {EARLIER}/shop-check.sh") == 0
+
+
+def test_the_scripts_follow_changed_settings(machine, monkeypatch):
+    monkeypatch.setenv("SNAPSHOT_HOST", "the office")
+    monkeypatch.setenv("KEEP_VERIFIED", "--keep-last 2")
+    sell(machine / "data")
+    assert run("Set up") == 0
+    oldest = upload_at("3 days ago")
+    kept = upload_at("2 days ago")
+    assert run('MAX_AGE="3 days" off-site-check quick') != 0
+    assert run('MAX_VERIFIED_AGE="3 days" off-site-check quick') != 0
+    assert run('MAX_AGE="3 days" MAX_VERIFIED_AGE="3 days" off-site-check quick') == 0
+    assert [run("Upload"), run("Check")] == [0, 0]
+    assert snapshots() & (oldest | kept) == kept
+    assert run("MAX_AGE=nonsense off-site-check quick") != 0
+    assert run("off-site-forget --yes") == 0
+    assert len(snapshots()) == 1
+    shutil.rmtree(machine)
+    assert run("Recover") == 0
+
+
+def test_a_wrong_argument_or_a_missing_setting_changes_no_snapshot(machine):
+    sell(machine / "data")
+    assert run("Set up") == 0
+    before = upload_at("2 days ago") | upload_at("1 day ago")
+    assert run("off-site-forget") == 2
+    for script, arguments in ("upload", ""), ("check", ""), ("recover", ""), ("forget", "--yes"):
+        assert run(f"off-site-{script} --help") == 2
+        # To restic, an empty filter would match the snapshots of other stores too.
+        for setting in "SNAPSHOT_HOST", "COPY":
+            command = f"{setting}= off-site-{script} {arguments}"
+            refused = subprocess.run(command, shell=True, capture_output=True, text=True, check=False)
+            assert refused.returncode and f"{setting}: not set" in refused.stderr
+    assert snapshots() == before
+
+
+def test_a_recovery_keeps_an_existing_copy_and_can_skip_the_quick_snapshots(machine):
+    sell(machine / "data")
+    assert [run("Set up"), run("Upload")] == [0, 0]
+    sell(machine / "data")
+    assert run("Upload", "quick") == 0
+    shutil.rmtree(machine / "data")
+    assert run("off-site-recover verified") == 1
+    assert run('strandline export "$COPY" --journal mails | jq -se "length == 2"') == 0
+    shutil.rmtree(machine)
+    assert run("off-site-recover verified") == 0
+    assert counts(machine / "data") == [1, 1, 1]
 
 
 def test_a_lost_machine_recovers_a_consistent_state(machine, tmp_path):
