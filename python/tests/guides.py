@@ -1,4 +1,7 @@
-"""The ticket shop of the guides. A code block that starts with a file name is one of its modules."""
+"""The ticket shop of the guides. A code block that starts with a file name is one of its modules.
+
+The programs of the guides can also import two files of examples/.
+"""
 
 import contextlib
 import functools
@@ -8,9 +11,10 @@ import tempfile
 from pathlib import Path
 from types import SimpleNamespace
 
-from reader import blocks, page
+from reader import ROOT, blocks, page
 
 PAGES = ["event-sourcing.md", "python.md", "followers.md", "erasure.md", "recipes.md"]
+EXAMPLES = {"python": ["archive.py", "move.py"], "rust": []}
 FILE_NAME = re.compile(r"(?:#|//) (\S+\.(?:py|rs))\n")
 
 
@@ -18,6 +22,7 @@ def files(language):
     """Returns the code of each file by its name."""
     codes = [code for name in PAGES for kind, code in blocks(page(name)) if kind == language]
     named = [(name[1], code) for code in codes if (name := FILE_NAME.match(code))]
+    named += [(name, (ROOT / "examples" / name).read_text()) for name in EXAMPLES[language]]
     assert len(dict(named)) == len(named), "two blocks have the same file name"
     return dict(named)
 

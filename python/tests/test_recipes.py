@@ -1,20 +1,23 @@
-"""Checks what docs/recipes.md says about its Python programs."""
+"""Checks what docs/recipes.md says about its Python programs, and about examples/archive.py."""
 
 import json
 import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
 
 import pytest
 from guides import run, sale
-from reader import connected, page, programs, stated_output
+from reader import ROOT, connected, page, programs, stated_output
 
 import strandline
 from strandline import Event, Query
 
 PROGRAMS = programs(page("recipes.md"), "python")
-BOOKING, NEW_SHAPE, BAD_EVENT, READ_MODEL, EARLIER, SAVED_STATE, ARCHIVE = PROGRAMS
+BOOKING, NEW_SHAPE, BAD_EVENT, READ_MODEL, EARLIER, SAVED_STATE, _ = PROGRAMS
+ARCHIVE_FILE = ROOT / "examples/archive.py"
+ARCHIVE = ARCHIVE_FILE.read_text()
 NAMES = ["booking", "new shape", "bad event", "read model", "earlier", "saved state", "archive"]
 
 
@@ -160,7 +163,7 @@ def test_a_saved_state_fits_after_a_restore_and_an_erasure(change, tmp_path):
 
 
 def test_balances_and_recent_requests_outlast_two_archives(tmp_path):
-    recipe = definitions(ARCHIVE)
+    recipe = run(ARCHIVE)
     old = [(2001, "account:idle", "request:a")], [(2001, "account:7", "request:b")]
     recent = [(2001, "account:7", "request:c"), (2003, "account:8", "request:c")], [(2001, "account:7", "request:d")]
     path = import_deposits(tmp_path, *old, *recent)
@@ -182,11 +185,26 @@ def test_balances_and_recent_requests_outlast_two_archives(tmp_path):
         balances = [journal.read_state(bank.balance_of(f"account:{name}"))[0] for name in ("idle", 7, 8, "new")]
         assert balances == [100, 305, 100, 1]
         with pytest.raises(strandline.MissingEvents):
-            definitions(ARCHIVE.replace("VERSION = 1", "VERSION = 2")).Bank(journal)
+            run(ARCHIVE.replace("VERSION = 1", "VERSION = 2")).Bank(journal)
+
+
+def test_the_commands_of_the_example_deposit_and_archive(tmp_path):
+    path = import_deposits(tmp_path, [(2001, "account:7", "request:a")])
+
+    def example(*arguments):
+        return subprocess.check_output([sys.executable, ARCHIVE_FILE, path, *arguments], text=True).strip()
+
+    assert example("deposit", "7", "500", "b") == "600"
+    with pytest.raises(subprocess.CalledProcessError):
+        example("archive", "--days", "-1")
+    assert example("archive", "--days", "30") == "1"
+    command("compact", path, "--through", 1)
+    assert example("archive", "--days", "30") == "no further event is old enough"
+    assert example("deposit", "7", "500", "b") == "600"
 
 
 def test_the_bank_refuses_a_reused_id_and_counts_only_deposits(journal):
-    recipe = definitions(ARCHIVE)
+    recipe = run(ARCHIVE)
     bank = recipe.Bank(journal)
     journal.append(Event("mail.sent", "/bank", "1", ["account:7", "request:a"]))
     assert bank.deposit("account:7", 100, "request:a")
@@ -200,7 +218,7 @@ def test_the_bank_refuses_a_reused_id_and_counts_only_deposits(journal):
 
 
 def test_an_archived_account_does_not_count_as_new_if_its_state_is_erased(tmp_path):
-    recipe = definitions(ARCHIVE)
+    recipe = run(ARCHIVE)
     path = import_deposits(tmp_path, [(2001, "account:7", "request:a")])
     with strandline.open(path) as journal:
         assert recipe.archive(journal, year(2002)) == 1
@@ -210,7 +228,7 @@ def test_an_archived_account_does_not_count_as_new_if_its_state_is_erased(tmp_pa
 
 
 def test_deposits_between_the_steps_of_an_archive_are_kept(journal):
-    recipe = definitions(ARCHIVE)
+    recipe = run(ARCHIVE)
     writer = recipe.Bank(journal)
     accounts = []
 
