@@ -19,17 +19,28 @@ groups:
         annotations:
           summary: Requests fail with {{ $labels.status }}. 507 usually means a full disk. See the log and /readyz.
       - alert: StrandlineFailsRepeatedly
-        # For a server with few requests. The wait is longer than the range, so one short failure is not enough.
-        expr: increase(strandline_requests_refused_total{status=~"429|5..",status!="507"}[10m]) > 0
-        for: 15m
+        # For a server with few requests. It counts the periods of 5 minutes with a failure in the last hour.
+        expr: |
+          count_over_time((
+            strandline_requests_refused_total{status=~"429|5..",status!="507"}
+            > strandline_requests_refused_total offset 5m
+          )[1h:5m]) >= 3
         annotations:
           summary: Requests have failed with {{ $labels.status }} again and again. See the log and /readyz.
+      - alert: StrandlineEventsMissing
+        expr: increase(strandline_requests_refused_total{status="410"}[15m]) > 0
+        annotations:
+          summary: Queries or decisions fail, because a size limit has dropped their events, or a saved position is stale.
+      - alert: StrandlineSubscriptionExpired
+        expr: strandline_subscriptions{state="EXPIRED"} > 0
+        annotations:
+          summary: The bus has dropped events that a durable subscriber had not received. Run strandline subscriptions.
       - alert: StrandlineSlow
         expr: |
           histogram_quantile(0.99, sum by (instance, le) (
             rate(strandline_store_request_seconds_bucket{outcome!="followed"}[5m])
           )) > 1
-        for: 5m
+        for: 8m
         annotations:
           summary: Requests take over a second. Compare strandline_store_turn_wait_seconds and strandline_sync_seconds.
 
@@ -46,7 +57,7 @@ groups:
           strandline_disk_free_bytes < 1024 * 1024
           or sum without (status) (increase(strandline_requests_refused_total{status="507"}[15m])) > 0
         annotations:
-          summary: The disk is full, or a request was refused for lack of space in the last 15 minutes. See the log.
+          summary: The disk is full, or a request got 507 in the last 15 minutes, as for a quota or too many subscriptions. See the log.
       - alert: StrandlineSyncsSlow
         # The wait is longer than the range, so one slow sync on a quiet server is not enough.
         expr: rate(strandline_sync_seconds_sum[5m]) / rate(strandline_sync_seconds_count[5m]) > 0.25
@@ -62,8 +73,8 @@ groups:
   - name: strandline-followers
     rules:
       - alert: StrandlineFollowerStalled
-        # `resets` counts how often the lag has shrunk. That spares a follower which is catching up with old events.
-        expr: strandline_follower_lag_seconds > 300 unless resets(strandline_follower_lag_seconds[5m]) > 0
+        # The second part spares a follower that is catching up with old events.
+        expr: strandline_follower_lag_seconds > 300 unless delta(strandline_follower_lag_seconds[10m]) < 0
         for: 5m
         annotations:
           summary: The follower {{ $labels.follower }} is not running, or is too slow. Run strandline followers.

@@ -28,6 +28,14 @@ tests:
       - {series: 'strandline_requests_refused_total{instance="healthy",status="503"}', values: 0x29}
       - {series: 'strandline_requests_refused_total{instance="wrong-client",status="403"}', values: 0+900x29}
       - {series: 'strandline_requests_refused_total{instance="failover",status="503"}', values: 0x4 900x24}
+      - {series: 'strandline_requests_refused_total{instance="twice",status="503"}', values: 0x4 1x8 2x15}
+      - {series: 'strandline_requests_refused_total{instance="rarely-used",status="500"}', values: 0 1x10 2x10 3x6}
+      - {series: 'strandline_requests_refused_total{instance="healthy",status="410"}', values: 0x29}
+      - {series: 'strandline_requests_refused_total{instance="trimmed-quiet",status="410"}', values: 0x9 1x19}
+      - {series: 'strandline_requests_refused_total{instance="trimmed-busy",status="410"}', values: 0+900x29}
+      - {series: 'strandline_subscriptions{instance="healthy",state="SUSPENDED"}', values: 1x29}
+      - {series: 'strandline_subscriptions{instance="healthy",state="EXPIRED"}', values: 0x29}
+      - {series: 'strandline_subscriptions{instance="left-behind",state="EXPIRED"}', values: 0x9 1x19}
     promql_expr_test:
       - expr: *fired
         eval_time: 29m
@@ -35,6 +43,10 @@ tests:
           - {labels: '{alertname="StrandlineFails",instance="busy"}', value: 1}
           - {labels: '{alertname="StrandlineFailsRepeatedly",instance="busy"}', value: 1}
           - {labels: '{alertname="StrandlineFailsRepeatedly",instance="quiet"}', value: 1}
+          - {labels: '{alertname="StrandlineFailsRepeatedly",instance="rarely-used"}', value: 1}
+          - {labels: '{alertname="StrandlineEventsMissing",instance="trimmed-quiet"}', value: 1}
+          - {labels: '{alertname="StrandlineEventsMissing",instance="trimmed-busy"}', value: 1}
+          - {labels: '{alertname="StrandlineSubscriptionExpired",instance="left-behind"}', value: 1}
 
   - name: requests of the store are slow
     interval: 1m
@@ -117,6 +129,7 @@ tests:
     input_series:
       - {series: 'strandline_follower_lag_seconds{instance="dead",follower="mailer"}', values: 0x4 0+60x24}
       - {series: 'strandline_follower_lag_seconds{instance="too-slow",follower="mailer"}', values: 0+30x29}
+      - {series: 'strandline_follower_lag_seconds{instance="bursts",follower="mailer"}', values: 0+60x3 150+60x3 300+60x3 450+60x3 600+60x3 750+60x3 900+60x3 1050+60x1}
       - {series: 'strandline_follower_lag_seconds{instance="no-matches",follower="mailer"}', values: 0x29}
       - {series: 'strandline_follower_lag_events{instance="no-matches",follower="mailer"}', values: 0x29}
       - {series: 'strandline_follower_handler_failing{instance="no-matches",follower="mailer"}', values: 0x29}
@@ -143,6 +156,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="StrandlineFollowerStalled",instance="dead"}', value: 1}
           - {labels: '{alertname="StrandlineFollowerStalled",instance="too-slow"}', value: 1}
+          - {labels: '{alertname="StrandlineFollowerStalled",instance="bursts"}', value: 1}
           - {labels: '{alertname="StrandlineFollowerFails",instance="failing-quiet"}', value: 1}
           - {labels: '{alertname="StrandlineFollowerFails",instance="failing-busy"}', value: 1}
           - {labels: '{alertname="StrandlineFollowerNeedsOperator",instance="stranded"}', value: 1}

@@ -100,7 +100,8 @@ impl Chain {
         let path = self.path(now);
         let used = used.path(now);
         let (Some(top), Some(used_top)) = (path.last(), used.last()) else { return false };
-        if top.is_self_signed() || top.parsed.issuer() == used_top.parsed.issuer() {
+        let reaches_root = top.is_self_signed() && path.len() > 1;
+        if reaches_root || top.parsed.issuer() == used_top.parsed.issuer() {
             return false;
         }
         let mut intermediates = used.iter().skip(1).filter(|link| !link.is_self_signed());
@@ -298,6 +299,8 @@ mod tests {
         // Many clients accept a certificate that is its own authority, so it can be renewed.
         let own = &*issuer.issue("own", "own", 10, "-addext subjectAltName=DNS:localhost");
         let renewed = &*issuer.issue("next", "next", 60, "-addext subjectAltName=DNS:localhost");
+        let lone = &*issuer.issue("lone", "lone", 60, SERVER);
+        assert_eq!(check(&[lone], now), Err(Fault::Shortened));
         for now in [now, at(end + DAY)] {
             assert_eq!(chain(&[renewed]).check_replaces(&chain(&[own]), now), Ok(()));
             assert_eq!(chain(&[root]).check_replaces(&chain(&[own]), now), Err(Fault::Nameless));

@@ -46,9 +46,9 @@ const TRIM_REASONS: [TrimReason; 4] =
 const GAP_REASONS: [GapReason; 4] =
     [GapReason::TooMany, GapReason::Expired, GapReason::PastEnd, GapReason::Corrupt];
 
-/// The statuses for which the server is the cause. The metrics report 0 before the first refusal, because Prometheus
+/// The statuses that an operator must look into. The metrics report 0 before the first refusal, because Prometheus
 /// sees no increase in the first sample of a series.
-const FAILURE_STATUSES: [u16; 5] = [429, 500, 501, 503, 507];
+const FAILURE_STATUSES: [u16; 6] = [410, 429, 500, 501, 503, 507];
 
 /// The metrics of a server.
 #[derive(Debug)]

@@ -7,6 +7,7 @@ const PREFIX = 'strandline_follower_';
 const PENDING_MAX = 1000; // the server counts no further
 const OUTDATED_SECONDS = 10;
 const STALLED_SECONDS = 60; // twice the default patience, after which another instance takes over
+const WATCHED_SECONDS = 5; // until the page judges a follower that was already behind
 const PROBLEMS_MAX = 3;
 
 let earlier = new Map(); // the followers of the previous call, by name
@@ -31,6 +32,7 @@ export function show(all) {
   const others = troubled.length - PROBLEMS_MAX;
   if (others > 0) problems.push(`${plural(others, 'more follower needs', 'more followers need')} attention.`);
   const doubts = isOutdated ? [`The server has not read its followers for ${duration(age)}.`] : [];
+  if (followers.some(isUnjudged)) doubts.push('A follower is far behind. The page watches whether it catches up.');
   return { count: followers.length, problems, doubts };
 }
 
@@ -38,7 +40,8 @@ export function show(all) {
 function withProgress(follower) {
   const before = earlier.get(follower.name);
   const hasShrunk = follower.lag_seconds < before?.lag_seconds || follower.lag_events < before?.lag_events;
-  return { ...follower, progressAt: hasShrunk ? performance.now() : (before?.progressAt ?? -Infinity) };
+  const progressAt = hasShrunk ? performance.now() : (before?.progressAt ?? -Infinity);
+  return { ...follower, progressAt, seenAt: before?.seenAt ?? performance.now() };
 }
 
 /** Returns an object for each name, with a member for each of its gauges. */
@@ -54,7 +57,10 @@ function followersIn(all) {
 
 const isTroubled = (follower) => follower.needs_operator === 1 || follower.handler_failing === 1 || isStalled(follower);
 
-function isStalled({ lag_seconds: lag, progressAt }) {
+const isStalled = (follower) => seemsStalled(follower) && !isUnjudged(follower);
+const isUnjudged = (follower) => seemsStalled(follower) && performance.now() - follower.seenAt < WATCHED_SECONDS * 1_000;
+
+function seemsStalled({ lag_seconds: lag, progressAt }) {
   return lag >= STALLED_SECONDS && performance.now() - progressAt >= STALLED_SECONDS * 1_000;
 }
 

@@ -59,6 +59,14 @@ function syncWords(now, most) {
   return `${words}, at most ${latency(most)}`;
 }
 
+/** Counts the refusals for which the alerts fire too: missing events, overload and errors of the server. */
+function failuresIn(all) {
+  const refusals = all.filter(({ name }) => name === 'strandline_requests_refused_total');
+  if (refusals.length === 0) return null;
+  const failures = refusals.filter(({ labels }) => /^status="(410|429|5..)"$/.test(labels));
+  return failures.reduce((sum, sample) => sum + sample.value, 0);
+}
+
 export class Rates {
   #published = new Chart('published', rateWords);
   #delivered = new Chart('delivered', rateWords);
@@ -73,7 +81,7 @@ export class Rates {
       published: journal.next,
       delivered: value(all, 'strandline_events_delivered_total'),
       syncs: buckets(all, 'strandline_sync_seconds'),
-      failures: value(all, 'strandline_store_requests_total', 'outcome="failed"'),
+      failures: failuresIn(all),
       syncCount: value(all, 'strandline_sync_seconds_count'),
       syncSum: value(all, 'strandline_sync_seconds_sum'),
     };
@@ -92,7 +100,7 @@ export class Rates {
     return syncs >= SYNCS_MIN ? this.#growth('syncSum') / syncs : null;
   }
 
-  /** The number of requests to the store that have failed during the time of the charts. */
+  /** The number of requests that have failed during the time of the charts. */
   get failures() {
     return this.#growth('failures');
   }

@@ -56,7 +56,7 @@ function ofJournal({ stopped, shortage }) {
 }
 
 function ofRequests(failures) {
-  return failures > 0 ? [`The store has just failed ${plural(failures, 'request')}. Its clients got the reason.`] : [];
+  return failures > 0 ? [`The server has just failed ${plural(failures, 'request')}. Its clients got the reason.`] : [];
 }
 
 function ofDisk(all, syncSeconds) {

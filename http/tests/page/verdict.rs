@@ -109,11 +109,17 @@ fn a_dead_follower_needs_attention_on_the_first_screen_of_a_phone() {
 #[test]
 fn a_follower_whose_lag_shrinks_is_only_behind() {
     with_page(store(), |running, page| {
-        let problems = page.evaluate(
-            "import('/page/followers.js').then(({ show }) => [59, 9000, 8000, 8001].map((value) =>
-               show([{ name: 'strandline_follower_lag_seconds', labels: 'follower=\"a\"', value }]).problems.length))",
+        // Each look has its time in seconds, and a lag.
+        let found = page.evaluate(
+            "import('/page/followers.js').then(({ show }) =>
+               [[0, 9000], [6, 9006], [7, 8000], [8, 8001]].map(([seconds, value]) => {
+                 performance.now = () => seconds * 1000;
+                 const { problems, doubts } = show([{ name: 'strandline_follower_lag_seconds', labels: 'follower=\"a\"', value }]);
+                 delete performance.now;
+                 return [problems.length, doubts.length];
+               }))",
         );
-        assert_eq!(problems, json!([0, 1, 0, 0]));
+        assert_eq!(found, json!([[0, 1], [1, 0], [0, 0], [0, 0]]));
         running
     });
 }
@@ -127,7 +133,9 @@ fn each_problem_in_the_metrics_is_a_reason() {
         ("sync_seconds_sum ${2 * n}", "The disk is slow"),
         ("follower_handler_failing{follower=\"a\"} 1", "“a” fails on an event"),
         ("follower_needs_operator{follower=\"b\"} 1", "“b” cannot continue"),
-        ("store_requests_total{outcome=\"failed\"} 2", "just failed 2 requests"),
+        ("requests_refused_total{status=\"410\"} 2", "just failed 5 requests"),
+        ("requests_refused_total{status=\"503\"} 3", "just failed 5 requests"),
+        ("requests_refused_total{status=\"403\"} 9", "just failed 5 requests"),
         ("cluster_nodes_missing 1", "1 other node is silent"),
         ("cluster_log_warning 1", "has a warning"),
         ("reload_failed{file=\"access\"} 1", "refused its new access file"),

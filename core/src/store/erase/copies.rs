@@ -77,8 +77,10 @@ impl Copies {
             let draft = event.as_draft();
             if draft.timestamp.is_none() {
                 self.note_built(draft);
-            } else if let Some(payload) = self.renumber(draft) {
-                stored.to_mut()[index] = with_payload(event, &payload);
+            } else if let Some(payload) = self.renumber(draft)
+                && let Some(copy) = stored.to_mut().get_mut(index)
+            {
+                *copy = with_payload(event, &payload);
             }
         }
         stored
