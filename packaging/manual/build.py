@@ -76,4 +76,7 @@ def main(output: Path) -> None:
 if __name__ == "__main__":
     if len(sys.argv) != 2 or Path(sys.argv[1]).exists():
         sys.exit("name a new folder for the pages: build.py OUTPUT")
+    if shutil.which("mdbook") is None:
+        sys.exit("mdbook is not on the PATH; install version 0.5, for example from conda-forge")
     main(Path(sys.argv[1]))
+    print(f"open {Path(sys.argv[1], 'index.html')}")

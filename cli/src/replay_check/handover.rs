@@ -69,12 +69,15 @@ pub(super) fn parse_boundary(text: &str) -> Result<Boundary, &'static str> {
 
 /// Prints the plan of a handover, and the flags that would record it.
 pub(super) fn plan<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
-    let planned = plan_handover::<E>(&lock(flags)?, flags.boundary);
+    let directory = lock(flags)?;
+    let planned = plan_handover::<E>(&directory, flags.boundary);
     let plan = planned.map_err(|error| refusal(flags, error))?;
     let boundary = plan.boundary;
+    let has_owned = HandoverLine::all(directory.disk()).iter().any(|handover| handover.from == E::ID);
     let next_step = match plan.doubt {
-        _ if !plan.has_new_id() => {
-            "This engine owns the session, so only one with another `Engine::ID` can get it.".into()
+        _ if has_owned || !plan.has_new_id() => {
+            "This engine owns the session or has owned it, so only one with another `Engine::ID` can get it."
+                .into()
         }
         Some(_) => format!(
             "Check the boundary first. Only if it is right, run again with: --hand-over --boundary {boundary} --accept-doubt"

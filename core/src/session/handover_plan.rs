@@ -195,10 +195,11 @@ impl HandoverPlan {
     /// alone proves nothing once the numbers of events may have changed.
     pub(super) fn find_doubt(&self, last_events: LastEvents) -> Option<Doubt> {
         let has_unanswered = self.boundary.command < self.ends.command;
-        if last_events == LastEvents::Differ {
-            Some(Doubt::LastEventsDiffer)
-        } else if !self.has_same_count() {
+        // A wrong count comes first, because the last events of a faulty engine often differ at the right boundary too.
+        if !self.has_same_count() {
             Some(Doubt::CountDiffers)
+        } else if last_events == LastEvents::Differ {
+            Some(Doubt::LastEventsDiffer)
         } else if self.differing > 0 && (has_unanswered || last_events == LastEvents::AgreeButRepeat) {
             Some(Doubt::CountAssumed)
         } else {
@@ -291,11 +292,18 @@ impl HandoverPlan {
             let ends = self.ends;
             writeln!(
                 f,
-                "The files never show a clean close. If every command was answered, use the boundary {ends}."
+                "The files never show a clean close. If every command was answered, use the boundary {ends}. That is unlikely after a crash, or in the backup of a running session."
             )?;
         }
         let Some(doubt) = self.doubt else { return Ok(()) };
         writeln!(f, "The boundary may be wrong, because {doubt}.")?;
+        let surplus = self.boundary.event.until(self.emitted);
+        if surplus > 0 {
+            writeln!(
+                f,
+                "Events that the new engine emits in excess, and that would never be appended: {surplus}."
+            )?;
+        }
         writeln!(f, "After a crash, a plan with the old engine counts the events as they were recorded.")
     }
 

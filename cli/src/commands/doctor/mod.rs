@@ -145,7 +145,11 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     }
     let outcome = if is_sound { Outcome::Sound } else { Outcome::Problem };
     outcome.once_printed(print_report(&document, flags.json, |out| {
-        document.journals.iter().try_for_each(|diagnosis| diagnosis.print(out))
+        document.journals.iter().try_for_each(|diagnosis| diagnosis.print(out))?;
+        if is_sound && session::is_session(&*disk, &document.journals) {
+            writeln!(out, "The engine was not run. If the session does not open, run its replay check.")?;
+        }
+        Ok(())
     }))
 }
 

@@ -18,6 +18,11 @@ use super::{Diagnosis, Explanation};
 /// The cause of a problem in which the journal is valid, but lacks records that the session needs to start.
 const INCOMPLETE: &str = "session_incomplete";
 
+pub(super) fn is_session(disk: &dyn Disk, journals: &[Diagnosis]) -> bool {
+    manifest_of(disk, &JournalName::own(INPUT)).is_some_and(|manifest| manifest.is_session)
+        || journals.iter().any(|journal| journal.name == STATE)
+}
+
 /// Corrects the losses of a salvage if the salvaged session would not open. Adds the way out that starts with
 /// the setup.
 pub(super) fn correct_ways(
@@ -26,10 +31,7 @@ pub(super) fn correct_ways(
     faults: &[Fault],
     journals: &mut [Diagnosis],
 ) {
-    let is_session = manifest_of(&**disk, &JournalName::own(INPUT))
-        .is_some_and(|manifest| manifest.is_session)
-        || journals.iter().any(|journal| journal.name == STATE);
-    if !is_session {
+    if !is_session(&**disk, journals) {
         return;
     }
 

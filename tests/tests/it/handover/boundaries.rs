@@ -23,15 +23,23 @@ fn after_a_crash_the_unanswered_commands_get_their_events_once() {
     );
 
     let omits = refusal(place.hand_over::<CORRECTED>(at(5, 3)));
-    assert_eq!(omits, HandoverRefusal::Doubtful(Doubt::LastEventsDiffer));
+    assert_eq!(omits, HandoverRefusal::Doubtful(Doubt::CountDiffers));
+    let lossy = place.plan::<CORRECTED>(Some(at(5, 3))).unwrap().to_string();
+    assert!(lossy.contains("would never be appended: 2."), "{lossy}");
     let doubles = refusal(place.hand_over::<CORRECTED>(at(2, 3)));
-    assert_eq!(doubles, HandoverRefusal::Doubtful(Doubt::LastEventsDiffer));
+    assert_eq!(doubles, HandoverRefusal::Doubtful(Doubt::CountDiffers));
     assert_eq!(refusal(place.hand_over::<CORRECTED>(at(1, 1))), HandoverRefusal::LaterEventsDiffer);
     assert!(matches!(refusal(place.hand_over::<CORRECTED>(at(5, 5))), HandoverRefusal::NotRecorded { .. }));
     assert!(matches!(refusal(place.hand_over::<CORRECTED>(at(0, 3))), HandoverRefusal::TooEarly { .. }));
 
     place.hand_over_anyway::<CORRECTED>(plan.boundary).unwrap();
     assert_eq!(place.events::<CORRECTED>()[2..], ["sale 3", "sale 4", "items sorted"]);
+}
+
+#[test]
+fn a_last_event_that_differs_at_the_same_count_is_a_doubt() {
+    let plan = Place::with(&["sell", "report"]).plan::<CORRECTED>(None).unwrap();
+    assert_eq!((plan.boundary, plan.doubt), (at(2, 2), Some(Doubt::LastEventsDiffer)));
 }
 
 #[test]
@@ -83,7 +91,7 @@ fn a_clean_close_is_never_inferred_if_the_last_command_gets_another_event() {
 
     assert_eq!(
         refusal(place.hand_over::<WITH_FEE>(plan.ends)),
-        HandoverRefusal::Doubtful(Doubt::LastEventsDiffer)
+        HandoverRefusal::Doubtful(Doubt::CountDiffers)
     );
     hand_over::<Shop<WITH_FEE>>(&place.directory(), plan.ends, OnDoubt::Accept).unwrap();
     assert_eq!(place.events::<WITH_FEE>(), ["sale 1", "sale 2", "sale 3"]);
