@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use tokio_rustls::rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
 use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
@@ -42,6 +42,10 @@ pub(super) enum Fault {
     Shortened,
     #[error("the certificate has no `subjectAltName`; issue it again with the server's names")]
     Nameless,
+    #[error(
+        "the certificate has none of the names that are in use now; issue it again, or restart to change the names"
+    )]
+    Renamed,
     #[error("the certificate is not meant for servers; issue it again with `extendedKeyUsage=serverAuth`")]
     NotForServers,
     #[error(
@@ -73,7 +77,7 @@ impl Chain {
             (self.has_fragment, Fault::Fragment),
             (issuers.iter().any(|link| link.is_untimely(now)), Fault::Untimely),
             (self.is_unlinked(&path, now), Fault::Unlinked),
-            (own.lacks_names(), Fault::Nameless),
+            (own.names().is_empty(), Fault::Nameless),
         ];
         faults.extend(others.into_iter().filter_map(|(is_found, fault)| is_found.then_some(fault)));
         faults
@@ -91,8 +95,21 @@ impl Chain {
         match self.faults(now).into_iter().find(is_worse) {
             Some(fault) => Err(fault),
             None if self.is_shorter_than(used, now) => Err(Fault::Shortened),
+            None if self.is_renamed(used) => Err(Fault::Renamed),
             None => Ok(()),
         }
+    }
+
+    /// Whether no client could use the same name for both chains.
+    fn is_renamed(&self, used: &Self) -> bool {
+        let own = self.certificates.first().and_then(Link::of);
+        let (Some(own), Some(used)) = (own, used.certificates.first().and_then(Link::of)) else {
+            return false;
+        };
+        let names = used.names();
+        let shares_name = own.names().iter().any(|name| names.contains(name));
+        // A wildcard covers names that differ from it.
+        !(names.is_empty() || shares_name || own.covers_host_of(&used) || used.covers_host_of(&own))
     }
 
     /// Whether this chain ends below an intermediate authority, as far as the one in use can show that.
@@ -196,12 +213,18 @@ impl<'a> Link<'a> {
         }
     }
 
-    fn lacks_names(&self) -> bool {
-        let Ok(nobody) = "invalid".try_into() else { return false };
+    /// Returns its host names and addresses, in a form that is only good for comparisons.
+    fn names(&self) -> Vec<String> {
+        let nobody = ServerName::try_from("invalid").expect("this is a host name");
         match self.parsed.verify_is_valid_for_subject_name(&nobody) {
-            Err(Error::CertNotValidForName(names)) => names.presented.is_empty(),
-            _ => false,
+            Err(Error::CertNotValidForName(names)) => names.presented,
+            _ => vec![String::new()],
         }
+    }
+
+    fn covers_host_of(&self, other: &Link<'_>) -> bool {
+        let mut hosts = other.parsed.valid_dns_names().flat_map(ServerName::try_from);
+        hosts.any(|host| self.parsed.verify_is_valid_for_subject_name(&host).is_ok())
     }
 }
 
@@ -299,6 +322,19 @@ mod tests {
         // Many clients accept a certificate that is its own authority, so it can be renewed.
         let own = &*issuer.issue("own", "own", 10, "-addext subjectAltName=DNS:localhost");
         let renewed = &*issuer.issue("next", "next", 60, "-addext subjectAltName=DNS:localhost");
+        let named = |name, host| {
+            let flags = SERVER.replace("DNS:localhost", host);
+            chain(&[&issuer.issue(name, "root", 60, &flags)])
+        };
+        let host = named("host", "DNS:a.example.org,IP:127.0.0.1");
+        for (other, result) in [
+            (named("wild", "DNS:*.example.org"), Ok(())),
+            (named("address", "IP:127.0.0.1"), Ok(())),
+            (named("other", "DNS:b.example.org,IP:127.0.0.2"), Err(Fault::Renamed)),
+        ] {
+            assert_eq!(other.check_replaces(&host, now), result);
+            assert_eq!(host.check_replaces(&other, now), result);
+        }
         let lone = &*issuer.issue("lone", "lone", 60, SERVER);
         assert_eq!(check(&[lone], now), Err(Fault::Shortened));
         for now in [now, at(end + DAY)] {
