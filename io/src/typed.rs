@@ -124,7 +124,7 @@ impl OwnedEvent {
         parse(self.event_type(), json).map_err(|ParseFailure { is_known_type, reason }| {
             self.undecodable(match (is_known_type, self.is_erased()) {
                 (false, _) => format!("{reason}; add a variant for this type"),
-                (true, true) => "it is erased; let its variant hold an `Option`, which is then `None`".into(),
+                (true, true) => "it is erased; let its variant hold an `Option`, which is then `None`. If that erasure was a mistake, do not update your backups; see docs/erasure.md".into(),
                 (true, false) => reason,
             })
         })

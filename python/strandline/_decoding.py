@@ -11,6 +11,8 @@ if TYPE_CHECKING:
     from ._values import StoredEvent
     from .typed import TypedEvent
 
+_MISTAKE = "If that erasure was a mistake, do not update your backups; see docs/erasure.md"
+
 
 def decode(event: StoredEvent, classes: object) -> TypedEvent | None:
     """Reads the number of the event only for an error, so that decisions still share a sync."""
@@ -26,7 +28,7 @@ def decode(event: StoredEvent, classes: object) -> TypedEvent | None:
     elif event.is_erased:
         if kind.ERASABLE:
             return None
-        reason = f"it is erased; set ERASABLE = True in {kind.__name__} to get None"
+        reason = f"it is erased; set ERASABLE = True in {kind.__name__} to get None. {_MISTAKE}"
     else:
         try:
             return kind._parse(event.content)

@@ -71,6 +71,7 @@ async fn each_stream_of_the_store_and_each_running_node_prevents_an_erasure() {
     let membership = read_membership(&**Directory::open(root.path().join("bus")).unwrap().disk());
     let membership = membership.unwrap().unwrap();
     wait_until("the monitor confirms it", || check_cluster_gone(&membership).is_ok());
+    assert!(check_cluster_gone(&membership).unwrap().starts_with("ACKNOWLEDGED EVENTS MAY BE LOST"));
     expect(&root, ERASE, 0, "start this node first");
 }
 

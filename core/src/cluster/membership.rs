@@ -192,14 +192,15 @@ impl Membership {
 
         let have_all_answered = running.is_ok() && !streams.is_empty() && streams.iter().all(Option::is_some);
         if have_all_answered {
+            let others = format!("the other directories of the cluster `{name}`");
             let doubt = match self.standing.is_claimed() {
-                true => "",
-                false => {
-                    ". This directory has not taken over, so any later events that they have would be lost; if you have run `strandline cluster takeover` on another directory, erase there instead"
-                }
+                true => String::new(),
+                false => format!(
+                    "ACKNOWLEDGED EVENTS MAY BE LOST. This directory has not taken over, so the cluster will lack any later events of its other nodes. Keep their directories until `strandline stat` shows that none has more events than this one had; if you have run `strandline cluster takeover` on another directory, erase there instead. Also, "
+                ),
             };
             return Ok(format!(
-                "the other directories of the cluster `{name}` keep the payloads, and cannot join this one afterwards{doubt}. After the erasure, start this node first, and give the others copies of its directory"
+                "{doubt}{others} keep the payloads, and cannot join this one afterwards. After the erasure, start this node first, and give the others copies of its directory"
             ));
         }
         let unknown = format!(

@@ -22,7 +22,7 @@ export function show(all) {
   const troubled = followers.filter(isTroubled);
   const hints = [
     isOutdated ? `These values are ${duration(age)} old.` : '',
-    isOutdated || troubled.length > 0 ? 'The command “strandline followers” shows the cause.' : '',
+    isOutdated || troubled.length > 0 ? 'The command “strandline followers” shows more.' : '',
   ];
   reconcile(byId('followers'), followers, ({ name }) => name, make, update);
   setText(byId('followers-hint'), hints.join(' ').trim());

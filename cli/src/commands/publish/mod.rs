@@ -123,7 +123,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     sender.summary.known = Some(sender.batcher.known()).filter(|known| *known > 0);
     if let Some(known) = sender.summary.known {
         warn(format_args!(
-            "the server already had events with the id and source of {known} of these, and has not stored them again"
+            "the server already had events with the id and source of {known} of these, and has not stored them again; to copy other events with such ids from another store, use `export` and `import --renumber`"
         ));
     }
     if let Err(stopped) = published {

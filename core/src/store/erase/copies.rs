@@ -21,7 +21,8 @@ const SHOWN_MAX: usize = 10;
 
 const NOTICES: &str = "the copied notices of erasures now name no events, because their numbers may have changed; if you have copied any of those events before their erasure, erase them in the copy too";
 const MARKS: &str = "erased events are copied as ordinary events without data, so `is_erased` is false for the copies, and a receiver can take one for a duplicate of a live CloudEvent; leave them out, or pipe `strandline export` into `strandline import --renumber`";
-const BUILT: &str = "a new event has the type of a checkpoint or of the notice of an erasure, and so names other events by their numbers; if it is a copy from another store, it now names the wrong ones, so leave it out";
+const BUILT_NOTICE: &str = "a new event has the type `strandline-erasure`, so read models will delete the rows of the events that it names; if it is a copy from another store, it now names the wrong ones, so leave it out";
+const BUILT_CHECKPOINT: &str = "a new event is the checkpoint of a follower; if it is a copy from another store, its numbers are wrong here, so leave it out";
 const CONTINUED: &str = "the notice of an erasure may name events that this journal already had; read models will delete their rows, but an import erases nothing, so check those events, and erase them here too";
 
 /// Applies the rule to the events of one copy, and gives each warning once.
@@ -40,19 +41,16 @@ impl Copies {
     /// Takes an event that gets another number. Returns the payload to store instead of its own, if any.
     #[must_use]
     pub fn renumber(&mut self, event: EventDraft<'_>) -> Option<String> {
-        let EventDraft { domain, event_type, source, payload, .. } = event;
-        let stored =
-            Event { seq: Seq::ZERO, timestamp: Timestamp::default(), domain, event_type, source, payload };
-        if let Some(name) = Name::of_checkpoint(&stored)
+        if let Some(name) = follower_of(event)
             && !self.given_followers.contains(&name)
         {
             self.due_followers.insert(name);
         }
 
         let emptied = changed_notice(event)?;
-        if source != SOURCE {
+        if event.source != SOURCE {
             // This may be an event of the user, but read models look only at the type.
-            self.due.insert(BUILT);
+            self.due.insert(BUILT_NOTICE);
             return None;
         }
         self.due.insert(NOTICES);
@@ -61,12 +59,11 @@ impl Copies {
 
     /// Takes an event that a program has built field by field. That need not be a copy, so it stays as it is.
     pub fn note_built(&mut self, event: EventDraft<'_>) {
-        if !Self::TYPES.contains(&event.event_type) {
-            return;
+        if changed_notice(event).is_some() {
+            self.due.insert(BUILT_NOTICE);
         }
-        let mut own = Self::default();
-        if own.renumber(event).is_some() || !own.due.is_empty() || !own.due_followers.is_empty() {
-            self.due.insert(BUILT);
+        if follower_of(event).is_some() {
+            self.due.insert(BUILT_CHECKPOINT);
         }
     }
 
@@ -120,6 +117,11 @@ impl Copies {
         ));
         warnings
     }
+}
+
+fn follower_of(EventDraft { domain, event_type, source, payload, .. }: EventDraft<'_>) -> Option<Name> {
+    let timestamp = Timestamp::default();
+    Name::of_checkpoint(&Event { seq: Seq::ZERO, timestamp, domain, event_type, source, payload })
 }
 
 fn changed_notice(event: EventDraft<'_>) -> Option<String> {
