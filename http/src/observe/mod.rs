@@ -96,5 +96,6 @@ pub(crate) async fn metrics<S: Backend>(
 }
 
 async fn disk_space(backend: &impl Backend) -> Option<DiskSpace> {
-    backend.store_reads()?.0.disk_space().await
+    let StoreHandle(reads) = backend.store_reads()?;
+    reads.disk_space().await
 }

@@ -57,7 +57,8 @@ impl RecentShortage {
 
     /// Returns the current shortage. Awaits `space` only if the result depends on it.
     pub(crate) async fn now(&self, space: impl Future<Output = Option<DiskSpace>>) -> Option<AppendError> {
-        let (until, error) = (*self.current.lock().unwrap_or_else(PoisonError::into_inner))?;
+        let shortage = *self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let (until, error) = shortage?;
         if Instant::now() < until {
             return Some(error);
         }
