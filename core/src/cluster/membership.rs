@@ -194,10 +194,10 @@ impl Membership {
         if have_all_answered {
             let others = format!("the other directories of the cluster `{name}`");
             let doubt = match self.standing.is_claimed() {
-                true => String::new(),
-                false => format!(
+                true => "",
+                false => {
                     "ACKNOWLEDGED EVENTS MAY BE LOST. This directory has not taken over, so the cluster will lack any later events of its other nodes. Keep their directories until `strandline stat` shows that none has more events than this one had; if you have run `strandline cluster takeover` on another directory, erase there instead. Also, "
-                ),
+                }
             };
             return Ok(format!(
                 "{doubt}{others} keep the payloads, and cannot join this one afterwards. After the erasure, start this node first, and give the others copies of its directory"
