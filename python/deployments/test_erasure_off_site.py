@@ -28,7 +28,6 @@ def test_the_secret_leaves_the_repository_and_the_other_events_can_be_recovered(
     for tag in "all", "quick":
         shell(f'cd "$COPY" && restic backup --host shop --tag {tag} --time "$(date -d yesterday "+%F %T")" .')
     shell(block("Erase"))
-    shell(block("Upload again"))
     assert is_stored(SECRET)
 
     shell(block("Forget"))

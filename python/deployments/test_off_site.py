@@ -177,8 +177,12 @@ def test_the_scripts_follow_changed_settings(machine, monkeypatch):
     assert [run("Upload"), run("Check")] == [0, 0]
     assert snapshots() & (oldest | kept) == kept
     assert run("MAX_AGE=nonsense off-site-check quick") != 0
+    earlier = snapshots()
+    assert run("DATA=missing off-site-forget --yes") != 0
+    assert snapshots() == earlier
     assert run("off-site-forget --yes") == 0
-    assert len(snapshots()) == 1
+    assert len(snapshots()) == 2
+    assert not snapshots() & earlier
     shutil.rmtree(machine)
     assert run("Recover") == 0
 
