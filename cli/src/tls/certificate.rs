@@ -41,8 +41,15 @@ impl Certificate {
     /// Open connections continue. No client can resume an earlier session, so each one sees the new certificate.
     pub(crate) fn replace(&self, chain: &SecretFile, key: &SecretFile) -> anyhow::Result<()> {
         let new = read(chain, key)?;
-        let checked = new.chain.check_replaces(&self.used().chain, UnixTime::now());
+        let now = UnixTime::now();
+        let checked = new.chain.check_replaces(&self.used().chain, now);
         checked.with_context(|| chain.path.display().to_string())?;
+        if new.chain.changes_authority(&self.used().chain, now) {
+            warn(format_args!(
+                "{}: the chain now ends at another authority; if clients do not trust that one, add the missing intermediate certificates",
+                chain.path.display()
+            ));
+        }
         key.warn_if_public();
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = new;
         Ok(())

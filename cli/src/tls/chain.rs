@@ -100,6 +100,12 @@ impl Chain {
         }
     }
 
+    /// Whether clients must trust another authority than before. A file that lacks its last certificate looks the same.
+    pub(super) fn changes_authority(&self, used: &Self, now: UnixTime) -> bool {
+        let authority = |chain: &Self| chain.path(now).last().map(|top| top.parsed.issuer().to_vec());
+        authority(self) != authority(used)
+    }
+
     /// Whether no client could use the same name for both chains.
     fn is_renamed(&self, used: &Self) -> bool {
         let own = self.certificates.first().and_then(Link::of);
@@ -297,7 +303,9 @@ mod tests {
         let check = |parts: &[&str], now| chain(parts).check_replaces(&used, now);
         for good in [&[new, middle][..], &[new, root, middle, brief], &[direct], &[new, middle, "# note\n"]] {
             assert_eq!(check(good, now), Ok(()));
+            assert!(!chain(good).changes_authority(&used, now));
         }
+        assert!(chain(&[new]).changes_authority(&chain(&[direct]), now));
         for (parts, fault) in [
             (&[new][..], Fault::Shortened),
             (&[new, root], Fault::Unlinked),

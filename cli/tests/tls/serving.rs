@@ -181,6 +181,7 @@ fn a_new_certificate_applies_once_its_key_matches_and_a_handle_follows_its_file(
 
         site.copy("next.key", "server.key");
         site.wait_for_log("reloaded the certificate");
+        site.wait_for_log("the chain now ends at another authority");
         site.publish(&url, "first.pem").publishes_nothing("add the authority");
         assert!(matches!(append(), Err(StoreError::Refused { .. })));
         site.copy("second.pem", "trusted.pem");
