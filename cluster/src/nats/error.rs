@@ -33,7 +33,7 @@ pub enum NatsError {
     Invalid(&'static str),
     /// A server does not report its settings.
     #[error(
-        "{monitor}: the server does not report whether it syncs each record: {error}; set `http_port: 8222` in its configuration, or name the addresses of all servers (`--monitors`, or `NatsSettings::monitors` in a program)"
+        "{monitor}: the server does not report whether it syncs each record: {error}; set `http_port: 8222` in its configuration, or name the monitors of all servers as `HOST:PORT` (`--monitors`, or `NatsSettings::monitors` in a program)"
     )]
     Monitor {
         /// The name of the server.

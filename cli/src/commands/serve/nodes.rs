@@ -29,7 +29,7 @@ pub(super) struct NodeFlags {
     /// Name of the cluster and of its stream [default: bus]
     #[arg(long, value_name = "NAME", requires = "servers")]
     cluster: Option<String>,
-    /// Addresses at which the NATS servers report their settings, if not port 8222
+    /// Addresses at which the NATS servers report their settings, each as HOST:PORT, if not port 8222
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', requires = "servers")]
     monitors: Vec<String>,
     /// Size at which the stream drops its oldest records, if this node creates it; each NATS server needs it

@@ -66,7 +66,7 @@ impl InputPlace {
         let Position { line, value } = self.position;
         let value = if value > 1 { format!(":{value}") } else { String::new() };
         format!(
-            "to continue there, repeat the command on the whole input with `{file}--from-line {line}{value}`"
+            "to continue at this line, repeat the command on the whole input with `{file}--from-line {line}{value}`"
         )
     }
 }
