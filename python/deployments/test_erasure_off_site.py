@@ -1,5 +1,6 @@
 """Follows docs/erasure.md with restic, and searches every stored piece of the repository."""
 
+import itertools
 import subprocess
 
 from off_site import install
@@ -25,8 +26,8 @@ def test_the_secret_leaves_the_repository_and_the_other_events_can_be_recovered(
     with strandline.open("data") as journal:
         fill(journal)
     shell(block("Set up", "off-site.md"))
-    for tag in "all", "quick":
-        shell(f'cd "$COPY" && restic backup --host shop --tag {tag} --time "$(date -d yesterday "+%F %T")" .')
+    for tag, day in itertools.product(["all", "quick"], ["yesterday", "tomorrow"]):
+        shell(f'cd "$COPY" && restic backup --host shop --tag {tag} --time "$(date -d {day} "+%F %T")" .')
     shell(block("Erase"))
     assert is_stored(SECRET)
 

@@ -187,6 +187,20 @@ def test_the_scripts_follow_changed_settings(machine, monkeypatch):
     assert run("Recover") == 0
 
 
+def test_no_snapshot_is_forgotten_if_the_repository_is_corrupt(machine, tmp_path, monkeypatch):
+    monkeypatch.setenv("KEEP_VERIFIED", "--keep-last 1")
+    sell(machine / "data", size=1 << 20)
+    assert run("Set up") == 0
+    earlier = upload_at("2 days ago") | upload_at("1 day ago")
+    pack = max(tmp_path.glob("repository/data/*/*"), key=lambda pack: pack.stat().st_size)
+    corrupt = bytearray(pack.read_bytes())
+    corrupt[len(corrupt) // 2] ^= 1
+    pack.chmod(0o600)
+    pack.write_bytes(corrupt)
+    assert run("off-site-forget --yes") != 0
+    assert snapshots() > earlier
+
+
 def test_a_wrong_argument_or_a_missing_setting_changes_no_snapshot(machine):
     sell(machine / "data")
     assert run("Set up") == 0
