@@ -133,6 +133,10 @@ def parse_arguments() -> argparse.Namespace:
 
 def main() -> None:
     arguments = parse_arguments()
+    if arguments.command == "archive":
+        # This refuses a mistyped directory, which would otherwise be created.
+        strandline.open(arguments.store, read_only=True).close()
+
     with strandline.open(arguments.store) as journal:
         if arguments.command == "deposit":
             account = f"account:{arguments.account}"

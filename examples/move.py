@@ -8,12 +8,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import ExitStack
 from typing import Any
 
 from eventsourcing.application import Application
 from eventsourcing.persistence import ApplicationRecorder, Tracking, TrackingRecorder
+from eventsourcing.popo import POPOApplicationRecorder
 from eventsourcing.system import SingleThreadedRunner, System
 
 Applications = dict[str, Application[Any]]
@@ -52,14 +53,35 @@ def copy_events(source: ApplicationRecorder, target: ApplicationRecorder, proces
     return translated
 
 
-def move(system: System, old: Mapping[str, str], new: Mapping[str, str]) -> None:
-    """Copies the events and the progress of the followers. `old` and `new` are the settings of the two stores."""
+def check_source(system: System, name: str, source: Application[Any]) -> None:
+    """Refuses an application that has stored nothing, because SQLite creates a file whose name is mistyped."""
+    has_events = source.recorder.max_notification_id()
+    has_progress = any(tracking_of(source).max_tracking_id(leader) for leader in system.follows.get(name, []))
+    if not has_events and not has_progress:
+        raise ValueError(f"the old store has nothing of {name}; correct its settings, or pass empty=[{name!r}]")
+
+
+def check_target(name: str, target: Application[Any]) -> None:
+    if isinstance(target.recorder, POPOApplicationRecorder):
+        raise ValueError(f"the new store keeps {name} only in memory; set PERSISTENCE_MODULE")  # noqa: TRY004
+    if target.recorder.max_notification_id():
+        raise ValueError(f"the new store already has events of {name}")
+
+
+def move(system: System, old: Mapping[str, str], new: Mapping[str, str], empty: Collection[str] = ()) -> None:
+    """Copies the events and the progress of the followers. `old` and `new` are the settings of the two stores.
+
+    `empty` names the applications that have never stored or processed an event.
+    """
     with ExitStack() as stack:
         sources = open_applications(system, old, stack)
+        for name, source in sources.items():
+            if name not in empty:
+                check_source(system, name, source)
+
         targets = open_applications(system, new, stack)
         for name, target in targets.items():
-            if target.recorder.max_notification_id():
-                raise ValueError(f"the new store already has events of {name}")
+            check_target(name, target)
 
         for name, source in sources.items():
             processed = {}

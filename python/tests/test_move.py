@@ -61,3 +61,20 @@ def test_nothing_is_copied_if_one_application_of_the_new_store_has_events():
         move(SHOP, sqlite("old"), STRANDLINE)
     with Billing(STRANDLINE) as billing:
         assert not billing.recorder.max_notification_id()
+
+
+@pytest.mark.parametrize("name", ["Orders", "Billing", "Mailer"])
+def test_a_mistyped_file_of_the_old_store_is_refused_unless_it_is_named_as_empty(name, tmp_path):
+    order(sqlite("old"), 1)
+    mistyped = sqlite("old") | {f"{name.upper()}_SQLITE_DBNAME": "mistyped.db"}
+    with pytest.raises(ValueError, match=f"has nothing of {name}"):
+        move(SHOP, mistyped, STRANDLINE)
+    assert not (tmp_path / "data").exists()
+    move(SHOP, mistyped, STRANDLINE, empty=[name])
+    assert list(tmp_path.glob("data/*.manifest"))
+
+
+def test_a_new_store_in_memory_is_refused():
+    order(sqlite("old"), 1)
+    with pytest.raises(ValueError, match="only in memory"):
+        move(SHOP, sqlite("old"), {"STRANDLINE_PATH": "data"})

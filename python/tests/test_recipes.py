@@ -197,6 +197,8 @@ def test_the_commands_of_the_example_deposit_and_archive(tmp_path):
     assert example("deposit", "7", "500", "b") == "600"
     with pytest.raises(subprocess.CalledProcessError):
         example("archive", "--days", "-1")
+    assert subprocess.call([sys.executable, ARCHIVE_FILE, tmp_path / "mistyped", "archive", "--days", "30"]) != 0
+    assert not (tmp_path / "mistyped").exists()
     assert example("archive", "--days", "30") == "1"
     command("compact", path, "--through", 1)
     assert example("archive", "--days", "30") == "no further event is old enough"
