@@ -63,5 +63,15 @@ jobs:
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - if: matrix.container
         run: git config --global --add safe.directory "$PWD"
+      # The tools and the programs of earlier releases change only with the scripts.
+      - if: matrix.container
+        uses: actions/cache@v4
+        with:
+          key: release-${{ strategy.job-index }}-${{ hashFiles('.ci/*') }}
+          path: |
+            target/tools
+            target/releases/*
+            !target/releases/build
+            !target/releases/python
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - run: ${{ matrix.script }}
