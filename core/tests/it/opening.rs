@@ -161,6 +161,17 @@ fn opening_fails_if_the_first_segment_cannot_be_created() {
 }
 
 #[test]
+fn a_failed_opening_names_the_remedy_of_its_cause() {
+    for (failure, remedy) in [(BROKEN, "safe; fix the cause and"), (NO_SPACE, "safe; free some space")] {
+        let mut disk = torn();
+        disk.fault =
+            Some(Box::new(move |effect| matches!(effect, Effect::Truncate { .. }).then_some(failure)));
+        let error = open::<RecordFraming>(&mut disk, small(2)).map(drop).unwrap_err();
+        assert!(error.to_string().contains(remedy), "{error}");
+    }
+}
+
+#[test]
 fn a_torn_tail_is_truncated_even_without_space_for_its_copy() {
     let mut disk = torn();
     disk.fault = Some(Box::new(|effect| matches!(effect, Effect::SetAside { .. }).then_some(NO_SPACE)));

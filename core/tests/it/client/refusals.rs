@@ -53,6 +53,19 @@ fn the_refusal_of_a_single_server_stands_at_once() {
 }
 
 #[test]
+fn only_the_refusal_of_another_store_is_foreign() {
+    let own = identity(StoreHost::Single);
+    let other = StoreIdentity { store: own.history, ..own };
+    for (stated, cause) in [(own, Refused), (other, Foreign)] {
+        let mut handle = Handle { stated: Some(own), ..Handle::new(&[READY]) };
+        handle.succeed();
+        handle.stated = Some(stated);
+        let (_, end) = handle.fail_all(&mut handle.call(read()), &[Refused]);
+        assert_eq!(end.certain_cause(), Some(cause));
+    }
+}
+
+#[test]
 fn a_refusal_waits_for_an_absent_node_only_if_that_may_accept_the_request() {
     for (cause, request, waits) in [
         (Storage, read(), true),

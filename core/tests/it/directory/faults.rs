@@ -132,6 +132,18 @@ fn a_session_needs_the_records_after_its_snapshot_or_setup() {
 }
 
 #[test]
+fn a_session_needs_the_commands_and_the_events_before_its_handover() {
+    let table = "input; state handover=7,1,0 =>
+        input; state handover=8,1,0 => SessionNeeds,8,9
+        events; input; state handover=8,8,0 =>
+        events; input; state handover=1,9,0 => SessionNeeds,8,9
+        events is_salvaged; input; state handover=1,8,0 snapshot=2,9 =>
+        events is_salvaged; input; state handover=1,9,0 snapshot=2,9 => SessionNeeds,8,9
+        events is_salvaged; input; state handover=1,8,1 snapshot=2,9 => SessionNeeds,8,9";
+    check(table, kinds);
+}
+
+#[test]
 fn a_fault_stops_only_the_work_that_it_affects() {
     let table = "input files=4,6 =>
         input unaccepted=7,7 =>

@@ -18,6 +18,7 @@
 //! | `part=1,b` | a copy in the backup 1, whose next journal is `b` |
 //! | `needs=9`, `events_end=9` | the resume position of a subscription, or the recorded end of the events |
 //! | `snapshot=3,5` | the last command of a snapshot, and its next event |
+//! | `handover=4,6,3` | the same for the boundary of a handover, and the command after which it has begun |
 
 use std::fmt::Debug;
 
@@ -135,6 +136,15 @@ impl<'a> Words<'a> {
         )
     }
 
+    /// Returns the record that lists one handover from the engine `a` to the engine `b`.
+    fn handover(self) -> Option<Vec<u8>> {
+        let [command, next_event, from] = <[u64; 3]>::try_from(self.list("handover", &[])).ok()?;
+        let header = [0, 6, 7302, 3, 104, 1].map(u16::to_le_bytes).concat();
+        let numbers = [command, next_event, from, 0].map(u64::to_le_bytes).concat();
+        let digests = [0; 32 + 8 + 32];
+        Some([&header[..], &numbers, &digests, b"\0\0\x01\0a\x01\0b"].concat())
+    }
+
     pub(super) fn survey(self) -> Survey {
         let manifest = match () {
             () if self.has("new") || self.has("manifest=none") => None,
@@ -149,9 +159,9 @@ impl<'a> Words<'a> {
             let (mut view, mut report) = scan_all::<RecordFraming>(&disk);
             survey.add_scan(&mut view, &mut report, Verify::All);
         }
-        if let Some(record) = self.reference() {
-            survey.references = References::of(&survey.name);
-            assert!(survey.references.as_mut().unwrap().add(Seq::ZERO, &record));
+        for record in self.handover().into_iter().chain(self.reference()) {
+            let references = survey.references.get_or_insert_with(|| References::of(&survey.name).unwrap());
+            assert!(references.add(Seq::ZERO, &record));
         }
         survey
     }

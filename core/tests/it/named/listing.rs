@@ -1,13 +1,14 @@
 //! The names of a store, with their lag and their problems.
 
 use strandline_core::store::named::{
-    Checkpoint, NAMES_TYPE, NameList, Names, Pending, State, Status, list, survey,
+    CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, NameList, Names, Pending, State, Status, list, survey,
 };
 use strandline_core::store::{Cause, Failure};
 use strandline_core::{Filter, OwnedDraft, Seq};
 
 use super::{World, assert_fails, checkpoint, failure, finish, name};
 use crate::disk::at;
+use crate::store::source;
 
 fn statuses(world: &mut World, known: &mut Names) -> Result<Vec<Status>, Failure> {
     let first = world.first();
@@ -52,6 +53,16 @@ fn the_lag_counts_the_matches_after_the_place_but_no_events_of_followers() {
         assert_eq!(status.pending, Some(Pending { oldest: Seq::new(2), since: at(1), count: 3 }));
         assert_eq!((status.checkpoint, status.problem), (Some(all), None));
     }
+}
+
+#[test]
+fn a_page_with_only_events_of_followers_does_not_end_the_count() {
+    let mut world = World::new("");
+    world.register("mailer", &Checkpoint { query: Some(Filter::all().into()), ..checkpoint(State::Held, 0) });
+    world.write("a");
+    world.page_max = 1;
+    let pending = only_status(&mut world).pending;
+    assert_eq!(pending, Some(Pending { oldest: Seq::new(3), since: at(1), count: 1 }));
 }
 
 #[test]
@@ -160,11 +171,13 @@ fn kept_names_are_read_again_if_trimmed_events_return() {
 
 #[test]
 fn counting_large_events_ends_early_and_says_so() {
+    let event = |payload_len: usize| OwnedDraft::new("t", "a", vec![0; payload_len]);
+    let overhead = event(0).check().unwrap();
     let survey_of = |events: usize| {
         let mut world = World::new("");
         world.register("mailer", &checkpoint(State::Held, 0));
         for _ in 0..events {
-            world.append(vec![OwnedDraft::new("t", "a", vec![0; 1 << 18])]);
+            world.append(vec![event((1 << 18) - overhead)]);
         }
         let first = world.first();
         let listed = finish(survey(&mut world, &mut Names::default(), first));
@@ -177,11 +190,15 @@ fn counting_large_events_ends_early_and_says_so() {
 #[test]
 fn counting_also_ends_among_the_events_of_followers() {
     let mut world = World::new("");
-    world.register("mailer", &Checkpoint { query: Some(Filter::all().into()), ..checkpoint(State::Held, 0) });
+    let other = "/strandline/follower/audit";
+    world.register("mailer", &Checkpoint { query: Some(source(other)), ..checkpoint(State::Held, 0) });
+    let audit = |payload_len: usize| OwnedDraft::new(CHECKPOINT_TYPE, other, vec![0; payload_len]);
+    let overhead = audit(0).check().unwrap();
     for _ in 0..12 {
-        world.put_payload("audit", &" ".repeat(1 << 18));
+        world.append(vec![audit((1 << 18) - overhead)]);
     }
     let first = world.first();
     let listed = finish(survey(&mut world, &mut Names::default(), first)).unwrap().remove(0);
-    assert_eq!((listed.status.pending.unwrap().count, listed.may_have_more), (0, true));
+    let pending = listed.status.pending.unwrap();
+    assert_eq!((pending.oldest.get(), pending.count, listed.may_have_more), (11, 0, true));
 }

@@ -65,8 +65,9 @@ fn a_checkpoint_comes_earlier_after_a_tenth_of_a_second_and_before_the_size_limi
     assert_eq!(world.written(), "name+held 0, r+r+held 2 inside, r+held 5, released 5");
 
     let mut world = every(100, "aaa");
+    let overhead = reply(0).check().unwrap();
     for seq in [1, 2] {
-        world.results.insert(seq, Last::Returned(vec![reply(32 * 1_024)]));
+        world.results.insert(seq, Last::Returned(vec![reply(32 * 1_024 - overhead)]));
     }
     world.run().unwrap();
     assert_eq!(world.written(), "name+held 0, r+r+held 2 inside, r+held 5, released 5");
@@ -133,6 +134,26 @@ fn only_the_events_that_the_store_refuses_alone_are_a_failure() {
 }
 
 #[test]
+fn single_checkpoints_name_a_failed_event_until_they_pass_it() {
+    let mut world = every(100, "aaaa");
+    world.append_max = 2;
+    world.results.insert(3, Last::Failed("no mail".into()));
+    world.run().unwrap();
+    let through_and_failed = |it: &Checkpoint| (it.through.get(), it.failed.map(Seq::get));
+    let stored = Vec::from_iter(world.checkpoints().iter().map(through_and_failed));
+    assert_eq!(stored[..5], [(0, None), (1, None), (2, Some(3)), (2, Some(3)), (3, None)]);
+}
+
+#[test]
+fn a_store_that_fails_between_single_checkpoints_is_no_failure_of_the_handler() {
+    let mut world = every(100, "aaa");
+    world.append_max = 2;
+    world.fail("append r+held 2", failure(Cause::Refused));
+    assert_fails(world.run(), Cause::Refused, "injected");
+    assert!(world.checkpoints().iter().all(|checkpoint| checkpoint.failed.is_none()));
+}
+
+#[test]
 fn a_refusal_after_a_renewal_does_not_move_the_name_back() {
     let mut world = every(1, "x a");
     world.before("append r+held", |world| world.renew(1));
@@ -150,6 +171,16 @@ fn the_work_before_missing_events_is_stored_inside_its_batch() {
     world.run().unwrap();
     assert_eq!(world.handled, [1, 2]);
     assert!(world.written().starts_with("name+held 0, r+held 1 inside, r+held "));
+}
+
+#[test]
+fn the_work_before_missing_events_can_end_with_its_batch() {
+    let mut world = every(100, "a a");
+    world.page_max = 1;
+    world.fail("find work 1..", failure(Cause::MissingEvents));
+    world.fail("find work 1..2", failure(Cause::MissingEvents));
+    world.run().unwrap();
+    assert!(world.written().starts_with("name+held 0, r+held 1, r+held "));
 }
 
 #[test]
@@ -181,6 +212,14 @@ fn the_repair_of_a_name_can_return_into_its_batch() {
     world.put_payload("mailer", "{}");
     move_to(&mut world, 1).unwrap();
     assert!(world.written().starts_with("name+moved 1 inside"));
+}
+
+#[test]
+fn the_repair_of_a_name_without_the_option_splits_no_batch() {
+    let mut world = World::new("aaa");
+    world.run().unwrap();
+    world.put_payload("mailer", "{}");
+    assert_fails(move_to(&mut world, 1), Cause::Invalid, "Only a name that runs with `checkpoint_every`");
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! A program waits until a name has caught up.
 
-use strandline_core::Seq;
-use strandline_core::store::named::{Deadline, Host as _, State, wait_caught_up};
+use strandline_core::store::named::{Checkpoint, Deadline, Host as _, State, wait_caught_up};
 use strandline_core::store::{After, Cause, Failure};
+use strandline_core::{Filter, Seq};
 
 use super::{World, assert_fails, checkpoint, failure, finish, mailer};
 use crate::store::source;
@@ -16,6 +16,7 @@ fn wait(world: &mut World) -> Result<bool, Failure> {
 fn a_name_has_caught_up_when_it_has_passed_the_earlier_matches() {
     let mut world = World::new("a x");
     assert_eq!((wait(&mut world), world.now_ms), (Ok(false), 700));
+    assert_eq!(world.calls_of("sleep"), [""; 0]);
 
     world.before("wait", |world| {
         world.write("a");
@@ -24,6 +25,17 @@ fn a_name_has_caught_up_when_it_has_passed_the_earlier_matches() {
     assert_eq!((wait(&mut world), world.now_ms), (Ok(true), 700));
     assert_eq!(wait(&mut world), Ok(false));
     assert_eq!(world.written(), "");
+}
+
+#[test]
+fn a_wait_reads_past_any_number_of_events_of_followers() {
+    let mut world = World::new("");
+    world.settings = mailer(Filter::all().into(), After::START);
+    world.register("mailer", &Checkpoint { query: Some(Filter::all().into()), ..checkpoint(State::Held, 0) });
+    for _ in 0..12 {
+        world.put_payload("audit", &" ".repeat(1 << 18));
+    }
+    assert_eq!(wait(&mut world), Ok(true));
 }
 
 #[test]
