@@ -1,6 +1,7 @@
 """Lets one request to the disk fail. The workload must continue without a reboot, and survive a power cut."""
 
 import random
+import re
 from dataclasses import dataclass
 
 from disk import Flush, Request, Write
@@ -12,6 +13,8 @@ from workloads.base import Workload, Wrong, need
 
 # How many requests of each kind fail in turn. Most failures of the last two only stop the file system.
 SAMPLES = {"write": 6, "metadata write": 1, "flush": 1}
+# The second form is the sync before the direct write of a recovery, which reports both as one write.
+FAILED_SYNC = re.compile(r"(sync|could not open segment \d+: write) failed: input/output error")
 
 
 def kind_of(request: Request, file_system: FileSystem) -> str:
@@ -52,8 +55,8 @@ def run_again(guest: Guest, workload: Workload, outcome: Outcome) -> None:
     try:
         workload.run(guest)
     except Refused as refusal:
-        # btrfs sometimes returns the error of one failed write to the next process that syncs the file too.
-        if guest.file_system != BTRFS or "sync failed: input/output error" not in str(refusal):
+        # btrfs can return the error of one failed write to the next process that syncs the file too.
+        if guest.file_system != BTRFS or not FAILED_SYNC.search(str(refusal)):
             raise
         outcome.counts["errors that btrfs has repeated"] += 1
         end_processes(guest)
