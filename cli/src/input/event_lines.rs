@@ -14,6 +14,9 @@ pub use crate::deprecated::event_reader::{BadLine, Content, EventLines};
 pub use crate::input::values::explain::Reason;
 pub use strandline_http::cloud_event::Incomplete;
 
+/// The type of events that are not CloudEvents, unless `--type` gives one.
+pub(crate) const DEFAULT_TYPE: &str = "event";
+
 /// The fields of an event that its line does not set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Defaults {
@@ -67,11 +70,12 @@ impl<'a> EventLine<'a> {
         EventDraft { domain: self.defaults.domain, ..EventDraft::new(event_type, source, self.payload) }
     }
 
-    /// Warns once if a line that one of our commands has printed becomes a payload.
-    pub(crate) fn warn_if_own(&self) {
-        if !self.is_cloud_event() {
-            super::own_lines::OwnLine::warn_of_payload(self.payload);
+    /// Refuses a line that one of our commands has printed, if it would become a payload.
+    pub(crate) fn refuse_if_own(&self) -> Result<(), Bad> {
+        if self.is_cloud_event() {
+            return Ok(());
         }
+        super::own_lines::OwnLine::refuse_as_payload(self.payload)
     }
 
     /// Whether the line is a CloudEvent that a server has delivered as erased.

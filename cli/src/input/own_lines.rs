@@ -1,13 +1,13 @@
 //! Recognises the lines that our own commands print, so that no command drops their type, source and tags unnoticed.
 
 use std::collections::BTreeMap;
-use std::sync::{LazyLock, Once};
+use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
 use serde_json::value::RawValue;
 use strandline_http::cloud_event::{CloudEvent, Members};
 
-use crate::outcome::warn;
+use crate::input::values::explain::Bad;
 
 /// Every line that [`OwnLine::of`] recognises contains one of these strings.
 static SIGNS: LazyLock<[Finder<'static>; 3]> =
@@ -73,12 +73,8 @@ impl OwnLine {
         }
     }
 
-    /// Warns once if such a line becomes a payload. Programs may rely on that, so it is not an error.
-    pub(crate) fn warn_of_payload(line: &[u8]) {
-        static WARNED: Once = Once::new();
-        if WARNED.is_completed() {
-            return;
-        }
+    /// Refuses such a line as a payload. Only `--type` says that it is meant to be one.
+    pub(crate) fn refuse_as_payload(line: &[u8]) -> Result<(), Bad> {
         let (commands, way) = match Self::of(line) {
             Some(Self::Sub) => ("`sub`", "pass the unchanged lines through `jq -c .event`"),
             Some(Self::Edited) => (
@@ -89,9 +85,11 @@ impl OwnLine {
                 "`export` or `cat`",
                 "pipe `strandline export` into `strandline import` without flags for fields, while no server has the directory open",
             ),
-            None => return,
+            None => return Ok(()),
         };
-        WARNED.call_once(|| warn(format_args!("lines of {commands} are stored as payloads, so their events can lose their type, source and tags; to keep them, {way}")));
+        Err(Bad::with_remedy(format!(
+            "it looks like a line of {commands}, and as a payload, its event would lose its type, source and tags; to keep them, {way}; to store the whole line as a payload, add --type"
+        )))
     }
 }
 

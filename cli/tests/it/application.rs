@@ -101,28 +101,31 @@ fn the_library_warns_of_a_restore_to_a_number_after_the_backup() {
 }
 
 #[test]
-fn each_command_warns_once_if_our_own_lines_lose_their_meaning() {
+fn each_command_refuses_our_own_lines_as_payloads_unless_it_gets_a_type() {
     let ((live, _), served) = (application(), Place::new());
     let exported = live.run("export", &["--journal", "a"]);
     assert!(exported.err.contains("import --journal a"), "{}", exported.err);
     let server = Running::start(program("serve").arg(&served.journal).args(["--listen", "127.0.0.1:0"]));
     let url = format!("http://{}", server.line().split_once("http://").unwrap().1);
-    let published = feed(program("pub").arg(&url), exported.text().as_bytes());
+    let words = ["would lose its type, source and tags; to keep them", "add --type"];
+    let publish = |flags: &[&str]| feed(program("pub").arg(&url).args(flags), exported.text().as_bytes());
+    let refused = publish(&[]);
+    assert!(refused.code == 1 && words.iter().all(|word| refused.err.contains(word)), "{}", refused.err);
+    assert_eq!(served.run("cat", &[]).text(), "");
+    publish(&["--type", "line"]).succeeds();
+
     let followed = feed(program("sub").args([&url, "--after", "0", "--limit", "2"]), b"");
+    let printed = served.run("cat", &[]);
     let store = |command, flags, lines: &str| Place::new().feed(command, flags, lines.as_bytes());
-    for ran in [
-        published,
-        store("record", &[], exported.text()),
-        store("record", &[], served.run("cat", &[]).text()),
-        store("import", &["--type-field", "type"], exported.text()),
-        store("import", &[], followed.text()),
+    for (command, flags, lines) in [
+        ("record", &[][..], exported.text()),
+        ("record", &[], printed.text()),
+        ("import", &["--type-field", "type"], exported.text()),
+        ("import", &[], followed.text()),
     ] {
-        assert_eq!(
-            (ran.code, ran.err.matches("type, source and tags; to keep them").count()),
-            (0, 1),
-            "{}",
-            ran.err
-        );
+        store(command, flags, lines).fails(1, &words);
+        let typed = [flags, &["--type", "line"]].concat();
+        Place::new().feed(command, &typed, lines.as_bytes()).succeeds();
     }
     assert_eq!(store("record", &[], r#"{"sequence":1,"event":{}}"#).err, "");
 }

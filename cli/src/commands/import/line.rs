@@ -57,9 +57,9 @@ impl Fields {
                     Some(cloud_event) if tag_form == TagForm::Absent => event.tagged(cloud_event.tags()),
                     _ => event.tagged(tags),
                 };
-                // The warning about an edited line would only advise --tags-field.
-                if self.tags_member.is_none() || OwnLine::of(line) != Some(OwnLine::Edited) {
-                    parsed.warn_if_own();
+                // With --tags-field, the event keeps its tags.
+                if !self.has_default_type && self.tags_member.is_none() {
+                    parsed.refuse_if_own()?;
                 }
                 let form = match parsed.is_cloud_event() {
                     true => Form::CloudEvent { is_marked_erased: parsed.is_marked_erased() },
@@ -173,7 +173,7 @@ fn refuse_broken_export(line: &[u8]) -> Result<(), Bad> {
             "it looks like a line of `cat`, which does not keep every byte; use `export`",
         )),
         Some(OwnLine::Export) => {
-            Err(Bad::new(format!("{NOT_EXPORTED}; with --time-field time, it becomes a payload")))
+            Err(Bad::new(format!("{NOT_EXPORTED}; with --time-field time and --type, it becomes a payload")))
         }
         _ => Ok(()),
     }

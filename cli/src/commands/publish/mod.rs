@@ -17,7 +17,7 @@ use strandline_http::Envelope;
 use strandline_http::client::Batcher;
 use tokio::runtime::Runtime;
 
-use crate::input::event_lines::{Defaults, EventLine, parse_value};
+use crate::input::event_lines::{DEFAULT_TYPE, Defaults, EventLine, parse_value};
 use crate::input::server_flags::{ServerFlags, log_connection_failures, runtime};
 use crate::input::values::options::Options;
 use crate::input::values::place::InputPlace;
@@ -53,9 +53,9 @@ pub(crate) struct Flags {
     server: ServerFlags,
     #[command(flatten)]
     input: InputFlags,
-    /// Type of events that are not CloudEvents
-    #[arg(long = "type", value_name = "TYPE", default_value = "event")]
-    event_type: String,
+    /// Type of events that are not CloudEvents; the default is `event`
+    #[arg(long = "type", value_name = "TYPE")]
+    event_type: Option<String>,
     /// Source of events that are not CloudEvents
     #[arg(long, value_name = "SOURCE", default_value = "stdin")]
     source: String,
@@ -151,7 +151,8 @@ async fn soon_after_signal() {
 /// Queues the events of the input until it ends, a line is invalid or the sender stops.
 fn read_all(flags: &Flags, mut input: Input, queue: &Queue) -> Result<(), Box<Stopped>> {
     let _closer = Closer(queue);
-    let defaults = Defaults { domain: 1, event_type: flags.event_type.clone(), source: flags.source.clone() };
+    let event_type = flags.event_type.as_deref().unwrap_or(DEFAULT_TYPE).to_owned();
+    let defaults = Defaults { domain: 1, event_type, source: flags.source.clone() };
     // A random part of the event IDs. Without it, the server would take the events of a second run for
     // repetitions.
     let run = format!("{:016x}", std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()));
@@ -167,11 +168,13 @@ fn read_all(flags: &Flags, mut input: Input, queue: &Queue) -> Result<(), Box<St
             Step::Unreadable { .. } => continue,
             Step::Pause | Step::End => return Ok(()),
         };
-        let parsed = parsed.map_err(|bad| Stopped::at(place, Failure::problem(anyhow!("{place}: {bad}"))))?;
-        let is_open = match parsed {
+        let refused = |bad| Stopped::at(place, Failure::problem(anyhow!("{place}: {bad}")));
+        let is_open = match parsed.map_err(refused)? {
             Some(line) => {
+                if flags.event_type.is_none() {
+                    line.refuse_if_own().map_err(refused)?;
+                }
                 count += 1;
-                line.warn_if_own();
                 let json = match line.renumber(&mut copies) {
                     Some(changed) => changed,
                     None => cloud_event(&line, &run, count).map_err(|failure| Stopped::at(place, failure))?,

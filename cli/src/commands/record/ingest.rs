@@ -8,7 +8,7 @@ use strandline::{AppendError, Journal, Ticket};
 use strandline_core::store::erase::Copies;
 use strandline_core::{EventDraft, EventFraming, Seq, Tags};
 
-use crate::input::event_lines::{Defaults, parse_value};
+use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::values::explain::Bad;
 use crate::input::values::place::InputPlace;
 use crate::input::values::{Halt, Input, Step};
@@ -57,11 +57,18 @@ impl Stop {
     }
 }
 
+/// Which lines are bad, and what happens to them.
+pub(super) struct LineRules {
+    pub(super) skip_bad: bool,
+    /// Whether a line that one of our commands has printed is bad.
+    pub(super) refuses_own_lines: bool,
+}
+
 /// Reads, checks and appends lines.
 pub(super) struct Ingest {
     journal: Journal<EventFraming>,
     /// Whether to continue after a bad line.
-    skip_bad: bool,
+    rules: LineRules,
     receipts: SyncSender<AppendedLine>,
     /// The sequence number that the next event must get. `None` before the first event. If a commit fails,
     /// its lines are lost, and the journal reuses their numbers. Because of this field, the journal then
@@ -74,16 +81,20 @@ pub(super) struct Ingest {
 impl Ingest {
     pub(super) fn new(
         journal: Journal<EventFraming>,
-        skip_bad: bool,
+        rules: LineRules,
         receipts: SyncSender<AppendedLine>,
     ) -> Self {
-        Self { journal, skip_bad, receipts, next: None, skipped: 0, has_faults: false }
+        Self { journal, rules, receipts, next: None, skipped: 0, has_faults: false }
     }
 
     /// Reads the whole input.
     pub(super) fn run(mut self, mut input: Input, defaults: &Defaults) -> Ingested {
         let stop = self.append_all(&mut input, defaults);
         Ingested { skipped: self.skipped, has_faults: self.has_faults, stop }
+    }
+
+    fn check(&self, event: &EventLine<'_>) -> Result<(), Bad> {
+        if self.rules.refuses_own_lines { event.refuse_if_own() } else { Ok(()) }
     }
 
     /// Appends lines until the input ends. Returns the line at which it stopped earlier, if any.
@@ -98,18 +109,20 @@ impl Ingest {
                 Err(halt) => return Some(Stop::Input(halt)),
             };
             let parsed = match parsed {
-                Ok(Some(event)) => event.tagged().map(|tagged| (tagged, event)),
+                Ok(Some(event)) => {
+                    self.check(&event).and_then(|()| event.tagged()).map(|tagged| (tagged, event))
+                }
                 Ok(None) => continue,
                 Err(bad) => Err(bad),
             };
             let (tagged, event) = match parsed {
                 Ok(valid) => valid,
-                Err(bad) if self.skip_bad && !bad.has_text => {
+                Err(bad) if self.rules.skip_bad && !bad.has_text => {
                     warn(format_args!("{place}: {bad}"));
                     self.has_faults = true;
                     continue;
                 }
-                Err(bad) if self.skip_bad => {
+                Err(bad) if self.rules.skip_bad => {
                     warn(format_args!("{place} was not recorded: {bad}"));
                     self.skipped += 1;
                     continue;
@@ -117,7 +130,6 @@ impl Ingest {
                 Err(bad) => return Some(Stop::Bad(place, bad)),
             };
 
-            event.warn_if_own();
             let (mut draft, tags) = match &tagged {
                 Some(tagged) => tagged.parts(),
                 None => (event.draft(), Tags::NONE),

@@ -14,13 +14,13 @@ use std::thread;
 
 use acknowledge::Acknowledger;
 use clap::Args;
-use ingest::{Ingest, Ingested};
+use ingest::{Ingest, Ingested, LineRules};
 use strandline::{EventJournal, InspectError, Journal};
 use strandline_core::directory::Accepts;
 use strandline_core::names::{FileName, TornCopy};
 use strandline_core::{Config, EventFraming, FramingKind, JournalName, Report, SyncPolicy, Verdict};
 
-use crate::input::event_lines::Defaults;
+use crate::input::event_lines::{DEFAULT_TYPE, Defaults};
 use crate::input::lock_flags::LockFlags;
 use crate::input::membership::{Departure, Writes, leave_cluster};
 use crate::input::units::{parse_duration, parse_size};
@@ -55,9 +55,9 @@ pub(crate) struct Flags {
     /// Name of the journal within the directory
     #[arg(long, value_name = "NAME", default_value = "event-journal")]
     journal: String,
-    /// Type of events that are not CloudEvents
-    #[arg(long = "type", value_name = "TYPE", default_value = "event")]
-    event_type: String,
+    /// Type of events that are not CloudEvents; the default is `event`
+    #[arg(long = "type", value_name = "TYPE")]
+    event_type: Option<String>,
     /// Source of events that are not CloudEvents
     #[arg(long, value_name = "SOURCE", default_value = "stdin")]
     source: String,
@@ -110,6 +110,8 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
     let input =
         Input::check(&flags.input, Options { skips: flags.skip_bad, ..Options::OF_PAYLOADS }, !flags.ack)?;
     let Flags { directory, ack, event_type, source, domain, skip_bad, lock, .. } = flags;
+    let refuses_own_lines = event_type.is_none();
+    let event_type = event_type.unwrap_or_else(|| DEFAULT_TYPE.into());
     let defaults = Defaults { domain, event_type, source }.check().map_err(Failure::cannot_run)?;
     let config = Config {
         sync: flags.sync,
@@ -126,7 +128,7 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
         signals::limit_delay();
     }
     let (sender, receipts) = sync_channel(RECEIPTS_MAX);
-    let ingest = Ingest::new(journal.clone(), skip_bad, sender);
+    let ingest = Ingest::new(journal.clone(), LineRules { skip_bad, refuses_own_lines }, sender);
     let reading = thread::Builder::new()
         .name("stdin".to_string())
         .spawn(move || ingest.run(input, &defaults))
