@@ -102,9 +102,8 @@ impl Relay {
             }
         };
         if info.config.retention == stream::RetentionPolicy::Interest && info.state.consumer_count == 0 {
-            tracing::warn!(
-                "stream {name}: it has the retention `interest` and no consumer, so it drops each event at once; add a consumer"
-            );
+            let why = "it has the retention `interest` and no consumer, so it would drop each event at once; add a consumer";
+            return Err(NatsError::Stream { name: name.into(), why: why.into() });
         }
 
         let next = Seq::new(info.state.last_sequence).next();

@@ -85,6 +85,14 @@ async fn a_relay_continues_after_a_removed_last_message_with_each_retention() {
 }
 
 #[tokio::test]
+async fn a_relay_refuses_a_stream_that_would_drop_each_event() {
+    let it = Fixture::start(need!(Nats), 1, &[]).await;
+    it.request("STREAM.CREATE.copy", json!({ "name": "copy", "retention": "interest" })).await;
+    let opened = Relay::open(&it.servers.addresses(), connect_options(), ("copy", 1), Seq::new(1)).await;
+    assert!(opened.err().unwrap().to_string().contains("add a consumer"));
+}
+
+#[tokio::test]
 async fn a_relay_continues_if_an_unanswered_event_is_already_removed() {
     let it = Fixture::start(need!(Nats), 1, &[]).await;
     it.request("STREAM.CREATE.copy", json!({ "name": "copy", "no_ack": true, "max_msgs": 1 })).await;
