@@ -148,14 +148,18 @@ def test_early_versions_are_exact_and_need_few_reads(path, monkeypatch, late, ol
         assert sum(len(it.rows) for it in pages) < (700 if 0 in late else 70)
 
 
-def test_a_reader_past_the_end_is_reported(journal, caplog):
+def test_a_reader_past_the_end_is_refused(journal):
     recorder = ours.ApplicationRecorder(journal)
     recorder.insert_events([es.StoredEvent("a", 1, "t", b"")])
-    assert (recorder.select_notifications(1, 9, inclusive_of_start=False), caplog.text) == ([], "")
-    recorder.select_notifications(2, 9, inclusive_of_start=False)
-    ours.DCBRecorder(journal).read(after=2)
-    recorder.subscribe(gt=2)
-    assert caplog.text.count("ends with event 1, but a reader starts after 2") == 3
+    assert recorder.select_notifications(1, 9, inclusive_of_start=False) == []
+    assert recorder.select_notifications(11, 10) == []
+    for read in [
+        lambda: recorder.select_notifications(2, 9, inclusive_of_start=False),
+        lambda: ours.DCBRecorder(journal).read(after=2),
+        lambda: recorder.subscribe(gt=2),
+    ]:
+        with pytest.raises(es.DatabaseError, match="ends with event 1, but a reader starts after 2"):
+            read()
 
 
 def test_create_table_no_opens_only_existing_journals(path):

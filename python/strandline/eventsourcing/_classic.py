@@ -287,6 +287,9 @@ class ApplicationRecorder(AggregateRecorder, es.ApplicationRecorder):
         before = None if stop is None else clamped(stop + 1)
         query = [_of_topics(topics)]
         after = (start or 0) - inclusive_of_start
+        # The library's sections name numbers that need not exist yet. Only a saved position is exclusive.
+        if inclusive_of_start and after > self._store.last():
+            return []
         rows, _ = self._select(query, after, limit, before)
         return list(map(_notification, rows))
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import logging
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -16,7 +15,7 @@ from .. import _arguments as check
 from .. import _errors as errors
 from .._directory.store import DirectoryStore, scope_after
 from .._journal import Journal
-from .._store import PAGE, SEQ, Cursor, Item, Row, Scope
+from .._store import PAGE, Cursor, Item, Row, Scope
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -54,14 +53,10 @@ def clamped(number: int | None) -> int:
     return min(max(number or 0, 0), check.NUMBER_MAX)
 
 
-def warn_past_end(store: DirectoryStore, last: int, after: int) -> None:
-    """The library's own stores answer such a read with no events, so programs expect no exception."""
-    logging.getLogger("strandline").warning(
-        "%s ends with event %d, but a reader starts after %d, so it will skip the events in between; "
-        "after a restore, build its view again",
-        store.name,
-        last,
-        after,
+def past_end(store: DirectoryStore, after: int) -> errors.StalePosition:
+    return errors.StalePosition(
+        f"{store.name} ends with event {store.last()}, but a reader starts after {after}, so it would skip the events "
+        "in between; after a restore, build its view again"
     )
 
 
@@ -74,7 +69,6 @@ class Recorder:
         if not isinstance(store, DirectoryStore):
             raise ValueError(f"journal must be in a directory: {NO_SERVER}")  # noqa: TRY004
         self._store = store
-        self._warned: tuple[int, int] | None = None
 
     def _select(
         self, query: Sequence[Item], after: int | None, limit: int | None, before: int | None = None
@@ -85,11 +79,7 @@ class Recorder:
         try:
             first = self._store.page(scope, PAGE if limit is None else limit, before)
         except errors.StalePosition:
-            last = min(self._store.last(), scope.after)
-            if self._warned != (last, scope.after):
-                self._warned = last, scope.after
-                warn_past_end(self._store, last, scope.after)
-            return iter(()), last
+            raise past_end(self._store, scope.after) from None
         return islice(self._store.rows(scope, first), limit), first.end
 
 
@@ -97,13 +87,12 @@ class Feed:
     """The events of a subscription."""
 
     def __init__(self, store: DirectoryStore, query: Sequence[Item], after: int | None) -> None:
-        self._after = clamped(after)
-        last = store.last()
-        if self._after > last:
-            warn_past_end(store, last, self._after)
+        after = clamped(after)
+        if after > store.last():
+            raise past_end(store, after)
         self._rows: deque[Row] = deque()
         self._store = store
-        self._cursor = Cursor(store, Scope(query, min(self._after, last)))
+        self._cursor = Cursor(store, Scope(query, after))
 
     def next(self, is_stopped: Callable[[], bool]) -> Row:
         cursor = self._cursor
@@ -111,10 +100,8 @@ class Feed:
         try:
             while not is_stopped():
                 if self._rows:
-                    row = self._rows.popleft()
-                    if row[SEQ] > self._after:
-                        return row
-                elif not waits or cursor.store.is_closed or cursor.ticket.wait():
+                    return self._rows.popleft()
+                if not waits or cursor.store.is_closed or cursor.ticket.wait():
                     page = self._store.page(cursor.scope, ticket=cursor.ticket.arm())
                     rows = deque(page.rows)
                     scope = scope_after(cursor.scope, page)
