@@ -37,6 +37,7 @@ pub use crate::directory::open::accept::{accept_faults, accept_lost_events, lost
 pub use crate::directory::open::{Opened, open_journal};
 pub use crate::disk::DiskSpace;
 pub use crate::disk::address::address_in;
+pub use crate::disk::new_directory::check_new_directory;
 pub use crate::disk::served::served_at;
 pub use crate::disk::sharing::{SharedNames, patiently, remove_aside, sweep};
 pub use crate::disk::sparse::SparseBytes;

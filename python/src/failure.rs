@@ -79,8 +79,11 @@ impl From<Failure> for PyErr {
 
 impl From<DirectoryError> for Failure {
     fn from(error: DirectoryError) -> Self {
-        let kind =
-            if matches!(error, DirectoryError::Locked { .. }) { Kind::Locked } else { Kind::StorageError };
+        let kind = match error {
+            DirectoryError::Locked { .. } => Kind::Locked,
+            DirectoryError::Address { .. } | DirectoryError::Placeholder { .. } => Kind::ValueError,
+            _ => Kind::StorageError,
+        };
         kind.with(error)
     }
 }

@@ -88,8 +88,9 @@ mod _native {
 
     /// Creates a missing directory so that it survives a power loss.
     #[pyfunction]
-    fn create(py: Python<'_>, path: PathBuf) -> std::io::Result<()> {
-        py.detach(|| StdDisk::create(&path).map(drop))
+    fn create(py: Python<'_>, path: PathBuf) -> PyResult<()> {
+        py.detach(|| strandline::tools::check_new_directory(&path)).map_err(Failure::from)?;
+        Ok(py.detach(|| StdDisk::create(&path).map(drop))?)
     }
 
     /// A directory whose lock this process holds.

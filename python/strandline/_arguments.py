@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import re
 from collections.abc import Iterable
@@ -107,15 +106,14 @@ def file(name: str, value: object) -> str:
     return os.fsdecode(value)
 
 
-def warn_if_meant_as_address(path: str) -> None:
-    """For a path that comes with a token. A name such as `events` can be a host or a directory."""
+def refuse_host(path: str) -> None:
+    """For a path that comes with a setting of a server. A name such as `events` can be a host or a directory."""
     if os.path.isabs(path) or path.startswith(".") or os.path.lexists(path):
         return
     # The message leaves out the path, which may contain a password.
-    logging.getLogger("strandline").warning(
-        "token is ignored, because path names a new directory in %s; to connect to a server, begin path with "
-        "http:// or https://; for a directory, put ./ before it",
-        os.getcwd(),
+    raise ValueError(
+        f"path names a new directory in {os.getcwd()}, but token and ca_file are for a server; to connect to one, "
+        "begin path with http:// or https://; for a directory, put ./ before it"
     )
 
 

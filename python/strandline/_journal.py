@@ -28,7 +28,7 @@ from ._server.store import ServerStore
 from ._states import State
 from ._store import Cursor, Scope, Store
 from ._turns import Turn
-from ._values import Condition, Event, Query, Texts, drafts_of, listed
+from ._values import ANY_TAGS, Condition, Event, Query, Texts, drafts_of, listed
 
 S = TypeVar("S")
 
@@ -40,11 +40,6 @@ TIMEOUT = 10.0
 # It outlasts an election among the NATS servers of a cluster.
 SERVER_TIMEOUT = 60.0
 PATIENCE = PATIENCE_MS / 1000
-
-_MEMORY_WARNING = (
-    '":memory:" names an ordinary directory, whose events remain after the program ends; '
-    "for a test, open a temporary directory, such as pytest's tmp_path"
-)
 
 
 def open(
@@ -62,9 +57,9 @@ def open(
 ) -> Journal:
     """Opens the journal in a directory, on a server, or on a cluster. Threads, tasks and forks can share the result.
 
-    **A directory** and its journal `name` are created if they are missing. In a directory that has other journals, the
-    first append creates it. On Unix, other Python processes can use it too, unless `shared` is false. A call waits up
-    to `timeout` seconds for the one that owns it.
+    **A directory** and its journal `name` are created if they are missing, but its parent has to exist. In a directory
+    that has other journals, the first append creates it. On Unix, other Python processes can use it too, unless
+    `shared` is false. A call waits up to `timeout` seconds for the one that owns it.
 
     **A server** has an address such as `http://host:7878`, `https://host` or `unix:PATH`. For a cluster, separate the
     addresses of its nodes by commas. Opening sends nothing. Each call sends the `token`, and gives up if no server
@@ -98,14 +93,12 @@ def open(
 
     if not isinstance(path, str) or not check.is_address(path):
         directory = check.directory(os.fsdecode(path), "to connect to a server, pass its address as a str")
-        if path == ":memory:":
-            logging.getLogger("strandline").warning(_MEMORY_WARNING)
+        if (token or ca_file) and isinstance(path, str):
+            check.refuse_host(path)
         if store_id is not None:
             check_store_id(directory, name, store_id)
         if read_only:
             return Journal(ReadOnlyStore(directory, name, verify, seconds))
-        if token and isinstance(path, str):
-            check.warn_if_meant_as_address(path)
         if warning := lone_warning(directory):
             logging.getLogger("strandline").warning("%s: %s", directory, warning)
         return Journal(DirectoryStore(directory, name, shared, seconds, settings))
@@ -148,7 +141,7 @@ class Journal:
         *,
         source: Texts | None = None,
         type: Texts | None = None,
-        tags: Texts = (),
+        tags: Texts = ANY_TAGS,
         after: int | str = 0,
         before: int | None = None,
         limit: int | None = None,
@@ -205,7 +198,7 @@ class Journal:
         *,
         source: Texts | None = None,
         type: Texts | None = None,
-        tags: Texts = (),
+        tags: Texts = ANY_TAGS,
         after: int | str = 0,
         timeout: float | None = None,
     ) -> Follower:
@@ -228,7 +221,7 @@ class Journal:
         *,
         source: Texts | None = None,
         type: Texts | None = None,
-        tags: Texts = (),
+        tags: Texts = ANY_TAGS,
         after: int | str = 0,
         patience: float = PATIENCE,
         checkpoint_every: int | None = None,
@@ -326,6 +319,6 @@ class Journal:
 def _query(query: Query | None, source: Texts | None, type: Texts | None, tags: Texts) -> Query:
     if query is None:
         return Query(source=source, type=type, tags=tags)
-    if source is not None or type is not None or tags:
+    if source is not None or type is not None or tags is not ANY_TAGS:
         raise TypeError("query excludes source, type and tags; put them into the Query")
     return check.instance("query", query, Query)

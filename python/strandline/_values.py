@@ -248,16 +248,25 @@ def drafts_of(events: list[Event]) -> list[Draft]:
     return [(event.type, event.source, event.data, event.tags, 1) for event in events]
 
 
+class _AnyTags(tuple[str, ...]):
+    """The default of `tags`. It differs from an empty list, which a program can compute by mistake."""
+
+
+ANY_TAGS = _AnyTags()
+
+
 class Query:
     """Matches the events that have one of the sources, one of the types, and all of the tags.
 
-    `Query()` matches every event, and `a | b` those that match either query.
+    `Query()` matches every event, and `a | b` those that match either query. An empty list raises `ValueError`, so
+    that a computed list never selects the events of everybody.
     """
 
-    def __init__(self, *, source: Texts | None = None, type: Texts | None = None, tags: Texts = ()) -> None:
-        sources = () if source is None else _one_of("source", source)
-        types = () if type is None else _one_of("type", type)
-        item = sources, types, check.texts("tags", tags), None
+    def __init__(self, *, source: Texts | None = None, type: Texts | None = None, tags: Texts = ANY_TAGS) -> None:
+        sources = () if source is None else _at_least_one("source", source)
+        types = () if type is None else _at_least_one("type", type)
+        required = () if tags is ANY_TAGS else _at_least_one("tags", tags)
+        item = sources, types, required, None
         self._items: tuple[Item, ...] = (item,)
 
     def __or__(self, other: Query) -> Query:
@@ -287,10 +296,10 @@ def _describe(item: Item) -> str:
     return f"Query({arguments})"
 
 
-def _one_of(name: str, value: Texts) -> tuple[str, ...]:
+def _at_least_one(name: str, value: Texts) -> tuple[str, ...]:
     choices = check.texts(name, value)
     if not choices:
-        raise ValueError(f"{name} is an empty list; name at least one, or pass None for any")
+        raise ValueError(f"{name} is an empty list; name at least one, or leave it out to match any")
     return choices
 
 

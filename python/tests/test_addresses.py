@@ -8,7 +8,7 @@ import time
 
 import pytest
 from eventsourcing.application import Application
-from eventsourcing.persistence import InfrastructureFactoryError
+from eventsourcing.persistence import InfrastructureFactoryError, PersistenceError
 from proxy import Proxy, response
 from servers import Processes, Served
 
@@ -39,6 +39,12 @@ TOKEN = "0123456789abcdef"
         ("events.example:9000", {}, "path"),
         ("unix:", {}, "path"),
         ("unix:a,unix:b", {}, "path"),
+        ("events:9000", {"token": TOKEN}, "path names a new directory"),
+        ("events.internal", {"token": TOKEN, "read_only": True}, "path names a new directory"),
+        ("events.internal", {"ca_file": "ca.pem"}, "path names a new directory"),
+        (":memory:", {}, "the path .* is not a store in memory"),
+        ("~/shop", {}, "the path .* only a shell replaces"),
+        ("${DATA}", {}, "the path .* contains a variable"),
         ("http://a", {"name": "bank"}, "name"),
         ("http://a", {"shared": False}, "shared"),
         ("http://a", {"token": "secret\n"}, "token"),
@@ -55,6 +61,7 @@ def test_a_mistake_is_refused_at_once_and_shows_no_secret(tmp_path, monkeypatch,
 @pytest.mark.parametrize("address", ["http://a:7878", "HTTPS://u:secret@a", "http://a,http://b", "unix:socket"])
 def test_an_address_that_is_also_a_directory_is_refused(tmp_path, monkeypatch, address):
     monkeypatch.chdir(tmp_path)
+    (tmp_path / address).mkdir(parents=True)
     with strandline.open(f"./{address}") as journal:
         journal.append(EVENT)
     with pytest.raises(ValueError, match=r"^path.*move that directory away.*put \./ before") as raised:
@@ -64,19 +71,21 @@ def test_an_address_that_is_also_a_directory_is_refused(tmp_path, monkeypatch, a
         assert len(journal.select()) == 1
 
 
-def test_a_token_beside_a_new_directory_that_could_be_a_host_gets_a_warning(tmp_path, monkeypatch, caplog):
-    def warns(path, token):
-        caplog.clear()
-        with strandline.open(path, token=token) as journal:
-            journal.append(EVENT)
-        return "token is ignored" in caplog.text
-
+def test_a_token_is_ignored_beside_a_path_that_cannot_be_a_host(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    assert warns("events:9000", TOKEN)
-    assert not warns("events", None)
-    assert not warns("events", TOKEN)
-    assert not warns("./relative", TOKEN)
-    assert not warns(str(tmp_path / "absolute"), TOKEN)
+    (tmp_path / "existing").mkdir()
+    for path in "existing", "./relative", str(tmp_path / "absolute"):
+        with strandline.open(path, token=TOKEN) as journal:
+            assert journal.append(EVENT) == range(1, 2)
+
+
+def test_a_missing_parent_is_not_created(tmp_path):
+    path = tmp_path / "volume" / "shop"
+    with pytest.raises(strandline.StorageError, match=r"its parent .*volume is missing"):
+        strandline.open(path)
+    with pytest.raises(PersistenceError, match=r"its parent .*volume is missing"):
+        Application({"PERSISTENCE_MODULE": "strandline.eventsourcing", "STRANDLINE_PATH": str(path)})
+    assert not list(tmp_path.iterdir())
 
 
 def test_only_a_server_gets_a_minute_by_default(path):

@@ -1,7 +1,6 @@
 """Typed events return unchanged, or fail with the number of the event."""
 
 import json
-import logging
 import subprocess
 import sys
 from datetime import date, datetime, timedelta, timezone, tzinfo
@@ -235,13 +234,3 @@ def test_the_module_works_without_pydantic():
     ran = subprocess.run([sys.executable, "-c", program], check=False, capture_output=True, text=True)
     assert ran.stdout == "ok\n"
     assert "pip install 'strandline[pydantic]'" in ran.stderr
-
-
-def test_the_name_for_memory_warns_that_it_is_a_directory(tmp_path, monkeypatch, caplog):
-    monkeypatch.chdir(tmp_path)
-    with caplog.at_level(logging.WARNING, "strandline"):
-        strandline.open("./:memory:").close()
-        assert not caplog.records
-        strandline.open(":memory:").close()
-    assert "ordinary directory" in caplog.text
-    assert (tmp_path / ":memory:").is_dir()

@@ -1,4 +1,4 @@
-//! No command and no call of the library takes the address of a server for a directory.
+//! No command and no call of the library creates a directory for an address, a placeholder or a missing volume.
 
 use std::fs;
 
@@ -99,8 +99,70 @@ fn every_call_of_the_library_refuses_an_address() {
 fn an_existing_directory_opens_although_its_name_is_an_address() {
     let current = tempfile::tempdir().unwrap();
     let run = |command, path, input| feed(program(command).arg(path).current_dir(&current), input);
+    fs::create_dir(current.path().join("http:")).unwrap();
     run("record", "./http://a:7878", b"1\n").succeeds();
     run("record", "http://a:7878", b"2\n").succeeds();
     assert_eq!(run("cat", "http://a:7878", b"").succeeds().lines().len(), 2);
     run("record", "http://b:7878", b"3\n").fails(2, &["is an address"]);
+}
+
+#[test]
+fn no_command_creates_a_missing_parent_or_a_placeholder() {
+    let place = Place::new();
+    place.record("1\n");
+    let current = tempfile::tempdir().unwrap();
+    for (path, cause) in [
+        ("volume/shop", "volume is missing"),
+        ("volume/../shop", "is missing"),
+        (":memory:", "is not a store in memory"),
+        ("~/shop", "only a shell replaces"),
+        ("${DATA}", "a variable that was not replaced"),
+    ] {
+        // Windows resolves `..` without looking at the disk.
+        if cfg!(windows) && path.contains("..") {
+            continue;
+        }
+        for line in [
+            "record NEW",
+            "import NEW",
+            "serve NEW --listen 127.0.0.1:0",
+            "backup DIR --to NEW",
+            "restore DIR --to NEW",
+            "salvage DIR --to NEW",
+            "demo --keep NEW",
+        ] {
+            let mut words = line.split(' ').map(|word| match word {
+                "NEW" => path,
+                "DIR" => place.journal.to_str().unwrap(),
+                other => other,
+            });
+            let mut command = program(words.next().unwrap());
+            feed(command.args(words).current_dir(&current), b"1\n").fails(2, &[cause]);
+            assert_eq!(fs::read_dir(&current).unwrap().count(), 0, "{line}: {path}");
+        }
+    }
+}
+
+#[test]
+fn no_call_of_the_library_creates_a_missing_parent() {
+    let place = Place::new();
+    place.record("1\n");
+    let volume = place.sibling("volume");
+    let path = volume.join("shop");
+    let journal = EventJournal::open(&place.journal).unwrap();
+    let errors: [Box<dyn std::error::Error>; 6] = [
+        EventJournal::open(&path).err().unwrap().into(),
+        EventBus::open(&path).err().unwrap().into(),
+        strandline::EventStore::open(&path).err().unwrap().into(),
+        journal.backup(&path).unwrap_err().into(),
+        backup_directory(&place.journal, &path).unwrap_err().into(),
+        restore_directory(&place.journal, &path, None).unwrap_err().into(),
+    ];
+    for error in errors {
+        assert!(error.to_string().contains("create the parent first"), "{error}");
+    }
+    assert!(
+        matches!(Directory::open(&path), Err(DirectoryError::MissingParent { parent, .. }) if parent == volume)
+    );
+    assert!(!volume.exists());
 }

@@ -9,6 +9,7 @@ mod backlog;
 pub(crate) mod failure;
 pub(crate) mod layer;
 pub(crate) mod memory;
+pub(crate) mod new_directory;
 pub(crate) mod served;
 pub(crate) mod sharing;
 #[cfg(test)]

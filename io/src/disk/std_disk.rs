@@ -9,6 +9,7 @@ use std::sync::Once;
 use strandline_core::names::is_removed_name;
 
 use crate::disk::address::address_in;
+use crate::disk::new_directory::check_new_directory;
 use crate::disk::sharing::{patiently, sweep};
 use crate::disk::{Access, DirectoryError, Disk, DiskFile, DiskSpace, Entry, Named, steady};
 use crate::platform::{self, Folder, Lock};
@@ -36,18 +37,20 @@ pub struct DirectoryLock {
 }
 
 impl StdDisk {
-    /// Opens the directory. If it is missing, this creates it and its missing parents, and makes their
-    /// entries durable.
+    /// Opens the directory. If it is missing, this creates it, and makes the path to it durable. Its parent has to
+    /// exist, because a missing parent can be a volume that is not mounted.
     ///
     /// # Errors
-    /// Returns `NotADirectory` if the path leads to something else, `InvalidInput` if it is
-    /// [an address](DirectoryError::Address), or another error of the file system.
+    /// Returns `NotADirectory` if the path leads to something else, `NotFound` if
+    /// [its parent is missing](DirectoryError::MissingParent), `InvalidInput` if it is
+    /// [an address](DirectoryError::Address) or [a placeholder](DirectoryError::Placeholder), or another error of the
+    /// file system.
     pub fn create(path: impl AsRef<Path>) -> io::Result<Self> {
-        refuse_address(path.as_ref(), ErrorKind::InvalidInput)?;
+        check_new_directory(path.as_ref()).map_err(DirectoryError::into_io)?;
         let path = std::path::absolute(path)?;
-        let created = create_missing(&path)?;
+        let is_new = create_missing(&path)?;
         let disk = Self::open(path)?;
-        disk.folder.sync_parents(&disk.path, created)?;
+        disk.folder.sync_parents(&disk.path, is_new)?;
         Ok(disk)
     }
 
@@ -56,7 +59,9 @@ impl StdDisk {
     /// # Errors
     /// Returns `NotFound`, `NotADirectory` or another error of the file system.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
-        refuse_address(path.as_ref(), ErrorKind::NotFound)?;
+        if let Some(address) = address_in(path.as_ref()) {
+            return Err(io::Error::new(ErrorKind::NotFound, DirectoryError::Address { address }));
+        }
         let path = std::path::absolute(path)?;
         Ok(Self { folder: Folder::open(&path)?, path, swept: Once::new() })
     }
@@ -190,34 +195,18 @@ impl Disk for StdDisk {
     }
 }
 
-/// Fails with an error of this kind if the path is an address. Needs the path before it is made absolute.
-fn refuse_address(path: &Path, kind: ErrorKind) -> io::Result<()> {
-    match address_in(path) {
-        Some(address) => Err(io::Error::new(kind, DirectoryError::Address { address })),
-        None => Ok(()),
-    }
-}
-
-/// Creates the directory and its missing parents, from the top down. Returns the number of directories that
-/// were missing.
-fn create_missing(path: &Path) -> io::Result<usize> {
+/// Creates the directory unless it exists. Returns whether it was missing.
+fn create_missing(path: &Path) -> io::Result<bool> {
     if path.is_dir() {
-        return Ok(0);
+        return Ok(false);
     }
-    let above = match path.parent() {
-        Some(parent) => create_missing(parent)?,
-        None => 0,
-    };
     match platform::create_directory(path) {
-        Ok(()) => {}
+        Ok(()) => Ok(true),
         // Another process has created the directory meanwhile.
-        Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => {}
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            return Err(ErrorKind::NotADirectory.into());
-        }
-        Err(error) => return Err(error),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(true),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(ErrorKind::NotADirectory.into()),
+        Err(error) => Err(error),
     }
-    Ok(above + 1)
 }
 
 /// Identifies a file, with the metadata that the disk needs. It contains no timestamps.

@@ -14,18 +14,24 @@ fn mode(path: &std::path::Path) -> u32 {
 }
 
 #[test]
-fn missing_directories_are_created_for_the_owner_only() {
+fn a_missing_directory_is_created_for_the_owner_only() {
     let root = tempfile::tempdir().unwrap();
-    let path = root.path().join("a/b");
+    let path = root.path().join("a");
     let disk = StdDisk::create(&path).unwrap();
     disk.create("file").unwrap();
     #[cfg(unix)]
-    assert_eq!(
-        [root.path().join("a"), path.clone(), path.join("file")].map(|path| mode(&path)),
-        [0o700, 0o700, 0o600]
-    );
+    assert_eq!([mode(&path), mode(&path.join("file"))], [0o700, 0o600]);
     assert_eq!(disk.create("file").unwrap_err().kind(), ErrorKind::AlreadyExists);
     assert!(StdDisk::create(&path).is_ok(), "an existing directory can be opened");
+}
+
+#[test]
+fn a_missing_parent_is_not_created() {
+    let root = tempfile::tempdir().unwrap();
+    let error = StdDisk::create(root.path().join("volume/shop")).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::NotFound);
+    assert!(error.to_string().contains("volume is missing"), "{error}");
+    assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
 }
 
 #[test]

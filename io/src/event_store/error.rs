@@ -162,7 +162,9 @@ impl StoreError {
                 Self::Locked { message: served_at(path).map_or(message, advice) }
             }
             OpenError::AlreadyOpen(_) => Self::Locked { message },
-            OpenError::Directory(DirectoryError::Address { .. }) => Self::Invalid { message },
+            OpenError::Directory(DirectoryError::Address { .. } | DirectoryError::Placeholder { .. }) => {
+                Self::Invalid { message }
+            }
             _ => Failure::new(cause_of_opening(error), message).into(),
         }
     }

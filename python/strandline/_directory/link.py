@@ -77,6 +77,8 @@ class Link:
                     link._settings = settings
                 link._users[user] = journal
                 link._locate(os.path.realpath(path))
+        except StorageError:
+            raise
         except OSError as error:
             raise StorageError(f"{path} cannot be opened: {error}; name a directory that you can write") from error
         return link

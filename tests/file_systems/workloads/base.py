@@ -6,7 +6,7 @@ from collections.abc import Hashable
 
 from guest import Guest, Output
 
-JOURNAL = "/mnt/new/journal"
+JOURNAL = "/mnt/journal"
 
 # The output of each probe.
 Seen = dict[str, Output]

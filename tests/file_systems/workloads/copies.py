@@ -7,7 +7,7 @@ from guest import Guest
 from .base import JOURNAL, Seen, Workload, need, succeeded
 from .events import EXTRA_FILE, RECORD, Stored, acknowledged, need_extra, need_kept, record, stored
 
-COPY = "/mnt/backups/copy"
+COPY = "/mnt/copy"
 BACK_UP = f"strandline backup {JOURNAL} --to {COPY}"
 
 

@@ -46,7 +46,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
                 keep.display()
             )));
         }
-        Some(keep) => keep.clone(),
+        Some(keep) => {
+            strandline::tools::check_new_directory(keep)?;
+            keep.clone()
+        }
         None => root.path().join("bus"),
     };
     // Without a handler, an interrupted demo would leave its temporary directory behind.

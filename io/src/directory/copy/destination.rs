@@ -15,6 +15,7 @@ use crate::directory::files::listing::{entries, journals_in, unnumbered_file};
 use crate::directory::files::switch::{Staging, finish_switch, finish_unused, pending_switch};
 use crate::disk::address::address_in;
 use crate::disk::failure::failed;
+use crate::disk::new_directory::check_new_directory;
 use crate::disk::std_disk::{DirectoryLock, StdDisk};
 use crate::disk::whole_file::sync_directory;
 use crate::disk::{DirectoryError, Disk};
@@ -78,7 +79,7 @@ impl Destination {
         // This comes first, because an absolute path no longer looks like an address.
         if let Some(address) = address_in(path) {
             let path = PathBuf::from(&address);
-            let source = io::Error::new(io::ErrorKind::InvalidInput, DirectoryError::Address { address });
+            let source = DirectoryError::Address { address }.into_io();
             return Err(BackupError::Destination { path, source });
         }
 
@@ -94,6 +95,7 @@ impl Destination {
             return Err(BackupError::Itself { path: path.to_path_buf() });
         }
 
+        check_new_directory(path).map_err(|refusal| failed(refusal.into_io()))?;
         let is_new = absolute.symlink_metadata().is_err() && create_marked(&absolute, owner_from).is_ok();
         // This also makes the name of the directory durable, and reports why it cannot be created.
         let disk = StdDisk::create(path).map_err(failed)?;
@@ -204,7 +206,6 @@ impl Destination {
 fn create_marked(path: &Path, owner_from: Option<&Path>) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".incomplete");
-    let new_parents = missing_parents(path);
     let disk = StdDisk::create(&temporary)?;
     match disk.list()?.as_slice() {
         [] => drop(Disk::create(&disk, names::FILLING)?),
@@ -212,18 +213,10 @@ fn create_marked(path: &Path, owner_from: Option<&Path>) -> io::Result<()> {
         _ => return Err(io::ErrorKind::AlreadyExists.into()),
     }
     if let Some(original) = owner_from {
-        crate::platform::copy_owner(original, temporary.as_ref(), &new_parents);
+        crate::platform::copy_owner(original, temporary.as_ref());
     }
     disk.sync_directory()?;
     // Windows does not rename an open directory.
     drop(disk);
     crate::platform::rename_directory(temporary.as_ref(), path)
-}
-
-/// Returns the parents that are certain to be new once the directory is created.
-fn missing_parents(path: &Path) -> Vec<&Path> {
-    let missing = Vec::from_iter(path.ancestors().skip(1).take_while(|parent| !parent.exists()));
-    // After a missing directory, `..` can lead back to existing ones.
-    let leads_back = missing.iter().any(|parent| parent.file_name().is_none());
-    if leads_back { Vec::new() } else { missing }
 }

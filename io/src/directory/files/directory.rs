@@ -90,6 +90,25 @@ pub enum DirectoryError {
         /// The address, without its credentials.
         address: String,
     },
+    /// The path does not exist, and is probably not meant as a directory, such as `:memory:`, `~/shop` or `${DATA}`.
+    #[error("the path {path:?} {cause}; to use a directory with this very name, create it first")]
+    Placeholder {
+        /// The path.
+        path: PathBuf,
+        /// The probable mistake, and its remedy.
+        cause: &'static str,
+    },
+    /// Neither the path nor its parent exists. Only the last component of a path is created.
+    #[error(
+        "{path} is not created, because its parent {parent} is missing; check the path and that its volume is \
+         mounted, or create the parent first"
+    )]
+    MissingParent {
+        /// The path.
+        path: PathBuf,
+        /// The absolute path of the parent.
+        parent: PathBuf,
+    },
 }
 
 /// A file system can make itself read-only after a disk error.
@@ -106,7 +125,7 @@ fn remedy_of_denial(source: &io::Error) -> &'static str {
 pub struct AlreadyOpen(pub JournalName);
 
 impl Directory {
-    /// Opens a directory for writing. A missing directory is created with mode 0700.
+    /// Opens a directory for writing. A missing directory is created with mode 0700, if its parent exists.
     ///
     /// The operating system holds the lock, on the file `.lock` and, except on Windows, on the directory. So
     /// the lock ends with the process, even after a crash, unless a forked child has inherited it.
@@ -211,6 +230,12 @@ impl Directory {
 }
 
 impl DirectoryError {
+    /// Wraps the refusal of a new directory, for a call that returns the errors of the system.
+    pub(crate) fn into_io(self) -> io::Error {
+        let is_missing = matches!(self, Self::MissingParent { .. });
+        io::Error::new(if is_missing { ErrorKind::NotFound } else { ErrorKind::InvalidInput }, self)
+    }
+
     fn new(path: &Path, source: io::Error) -> Self {
         let source = match source.downcast::<Self>() {
             Ok(error) => return error,

@@ -169,7 +169,7 @@ fn a_backup_is_a_sound_journal_with_all_durable_records() {
     for n in 0..100u64 {
         journal.append(&[&n.to_le_bytes()[..], &[7; 300]].concat()).unwrap();
     }
-    let copy = root.path().join("copies/first");
+    let copy = root.path().join("copy");
     let report = journal.backup(&copy).unwrap();
     journal.append(b"after the copy").unwrap();
     assert_eq!(report.end, Seq::new(100));
@@ -190,7 +190,7 @@ fn a_backup_is_a_sound_journal_with_all_durable_records() {
     let (copy, report) = RecordJournal::open_with(&Directory::open(&copy).unwrap(), "a", small()).unwrap();
     assert_eq!((report.verdict, copy.append(b"only in the copy")), (Verdict::Sound, Ok(Seq::new(101))));
     copy.close().unwrap();
-    let diverged = journal.backup(root.path().join("copies/first"));
+    let diverged = journal.backup(root.path().join("copy"));
     assert!(
         matches!(diverged, Err(BackupError::Occupied { .. })),
         "the copy has its own record: {diverged:?}"

@@ -21,8 +21,6 @@ use crate::disk::{Access, DiskSpace, Entry};
 /// Records can be private, so only the owner can read the files, whatever the umask is.
 const FILE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
-/// Others can reach the entries of such a directory, but cannot list or change them.
-const PASSABLE_MODE: u32 = 0o711;
 
 #[derive(Debug)]
 pub(crate) struct Folder {
@@ -39,17 +37,16 @@ impl Folder {
 
     /// Syncs the directories above this one, so that the path to this directory is durable.
     ///
-    /// This includes directories that existed before, because an earlier run may have created them and been
-    /// killed before it synced them. Such a run created directories on one file system only, and made them
-    /// readable. So the function stops at a mount point, and at a directory that the user cannot read.
+    /// This includes directories that existed before, because `mkdir` or a killed run may have created them
+    /// without a sync. The function stops at a mount point, and at a directory that the user cannot read.
     ///
-    /// The nearest `created` parents contain directories that this run has created. They must be synced, so
-    /// it is an error if the user cannot read them.
-    pub(crate) fn sync_parents(&self, path: &Path, created: usize) -> io::Result<()> {
+    /// If this directory `is_new`, its parent must be synced, so it is an error if the user cannot read that one.
+    pub(crate) fn sync_parents(&self, path: &Path, is_new: bool) -> io::Result<()> {
         let device = self.directory.metadata()?.dev();
         for (index, parent) in path.ancestors().skip(1).enumerate() {
+            let is_optional = index > 0 || !is_new;
             let parent = match File::open(parent) {
-                Err(error) if index >= created && error.kind() == ErrorKind::PermissionDenied => break,
+                Err(error) if is_optional && error.kind() == ErrorKind::PermissionDenied => break,
                 parent => parent?,
             };
             if parent.metadata()?.dev() != device {
@@ -59,7 +56,7 @@ impl Folder {
             let is_read_only =
                 || fstatvfs(&parent).is_ok_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY));
             match parent.sync_all() {
-                Err(_) if index >= created && is_read_only() => break,
+                Err(_) if is_optional && is_read_only() => break,
                 synced => synced?,
             }
         }
@@ -193,29 +190,24 @@ pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(DIRECTORY_MODE))
 }
 
-/// Gives a directory that root has created to the owner of `original`, and lets that user pass its new parents.
-/// These stay with root, because the copies of other users may join them.
-pub(crate) fn copy_owner(original: &Path, directory: &Path, new_parents: &[&Path]) {
-    // Another user may have put a link in the place of a directory.
+/// Gives a directory that root has created to the owner of `original`.
+pub(crate) fn copy_owner(original: &Path, directory: &Path) {
+    // Another user may have put a link in the place of the directory.
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let open = |path: &Path| rustix::fs::open(path, flags, Mode::empty()).map(File::from);
-    let Ok(directory) = open(directory) else { return };
-    if !hand_over(&directory, || fs::metadata(original)) {
-        return;
-    }
-    for parent in new_parents.iter().flat_map(|parent| open(parent)) {
-        _ = parent.set_permissions(Permissions::from_mode(PASSABLE_MODE));
+    if let Ok(directory) = rustix::fs::open(directory, flags, Mode::empty()) {
+        hand_over(&directory.into(), || fs::metadata(original));
     }
 }
 
-/// Gives a private file that root has created to the owner of another one, who could otherwise not open it. Returns
-/// whether it has. A failure is not an error, because some file systems have no owners.
-fn hand_over(file: &File, other: impl FnOnce() -> io::Result<fs::Metadata>) -> bool {
-    if !rustix::process::geteuid().is_root() {
-        return false;
+/// Gives a private file that root has created to the owner of another one, who could otherwise not open it. A failure
+/// is not an error, because some file systems have no owners.
+fn hand_over(file: &File, other: impl FnOnce() -> io::Result<fs::Metadata>) {
+    if rustix::process::geteuid().is_root()
+        && let Ok(other) = other()
+        && other.uid() != 0
+    {
+        _ = fchown(file, Some(other.uid()), Some(other.gid()));
     }
-    let Ok(other) = other() else { return false };
-    other.uid() != 0 && fchown(file, Some(other.uid()), Some(other.gid())).is_ok()
 }
 
 /// Saves each read the check of the file's access time. Only the owner of the file may ask for that.

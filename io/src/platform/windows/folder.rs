@@ -42,7 +42,7 @@ impl Folder {
     }
 
     /// On NTFS, flushing a directory also makes the path to it durable.
-    pub(crate) fn sync_parents(&self, _path: &Path, _created: usize) -> io::Result<()> {
+    pub(crate) fn sync_parents(&self, _path: &Path, _is_new: bool) -> io::Result<()> {
         self.sync()
     }
 

@@ -58,7 +58,7 @@ pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
 }
 
 /// A new directory inherits the permissions of its parent, whoever creates it.
-pub(crate) fn copy_owner(_: &Path, _: &Path, _: &[&Path]) {}
+pub(crate) fn copy_owner(_: &Path, _: &Path) {}
 
 /// This moves the cursor of the handle, which no call of a disk uses.
 pub(crate) fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
