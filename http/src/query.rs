@@ -4,6 +4,7 @@ use form_urlencoded::{Serializer, byte_serialize};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use strandline_core::{Filter, Query};
+use strandline_wire::request::check_not_emptied;
 
 use crate::parameters::{Parameters, write_filter};
 use crate::problem::Problem;
@@ -59,7 +60,9 @@ impl Item {
 
         let filter = types.iter().fold(Filter::all(), |filter, event_type| filter.event_type(event_type));
         let filter = sources.iter().fold(filter, |filter, source| filter.source(source));
-        item(domains.into_iter().fold(filter, Filter::domain), &tags)
+        let item = item(domains.into_iter().fold(filter, Filter::domain), &tags)?;
+        check_not_emptied(&item, json)?;
+        Ok(item)
     }
 }
 

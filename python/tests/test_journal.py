@@ -223,3 +223,13 @@ def test_an_address_does_not_become_a_directory(tmp_path, monkeypatch, address):
         strandline.open(address)
     assert "secret" not in str(raised.value)
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("name", ["source", "type", "tags"])
+def test_an_empty_list_never_selects_the_events_of_everybody(journal, name):
+    for call in Query, journal.select, journal.follow, lambda **query: journal.named_follower("mailer", **query):
+        for empty in [], (), set(), iter([]):
+            with pytest.raises(ValueError, match=f"^{name} is an empty list"):
+                call(**{name: empty})
+    with pytest.raises(TypeError, match="query excludes"):
+        journal.select(Query(), **{name: []})

@@ -277,7 +277,20 @@ fn parse_item(json: &RawValue, budget: &mut QueryBudget) -> Result<Query, String
     let filter = types.0.iter().fold(Filter::all(), |filter, event_type| filter.event_type(event_type));
     let filter = sources.0.iter().fold(filter, |filter, source| filter.source(source));
     let filter = domains.0.into_iter().fold(filter, Filter::domain);
-    Ok(tags.0.iter().fold(Query::of(filter), |query, tag| query.tag(tag)))
+    let item = tags.0.iter().fold(Query::of(filter), |query, tag| query.tag(tag));
+    check_not_emptied(&item, json)?;
+    Ok(item)
+}
+
+/// Checks an item of a query, and the JSON from which it was parsed.
+///
+/// # Errors
+/// Refuses an item that has only empty lists. A client that computes a list would get the events of everybody.
+pub fn check_not_emptied(item: &Query, json: &RawValue) -> Result<(), String> {
+    if item.as_filter().is_some_and(Filter::is_all) && json.get().contains('[') {
+        return Err("all its lists are empty; name a value, or send {} to match every event".into());
+    }
+    Ok(())
 }
 
 fn parse_append(json: &RawValue) -> Result<Append, String> {

@@ -225,6 +225,7 @@ fn invalid_requests_are_refused_with_their_place() {
         let cases = [
             (json!([]), "not a JSON object"),
             (json!({"read": []}), "unknown field `read`"),
+            (json!({"reads": [{"query": [{"tags": []}]}]}), "all its lists are empty"),
             (json!({"reads": [all, {"query": []}]}), "read 1, counted from 0: `query` has no item"),
             (
                 json!({"reads": [{"query": [{}, {"tag": "a"}]}]}),
@@ -270,7 +271,7 @@ fn invalid_requests_are_refused_with_their_place() {
         server.send("POST", "/v1/store", &[JSON, "Content-Encoding: gzip"], b"{}").await.refuses(415, "gzip");
         server.get("/v1/store").await.refuses(405, "GET");
         assert_eq!(server.bus.events().durable_end(), Seq::new(1));
-        assert_eq!(metric(&server, "strandline_requests_refused_total{status=\"400\"}").await, "20");
+        assert_eq!(metric(&server, "strandline_requests_refused_total{status=\"400\"}").await, "21");
     });
 }
 

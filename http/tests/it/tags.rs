@@ -234,6 +234,7 @@ fn an_invalid_query_is_refused_for_a_page_and_for_a_condition() {
         for (query, words) in [
             (json!({"tags": ["a"]}), "is not an array"),
             (json!([]), "has no item"),
+            (json!([{"tags": ["a"]}, {"types": [], "tags": []}]), "all its lists are empty"),
             (json!([[["a"]]]), "it is not an object"),
             (json!([{}, {"tag": ["a"]}]), "item 1, counted from 0: unknown field `tag`"),
             (json!([{"tags": "a"}]), "expected a sequence"),
