@@ -32,9 +32,7 @@ pub fn import<T>(
 
 /// Parses a value of `erase --event`.
 pub fn event_numbers(text: &str) -> Result<Vec<Seq>, String> {
-    let listed = Listed::parse(text)?;
-    listed.check(Seq::LAST)?;
-    Ok(listed.numbers)
+    Ok(Listed::parse(text)?.numbers)
 }
 
 /// Returns the place that `import` gives a line in its atomic batch, and the length of the batch.

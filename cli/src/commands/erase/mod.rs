@@ -156,11 +156,7 @@ fn search(
     let path = &flags.directory;
     let progress = CopyProgress::new("searching", path, 1);
     let preview = ErasePreview::search(&progress.watch(disk), journal, choice);
-    let preview = preview.map_err(|error| explain(path, error))?;
-    for listed in &flags.events {
-        listed.check(preview.end).map_err(|why| refusal(path, why))?;
-    }
-    Ok(preview)
+    preview.map_err(|error| explain(path, error))
 }
 
 fn refusal(path: &Path, why: impl Display) -> Failure {

@@ -6,14 +6,6 @@ use strandline_core::Seq;
 #[derive(Clone, Debug)]
 pub(crate) struct Listed {
     pub(crate) numbers: Vec<Seq>,
-    /// The parts such as `1,105`, which could also be one number.
-    doubtful: Vec<Doubtful>,
-}
-
-#[derive(Clone, Debug)]
-struct Doubtful {
-    text: String,
-    joined: u64,
 }
 
 impl Listed {
@@ -32,37 +24,38 @@ impl Listed {
                 "it looks like a number with a thousands separator; write 1005 instead of 1,005".into()
             );
         }
-        let words = text.split_whitespace().map(|word| word.trim_matches(','));
-        let mut doubtful = Vec::from_iter(words.clone().filter_map(Doubtful::of));
-        // Several such numbers in one list, as in `1,105,1,106`, make it go back and forth.
-        if !numbers.is_sorted() {
-            for word in words {
-                let parts = Vec::from_iter(word.split(','));
-                doubtful.extend(parts.windows(2).filter_map(|pair| Doubtful::of(&pair.join(","))));
-            }
+        if let Some(grouped) = grouped_part(text, numbers.is_sorted()) {
+            let joined = grouped.replace(',', "");
+            let separate = grouped.replace(',', " --event ");
+            return Err(format!(
+                "{grouped} is ambiguous; write `--event {joined}` for one event, or `--event {separate}`"
+            ));
         }
-        Ok(Self { numbers, doubtful })
-    }
-
-    /// Refuses a list that could also be the number of an event before `end`.
-    pub(crate) fn check(&self, end: Seq) -> Result<(), String> {
-        let Some(Doubtful { text, joined }) = self.doubtful.iter().find(|part| part.joined < end.get())
-        else {
-            return Ok(());
-        };
-        let separate = text.replace(',', " --event ");
-        Err(format!(
-            "`--event {text}` is ambiguous; write `--event {joined}` for one event, or `--event {separate}`"
-        ))
+        Ok(Self { numbers })
     }
 }
 
-impl Doubtful {
-    fn of(word: &str) -> Option<Self> {
-        let (first, rest) = word.split_once(',')?;
-        let is_grouped =
-            first.len() <= 3 && !first.starts_with('0') && rest.split(',').all(|group| group.len() == 3);
-        let joined = word.replace(',', "").parse().ok()?;
-        is_grouped.then(|| Self { text: word.into(), joined })
+/// Returns a part of a list, such as `1,105`, that could also be one number. The length of the journal does not
+/// decide that, because a script may repeat an erasure in a shorter copy.
+fn grouped_part(list: &str, is_sorted: bool) -> Option<String> {
+    for word in list.split_whitespace().map(|word| word.trim_matches(',')) {
+        if is_grouped(word) {
+            return Some(word.into());
+        }
+        // Several such numbers in one list, as in `1,105,1,106`, make it go back and forth.
+        if !is_sorted {
+            let parts = Vec::from_iter(word.split(','));
+            let mut pairs = parts.windows(2).map(|pair| pair.join(","));
+            if let Some(pair) = pairs.find(|pair| is_grouped(pair)) {
+                return Some(pair);
+            }
+        }
     }
+    None
+}
+
+fn is_grouped(word: &str) -> bool {
+    let Some((first, rest)) = word.split_once(',') else { return false };
+    let is_number = word.replace(',', "").parse::<u64>().is_ok();
+    is_number && first.len() <= 3 && !first.starts_with('0') && rest.split(',').all(|group| group.len() == 3)
 }

@@ -122,13 +122,14 @@ fn a_list_that_could_be_one_number_is_refused() {
     for list in ["1 005", "1.005", "1,", ""] {
         assert_invalid(list, "write whole numbers");
     }
-    for list in ["7, 1,105", "1,105,1,106", "5,1,105"] {
-        preview(list).fails(2, &["ambiguous", "`--event 1105`", "`--event 1 --event 105`"]);
+    for list in ["1,105", "7, 1,105", "1,105,1,106", "5,1,105"] {
+        assert_invalid(list, "write `--event 1105` for one event, or `--event 1 --event 105`");
     }
-    place.run("erase", &["--event", "1,105", "--yes"]).fails(2, &["nothing was erased", "ambiguous"]);
-    for (list, numbers) in
-        [("1, 105", "(1, 105)"), ("1,500", "(1, 500)"), ("005,007", "(5, 7)"), ("1,5", "(1, 5)")]
-    {
+    // The journal ends before these numbers.
+    for list in ["1,201", "100,200", "1,201,202"] {
+        assert_invalid(list, "is ambiguous");
+    }
+    for (list, numbers) in [("1, 105", "(1, 105)"), ("005,007", "(5, 7)"), ("1,5", "(1, 5)")] {
         assert!(preview(list).succeeds().text().contains(numbers), "{list}");
     }
 }
