@@ -36,15 +36,35 @@ fn empty_values_are_events_without_tags() {
 }
 
 #[test]
-fn an_ambiguous_string_gets_one_warning() {
-    let kept = ["a,b", "[a, b]", "[draft]", "(1,2)", "NULL", "{3F2504E0-4F89-11D3-9A0C-0305E82C3301}"];
-    for (text, tag) in kept.into_iter().zip(kept).chain([("{a}", "a")]) {
+fn a_string_in_an_unknown_notation_stops_the_import() {
+    for text in ["a,b", "[a, b]", "[draft]", "(1,2)", "NULL", "{3F2504E0-4F89-11D3-9A0C-0305E82C3301}"] {
         let place = Place::new();
-        let ran = import(&place, &[json!(text), json!(text)]);
-        assert_eq!((ran.code, ran.err.matches("as a JSON list").count()), (0, 1), "{text}");
-        assert_eq!(stored(&place)[1], json!([tag]));
+        import(&place, &[json!([text]), json!(text)]).fails(1, &["line 2", "as a JSON list"]);
+        assert_eq!(stored(&place), [json!([text])]);
     }
+}
+
+#[test]
+fn a_name_in_braces_is_a_list_with_one_warning() {
+    let place = Place::new();
+    let ran = import(&place, &[json!("{a}"), json!("{a}")]);
+    assert_eq!((ran.code, ran.err.matches("as a JSON list").count()), (0, 1));
+    assert_eq!(stored(&place)[1], json!(["a"]));
     assert_tags(&json!([["{a}"]]), &json!(["{a}"]));
+}
+
+#[test]
+fn nothing_is_stored_before_a_line_has_the_member() {
+    // Each waiting event counts at least 256 bytes.
+    let many = "{}\n".repeat(270_000);
+    for (lines, words) in [(&*many, "at most 64 MiB"), ("{}\n{}\nbroken\n", "line 3")] {
+        let place = Place::new();
+        let file = place.sibling("input");
+        std::fs::write(&file, lines).unwrap();
+        let ran = place.run("import", &[file.to_str().unwrap(), "--tags-field", "t"]);
+        ran.fails(1, &["no line so far has the member \"t\", so nothing was imported", words]);
+        assert_eq!(stored(&place), [Value::Null; 0]);
+    }
 }
 
 #[test]

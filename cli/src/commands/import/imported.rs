@@ -38,6 +38,4 @@ pub(crate) enum TagForm {
     Certain,
     /// A string such as `{a}` was read as a list, but it could be a name with brackets.
     AssumedList,
-    /// A string such as `a,b` or `NULL` became one tag, but it could mean several or none.
-    AssumedTag,
 }

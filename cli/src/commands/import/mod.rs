@@ -146,6 +146,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     };
     signals::defer();
     let read = import.read(input);
+    let read = import.refuse_unseen_tags_member(read);
     let written = import.writer.append();
     let closed = import.writer.close();
     let saved = import.rejected.as_ref().map_or(Ok(()), Rejected::finish);
@@ -172,12 +173,6 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
 
     if import.writer.repeated > 0 {
         warn(format_args!("the journal already had {} of the events", import.writer.repeated));
-    }
-    if let Some(name) = import.unseen_tags_member() {
-        warn(format_args!(
-            "--tags-field: no line has the member {name:?}, so the events were stored without its tags; if the name is wrong, import them again into a new journal"
-        ));
-        return Outcome::Problem.once_printed(printed);
     }
     let outcome = if import.has_skipped { Outcome::Problem } else { Outcome::Sound };
     outcome.once_printed(printed)
@@ -213,24 +208,23 @@ impl Import {
                 },
                 Step::Bad(place, bad) => self.skip(place, &bad)?,
                 Step::Unreadable { place, text, is_cut } => self.set_aside_piece(place, text, is_cut)?,
-                Step::Pause if self.waits_for_tags() => {}
+                Step::Pause if self.unseen_tags_member().is_some() => {}
                 Step::Pause => self.writer.append()?,
                 Step::End => {
-                    self.refuse_unseen_tags_member()?;
                     if let Some(refused) = self.batch.end_before(None) {
                         self.refuse(&refused)?;
                     }
                     return Ok(());
                 }
             }
-            if !self.waits_for_tags() {
+            if self.unseen_tags_member().is_none() {
                 self.writer.append_if_due()?;
+            } else if self.writer.waiting_bytes >= UNTAGGED_BYTES_MAX {
+                return Err(Failure::problem(anyhow!(
+                    "at most 64 MiB of events can wait for it; correct the name, or add the member to the first line, with the value null"
+                )));
             }
         }
-    }
-
-    fn waits_for_tags(&self) -> bool {
-        self.unseen_tags_member().is_some() && self.writer.waiting_bytes < UNTAGGED_BYTES_MAX
     }
 
     /// Returns the name of `--tags-field` if all lines so far have lacked that member.
@@ -238,13 +232,19 @@ impl Import {
         if self.tag_forms.is_always_absent() { self.fields.tags_member.as_deref() } else { None }
     }
 
-    /// Stores nothing if the name is probably misspelled, because tags cannot be added later.
-    fn refuse_unseen_tags_member(&mut self) -> Result<(), Failure> {
-        let Some(name) = self.unseen_tags_member() else { return Ok(()) };
-        let refusal = anyhow!(
-            "--tags-field: no line has the member {name:?}, so nothing was imported; correct the name, or leave out the flag"
-        );
-        if self.writer.discard_unless_begun() { Err(Failure::problem(refusal)) } else { Ok(()) }
+    /// Stores nothing if the name may be misspelled, however reading has ended, because tags cannot be added later.
+    fn refuse_unseen_tags_member(&mut self, read: Result<(), Failure>) -> Result<(), Failure> {
+        let Some(name) = self.unseen_tags_member() else { return read };
+        let failure = match read {
+            Ok(()) => Failure::problem(anyhow!(
+                "--tags-field: no line has the member {name:?}, so nothing was imported; correct the name, or leave out the flag"
+            )),
+            Err(stop) => stop.context(format!(
+                "--tags-field: no line so far has the member {name:?}, so nothing was imported"
+            )),
+        };
+        self.writer.discard();
+        Err(failure)
     }
 
     /// Reports invalid input. Fails without `--salvage`.

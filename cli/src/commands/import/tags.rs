@@ -1,4 +1,4 @@
-//! Reads the member of `--tags-field`, and reports the assumptions about it.
+//! Reads the member of `--tags-field`, and reports the assumption about it.
 
 use serde_json::value::RawValue;
 
@@ -20,9 +20,7 @@ impl LineTags {
     pub(super) fn read(name: &str, value: &RawValue) -> Result<Self, Bad> {
         let json = value.get();
         let read = match serde_json::from_str::<String>(json) {
-            Ok(text) => {
-                Self::of_text(&text).ok_or("begins like a list, but is cut off or has an invalid item")
-            }
+            Ok(text) => Self::of_text(&text),
             Err(_) => json_list(json)
                 .or_else(|| Some(vec![json_item(value)?]))
                 .map(|tags| Self { tags, form: TagForm::Certain })
@@ -36,21 +34,25 @@ impl LineTags {
         Ok(read)
     }
 
-    fn of_text(text: &str) -> Option<Self> {
+    fn of_text(text: &str) -> Result<Self, &'static str> {
         let trimmed = text.trim();
         if let Some(tags) = json_list(trimmed).or_else(|| list_text::parse(trimmed)) {
             let is_certain = tags.iter().all(String::is_empty) || text.contains(['"', '\'', ',']);
             let form = if is_certain { TagForm::Certain } else { TagForm::AssumedList };
-            return Some(Self { tags, form });
+            return Ok(Self { tags, form });
         }
         if ["[\"", "['", "('", "{'"].iter().any(|start| trimmed.starts_with(start)) {
-            return None;
+            return Err("begins like a list, but is cut off or has an invalid item");
         }
-        // A tag can contain any separator, so the string is not split.
+        // A tag can contain any separator, so the string cannot be split.
         let may_be_list = text.contains([',', ';', '|', '"']) || trimmed.ends_with([']', ')', '}']);
         let may_be_null = ["null", "NULL", "None", "nan", "NaN", "\\N"].contains(&trimmed);
-        let form = if may_be_list || may_be_null { TagForm::AssumedTag } else { TagForm::Certain };
-        Some(Self { tags: vec![text.into()], form })
+        if may_be_list || may_be_null {
+            return Err(
+                "may be one tag, or a list or a null in an unknown notation, so write the tags as a JSON list",
+            );
+        }
+        Ok(Self { tags: vec![text.into()], form: TagForm::Certain })
     }
 }
 
@@ -72,19 +74,17 @@ fn json_item(value: &RawValue) -> Option<String> {
 pub(super) struct TagForms(Vec<TagForm>);
 
 impl TagForms {
-    /// Reports each kind of assumption once.
+    /// Reports the first string that is assumed to be a list.
     pub(super) fn note(&mut self, imported: &Imported) {
         if self.0.contains(&imported.tag_form) {
             return;
         }
         self.0.push(imported.tag_form);
-        let assumption = match imported.tag_form {
-            TagForm::Absent | TagForm::Certain => return,
-            TagForm::AssumedList => "is in brackets, so it is read as the list",
-            TagForm::AssumedTag => "may be a list or a null in an unknown notation, but becomes the one tag",
-        };
+        if imported.tag_form != TagForm::AssumedList {
+            return;
+        }
         warn(format_args!(
-            "{}: the string of --tags-field {assumption} {:?}; later lines are read in the same way; if that is wrong, write the tags as a JSON list",
+            "{}: the string of --tags-field is in brackets, so it is read as the list {:?}; later lines are read in the same way; if that is wrong, write the tags as a JSON list",
             imported.place,
             imported.event.tags()
         ));

@@ -141,14 +141,10 @@ impl Writer {
         }
     }
 
-    /// Discards the added events if none is stored yet. Returns whether they were discarded.
-    pub(super) fn discard_unless_begun(&mut self) -> bool {
-        if self.summary.count > 0 {
-            return false;
-        }
+    /// Discards the added events that are not appended yet.
+    pub(super) fn discard(&mut self) {
         self.waiting.clear();
         self.batches.clear();
-        true
     }
 
     pub(super) fn close(&mut self) -> Result<(), Failure> {
