@@ -25,6 +25,7 @@ use crate::problem::Problem;
 pub struct Guard {
     /// The token that clients have to send as `Authorization: Bearer TOKEN`. It has all rights. `None` accepts only
     /// requests to `localhost` or a loopback address. [`Server::set_access`](crate::Server::set_access) replaces it.
+    /// With a placeholder such as `${TOKEN}`, which anybody could guess, the server refuses every client.
     pub token: Option<Box<str>>,
     /// Whether to accept any `Host` without a token. Use this for a Unix socket, where file permissions
     /// control the access.

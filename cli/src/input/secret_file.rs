@@ -74,26 +74,25 @@ impl SecretFile {
         matches!(self.bytes[..], [0x30, 0x80..=0x84, ..])
     }
 
-    pub(crate) fn warn_if_public(&self) {
-        let Some(rights) = self.public_rights else { return };
+    /// Refuses a file that every user can change. One that they can only read gets a warning, because the secrets of
+    /// containers often have that mode.
+    pub(crate) fn check_rights(&self) -> anyhow::Result<()> {
+        let Some(rights) = self.public_rights else { return Ok(()) };
         let Self { path, what, .. } = self;
         let verb = if rights == "r" { "read" } else { "change" };
         let remedy = format!("run `chmod o-{rights} {}`", shell_word(path));
-        warn(format_args!("{}: every user of this machine can {verb} {what}; {remedy}", path.display()));
+        let message = format!("{}: every user of this machine can {verb} {what}; {remedy}", path.display());
+        // The mode of a socket or a device says nothing about the origin of its bytes.
+        if rights != "r" && self.is_regular {
+            bail!(message);
+        }
+        warn(message);
+        Ok(())
     }
 }
 
 fn cannot_read(path: &Path, what: &str) -> String {
     format!("{}: cannot read {what}", path.display())
-}
-
-/// This only causes a warning, so it can suspect more tokens than an access file refuses.
-fn may_be_placeholder(token: &str) -> bool {
-    let letters = token.to_ascii_lowercase().replace(['-', '_'], "");
-    let words = ["changeme", "replaceme", "placeholder", "yourtoken", "strandlinetoken"];
-    let has_word = words.iter().any(|word| letters.contains(word));
-    let is_enclosed = ["%", "@", "__"].iter().any(|sign| token.starts_with(sign) && token.ends_with(sign));
-    Access::is_placeholder(token) || has_word || is_enclosed
 }
 
 /// The file with the tokens of a server.
@@ -122,17 +121,17 @@ impl TokenSource {
         let access = match self {
             Self::TokenFile(path) => {
                 let token = file.token()?;
-                if may_be_placeholder(token) {
-                    warn(format_args!(
+                if Access::is_placeholder(token) {
+                    bail!(
                         "{}: the token looks like a placeholder of a template, which anybody can guess; replace it with the output of `openssl rand -hex 16`",
                         path.display()
-                    ));
+                    );
                 }
                 Access::of_token(token)
             }
             Self::AccessFile(path) => file.text()?.parse().with_context(|| path.display().to_string())?,
         };
-        file.warn_if_public();
+        file.check_rights()?;
         Ok(access)
     }
 
@@ -157,7 +156,7 @@ impl TokenSource {
                 Access::strongest_token(file.text()?).with_context(|| path.display().to_string())?
             }
         };
-        file.warn_if_public();
+        file.check_rights()?;
         Ok(token.into())
     }
 }

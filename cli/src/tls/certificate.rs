@@ -34,7 +34,7 @@ impl Certificate {
             }
             warn(format_args!("{}: {fault}", chain.path.display()));
         }
-        key.warn_if_public();
+        key.check_rights()?;
         Ok(Self(Arc::new(RwLock::new(loaded))))
     }
 
@@ -50,7 +50,7 @@ impl Certificate {
                 chain.path.display()
             ));
         }
-        key.warn_if_public();
+        key.check_rights()?;
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = new;
         Ok(())
     }

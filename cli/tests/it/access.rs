@@ -87,30 +87,42 @@ fn a_bad_access_file_is_refused_before_the_directory_is_created() {
 
 #[test]
 #[cfg(unix)]
-fn a_file_that_everybody_can_change_gets_a_warning() {
+fn a_file_that_everybody_can_change_is_refused() {
     let place = Place::new();
-    let path = place.sibling("access");
-    write_private(&path, format!("a read {OLD}\n"));
-    crate::program::set_mode(&path, 0o666);
-    let server = Logged::start(&place, "--access-file", &path);
-    wait_until("the server warns", || server.log().contains("can change the tokens; run `chmod o-rw "));
+    let path = place.sibling("tokens");
+    for (flag, contents) in [("--access-file", &*format!("a read {OLD}\n")), ("--token-file", OLD)] {
+        write_private(&path, contents);
+        crate::program::set_mode(&path, 0o602);
+        let ran = place.run("serve", &["--listen", "127.0.0.1:0", flag, path.to_str().unwrap()]);
+        ran.fails(2, &["can change the token", "run `chmod o-rw "]);
+        assert!(!place.journal.exists());
+    }
+
+    write_private(&path, OLD);
+    let server = Logged::start(&place, "--token-file", &path);
+    server.logs("keeps its previous settings", || {
+        crate::program::set_mode(&path, 0o666);
+        fs::write(&path, NEW).unwrap();
+    });
+    assert_eq!([OLD, NEW].map(|token| server.publish(token).code), [0, 2]);
 }
 
 #[test]
-fn a_token_like_a_placeholder_gets_a_warning_and_works() {
-    for (token, is_warned) in [
-        ("${TOKEN_OF_SERVER}", true),
-        ("%TOKEN_OF_SERVER%", true),
-        ("Change-Me-Before-Use", true),
-        (NEW, false),
-    ] {
-        let place = Place::new();
-        write_private(&place.sibling("own"), token);
-        let server = Logged::start(&place, "--token-file", &place.sibling("own"));
-        server.publish(token).succeeds();
-        assert_eq!(server.log().contains("looks like a placeholder"), is_warned, "{token}");
-        assert!(!server.log().contains(token));
+fn a_token_like_a_placeholder_is_refused_at_the_start_and_in_a_reload() {
+    let place = Place::new();
+    let path = place.sibling("own");
+    for token in ["${TOKEN_OF_SERVER}", "%TOKEN_OF_SERVER%", "{{.Values.token}}", "Change-Me-Before-Use"] {
+        write_private(&path, token);
+        let ran = place.run("serve", &["--listen", "127.0.0.1:0", "--token-file", path.to_str().unwrap()]);
+        ran.fails(2, &["looks like a placeholder"]);
+        assert!(!ran.err.contains(token) && !place.journal.exists());
     }
+
+    write_private(&path, OLD);
+    let server = Logged::start(&place, "--token-file", &path);
+    let placeholder = "change-me-before-use";
+    server.logs("looks like a placeholder", || write_private(&path, placeholder));
+    assert_eq!([OLD, placeholder].map(|token| server.publish(token).code), [0, 2]);
 }
 
 #[test]

@@ -55,7 +55,7 @@ enum LineFault {
     #[error("the third word is not a valid token; use at least {TOKEN_BYTES_MIN} visible ASCII characters")]
     Token,
     #[error(
-        "the third word begins like a quotation or a variable; write the token itself, or generate another one"
+        "the third word looks like a placeholder or a quotation; write the token itself, or generate another one"
     )]
     Placeholder,
     #[error("line {0} has the same token; give each line its own")]
@@ -70,10 +70,16 @@ struct Entry<'a> {
 }
 
 impl Access {
-    /// Returns the access for one token that has all rights. Logs call it `token-file`.
+    /// Returns the access for one token that has all rights. Logs call it `token-file`. A placeholder gets none.
     #[doc(hidden)]
     #[must_use]
     pub fn of_token(token: &str) -> Self {
+        if Self::is_placeholder(token) {
+            tracing::error!(
+                "the token looks like a placeholder, so the server refuses every client; generate one"
+            );
+            return Self { grants: BTreeMap::new() };
+        }
         let grant = Grant { name: "token-file".into(), role: Role::Admin };
         Self { grants: BTreeMap::from([(Digest::of(token), grant)]) }
     }
@@ -85,11 +91,17 @@ impl Access {
         text.len() >= TOKEN_BYTES_MIN && text.bytes().all(|byte| byte.is_ascii_graphic())
     }
 
-    /// Returns whether a token begins like a variable that a template has not replaced. Anybody could guess its name.
+    /// Returns whether a token looks like the placeholder of a template, which anybody could guess.
     #[doc(hidden)]
     #[must_use]
     pub fn is_placeholder(token: &str) -> bool {
-        ["\"", "'", "$", "{{", "<"].iter().any(|start| token.starts_with(start))
+        let is_variable =
+            token.starts_with(['"', '\'', '$', '<']) || token.contains("${") || token.contains("{{");
+        let signs = [("%", "%"), ("@", "@"), ("__", "__"), ("{", "}")];
+        let is_enclosed = signs.iter().any(|(start, end)| token.starts_with(start) && token.ends_with(end));
+        let letters = token.to_ascii_lowercase().replace(['-', '_'], "");
+        let words = ["changeme", "replaceme", "placeholder", "yourtoken", "strandlinetoken"];
+        is_variable || is_enclosed || words.iter().any(|word| letters.contains(word))
     }
 
     /// Returns the first token with the highest role in the text of an access file.
@@ -203,8 +215,11 @@ mod tests {
             (format!("a\u{1b}[2J read {TOKEN}"), "first word"),
             ("a read 0123456789abcde".into(), "third word"),
             (format!("a read {TOKEN}ä"), "third word"),
-            (format!("a read \"{TOKEN}\""), "like a quotation"),
-            ("a read ${BILLING_TOKEN_VALUE}".into(), "or a variable"),
+            (format!("a read \"{TOKEN}\""), "a quotation"),
+            ("a read ${BILLING_TOKEN_VALUE}".into(), "a placeholder"),
+            ("a read prod-${BILLING_TOKEN}".into(), "a placeholder"),
+            ("a read %BILLING_TOKEN_VALUE%".into(), "a placeholder"),
+            ("a read change-me-before-use".into(), "a placeholder"),
             ("b admin 0123456789-first".into(), "line 2 has the same token"),
         ] {
             let text = format!("# first\nfirst read 0123456789-first\n{line}\n");

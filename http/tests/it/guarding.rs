@@ -73,6 +73,17 @@ fn requests_from_pages_of_other_origins_are_refused() {
 }
 
 #[test]
+fn a_placeholder_opens_nothing() {
+    let guard = Guard { token: Some("${STRANDLINE_TOKEN}".into()), ..Guard::default() };
+    let settings = ServerSettings { guard, ..ServerSettings::default() };
+    with(settings, ConnectionLimits::default(), |running| async move {
+        for shown in ["X: y", "Authorization: Bearer ${STRANDLINE_TOKEN}"] {
+            running.send("GET", "/v1/journal", &[shown], b"").await.refuses(401, "token");
+        }
+    });
+}
+
+#[test]
 fn requests_without_the_token_are_refused() {
     let token = "0123456789abcdef";
     let guard = Guard { token: Some(token.into()), ..Guard::default() };
