@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 // These locks are never held during another call, so the model checker need not know them.
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::disk::sparse::SparseBytes;
@@ -104,6 +105,11 @@ impl Disk for InMemory {
     }
 
     fn sync(&self, _: &DiskFile) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// No sync fails in memory.
+    fn write_through(&self, _: &DiskFile, _: Range<u64>) -> io::Result<()> {
         Ok(())
     }
 

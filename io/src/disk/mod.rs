@@ -115,15 +115,15 @@ pub trait Disk: Send + Sync + 'static {
     /// them durable. If no block begins within the range, nothing is needed. No other thread may use the file meanwhile.
     ///
     /// Recovery calls this for the bytes that may have met a failed sync. On ext4, a new block whose sync failed
-    /// ignores all further writes while it is cached, although their syncs succeed. The default does nothing, so a disk
-    /// that keeps its files in a real file system must implement this, for example by passing it on to a [`StdDisk`], or
-    /// by returning `Unsupported`. So must a [`DiskLayer`] that changes offsets.
+    /// ignores all further writes while it is cached, although their syncs succeed. On Linux, the default therefore
+    /// returns `Unsupported` if a block may begin within the range. A disk can avoid that copy by passing the call on
+    /// to a [`StdDisk`], or by doing nothing if it has no cache. A [`DiskLayer`] that changes offsets must change `range`.
     ///
     /// # Errors
     /// Returns the file system's error. After `Unsupported`, the caller replaces the file with a copy.
     fn write_through(&self, file: &DiskFile, range: Range<u64>) -> io::Result<()> {
-        let _ = (file, range);
-        Ok(())
+        let _ = file;
+        crate::platform::write_through(None, range)
     }
 
     /// Sets the length of the file. New bytes are zeros.

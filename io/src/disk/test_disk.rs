@@ -225,6 +225,11 @@ impl Disk for TestDisk {
         self.shared.inner.sync(&file.get::<TestFile>().file)
     }
 
+    /// A simulated failure leaves no block that ignores writes.
+    fn write_through(&self, _: &DiskFile, _: std::ops::Range<u64>) -> io::Result<()> {
+        Ok(())
+    }
+
     fn set_len(&self, file: &DiskFile, len: u64) -> io::Result<()> {
         self.call(format!("set_len {} {len}", file.get::<TestFile>().name()))?;
         self.shared.inner.set_len(&file.get::<TestFile>().file, len)

@@ -217,6 +217,11 @@ impl Disk for MemoryDisk {
         }
     }
 
+    /// A simulated failure leaves no block that ignores writes.
+    fn write_through(&self, _: &DiskFile, _: std::ops::Range<u64>) -> io::Result<()> {
+        Ok(())
+    }
+
     fn set_len(&self, file: &DiskFile, len: u64) -> io::Result<()> {
         self.call_on("set_len", file).and_then(|_state| self.now.set_len(file, len))
     }

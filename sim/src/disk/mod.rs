@@ -22,7 +22,7 @@
 //! - **Failed sync** ([`Fault::Error`] at [`Call::Sync`]): only the sectors that the fault chooses reach the
 //!   platter, but *all* pages are marked clean. So a later successful sync does not write the other sectors,
 //!   although reads show them. Lengths and entry operations stay unsynced until a later sync succeeds.
-//! - **ext4** ([`SimDisk::like_ext4`]): a new sector that a failed sync has not written is *stuck*. Reads show later
+//! - **ext4** (every disk but that of Windows): a new sector that a failed sync has not written is *stuck*. Reads show later
 //!   writes to it, and their syncs succeed, but the platter keeps its zeros. This lasts until the sector leaves the
 //!   cache: by [`Disk::write_through`], a truncate that removes all of it, or a power loss.
 //! - **Space** ([`SimDisk::set_capacity`]): a sector takes up space when it is first written. A write stops
@@ -111,7 +111,8 @@ pub enum Detail {
 pub struct Crashed;
 
 impl SimDisk {
-    /// Creates an empty disk with sectors of `sector_bytes` bytes.
+    /// Creates an empty disk with sectors of `sector_bytes` bytes. As on ext4, a new sector ignores writes after a
+    /// failed sync.
     ///
     /// # Panics
     /// If `sector_bytes` is zero.
@@ -129,14 +130,13 @@ impl SimDisk {
         Self::from_state(DiskState::new(sector_bytes).like_windows())
     }
 
-    /// Creates an empty disk on which a new sector ignores writes after a failed sync, as on ext4. Its states keep
-    /// this rule.
+    /// Creates the same disk as [`new`](Self::new).
     ///
     /// # Panics
     /// If `sector_bytes` is zero.
     #[must_use]
     pub fn like_ext4(sector_bytes: usize) -> Self {
-        Self::from_state(DiskState::new(sector_bytes).like_ext4())
+        Self::new(sector_bytes)
     }
 
     /// Creates the disk of a machine that starts with this state, after a power loss or a process kill.
@@ -345,7 +345,7 @@ impl Disk for SimDisk {
     /// Only stuck sectors are written, with one [`Call::Write`] for each run of them.
     fn write_through(&self, file: &DiskFile, range: Range<u64>) -> io::Result<()> {
         let mut inner = self.inner();
-        if !inner.state.is_like_ext4() {
+        if inner.state.is_like_windows() {
             return Ok(());
         }
         let file = file.get::<SimFile>();

@@ -33,7 +33,6 @@ pub(crate) const fn system_of(seed: u64) -> &'static str {
 pub struct DiskState {
     sector_bytes: usize,
     is_like_windows: bool,
-    is_like_ext4: bool,
     /// Every file in the order of its inode. Removed files stay, because a handle may still be open.
     files: Vec<(Inode, Arc<FileState>)>,
     directory: Arc<Directory>,
@@ -52,7 +51,7 @@ pub struct DiskState {
 }
 
 impl DiskState {
-    /// Creates an empty directory on a disk with sectors of `sector_bytes` bytes.
+    /// Creates an empty directory on a disk with sectors of `sector_bytes` bytes. It has the rules of ext4.
     ///
     /// # Panics
     /// If `sector_bytes` is zero.
@@ -62,7 +61,6 @@ impl DiskState {
         Self {
             sector_bytes,
             is_like_windows: false,
-            is_like_ext4: false,
             files: Vec::new(),
             directory: Arc::default(),
             next_inode: 1,
@@ -78,15 +76,7 @@ impl DiskState {
     /// Creates the empty disk of a run. It has the rules of the seed's [system](system_of). Unix has ext4.
     pub(crate) fn of_seed(seed: u64, sector_bytes: usize) -> Self {
         let empty = Self::new(sector_bytes);
-        if system_of(seed) == WINDOWS { empty.like_windows() } else { empty.like_ext4() }
-    }
-
-    pub(super) fn like_ext4(self) -> Self {
-        Self { is_like_ext4: true, ..self }
-    }
-
-    pub(super) const fn is_like_ext4(&self) -> bool {
-        self.is_like_ext4
+        if system_of(seed) == WINDOWS { empty.like_windows() } else { empty }
     }
 
     pub(super) fn like_windows(self) -> Self {
@@ -322,7 +312,7 @@ impl DiskState {
     /// Simulates a failed sync: some changes become durable, and all pages are marked clean.
     pub(super) fn fail_sync(&mut self, inode: Inode, survivors: Survivors) {
         let keep = |rank| survivors.keeps(rank);
-        if self.is_like_ext4 {
+        if !self.is_like_windows {
             self.file_mut(inode).stick_new_sectors(keep);
         }
         self.file_mut(inode).fail_sync(keep);

@@ -412,11 +412,11 @@ fn rewritten(disk: &SimDisk, file: &DiskFile) -> Vec<u8> {
 }
 
 #[test]
-fn only_on_ext4_a_new_sector_ignores_writes_after_a_failed_sync() {
-    let ext4 = SimDisk::like_ext4(SECTOR);
+fn except_on_windows_a_new_sector_ignores_writes_after_a_failed_sync() {
+    let ext4 = disk();
     assert_eq!(rewritten(&ext4, &after_failed_growth(&ext4)), b"XXXX\0\0\0\0\0\0\0\0");
-    let plain = disk();
-    assert_eq!(rewritten(&plain, &after_failed_growth(&plain)), b"XXXXYYYYZZZZ");
+    let windows = SimDisk::like_windows(SECTOR);
+    assert_eq!(rewritten(&windows, &after_failed_growth(&windows)), b"XXXXYYYYZZZZ");
 }
 
 #[test]

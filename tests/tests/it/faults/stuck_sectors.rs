@@ -93,6 +93,67 @@ fn a_rewrite_in_the_cache_alone_loses_later_records() {
     assert_eq!(lab.power_loss(Survivors::All).seqs(), [0]);
 }
 
+/// A disk of another program, which has only the required methods.
+struct OwnDisk(SimDisk);
+
+impl Disk for OwnDisk {
+    fn list(&self) -> io::Result<Vec<strandline::Entry>> {
+        self.0.list()
+    }
+
+    fn create(&self, name: &str) -> io::Result<DiskFile> {
+        self.0.create(name)
+    }
+
+    fn open(&self, name: &str, access: Access) -> io::Result<DiskFile> {
+        self.0.open(name, access)
+    }
+
+    fn len(&self, file: &DiskFile) -> io::Result<u64> {
+        self.0.len(file)
+    }
+
+    fn look_up(&self, name: &str, file: &DiskFile) -> io::Result<Option<strandline::Named>> {
+        self.0.look_up(name, file)
+    }
+
+    fn read_at(&self, file: &DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read_at(file, offset, buffer)
+    }
+
+    fn write_at(&self, file: &DiskFile, offset: u64, data: &[u8]) -> io::Result<usize> {
+        self.0.write_at(file, offset, data)
+    }
+
+    fn sync(&self, file: &DiskFile) -> io::Result<()> {
+        self.0.sync(file)
+    }
+
+    fn set_len(&self, file: &DiskFile, len: u64) -> io::Result<()> {
+        self.0.set_len(file, len)
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.0.remove(name)
+    }
+
+    fn sync_directory(&self) -> io::Result<()> {
+        self.0.sync_directory()
+    }
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux has ext4")]
+fn a_disk_with_only_the_required_methods_keeps_later_records() {
+    let lab = after_failed_sync(&config(), 2_000);
+    assert_eq!(append_on(OwnDisk(lab.disk.clone())), Ok(Seq::new(2)));
+    assert_eq!(lab.power_loss(Survivors::None).seqs(), [0, 1, 2]);
+}
+
 #[test]
 fn a_segment_that_cannot_be_written_through_is_replaced_by_a_copy() {
     let lab = after_failed_sync(&config(), 2_000);
