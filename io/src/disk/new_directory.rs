@@ -66,7 +66,7 @@ fn mistake_in_name(name: &str) -> Option<&'static str> {
     let is_padding = |c: char| c.is_whitespace() || matches!(c, '"' | '\'');
     if has_variable(name) {
         Some("contains a variable that was not replaced; write its value")
-    } else if name.starts_with(is_padding) || name.ends_with(is_padding) || name.contains(char::is_control) {
+    } else if name.starts_with(is_padding) || name.ends_with(is_padding) {
         Some("has a quote, a space or a line break around a name; remove it")
     } else {
         None
