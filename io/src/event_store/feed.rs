@@ -48,7 +48,8 @@ impl StoreFeed {
     ///
     /// # Errors
     /// Fails if the position does not fit, if the next events are missing, or if no server answers. The feed keeps its
-    /// position, so it never skips an event, and you can ask again.
+    /// position, so it never skips an event, and you can ask again. If the store is closed and no server answers, the
+    /// error is [`StoreError::Closed`], because matches may be left.
     pub fn next_batch(&mut self, timeout: Option<Duration>) -> Result<Option<Loaded>, StoreError> {
         match &mut self.source {
             FeedSource::Local(feed) => feed.next_batch(timeout).map_err(StoreError::of_read),

@@ -74,7 +74,12 @@ impl Following {
                 continue;
             };
 
-            let page = answer?.pages.into_iter().next().expect("an answer has a page for each read");
+            let answer = match answer {
+                // A caller asks again after an outage, but a closed store no longer waits for its server.
+                Err(StoreError::Unavailable { .. }) if is_after_close => return Err(StoreError::Closed),
+                answer => answer?,
+            };
+            let page = answer.pages.into_iter().next().expect("an answer has a page for each read");
             let has_news = page.cursor.seq() > self.cursor.seq();
             // A failure ends a wait early. Both sides round their clocks to milliseconds.
             let has_timed_out = self.remote.link.now().after(2) >= deadline && !is_after_close;
