@@ -62,6 +62,7 @@ impl StoreSelection {
 
     /// Leaves out the event `seq` and all later ones.
     pub fn before(mut self, seq: Seq) -> Self {
+        self.unread();
         self.end_before(seq);
         self.events.retain(|event| event.seq() < seq);
         self
@@ -69,6 +70,7 @@ impl StoreSelection {
 
     /// Returns at most this many events.
     pub fn limit(mut self, count: usize) -> Self {
+        self.unread();
         self.events.truncate(count);
         let unread = count - self.events.len();
         self.read.limit = Some(self.read.limit.map_or(unread, |limit| limit.min(unread)));
@@ -154,6 +156,16 @@ impl StoreSelection {
             self.anchor = Some(cursor);
             self.position = Some(position);
         }
+    }
+
+    /// Gives back the events that were read but not returned, so that a position covers none that are left out later.
+    fn unread(&mut self) {
+        let Some(next) = self.events.front().filter(|_| !self.read.is_backwards) else { return };
+        self.anchor = self.position;
+        self.read.after = After::Number(next.seq().previous());
+        self.read.limit = self.read.limit.map(|limit| limit + self.events.len());
+        self.events.clear();
+        self.is_over = false;
     }
 
     fn end_before(&mut self, seq: Seq) {
