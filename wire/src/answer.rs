@@ -1,4 +1,6 @@
 //! Writes and parses an answer.
+//!
+//! A position is sent in version 1, which every client can parse. Its digest is a separate member.
 
 use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
@@ -30,6 +32,8 @@ struct SentPage<'a> {
     #[serde(serialize_with = "serialize_events")]
     events: &'a Page,
     position: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    digest: Option<String>,
     cursor: String,
     more: bool,
 }
@@ -48,8 +52,9 @@ fn sent_event<'a>(frame: &'a [u8], positions: Option<&EventPositions>) -> SentEv
         payload: event.payload,
         timestamp: Some(event.timestamp),
     };
+    let own = positions.map(|positions| positions.own);
     let batch_end = match positions {
-        Some(EventPositions { own, batch_end }) if batch_end != own => Some(batch_end.to_string()),
+        Some(EventPositions { own, batch_end }) if batch_end != own => Some(*batch_end),
         _ => None,
     };
     let tags = EventFraming::tags(frame);
@@ -57,10 +62,20 @@ fn sent_event<'a>(frame: &'a [u8], positions: Option<&EventPositions>) -> SentEv
         erased_id: erased_id(&event, tags),
         sequence: Some(event.seq.get()),
         continues: Some(EventFraming::continues(frame)),
-        position: positions.map(|positions| positions.own.to_string()),
-        batch_end,
+        position: own.map(sent_position),
+        digest: own.and_then(sent_digest),
+        batch_end: batch_end.map(sent_position),
+        batch_end_digest: batch_end.and_then(sent_digest),
         ..SentEvent::new(fields, tags, Form::Readable)
     }
+}
+
+fn sent_position(position: Position) -> String {
+    position.with_digest(None).to_string()
+}
+
+fn sent_digest(position: Position) -> Option<String> {
+    position.digest().map(|digest| digest.to_string())
 }
 
 /// Returns the most memory that an answer and its JSON need together, in bytes.
@@ -68,14 +83,15 @@ pub fn memory_of(answer: &StoreAnswer) -> usize {
     let frames = answer.pages.iter().flat_map(|page| &page.frames);
     let events: usize = frames.map(|frame| 3 * frame.len() + MEMBERS_BYTES).sum();
     let positions: usize = answer.pages.iter().map(|page| page.positions.len()).sum();
-    events + (2 * positions + answer.pages.len() + 2) * MEMBERS_BYTES
+    events + (3 * positions + 2 * answer.pages.len() + 2) * MEMBERS_BYTES
 }
 
 /// Returns the body of an answer.
 pub fn encode(answer: &StoreAnswer) -> Vec<u8> {
     let pages = answer.pages.iter().map(|page| SentPage {
         events: page,
-        position: page.position.to_string(),
+        position: sent_position(page.position),
+        digest: sent_digest(page.position),
         cursor: page.cursor.to_string(),
         more: page.has_more,
     });
@@ -114,6 +130,8 @@ struct ReceivedPage<'a> {
     #[serde(borrow)]
     position: Cow<'a, str>,
     #[serde(borrow)]
+    digest: Option<Cow<'a, str>>,
+    #[serde(borrow)]
     cursor: Cow<'a, str>,
     more: bool,
 }
@@ -139,6 +157,10 @@ struct StoredEvent<'a> {
     position: Option<Cow<'a, str>>,
     #[serde(borrow)]
     batch_end: Option<Cow<'a, str>>,
+    #[serde(borrow)]
+    digest: Option<Cow<'a, str>>,
+    #[serde(borrow)]
+    batch_end_digest: Option<Cow<'a, str>>,
 }
 
 /// Parses the body of an answer.
@@ -158,15 +180,19 @@ pub fn parse(json: &[u8]) -> Result<StoreAnswer, String> {
 fn parse_page(received: ReceivedPage<'_>) -> Result<Page, String> {
     let mut page = Page {
         frames: Vec::with_capacity(received.events.len()),
-        position: parse_position(&received.position)?,
+        position: parse_with_digest(&received.position, received.digest.as_deref())?,
         cursor: parse_position(&received.cursor)?,
         has_more: received.more,
         positions: Vec::new(),
     };
     for event in received.events {
         if let Some(own) = &event.position {
-            let batch_end = parse_position(event.batch_end.as_ref().unwrap_or(own))?;
-            page.positions.push(EventPositions { own: parse_position(own)?, batch_end });
+            let own = parse_with_digest(own, event.digest.as_deref())?;
+            let batch_end = match &event.batch_end {
+                Some(end) => parse_with_digest(end, event.batch_end_digest.as_deref())?,
+                None => own,
+            };
+            page.positions.push(EventPositions { own, batch_end });
         }
         let StoredEvent { sequence, time, domain, event_type, source, tags, text, base64, continues, .. } =
             event;
@@ -183,6 +209,11 @@ fn parse_page(received: ReceivedPage<'_>) -> Result<Page, String> {
         return Err("only some events have a position".into());
     }
     Ok(page)
+}
+
+fn parse_with_digest(position: &str, digest: Option<&str>) -> Result<Position, String> {
+    let digest = digest.map(str::parse).transpose().map_err(|_| "a digest is not valid")?;
+    Ok(parse_position(position)?.with_digest(digest))
 }
 
 fn parse_position(text: &str) -> Result<Position, String> {

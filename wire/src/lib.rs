@@ -42,6 +42,10 @@ struct SentEvent<'a> {
     position: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     batch_end: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    digest: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    batch_end_digest: Option<String>,
 }
 
 impl<'a> SentEvent<'a> {
@@ -61,6 +65,8 @@ impl<'a> SentEvent<'a> {
             continues: None,
             position: None,
             batch_end: None,
+            digest: None,
+            batch_end_digest: None,
         }
     }
 }

@@ -151,6 +151,8 @@ pub struct Exchange {
     reported: Option<Failure>,
     /// Whether that failure is the refusal of a store, a history or a cluster that the handle must not use.
     is_wrong_store: bool,
+    /// Whether a server may have refused the version of a position.
+    needs_version_1: bool,
 }
 
 impl Exchange {
@@ -176,6 +178,7 @@ impl Exchange {
             sent: None,
             reported: None,
             is_wrong_store: false,
+            needs_version_1: false,
         }
     }
 
@@ -206,6 +209,19 @@ impl Exchange {
             failure.cause = Cause::Foreign;
         }
         Next::End(Unanswered { failure, may_be_stored })
+    }
+
+    /// Prepares the request for a [`Next::Send`] with this wait.
+    pub fn prepare(&self, request: &mut Request, wait_ms: u64) {
+        request.wait_ms = wait_ms;
+        if !self.needs_version_1 {
+            return;
+        }
+        for read in &mut request.reads {
+            if let After::Position(position) = &mut read.after {
+                *position = position.with_digest(None);
+            }
+        }
     }
 
     /// Returns whether the current attempt continues.
@@ -258,6 +274,13 @@ impl Exchange {
                 if let Some(warning) = warning {
                     contact.routing.warn(format!("{name}: {warning}"));
                 }
+            }
+            // A server of 0.7.0 cannot parse a position of version 2, but can still check its history.
+            Heard::Failure(Failure { cause: Cause::Invalid, may_take_effect, .. })
+                if !self.needs_version_1 && request.reads.iter().any(has_digest) =>
+            {
+                self.needs_version_1 = true;
+                self.attempts.note_doubt(may_take_effect, peer);
             }
             Heard::Failure(failure) => {
                 let failure = failure.at(name);
@@ -338,6 +361,10 @@ fn gave_up(waited_ms: u64, last: &Failure) -> Failure {
     let message =
         format_args!("gave up after {waited:.0?}, because no server could answer: {}", last.message);
     Failure::new(Cause::Temporary, message)
+}
+
+fn has_digest(read: &Read) -> bool {
+    matches!(read.after, After::Position(position) if position.digest().is_some())
 }
 
 /// Whether a read continues a position of a directory. A node that began empty does not know that history.

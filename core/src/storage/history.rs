@@ -3,6 +3,7 @@
 
 use alloc::vec::Vec;
 use core::fmt;
+use core::num::NonZeroU64;
 use core::str::FromStr;
 
 use crate::{Framing, ReadError, Seq};
@@ -19,7 +20,12 @@ pub struct InvalidHistory;
 
 impl fmt::Display for HistoryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
+        // A selection in Python prints two ids for each event, and `{:016x}` takes several times as long.
+        let digits: [u8; 16] = core::array::from_fn(|index| {
+            let value = (self.0 >> (60 - 4 * index)) as u8 & 0xf;
+            if value < 10 { b'0' + value } else { b'a' + value - 10 }
+        });
+        f.write_str(str::from_utf8(&digits).map_err(|_| fmt::Error)?)
     }
 }
 
@@ -35,29 +41,47 @@ impl FromStr for HistoryId {
     }
 }
 
-/// The number of the last record that a saved state or a read model covers, together with its history.
+/// The number of the last record that a saved state or a read model covers, together with its history and a digest
+/// of that event.
 ///
-/// After a restore, new records reuse numbers, and a number alone would silently name another record. Store a
-/// position as its text, such as `42@9f3b5c0d12e4a678`, and [parse](str::parse) it again.
+/// After a restore, new records reuse numbers, and a number alone would silently name another record. The digest
+/// also detects a directory that was replaced by an earlier copy of its files. Store a position as its whole text,
+/// such as `42@v2.9f3b5c0d12e4a678.c0de41d7a09b33f2`, and [parse](str::parse) it again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Position {
     seq: Seq,
     history: HistoryId,
+    /// `None` in version 1.
+    digest: Option<NonZeroU64>,
 }
 
 impl Position {
     /// The position before the first event of any journal.
-    pub const START: Self = Self { seq: Seq::ZERO, history: HistoryId(0) };
+    pub const START: Self = Self::new(Seq::ZERO, Some(HistoryId(0)));
 
     /// Without a history, the position gets one that no journal has. So it is never accepted.
     pub(crate) const fn new(seq: Seq, history: Option<HistoryId>) -> Self {
-        Self { seq, history: if let Some(id) = history { id } else { HistoryId(u64::MAX) } }
+        Self { seq, history: if let Some(id) = history { id } else { HistoryId(u64::MAX) }, digest: None }
     }
 
     /// The number of the last record. 0 before the first event.
     #[must_use]
     pub const fn seq(self) -> Seq {
         self.seq
+    }
+
+    /// The digest that a position of version 2 has besides its history.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn digest(self) -> Option<HistoryId> {
+        self.digest.map(|digest| HistoryId(digest.get()))
+    }
+
+    /// Returns the position in version 2, or in version 1 if there is no digest.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_digest(self, digest: Option<HistoryId>) -> Self {
+        Self { digest: digest.and_then(|digest| NonZeroU64::new(digest.0)), ..self }
     }
 
     /// The first number that the position does not cover. The first event can have the number 0.
@@ -72,13 +96,18 @@ impl Position {
 
 /// A text that is not a [`Position`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a position is a number, `@` and 16 hexadecimal digits; store the whole text of the position")]
+#[error(
+    "a position looks like `42@v2.9f3b5c0d12e4a678.c0de41d7a09b33f2` or `42@9f3b5c0d12e4a678`; store its whole text, or upgrade if it has a later version"
+)]
 #[non_exhaustive]
 pub struct InvalidPosition;
 
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", self.seq, self.history)
+        match self.digest() {
+            Some(digest) => write!(f, "{}@v2.{}.{digest}", self.seq, self.history),
+            None => write!(f, "{}@{}", self.seq, self.history),
+        }
     }
 }
 
@@ -86,13 +115,17 @@ impl FromStr for Position {
     type Err = InvalidPosition;
 
     fn from_str(text: &str) -> Result<Self, InvalidPosition> {
-        let (seq, history) = text.split_once('@').ok_or(InvalidPosition)?;
+        let parse_id = |text: &str| text.parse::<HistoryId>().map_err(|_| InvalidPosition);
+        let (seq, ids) = text.split_once('@').ok_or(InvalidPosition)?;
         let seq = Seq::new(seq.parse().map_err(|_| InvalidPosition)?);
         if seq > Seq::LAST {
             return Err(InvalidPosition);
         }
-        let history = history.parse().map_err(|_| InvalidPosition)?;
-        Ok(Self { seq, history })
+        let Some(ids) = ids.strip_prefix("v2.") else { return Ok(Self::new(seq, Some(parse_id(ids)?))) };
+
+        let (history, digest) = ids.split_once('.').ok_or(InvalidPosition)?;
+        let digest = NonZeroU64::new(parse_id(digest)?.0).ok_or(InvalidPosition)?;
+        Ok(Self { seq, history: parse_id(history)?, digest: Some(digest) })
     }
 }
 
@@ -203,10 +236,11 @@ impl History {
     /// event.
     ///
     /// # Errors
-    /// Returns [`ReadError::OtherHistory`] or [`ReadError::PastEnd`] if they are not.
+    /// Returns [`ReadError::OtherHistory`] or [`ReadError::PastEnd`] if they are not. A position with a digest is
+    /// refused too, because only a [read](crate::store::Source::check_digest) can show that it fits.
     pub fn resume(&self, position: Position, last: Seq) -> Result<Seq, ReadError> {
-        let Position { seq: after, history } = position;
-        if !self.fits(history, after) {
+        let Position { seq: after, history, digest } = position;
+        if digest.is_some() || !self.fits(history, after) {
             return Err(ReadError::OtherHistory { position });
         }
         if after > last { Err(ReadError::PastEnd { after, last }) } else { Ok(after) }

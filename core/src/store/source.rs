@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-use super::cursor::KnownCursors;
+use super::cursor::{KnownCursors, add_digest, check_digest};
 use crate::storage::index::IndexNeed;
 use crate::store::feed::{Part, PartStep};
 use crate::{
-    EventFraming, History, IoFailure, ReadError, ReadRequest, SelectionCursor, SelectionEnd, SelectionStep,
-    View,
+    EventFraming, History, IoFailure, Position, ReadError, ReadRequest, SelectionCursor, SelectionEnd,
+    SelectionStep, Seq, View,
 };
 
 /// Any step of a selection, such as a read, takes about as long as this many steps of a search.
@@ -69,6 +69,24 @@ pub trait Source {
     /// Runs a short step with the cursors that the lookups of this open journal share. The default shares none.
     fn with_cursors<R>(&mut self, step: impl FnOnce(&mut KnownCursors) -> R) -> R {
         step(&mut KnownCursors::default())
+    }
+
+    /// Turns a position in the current history into one that a program can save, by adding the digest of its event. If
+    /// that event cannot be read, the position stays as it is. The journal needs no index.
+    ///
+    /// # Errors
+    /// Fails only if the source declines the work.
+    fn add_digest(&mut self, position: Position) -> Result<Position, Stop> {
+        add_digest(self, position)
+    }
+
+    /// Checks the history and the digest of a position of version 2, and returns it without the digest. Returns any
+    /// other position unchecked. `last` is the last durable event. The journal needs no index.
+    ///
+    /// # Errors
+    /// Fails if either does not fit, if the read fails, or if the source declines it.
+    fn check_digest(&mut self, position: Position, last: Seq) -> Result<Position, Stop> {
+        check_digest(self, position, last)
     }
 
     /// Returns the verified frame of the next event at one end of a selection, or `None` after the last one.

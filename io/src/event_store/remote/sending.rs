@@ -46,7 +46,7 @@ impl Remote {
                     continue;
                 }
                 Next::Send { address, expectation, wait_ms, nap_ms } => {
-                    Arc::make_mut(&mut request).wait_ms = wait_ms;
+                    exchange.prepare(Arc::make_mut(&mut request), wait_ms);
                     let expectation = expectation.as_ref();
                     let check =
                         &mut |traffic| self.step(|contact, now| exchange.check(contact, traffic, now));
