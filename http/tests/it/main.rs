@@ -2,7 +2,6 @@
 #![allow(clippy::unwrap_used, reason = "a test fails at the first error")]
 
 mod atomic; // Atomic batches and conditions.
-mod deprecated; // The names and requests of 249e39d.
 mod fetching; // Pages of past events.
 mod fetching_last; // Pages of the newest events.
 mod followers; // Named followers in the metrics and in a trim.

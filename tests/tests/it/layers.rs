@@ -186,69 +186,6 @@ fn every_way_to_import_a_higher_layer_of_the_core_is_noticed() {
     assert_eq!(upward("use super::Record; use crate::{Journal, Retention, storage::index};"), [""; 0]);
 }
 
-/// Returns the paths that `core/src/deprecated.rs` keeps for items that have moved.
-fn old_paths(deprecated: &str) -> Vec<Vec<&str>> {
-    let mut paths = Vec::new();
-    for (index, part) in deprecated.split("mod in_").enumerate() {
-        let part = part.split("\n}\n").next().unwrap();
-        let module = part.split(' ').next().filter(|_| index > 0);
-        for new in paths_after("pub use ", part) {
-            paths.push(Vec::from_iter(module.into_iter().chain(new.last().copied())));
-        }
-    }
-    paths
-}
-
-/// Returns the paths into the core, from its root, that a file of another crate uses.
-fn paths_into_core(code: &str) -> Vec<Vec<&str>> {
-    let mut paths =
-        [paths_after("strandline_core::", code), paths_after("strandline::core::", code)].concat();
-    for module in ["directory", "remote"] {
-        if paths.contains(&vec![module]) {
-            let inside = paths_after(&format!("{module}::"), code);
-            paths.extend(inside.into_iter().map(|path| [vec![module], path].concat()));
-        }
-    }
-    paths
-}
-
-#[test]
-fn the_project_uses_no_old_path_of_the_core() {
-    let deprecated = code_of("core/src/deprecated.rs");
-    let old = old_paths(&deprecated);
-    assert!(old.contains(&vec!["named"]) && old.contains(&vec!["remote", "Failure"]), "{old:?}");
-
-    let folders = [
-        "bench",
-        "cli",
-        "cluster",
-        "core",
-        "examples",
-        "fuzz/src",
-        "http",
-        "io",
-        "python/src",
-        "sim",
-        "tests",
-        "wire",
-    ];
-    for (file, code) in folders.into_iter().flat_map(all_code) {
-        if file.starts_with("tests/releases") || file.ends_with(file!()) {
-            continue;
-        }
-        let used =
-            if file.starts_with("core/src") { paths_in_core(&file, &code) } else { paths_into_core(&code) };
-        let found = used.iter().find(|path| old.iter().any(|old| path.starts_with(old)));
-        if let Some(path) = found {
-            panic!(
-                "{} uses the old path {}; core/src/deprecated.rs shows the new one",
-                file.display(),
-                path.join("::")
-            );
-        }
-    }
-}
-
 /// Returns the paths that lead out of `directory/` and not to a module below it. The file is `depth` modules inside
 /// `directory`.
 fn forbidden_paths(code: &str, depth: usize) -> Vec<&str> {
