@@ -6,7 +6,8 @@
 #   tests/releases/write/run.sh COMMIT PROGRAM      only the directories of write/PROGRAM.rs
 #   tests/releases/write/run.sh COMMIT --commands   only directories that need no program in Rust and no NATS
 #   tests/releases/write/run.sh COMMIT --store      those, and the stores of a server and a cluster; needs NATS_SERVER;
-#                                                   from 328475e2 on, also erasures, a summary and followers
+#                                                   from 328475e2 on, also erasures, a summary and followers;
+#                                                   from d448f9c3 on, also handovers and a takeover
 #   tests/releases/write/run.sh COMMIT --erased     only erased directories
 #
 # With the last three, BUILT can name a folder that has the release's programs in bin/, and its module in python/.
@@ -25,6 +26,7 @@ has_batches() { git -C "$here" merge-base --is-ancestor 648618e7 "$release"; }
 has_tags() { git -C "$here" merge-base --is-ancestor fcdb7779 "$release"; }
 has_disorder() { git -C "$here" merge-base --is-ancestor 994045b2 "$release"; }
 has_followers() { git -C "$here" merge-base --is-ancestor 328475e2 "$release"; }
+has_rosters() { git -C "$here" merge-base --is-ancestor d448f9c3 "$release"; }
 
 install_module() {
   python3 -m venv "$work/python"
@@ -38,6 +40,7 @@ build() (
   cd "$work/source"
   if [[ $program == --* ]]; then
     install_module
+    if has_rosters; then cp "$here/handover.rs" cli/src/bin; fi
     cargo build -q --locked --package=strandline-{cli,exchange} --features strandline-cli/nats
   elif [ "$release" = 249e39d ] || [ -n "$program" ]; then
     cp "$here/${program:-$release}.rs" cli/src/bin/write-release.rs
@@ -290,6 +293,29 @@ since_followers() {
   strandline restore cluster-copy --to rewound-node --until 1
 }
 
+# Writes a bus with tags and the default size limit. Saves a page of its events, because that has their ids.
+default_bus() {
+  # A directory that began as a plain journal would get no limit.
+  start strandline serve default-bus
+  stop -TERM
+  echo 1 | strandline record default-bus
+  start strandline serve default-bus
+  events 2 3 | tag | strandline pub "$address"
+  echo 4 | strandline pub "$address"
+  curl -fsS "$address/v1/events?after=0" -H 'Accept: application/cloudevents-batch+json' >default-bus.page
+  stop -TERM
+}
+
+# Writes handovers, a checkpoint of version 2, a closed log, a default bus, and a backup that a writer has continued.
+since_rosters() {
+  handover
+  write_with inside_batch
+  write_with takeover
+  default_bus
+  strandline backup recorded --to backup-continued
+  events 61 62 | strandline record backup-continued
+}
+
 # Removes the end of the last record of both journals.
 tear() {
   for journal in event-journal records; do
@@ -307,6 +333,7 @@ case $program in
 esac
 [ "$program" != --store ] || with_store >/dev/null
 if [ "$program" = --store ] && has_followers; then since_followers >/dev/null; fi
+if [ "$program" = --store ] && has_rosters; then since_rosters >/dev/null; fi
 [ -n "$program" ] || others >/dev/null
 if [ -z "$program" ] && has_batches; then since_batches >/dev/null; fi
 if [ -z "$program" ] && has_tags; then since_tags >/dev/null; fi
