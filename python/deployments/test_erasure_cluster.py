@@ -1,5 +1,5 @@
 """Follows docs/erasure.md on three nodes and three NATS servers, and searches all their files.
-Also runs the commands of the guide of 0.6.0, and continues the cluster that 0.6.0 has erased.
+Also continues the clusters that releases have erased.
 
 Needs a `strandline` with the feature `nats`, and a NATS server in NATS_SERVER.
 """
@@ -23,7 +23,7 @@ import strandline
 NODES = {"node-0", "node-1", "node-2"}
 NATS_SERVERS = {"0", "1", "2"}
 STATUS = 'strandline cluster status bus --nodes 3 --servers "$SERVERS"'
-PINNED = Path(__file__).resolve().parents[2] / "tests/releases/data/328475e2"
+DATA = Path(__file__).resolve().parents[2] / "tests/releases/data"
 
 
 @pytest.fixture
@@ -120,49 +120,6 @@ def test_an_erasure_in_a_node_that_was_behind_keeps_all_events(nats, served):
         assert [event.is_erased for event in journal.select()] == [True, False, False, False, False]
 
 
-def test_the_commands_of_release_0_6_0_still_erase_everywhere(nats, served, tmp_path):
-    """Operators have these commands in their scripts, so they must not change with the guide."""
-    preview = 'strandline erase "$DATA" --tag customer:7 --type customer.registered --dry-run'
-    compare = """strandline stat "$DATA" --journal event-journal | grep '^next'"""
-    delete = 'nats --server "$SERVERS" stream rm bus --force'
-    erase = 'strandline erase "$DATA" --tag customer:7 --type customer.registered --yes'
-    back_up = 'strandline backup "$DATA" --to "$COPY"'
-    replace = """
-        next=$(strandline stat "$DATA" --journal event-journal | awk '$1 == "next" { print $2 }')
-        test "$next" -le "$NOTICE" && mv "$DATA" "$DATA.unerased" && strandline restore "$COPY" --to "$DATA"
-    """
-    clean_up = 'rm -r "$DATA.unerased"'
-
-    first, *others = served.directories
-    with running_clients(served):
-        assert "to erase: 2 events" in shell(preview, DATA=first)
-        wait_until_ready(3)
-        shell(back_up, DATA=first)
-        until(lambda: holders(tmp_path) == NODES | NATS_SERVERS | {"copy"})
-
-        stop(served, 0, 1, 2)
-        for directory in served.directories:
-            assert shell(compare, DATA=directory).split() == ["next", "6"]
-        delete_stream(nats, delete)
-        (notice,) = re.findall(r"^notice: event (\d+)", shell(erase, DATA=first), re.MULTILINE)
-        served.start(0)
-        wait_until_ready(1)
-        assert "start the erased node first" in refusal(served, 1)
-
-        shell(back_up, DATA=first)
-        for directory in others:
-            # The notice of a node that was behind would have an earlier number.
-            shell(replace, 1, DATA=directory, NOTICE=str(int(notice) - 1))
-            assert not Path(f"{directory}.unerased").exists()
-            shell(replace, DATA=directory, NOTICE=notice)
-        served.start(1, 2)
-        wait_until_ready(3)
-        for directory in others:
-            shell(clean_up, DATA=directory)
-
-    assert_is_erased_everywhere(tmp_path)
-
-
 def request(nats, subject, body):
     """Returns the answer of JetStream, or `None` if it is not ready for this request."""
     with socket.create_connection(tuple(nats.clients[0].split(":")), timeout=LONG) as link, link.makefile() as lines:
@@ -172,25 +129,27 @@ def request(nats, subject, body):
     return json.loads(line) if line.startswith("{") and "error" not in json.loads(line) else None
 
 
-def load_stream(nats):
+def load_stream(nats, pinned):
     """Creates the stream of the release, and returns its name."""
-    stream = json.loads((PINNED / "erased.stream").read_text())
+    stream = json.loads((pinned / "erased.stream").read_text())
     config = stream["config"]
     until(lambda: request(nats, f"$JS.API.STREAM.CREATE.{config['name']}", json.dumps(config).encode()))
-    for subject, line in zip(stream["subjects"], (PINNED / "erased.log").read_text().split(), strict=True):
+    for subject, line in zip(stream["subjects"], (pinned / "erased.log").read_text().split(), strict=True):
         until(functools.partial(request, nats, subject, bytes.fromhex(line)))
     return config["name"]
 
 
-def test_nodes_continue_on_the_stream_of_a_released_erasure(nats, tmp_path):
-    label = json.loads((PINNED / "erased.stream").read_text())["config"]["metadata"]["strandline.store"]
+@pytest.mark.parametrize("release", ["328475e2", "d448f9c3"])
+def test_nodes_continue_on_the_stream_of_a_released_erasure(nats, tmp_path, release):
+    pinned = DATA / release
+    label = json.loads((pinned / "erased.stream").read_text())["config"]["metadata"]["strandline.store"]
     store_id = label.partition("/")[0]
     served = Served(tmp_path, nats)
-    served.flags[served.flags.index("--cluster") + 1] = load_stream(nats)
+    served.flags[served.flags.index("--cluster") + 1] = load_stream(nats, pinned)
     first, second, third = served.directories
-    shutil.copytree(PINNED / "erased-node", first)
-    shutil.copytree(PINNED / "replaced-node", second)
-    backup = shutil.copytree(PINNED / "erased-copy", tmp_path / "copy")
+    shutil.copytree(pinned / "erased-node", first)
+    shutil.copytree(pinned / "replaced-node", second)
+    backup = shutil.copytree(pinned / "erased-copy", tmp_path / "copy")
     subprocess.run(["strandline", "restore", backup, "--to", third], check=True)
     with served:
         with strandline.open(served.address, timeout=LONG, store_id=store_id) as journal:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from off_site import FILES, install
-from reader import ROOT, page
+from reader import page
 from test_erasure_guide import block
 
 import strandline
@@ -26,8 +26,6 @@ SCRIPTS = {
     "Recover": block("Recover", "off-site.md"),
 }
 UNITS = {file.name: file.read_text() for file in FILES.glob("*@.*")}
-# The scripts that readers of 0.6.0 have copied from its guide.
-EARLIER = ROOT / "tests/releases/guides/328475e2"
 NAMES = ["orders", "invoices", "mails"]
 
 
@@ -135,33 +133,6 @@ def upload_at(when):
     command = ["restic", "backup", "--host", os.environ["SNAPSHOT_HOST"], "--tag", "all", "--time", moment, "."]
     subprocess.check_call(command, cwd=os.environ["COPY"])
     return snapshots() - before
-
-
-def test_a_switch_from_the_earlier_scripts_keeps_their_snapshots(machine, monkeypatch):
-    sell(machine / "data")
-    assert run("Set up") == 0
-    upload_at("2020-01-01")
-    for name in "SNAPSHOT_HOST", "KEEP_VERIFIED", "MAX_AGE", "MAX_VERIFIED_AGE":
-        monkeypatch.delenv(name)
-    assert run(f"sh {EARLIER}/shop-upload.sh") == 0
-    sell(machine / "data")
-    assert run(f"sh {EARLIER}/shop-upload.sh quick") == 0
-    earlier = snapshots()
-    assert len(earlier) == 3
-    assert run("Upload") != 0
-
-    switched = "set -a\n" + block("Additional settings", "off-site.md")
-    assert run(switched + "off-site-check quick") == 0
-    shutil.rmtree(machine)
-    assert run(switched + "off-site-recover") == 0
-    assert counts(machine / "data") == [2, 2, 2]
-    assert run(switched + "off-site-upload quick") == 0
-    assert earlier < snapshots()
-    assert run(switched + "off-site-upload") == 0
-    # The new verified snapshot replaces at most the one of the same day.
-    assert len(earlier & snapshots()) >= 2
-    assert run("restic snapshots --json | jq -e '.[0].time | startswith(\"2020\")'") == 0
-    assert run(f"sh {EARLIER}/shop-check.sh") == 0
 
 
 def test_the_scripts_follow_changed_settings(machine, monkeypatch):

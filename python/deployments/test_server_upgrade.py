@@ -1,6 +1,6 @@
 """Replaces a released server, or the nodes of a cluster one at a time, while released and current clients sell seats.
 
-Needs a `strandline` with the feature `nats`, a NATS server in NATS_SERVER, and the release in STRANDLINE_RELEASES.
+Needs a `strandline` with the feature `nats`, a NATS server in NATS_SERVER, and the release in STRANDLINE_RELEASE.
 """
 
 import json
@@ -10,31 +10,27 @@ import sys
 import time
 from pathlib import Path
 
-import pytest
 import seller
 from reader import PATIENCE_SECONDS
 from servers import Processes, Served
 
 import strandline
 
-RELEASES = ["504553d9", "328475e2"]
-
 
 def released(name):
-    return Path(os.environ["STRANDLINE_RELEASES"]).absolute() / name
+    return Path(os.environ["STRANDLINE_RELEASE"]).absolute() / name
 
 
 class Sellers(Processes):
-    def __init__(self, served, release):
+    def __init__(self, served):
         super().__init__()
-        self._release = release
         self._served = served
         self._running = []
 
     def add(self, node):
         """Starts a released client and a current one, which both begin at this node."""
         addresses = self._served.addresses[node:] + self._served.addresses[:node]
-        for folder in released(f"{self._release}-python"), Path(strandline.__file__).parents[1]:
+        for folder in released("python"), Path(strandline.__file__).parents[1]:
             settings = os.environ | {"PYTHONPATH": str(folder)}
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
             process = self.run(sys.executable, seller.__file__, ",".join(addresses), env=settings, **pipes)
@@ -63,10 +59,9 @@ class Sellers(Processes):
         return sorted(acknowledged)
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_a_rolling_upgrade_fails_no_call_and_sells_each_seat_once(nats, tmp_path, release):
-    program = released(release) / "strandline"
-    with Served(tmp_path, nats, program=program) as served, Sellers(served, release) as sellers:
+def test_a_rolling_upgrade_fails_no_call_and_sells_each_seat_once(nats, tmp_path):
+    program = released("bin/strandline")
+    with Served(tmp_path, nats, program=program) as served, Sellers(served) as sellers:
         sellers.add(node=0)
         served.program = "strandline"
         for node in range(len(served.addresses)):

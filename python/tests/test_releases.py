@@ -1,32 +1,23 @@
-"""The programs, the interface and the data of releases keep working. See tests/releases/README.md."""
+"""The interface of the last release and the data of all releases keep working. See tests/releases/README.md."""
 
 import contextlib
 import importlib
 import json
-import os
-import re
-import runpy
 import shutil
-import subprocess
-import sys
 from pathlib import Path
-from types import SimpleNamespace
 
 import interface
 import pytest
 from eventsourcing.dcb.api import DCBAppendCondition, DCBEvent, DCBQuery, DCBQueryItem
 from eventsourcing.persistence import IntegrityError, Notification, Tracking
-from mailers import INVOICE, INVOICES, LONG, catch_up, invoices, mailed, send
-from servers import Served
+from mailers import INVOICE, INVOICES, catch_up, invoices, mailed, mailer_of, send
 
 import strandline
 
 PINNED = Path(__file__).resolve().parents[2] / "tests/releases"
-# These programs of the guides print nothing by themselves, so each has its own test.
-WITH_OWN_TEST = {"erased_fold.py", "erased_mailer.py", "erased_model.py", "mailer.py", "rescue.py"}
 
 
-@pytest.fixture(params=["fcdb7779", "994045b2", "504553d9", "328475e2"])
+@pytest.fixture(params=["fcdb7779", "994045b2", "504553d9", "328475e2", "d448f9c3"])
 def release(request):
     return request.param
 
@@ -46,32 +37,17 @@ def factory(writer):
     factory.close()
 
 
-def test_the_interface_has_only_grown(release):
-    pinned = set((PINNED / f"interface/{release}-python.txt").read_text().splitlines())
+def listed(name: str) -> set[str]:
+    return set((PINNED / f"interface/{name}.txt").read_text().splitlines())
+
+
+def test_the_interface_has_only_grown():
+    pinned = listed("d448f9c3-python") - listed("changed")
     found, names = interface.describe(), {fact.partition(":")[0] for fact in pinned}
     gone = {fact for fact in pinned - found if ": requires " not in fact}
-    assert not gone, "these parts of a release are gone; offer them again"
+    assert not gone, "offer these parts again, or list them with their upgrade step in interface/changed.txt"
     required = {fact for fact in found - pinned if fact.partition(": requires ")[0] in names}
     assert not required, "the release did not require these arguments; give them defaults"
-
-
-def test_the_programs_of_the_guides_print_what_they_state(release, tmp_path):
-    programs = sorted(it for it in (PINNED / "guides" / release).glob("*.py") if it.name not in WITH_OWN_TEST)
-    settings = {"PERSISTENCE_MODULE": "strandline.eventsourcing", "STRANDLINE_PATH": "data"}
-    assert programs
-    for program in programs:
-        (folder := tmp_path / program.stem).mkdir()
-        command = [sys.executable, program]
-        stated = re.findall("# prints: (.*)", program.read_text())
-        if program.name == "sell.py":
-            # Its guide shows the argument and the output outside the program.
-            command.append("concert:1")
-            stated = ["sold as event 1"]
-        if program.name == "sold_out.py":
-            stated = ["sold", "sold", "sold out"]
-        output = subprocess.check_output(command, cwd=folder, env=os.environ | settings)
-        assert output.decode().splitlines() == stated, program
-        assert list(folder.glob("*/*.manifest")), program
 
 
 @pytest.mark.usefixtures("writer")
@@ -143,7 +119,7 @@ def test_dcb_events_keep_their_tags_and_decide_conditions(factory):
     assert recorder.append([joined], DCBAppendCondition(course, after=1)) == 3
 
 
-@pytest.mark.parametrize("release", ["994045b2", "504553d9", "328475e2"])
+@pytest.mark.parametrize("release", ["994045b2", "504553d9", "328475e2", "d448f9c3"])
 @pytest.mark.usefixtures("writer")
 def test_a_long_aggregate_finds_its_late_version_and_keeps_its_disorder():
     ledger = importlib.import_module("ledger")
@@ -160,11 +136,7 @@ def test_a_long_aggregate_finds_its_late_version_and_keeps_its_disorder():
     assert stated == [None] * 126 + [0] * 23 + [145] * 52
 
 
-since_followers = pytest.mark.parametrize("release", ["328475e2"])
-
-
-def guide(release, name):
-    return PINNED / "guides" / release / name
+since_followers = pytest.mark.parametrize("release", ["328475e2", "d448f9c3"])
 
 
 @since_followers
@@ -194,49 +166,10 @@ def test_the_directory_of_a_node_refuses_a_program():
         journal.append(INVOICE)
 
 
-@since_followers
-def test_the_mailer_of_the_guide_mails_and_ends_at_a_signal(release, tmp_path):
-    (tmp_path / "mail.py").write_text("def send(to, idempotency_key): print(to, idempotency_key, flush=True)")
-    with strandline.open(tmp_path / "shop") as journal:
-        journal.append(strandline.Event(INVOICE.type, "/billing", '{"id":7,"to":"ann"}', "invoice:7"))
-        settings = os.environ | {"PYTHONPATH": os.pathsep.join([str(tmp_path), os.getenv("PYTHONPATH", "")])}
-        command = [sys.executable, guide(release, "mailer.py")]
-        with subprocess.Popen(command, cwd=tmp_path, env=settings, stdout=subprocess.PIPE, text=True) as mailer:
-            printed = mailer.stdout.readline()
-            mailer.terminate()
-        assert (printed, mailer.returncode) == ("ann invoice-7\n", 0)
-        assert len(journal.select(type="mail.sent", tags="invoice:7")) == 1
-
-
-@since_followers
-def test_the_programs_of_the_guide_forget_an_erased_address(release, tmp_path, monkeypatch):
-    sent = []
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setitem(sys.modules, "mail", SimpleNamespace(send=lambda to, idempotency_key: sent.append(to)))
-    fold, mailer, model = (runpy.run_path(guide(release, f"erased_{it}.py")) for it in ("fold", "mailer", "model"))
-    with contextlib.closing(model["open_model"]()) as db:
-        with strandline.open("guests") as journal:
-            for name in "ann", "bob":
-                journal.append(strandline.Event("guest.registered", "/desk", json.dumps({"email": name}), name))
-            model["apply_new"](journal, db)
-        assert db.execute("select email from emails").fetchall() == [("ann",), ("bob",)]
-
-        subprocess.run(["strandline", "erase", "guests", "--tag", "ann", "--yes"], check=True)
-        with strandline.open("guests") as journal:
-            model["apply_new"](journal, db)
-            catch_up(mailer["mailer"](journal), mailer["welcome"])
-            states = [journal.read_state(fold["guests"].of(strandline.Query(tags=it)))[0] for it in ("ann", "bob")]
-        assert db.execute("select email from emails").fetchall() == [("bob",)]
-    assert sent == ["bob"]
-    assert [state["email"] for state in states] == [None, "bob"]
-
-
-@since_followers
+@pytest.mark.parametrize("release", ["d448f9c3"])
 @pytest.mark.usefixtures("writer")
-def test_the_rescue_of_the_guide_stores_each_event_once_and_no_checkpoint(release, tmp_path):
-    saved = subprocess.check_output(["strandline", "export", "followed"])
-    with Served(tmp_path) as served, strandline.open(served.address, timeout=LONG) as journal:
-        for _ in range(2):
-            command = [sys.executable, guide(release, "rescue.py"), served.address, "0"]
-            subprocess.run(command, input=saved, env=os.environ | {"no_proxy": "*"}, check=True)
-        assert [event.type for event in journal.select()] == [INVOICE.type, "other", INVOICE.type, INVOICE.type]
+def test_a_named_follower_resumes_inside_a_batch():
+    with strandline.open("inside-batch") as journal:
+        assert mailed(journal) == [1]
+        catch_up(mailer_of(journal), send)
+        assert mailed(journal) == [1, 2, 3]

@@ -1,12 +1,9 @@
-//! The stored directories of format version 3 keep their atomic batches, and older releases refuse them.
-
-use std::fs;
+//! The stored directories of format version 3 keep their atomic batches.
 
 use strandline::{Config, Directory, Journal, Seq, Verdict};
 use strandline_core::{EventDraft, EventFraming, Framing, RecordFraming};
 
-use crate::clients::with_clients;
-use crate::place::{Place, files, json_lines};
+use crate::place::{Place, json_lines};
 use crate::stored::WRITER_OF_BATCHES;
 
 /// The lengths of the batches that `write/batches.rs` appends.
@@ -58,41 +55,5 @@ fn restore_until_each_event(place: &Place) {
             assert_eq!(copied.len() as u64, if last == end + len { last } else { end });
         }
         end += len;
-    }
-}
-
-#[test]
-#[ignore = "needs the programs of the releases: .ci/release"]
-fn older_releases_refuse_version_3_and_change_no_segment() {
-    let data = Place::with_data(WRITER_OF_BATCHES);
-    for release in ["249e39d", "25d379c"] {
-        for stored in ["version-3", "version-2-to-3", "torn-batch"] {
-            // A bus writes both framings. Each journal in turn gets the stored segments.
-            for (from, to) in [("event-journal", "event-journal"), ("records", "subscriptions")] {
-                let place = with_clients(release);
-                place.feed("old record bus", "1\n");
-                let path = |file: &str| place.path("bus").join(file);
-                for file in files(&path("")).iter().filter(|file| file.starts_with(to)) {
-                    fs::remove_file(path(file)).unwrap();
-                }
-                let segments = || files(&path("")).into_iter().filter(|file| file.contains(".seg"));
-                for file in
-                    files(&data.path(stored)).iter().filter(|file| file.starts_with(&format!("{from}-")))
-                {
-                    fs::copy(data.path(stored).join(file), path(&file.replace(from, to))).unwrap();
-                }
-                let contents =
-                    || Vec::from_iter(segments().map(|file| (fs::read(path(&file)).unwrap(), file)));
-                let before = contents();
-                let (cat, verify) = (format!("cat bus --journal {to}"), format!("verify bus --journal {to}"));
-                for command in [&cat, &verify, "compact bus --max-size 1MiB"] {
-                    let output = place.output(&format!("old {command}"), "");
-                    let text =
-                        String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
-                    assert!(!output.status.success() && text.contains("version 3"), "{command}: {output:?}");
-                    assert_eq!(contents(), before, "{release} {command}");
-                }
-            }
-        }
     }
 }

@@ -33,12 +33,18 @@ impl Engine for Votes {
     }
 }
 
-pub(crate) fn join(place: &Place, node: &str, stream: &str) -> Cluster<ModelLog, NoNetwork> {
+/// Appends the records of a stored stream to an empty log.
+pub(crate) fn fill(log: &ModelLog, place: &Place, stream: &str) {
     let bytes = |line: &str| {
         (0..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16).unwrap()).collect()
     };
-    let (log, text) = (ModelLog::default(), fs::read_to_string(place.path(stream)).unwrap());
+    let text = fs::read_to_string(place.path(stream)).unwrap();
     assert!(log.try_append(RecordId::default(), text.lines().map(bytes).collect()));
+}
+
+pub(crate) fn join(place: &Place, node: &str, stream: &str) -> Cluster<ModelLog, NoNetwork> {
+    let log = ModelLog::default();
+    fill(&log, place, stream);
     Cluster::new(node, log, NoNetwork).unwrap()
 }
 

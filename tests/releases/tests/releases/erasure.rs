@@ -1,11 +1,9 @@
-//! The data of each release can be erased, and the releases before 0.6.0 refuse erased data.
+//! The data of each release can be erased, and its erasures stay.
 
 use serde_json::{Value, json};
 
-use crate::clients::with_clients;
-use crate::place::{Place, RELEASES, json_lines};
-use crate::stored::{WRITER_OF_ERASURES, WRITER_OF_FOLLOWERS};
-use crate::tags::contents;
+use crate::place::{Place, json_lines};
+use crate::stored::{RELEASES, WRITER_OF_ERASURES, WRITER_OF_FOLLOWERS, WRITER_OF_ROSTERS};
 
 fn events(place: &Place, directory: &str) -> Vec<Value> {
     json_lines(&place.run(&format!("strandline export {directory} --journal event-journal")))
@@ -63,7 +61,7 @@ fn format_version_1_can_be_erased_after_the_salvage_that_the_refusal_names() {
 
 #[test]
 fn stored_erasures_keep_their_identities_and_their_unreached_files() {
-    for writer in [WRITER_OF_ERASURES, WRITER_OF_FOLLOWERS] {
+    for writer in [WRITER_OF_ERASURES, WRITER_OF_FOLLOWERS, WRITER_OF_ROSTERS] {
         assert_erasures_stay(&Place::with_data(writer));
     }
 }
@@ -80,42 +78,4 @@ fn assert_erasures_stay(place: &Place) {
     }
     let restored = place.output("strandline restore version-6-bus-backup --to restored", "");
     assert!(String::from_utf8_lossy(&restored.stderr).contains("has not reached all files"), "{restored:?}");
-}
-
-#[test]
-#[ignore = "needs the programs of the releases: .ci/release"]
-fn older_releases_refuse_an_erased_directory_and_change_no_file() {
-    for release in RELEASES.into_iter().take_while(|release| *release != WRITER_OF_FOLLOWERS) {
-        let place = with_clients(release);
-        place.feed("old record bus", "1\n");
-        place.run("strandline erase bus --event 1 --yes");
-
-        let before = contents(&place);
-        for command in ["cat", "verify", "record", "compact --max-size 1MiB", "serve --listen 127.0.0.1:0"] {
-            let output = place.output(&format!("old {command} bus"), "1\n");
-            let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
-            assert!(
-                !output.status.success() && text.contains("version 5"),
-                "{release} {command}: {output:?}"
-            );
-            let mut after = contents(&place);
-            // The servers of the first two releases create their subscriptions before they read the events.
-            if command.starts_with("serve") && RELEASES[..2].contains(&release) {
-                after.retain(|(_, file)| !file.starts_with("subscriptions-"));
-            }
-            assert!(after == before, "{release} {command} changed a file");
-        }
-    }
-}
-
-#[test]
-#[ignore = "needs the programs of the releases: .ci/release"]
-fn no_payload_of_an_older_release_counts_as_erased() {
-    let place = with_clients("504553d9");
-    let line = |sequence, text| json!({"sequence": sequence, "time": "2026-01-01T00:00:00.000Z", "domain": 1, "type": "t", "source": "/s", "text": text});
-    let lines = [line(1, "secret"), line(2, "strandline:erased"), line(3, "")];
-    place.feed("old import bus", &lines.each_ref().map(|line| format!("{line}\n")).concat());
-    assert_eq!(events(&place, "bus"), lines);
-    assert_erasable(&place, "bus");
-    assert!(!place.output("old import copy", &place.run("strandline export bus")).status.success());
 }

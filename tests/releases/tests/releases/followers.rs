@@ -1,4 +1,4 @@
-//! Named followers continue at the checkpoints that `write/followers.py` has stored.
+//! Named followers continue at the checkpoints that `write/followers.py` and `write/inside_batch.py` have stored.
 
 use std::thread;
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use strandline::{EventStore, Filter, OwnedDraft, StoreError};
 
 use crate::place::{PATIENCE, Place, json_lines};
-use crate::stored::{WRITER_OF_FOLLOWERS, extends};
+use crate::stored::{FOLLOWER_RELEASES, WRITER_OF_ROSTERS, extends};
 
 fn invoices() -> Filter {
     Filter::all().event_type("invoice.issued")
@@ -45,37 +45,58 @@ fn assert_followers_continue(store: &EventStore) {
 
 #[test]
 fn each_follower_continues_at_its_checkpoint_in_a_directory() {
-    let place = Place::with_data(WRITER_OF_FOLLOWERS);
-    assert_followers_continue(&EventStore::open(place.path("followed")).unwrap());
+    for place in FOLLOWER_RELEASES.map(Place::with_data) {
+        assert_followers_continue(&EventStore::open(place.path("followed")).unwrap());
+    }
 }
 
 #[test]
 fn each_follower_continues_at_its_checkpoint_on_a_server() {
-    let place = Place::with_data(WRITER_OF_FOLLOWERS);
-    let (_server, address) = place.serve("followed --max-size none");
-    assert_followers_continue(&strandline_http::connect(&address).unwrap());
+    for place in FOLLOWER_RELEASES.map(Place::with_data) {
+        let (_server, address) = place.serve("followed --max-size none");
+        assert_followers_continue(&strandline_http::connect(&address).unwrap());
+    }
 }
 
 #[test]
 fn a_retired_name_and_another_query_are_refused() {
-    let place = Place::with_data(WRITER_OF_FOLLOWERS);
-    let store = EventStore::open(place.path("followed")).unwrap();
-    for (name, filter) in [("retired", invoices()), ("released", Filter::all())] {
-        let follower = store.named_follower(name, filter);
-        let outcome = follower.run(|_| panic!("the handler of {name} must get no event"));
-        assert!(matches!(outcome, Err(StoreError::Refused { .. })), "{name}: {outcome:?}");
+    for place in FOLLOWER_RELEASES.map(Place::with_data) {
+        let store = EventStore::open(place.path("followed")).unwrap();
+        for (name, filter) in [("retired", invoices()), ("released", Filter::all())] {
+            let follower = store.named_follower(name, filter);
+            let outcome = follower.run(|_| panic!("the handler of {name} must get no event"));
+            assert!(matches!(outcome, Err(StoreError::Refused { .. })), "{name}: {outcome:?}");
+        }
     }
 }
 
 #[test]
 fn the_command_lists_the_stored_names() {
-    let place = Place::with_data(WRITER_OF_FOLLOWERS);
-    let listed: Value = json_lines(&place.run("strandline followers followed --json")).remove(0);
-    let expected = json!({"followers": [
-        {"name": "failed", "state": "failed", "pending": 1, "failing": PENDING},
-        {"name": "held", "state": "held", "pending": 1, "query": [{"types": ["invoice.issued"]}]},
-        {"name": "moved", "state": "moved", "pending": 2, "through": 2},
-        {"name": "released", "state": "released", "pending": 1},
-    ]});
-    assert!(extends(&listed, &expected), "{listed}");
+    for place in FOLLOWER_RELEASES.map(Place::with_data) {
+        let listed: Value = json_lines(&place.run("strandline followers followed --json")).remove(0);
+        let expected = json!({"followers": [
+            {"name": "failed", "state": "failed", "pending": 1, "failing": PENDING},
+            {"name": "held", "state": "held", "pending": 1, "query": [{"types": ["invoice.issued"]}]},
+            {"name": "moved", "state": "moved", "pending": 2, "through": 2},
+            {"name": "released", "state": "released", "pending": 1},
+        ]});
+        assert!(extends(&listed, &expected), "{listed}");
+    }
+}
+
+#[test]
+fn a_follower_continues_inside_a_batch_at_a_checkpoint_of_version_2() {
+    for is_served in [false, true] {
+        let place = Place::with_data(WRITER_OF_ROSTERS);
+        let stored = place.run("strandline cat inside-batch --type follower.checkpoint -o payload");
+        let newest = json_lines(&stored).pop().unwrap();
+        assert!(extends(&newest, &json!({"version": 2, "through": 1})), "{newest}");
+
+        let server = is_served.then(|| place.serve("inside-batch --max-size none"));
+        let store = match &server {
+            Some((_, address)) => strandline_http::connect(address).unwrap(),
+            None => EventStore::open(place.path("inside-batch")).unwrap(),
+        };
+        assert_eq!(catch_up(&store, "mailer"), [2, 3]);
+    }
 }

@@ -11,11 +11,16 @@ use strandline::session::{
 use writer::Counter;
 
 use crate::place::Place;
-use crate::stored::WRITER_OF_HANDOVERS;
+use crate::stored::{WRITER_OF_HANDOVERS, WRITER_OF_ROSTERS};
 
 #[test]
 fn a_stored_handover_keeps_its_boundary_and_its_owner() {
-    let place = Place::with_data(WRITER_OF_HANDOVERS);
+    for writer in [WRITER_OF_HANDOVERS, WRITER_OF_ROSTERS] {
+        assert_handovers_stay(&Place::with_data(writer));
+    }
+}
+
+fn assert_handovers_stay(place: &Place) {
     for (name, start) in [("handed-over", 0), ("handed-over-trimmed", 15)] {
         let path = place.path(name);
         let (checked, coverage) =

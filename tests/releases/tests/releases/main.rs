@@ -4,20 +4,19 @@
 mod batches; // The stored atomic batches.
 mod clients; // The released `pub` and `sub` with this server.
 mod cluster; // The stored records of clusters.
-mod core_paths;
+mod defaults; // Directories that only the defaults of a release allowed.
 mod erasure; // Erasures in the data of releases.
 mod followers; // The stored checkpoints.
-mod guides; // The programs of the released guides.
 mod handovers; // The stored handovers of sessions.
 mod interface; // Commands, flags, routes, JSON members, SSE messages and metrics.
 mod manifests; // The stored manifests.
 mod membership; // The stored memberships, and the log of an erased cluster.
-mod names; // Deprecated Rust names.
 mod place; // Helpers: a copy of the data of a release, and programs that run in it.
 mod positions; // The saved positions.
 mod probe; // Helpers: describes the interface of the programs.
 mod protocol; // The stored requests and answers of a store, and its released client and server.
+mod rosters; // The stored rosters, and a closed log.
 mod side_files; // The stored indexes and ids.
 mod stored; // The directories that releases wrote.
 mod summaries; // The stored summary.
-mod tags; // Older releases and tags.
+mod tags; // The stored index of tags.

@@ -10,8 +10,6 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-pub(crate) const RELEASES: [&str; 7] =
-    ["249e39d", "25d379c", "648618e7", "fcdb7779", "994045b2", "504553d9", "328475e2"];
 /// The maximum time to wait before a test fails.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -41,7 +39,7 @@ pub(crate) fn json_lines(text: &str) -> Vec<Value> {
 pub(crate) struct Place {
     root: TempDir,
     /// The directory of the programs, which is also their PATH.
-    pub(crate) programs: PathBuf,
+    programs: PathBuf,
 }
 
 impl Place {
@@ -54,7 +52,6 @@ impl Place {
             ("strandline", env!("CARGO_BIN_EXE_current-strandline")),
             ("strandline-exchange", env!("CARGO_BIN_EXE_current-exchange")),
             ("strandline-sim", env!("CARGO_BIN_EXE_current-sim")),
-            ("guide", env!("CARGO_BIN_EXE_released-guides")),
         ] {
             // Through a symbolic link, `strandline` would find the companions of an earlier build beside it.
             // A copy that this process wrote could stay open, and so busy, in the child of another test.
@@ -64,6 +61,17 @@ impl Place {
             }
         }
         Self { root, programs }
+    }
+
+    /// Creates a place that also has `strandline` of the release as `old`, and its example `accounts`.
+    pub(crate) fn with_released_programs() -> Self {
+        let release =
+            std::env::var_os("STRANDLINE_RELEASE").expect("STRANDLINE_RELEASE names the built release");
+        let place = Self::new();
+        for (name, program) in [("old", "bin/strandline"), ("accounts", "bin/accounts")] {
+            std::os::unix::fs::symlink(Path::new(&release).join(program), place.programs.join(name)).unwrap();
+        }
+        place
     }
 
     /// Creates a place with a copy of all that a release wrote.

@@ -5,9 +5,10 @@ use std::fs;
 use strandline::{EventDraft, EventJournal, Filter, Position, Query, ReadError};
 
 use crate::place::Place;
+use crate::stored::RELEASES;
 
 /// Returns the positions that the release has printed for a directory.
-pub(crate) fn saved(place: &Place, directory: &str) -> Vec<Position> {
+fn saved(place: &Place, directory: &str) -> Vec<Position> {
     let text = fs::read_to_string(place.path(&format!("{directory}.positions"))).unwrap();
     text.lines().map(|line| line.parse().unwrap()).collect()
 }
@@ -36,5 +37,16 @@ fn a_restored_bus_refuses_only_the_positions_of_the_events_that_it_has_replaced(
             ..=20 => assert_eq!(resumed.unwrap(), position.seq()),
             _ => assert!(matches!(resumed, Err(ReadError::OtherHistory { .. })), "{resumed:?}"),
         }
+    }
+}
+
+#[test]
+fn rust_continues_after_a_position_that_python_saved() {
+    for release in RELEASES.into_iter().skip_while(|release| *release != "fcdb7779") {
+        let place = Place::with_data(release);
+        let journal = EventJournal::open(place.path("python-shop")).unwrap();
+        let after_milk = saved(&place, "python-shop")[1];
+        let later = journal.matching(Query::tagged("tea").after(after_milk));
+        assert_eq!(Vec::from_iter(later.map(|event| event.unwrap().seq().get())), [3], "{release}");
     }
 }

@@ -11,7 +11,6 @@ use strandline_http::{Backend as _, ConnectionLimits, Server, ServerSettings};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-use crate::clients::{programs, with_clients};
 use crate::cluster::join;
 use crate::place::{PATIENCE, Place, json_lines};
 use crate::probe::Answer;
@@ -106,17 +105,9 @@ fn a_restored_store_accepts_only_the_released_positions_that_its_backup_has() {
 
 /// The example `accounts` decides, follows and retries with the Rust client of its release.
 #[test]
-#[ignore = "needs the programs of the releases: .ci/release"]
+#[ignore = "needs the programs of the release: .ci/release"]
 fn the_released_client_decides_and_follows_on_this_server() {
-    for release in STORE_RELEASES {
-        assert_client_works(release);
-    }
-}
-
-fn assert_client_works(release: &str) {
-    let place = Place::new();
-    let accounts = programs(release).join("accounts");
-    std::os::unix::fs::symlink(accounts, place.programs.join("accounts")).unwrap();
+    let place = Place::with_released_programs();
     let (_server, address) = place.serve("bank --max-size none");
     let mut printed = json_lines(&place.run(&format!("accounts {address} --transfers 50")));
     assert_eq!(printed.pop().unwrap()["sum"], 8_000);
@@ -127,14 +118,9 @@ fn assert_client_works(release: &str) {
 }
 
 #[test]
-#[ignore = "needs the programs of the releases: .ci/release"]
+#[ignore = "needs the programs of the release: .ci/release"]
 fn this_client_continues_while_its_server_is_upgraded_and_downgraded() {
-    for release in STORE_RELEASES {
-        assert_client_continues(&with_clients(release));
-    }
-}
-
-fn assert_client_continues(place: &Place) {
+    let place = Place::with_released_programs();
     let socket = place.path("socket");
     let store = strandline_http::connect(&format!("unix:{}", socket.display())).unwrap();
     let concert = Query::tagged("concert:9");

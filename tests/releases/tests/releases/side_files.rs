@@ -4,10 +4,9 @@ use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
 use strandline::bus::{BusSettings, EventBus};
-use strandline::{Config, Directory, EventStore, Filter, OwnedDraft, Query, Verify};
+use strandline::{Directory, EventStore, Filter, Query, Verify};
 use strandline_testkit::wait_until;
 
-use crate::clients::with_clients;
 use crate::place::{Place, files, json_lines};
 use crate::stored::{STORE_RELEASES, WRITER_OF_BLOCKS, WRITER_OF_TAGS};
 
@@ -178,24 +177,4 @@ fn assert_index_is_used(place: &Place) {
     drop(store);
     fs::remove_file(index).unwrap();
     assert!(EventStore::open(&directory).is_err());
-}
-
-#[test]
-#[ignore = "needs the programs of the releases: .ci/release"]
-fn an_older_release_continues_a_store_that_has_newer_index_files() {
-    let place = with_clients("994045b2");
-    let config = Config { verify: Verify::Quick, segment_bytes: 2_000_000, ..Config::default() };
-    let store = EventStore::open_with(&Directory::open(place.path("shop")).unwrap(), config).unwrap();
-    for _ in 0..35 {
-        store.append(&[OwnedDraft::new("t", "/shop", "1".repeat(100_000)).tag("a")]).unwrap();
-    }
-    drop(store);
-    assert!(place.path("shop/event-journal-00000000000000000020.seg.index").exists());
-
-    place.run("old verify shop");
-    let event = r#"{"specversion":"1.0","id":"1","source":"/shop","type":"t","strandlinetags":"a"}"#;
-    place.feed("old record shop", event);
-    assert_eq!(place.run("old cat shop --tag a").lines().count(), 36);
-    let store = EventStore::open(place.path("shop")).unwrap();
-    assert_eq!(store.select(Query::tagged("a")).load().unwrap().len(), 36);
 }

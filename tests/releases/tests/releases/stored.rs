@@ -31,8 +31,27 @@ pub(crate) const WRITER_OF_ERASURES: &str = "36b2672a";
 pub(crate) const WRITER_OF_FOLLOWERS: &str = "328475e2";
 /// The commit that wrote only sessions that were handed over.
 pub(crate) const WRITER_OF_HANDOVERS: &str = "0bab9b5c";
+/// The release that wrote what [`WRITER_OF_FOLLOWERS`] and [`WRITER_OF_HANDOVERS`] wrote, and rosters, a closed log
+/// and a checkpoint of version 2.
+pub(crate) const WRITER_OF_ROSTERS: &str = "d448f9c3";
+/// All releases.
+pub(crate) const RELEASES: [&str; 8] = [
+    "249e39d",
+    "25d379c",
+    "648618e7",
+    "fcdb7779",
+    WRITER_OF_DISORDER,
+    WRITER_OF_CALLS,
+    WRITER_OF_FOLLOWERS,
+    WRITER_OF_ROSTERS,
+];
+/// The releases whose bus and session were written by the commands alone.
+const COMMAND_RELEASES: [&str; 4] =
+    [WRITER_OF_DISORDER, WRITER_OF_CALLS, WRITER_OF_FOLLOWERS, WRITER_OF_ROSTERS];
 /// The releases with the store protocol.
-pub(crate) const STORE_RELEASES: [&str; 2] = [WRITER_OF_CALLS, WRITER_OF_FOLLOWERS];
+pub(crate) const STORE_RELEASES: [&str; 3] = [WRITER_OF_CALLS, WRITER_OF_FOLLOWERS, WRITER_OF_ROSTERS];
+/// The releases with named followers, erasures and summaries.
+pub(crate) const FOLLOWER_RELEASES: [&str; 2] = [WRITER_OF_FOLLOWERS, WRITER_OF_ROSTERS];
 
 /// Returns whether `found` is `expected`, perhaps with more members.
 pub(crate) fn extends(found: &Value, expected: &Value) -> bool {
@@ -87,6 +106,7 @@ fn no_byte_that_a_release_wrote_has_changed() {
         WRITER_OF_ERASURES,
         WRITER_OF_FOLLOWERS,
         WRITER_OF_HANDOVERS,
+        WRITER_OF_ROSTERS,
     ];
     for release in WRITERS.into_iter().chain(others) {
         let data = source("data").join(release);
@@ -111,6 +131,7 @@ fn every_directory_has_the_contents_that_its_release_read() {
         (WRITER_OF_ERASURES, 3),
         (WRITER_OF_FOLLOWERS, 24),
         (WRITER_OF_HANDOVERS, 2),
+        (WRITER_OF_ROSTERS, 31),
     ];
     for (release, count) in WRITERS.into_iter().zip([7, 11, 12, 17, 20]).chain(others) {
         let (place, directories) = (Place::with_data(release), directories(release));
@@ -177,14 +198,14 @@ fn assert_bus_continues(place: &Place, directory: &str, last: u64) {
 
 #[test]
 fn a_killed_bus_continues_with_its_positions_and_its_gap() {
-    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER, WRITER_OF_CALLS, WRITER_OF_FOLLOWERS]) {
+    for release in WRITERS.into_iter().chain(COMMAND_RELEASES) {
         assert_bus_continues(&Place::with_data(release), "bus", 24);
     }
 }
 
 #[test]
 fn every_backup_is_restored_whole() {
-    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER, WRITER_OF_CALLS, WRITER_OF_FOLLOWERS]) {
+    for release in WRITERS.into_iter().chain(COMMAND_RELEASES) {
         let place = Place::with_data(release);
         // `erasure.rs` restores the erased backup, which has a file that its erasure has not reached.
         let is_backup = |name: &&String| name.ends_with("-backup") && *name != "version-6-bus-backup";
@@ -207,7 +228,7 @@ fn every_backup_is_restored_whole() {
 
 #[test]
 fn a_backup_opens_like_its_original() {
-    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER, WRITER_OF_CALLS, WRITER_OF_FOLLOWERS]) {
+    for release in WRITERS.into_iter().chain(COMMAND_RELEASES) {
         let place = Place::with_data(release);
         for backup in directories(release) {
             match &*backup {
@@ -233,6 +254,7 @@ fn a_backup_is_updated_with_new_events() {
         (WRITER_OF_DISORDER, "bus"),
         (WRITER_OF_CALLS, "bus"),
         (WRITER_OF_FOLLOWERS, "bus"),
+        (WRITER_OF_ROSTERS, "bus"),
     ] {
         let place = Place::with_data(release);
         place.feed(&format!("strandline record {directory}"), "\"new\"\n");
@@ -274,7 +296,7 @@ fn a_session_does_not_use_its_withdrawn_snapshot() {
 
 #[test]
 fn a_session_with_its_whole_history_continues_from_its_snapshot() {
-    for place in [WRITER_OF_DISORDER, WRITER_OF_CALLS, WRITER_OF_FOLLOWERS].map(Place::with_data) {
+    for place in COMMAND_RELEASES.map(Place::with_data) {
         continue_session(&place, "session", true);
         let checked = json_lines(&place.run("strandline replay-check session --json"));
         assert!(extends(&checked[0], &json!({"verdict": "same", "commands": 251})), "{checked:?}");

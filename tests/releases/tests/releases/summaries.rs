@@ -5,7 +5,7 @@ use std::fs;
 use strandline::{Filter, Query};
 
 use crate::place::Place;
-use crate::stored::WRITER_OF_FOLLOWERS;
+use crate::stored::FOLLOWER_RELEASES;
 
 const SUMMARY: &str = "indexed-store/event-journal-00000000000000000001.summary-1";
 const BLOCK_LEN: usize = 512;
@@ -48,28 +48,30 @@ fn event_of(part: u64) -> [Vec<u64>; 3] {
 
 #[test]
 fn the_stored_summary_leads_to_each_part_and_stays_when_the_store_continues() {
-    let place = Place::with_data(WRITER_OF_FOLLOWERS);
-    let stored = fs::read(place.path(SUMMARY)).unwrap();
-    assert!(stored.starts_with(b"SLSU\x01"));
-    for part in 2..16 {
-        assert_eq!(find(&place, part), event_of(part));
-    }
+    for place in FOLLOWER_RELEASES.map(Place::with_data) {
+        let stored = fs::read(place.path(SUMMARY)).unwrap();
+        assert!(stored.starts_with(b"SLSU\x01"));
+        for part in 2..16 {
+            assert_eq!(find(&place, part), event_of(part));
+        }
 
-    let event =
-        r#"{"specversion":"1.0","id":"2","source":"/part/7","type":"part-7","strandlinetags":"part:7"}"#;
-    place.feed("strandline record indexed-store", event);
-    assert_eq!(find(&place, 7), [[606, 616]; 3]);
-    // A new summary would have another key.
-    assert_eq!(fs::read(place.path(SUMMARY)).unwrap(), stored);
+        let event =
+            r#"{"specversion":"1.0","id":"2","source":"/part/7","type":"part-7","strandlinetags":"part:7"}"#;
+        place.feed("strandline record indexed-store", event);
+        assert_eq!(find(&place, 7), [[606, 616]; 3]);
+        // A new summary would have another key.
+        assert_eq!(fs::read(place.path(SUMMARY)).unwrap(), stored);
+    }
 }
 
 #[test]
 fn a_wrong_summary_hides_a_part_until_it_is_deleted() {
-    let place = Place::with_data(WRITER_OF_FOLLOWERS);
-    hide(&place, 7);
-    assert!(find(&place, 7)[0].is_empty());
-    assert_eq!(find(&place, 8), event_of(8));
+    for place in FOLLOWER_RELEASES.map(Place::with_data) {
+        hide(&place, 7);
+        assert!(find(&place, 7)[0].is_empty());
+        assert_eq!(find(&place, 8), event_of(8));
 
-    fs::remove_file(place.path(SUMMARY)).unwrap();
-    assert_eq!(find(&place, 7), event_of(7));
+        fs::remove_file(place.path(SUMMARY)).unwrap();
+        assert_eq!(find(&place, 7), event_of(7));
+    }
 }

@@ -37,7 +37,7 @@ const COMMANDS: &[&str] = &[
     "strandline compact large --max-size 1MiB --dry-run --json",
     "strandline ack operated late 24 --force",
     "strandline subscriptions operated --remove late",
-    "strandline exchange run traded --commands 100 --in-turn",
+    "strandline exchange run traded --commands 100 --deterministic",
     "strandline replay-check session --json",
     "strandline decode session --journal input",
     "strandline decode session --journal events",
@@ -52,8 +52,7 @@ const COMMANDS: &[&str] = &[
 ];
 
 pub(super) fn probe(place: &Place, facts: &mut Facts) {
-    let exists = |line: &&&str| place.programs.join(line.split(' ').next().unwrap()).exists();
-    for program in ["strandline", "strandline-exchange", "strandline-sim"].iter().filter(exists) {
+    for program in ["strandline", "strandline-exchange", "strandline-sim"] {
         note_help(place, program, facts);
     }
     copy(place, "bus", "operated", |_| {});
@@ -65,18 +64,16 @@ pub(super) fn probe(place: &Place, facts: &mut Facts) {
         "strandline record large --segment-size 64KiB",
         &format!("\"{}\"\n", "x".repeat(30_000)).repeat(50),
     );
-    COMMANDS.iter().filter(exists).for_each(|line| note_run(place, line, "", facts));
+    COMMANDS.iter().for_each(|line| note_run(place, line, "", facts));
 }
 
 /// Runs a command, with `address` in the place of the word `URL`.
 pub(super) fn note_run(place: &Place, line: &str, address: &str, facts: &mut Facts) {
     let output = place.output(&line.replace("URL", address), "{\"n\":1}\n");
     let code = output.status.code().unwrap();
-    if code != 2 || line.ends_with("missing") {
-        facts.insert(format!("exit {line}: {code}"));
-        let command: Vec<_> = line.split(' ').take(2).collect();
-        note_json(&command.join(" "), &String::from_utf8_lossy(&output.stdout), facts);
-    }
+    facts.insert(format!("exit {line}: {code}"));
+    let command: Vec<_> = line.split(' ').take(2).collect();
+    note_json(&command.join(" "), &String::from_utf8_lossy(&output.stdout), facts);
 }
 
 /// Copies a directory, and changes its last file.

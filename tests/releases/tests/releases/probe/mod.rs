@@ -1,15 +1,13 @@
-//! Uses the programs of a place, and describes their interface in lines of text.
-//!
-//! A release may lack a command or a route. That gives no line, so the same probe serves all releases.
+//! Uses the programs, and describes their interface in lines of text.
 
+mod batches;
 mod commands;
+mod erasure;
+mod followers;
+mod roles;
 mod server;
-mod since_batches;
-mod since_erasure;
-mod since_followers;
-mod since_roles;
-mod since_store;
-mod since_tags;
+mod store;
+mod tags;
 
 use std::collections::BTreeSet;
 
@@ -23,29 +21,18 @@ pub(crate) type Facts = BTreeSet<String>;
 /// The members whose values programs compare with fixed words.
 const WORDS: [&str; 8] = [".by", ".cause", ".diagnosis", ".framing", ".reason", ".row", ".state", ".verdict"];
 
-/// Probes a place that has the data of 249e39d, which every release can open.
-pub(crate) fn probe(place: &Place) -> Facts {
+/// Probes the current programs on stored directories.
+pub(crate) fn probe() -> Facts {
+    let place = Place::with_data("249e39d");
     let mut facts = Facts::new();
-    commands::probe(place, &mut facts);
-    server::probe(place, &mut facts);
-    if facts.iter().any(|fact| fact.starts_with("command strandline accept-loss:")) {
-        since_batches::probe(&place.programs, &mut facts);
-    }
-    if facts.contains("flag strandline cat --tag VALUE") {
-        since_tags::probe(place, &mut facts);
-    }
-    if facts.contains("flag strandline sub --tag VALUE") {
-        since_store::probe(place, &mut facts);
-    }
-    if facts.contains("flag strandline serve --access-file VALUE") {
-        since_roles::probe(place, &mut facts);
-    }
-    if facts.contains("flag strandline followers --json") {
-        since_followers::probe(place, &mut facts);
-    }
-    if facts.contains("flag strandline erase --yes") {
-        since_erasure::probe(place, &mut facts);
-    }
+    commands::probe(&place, &mut facts);
+    server::probe(&place, &mut facts);
+    batches::probe(&Place::with_data("648618e7"), &mut facts);
+    tags::probe(&place, &mut facts);
+    store::probe(&place, &mut facts);
+    roles::probe(&place, &mut facts);
+    followers::probe(&place, &mut facts);
+    erasure::probe(&place, &mut facts);
     facts
 }
 

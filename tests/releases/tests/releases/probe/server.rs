@@ -20,7 +20,6 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("GET /v1/journal", "", ""),
     ("GET /v1/subscriptions", "", ""),
     ("HEAD /v1/events?last_sequence=1&source=s&type=t&domain=1&subscription=s&ack=auto", "", ""),
-    ("HEAD /v1/events?subscription=s&seen=1", "", ""),
     ("HEAD /v1/events?subscription=s&delivered=1", "", ""),
     ("HEAD /v1/events?last_sequence=1&history=00000000000000ff", "", ""),
     ("HEAD /v1/events?lastEventId=1", "", ""),
@@ -175,10 +174,7 @@ fn note_request(address: &str, request: (&str, &str, &str), connection: &str, fa
     let (line, headers, sent) = request;
     let (head, body) =
         Answer::request(address, (line, headers, &sent.replace("CONNECTION", connection))).finish();
-    let status = head.split(' ').nth(1).unwrap();
-    if status.starts_with('2') || ["401", "409"].contains(&status) || REFUSED.contains(&request) {
-        note_answer(request, &head, &body, facts);
-    }
+    note_answer(request, &head, &body, facts);
     body
 }
 
@@ -212,7 +208,7 @@ pub(super) fn note_metrics(text: &str, facts: &mut Facts) {
         if let Some(kind) = line.strip_prefix("# TYPE ") {
             facts.insert(format!("metric {kind}"));
         } else if !line.starts_with('#') {
-            // The statuses depend on which requests a release refuses.
+            // The values of these labels are not a part of the interface.
             let series = line.split(' ').next().unwrap();
             let is_open = series.contains("{status=") || series.contains("{le=");
             facts.insert(format!(
