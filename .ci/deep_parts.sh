@@ -1,6 +1,8 @@
 # shellcheck shell=bash disable=SC2034,SC2154
 # The parts of .ci/deep, and their sizes.
 
+. .ci/released.sh
+
 parts=()
 declare -A commands summaries
 
@@ -41,9 +43,11 @@ part sim/store table_row 'sim --store --seeds 0..300'
 part sim/traces passed_test 'cargo test -p strandline-sim --test it -- --ignored debug_and_release'
 part sim/model passed_test 'PROPTEST_CASES=20000 cargo test -p strandline-core-tests bus::model'
 
+upgrade_from() { python3 cluster/tests/chaos upgrade --old "$tools/$1/bin"; }
+
 part cluster/simulated table_row 'sim --cluster --seeds 0..2000'
 part cluster/bus counted 'python3 cluster/tests/chaos chaos --seconds 300 --seed 2'
-part cluster/upgrade counted 'python3 cluster/tests/chaos upgrade --old target/nodes/328475e2'
+part cluster/upgrade counted "upgrade_from $released"
 part cluster/session table_row 'SECONDS_LONG=300 tests/deep/run.sh cluster'
 
 part threads/all interleavings 'STRANDLINE_THREADS_TIMES=2 io/threads.sh'
@@ -91,7 +95,8 @@ prepare() {
   [ "$1" != cluster/session ] || return 0
   (
     flock 9
-    for release in 328475e2 "$commit"; do [ -f "target/nodes/$release/votes" ] || build_nodes "$release"; done
+    [ -f "target/nodes/$commit/votes" ] || build_nodes "$commit"
+    [ "$1" != cluster/upgrade ] || build_released_programs
   ) 9>"$logs/nodes.lock"
   export STRANDLINE=target/nodes/$commit/strandline VOTES=target/nodes/$commit/votes PYTHONDONTWRITEBYTECODE=1
 }

@@ -11,6 +11,10 @@ version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
+test_workspace=(cargo test --workspace --features slow --locked)
+# With all their seeds, the tests of the simulator repay a higher level of optimisation.
+test_workspace+=(--config profile.test.package.strandline-sim.opt-level=2)
+
 fail() {
   echo "$*" >&2
   exit 1

@@ -36,13 +36,13 @@ jobs:
           # The test of file systems unpacks packages of Debian 12. The parts of one job share their builds.
           - os: ubuntu-24.04
             container: rust:bookworm
-            script: .ci/release dependencies workflow oldest_rust macos windows wine arm bench doc_links manual api
+            script: .ci/release dependencies workflow oldest_rust macos windows wine arm bench doc_links manual
           - os: ubuntu-24.04
             container: rust:bookworm
             script: .ci/release replay simulations fuzz cargo_fuzz dcb accounts file_systems
           - os: ubuntu-24.04
             container: rust:bookworm
-            script: .ci/release programs workers nodes proxies
+            script: .ci/release programs released_guides workers nodes proxies
           - os: ubuntu-24.04
             container: rust:bookworm
             script: .ci/release guides crates git_url archive debian wheel sdist
@@ -51,7 +51,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # .ci/release builds earlier releases, and cargo cannot install from a shallow clone.
+          # .ci/release builds the last release, and cargo cannot install from a shallow clone.
           fetch-depth: 0
           persist-credentials: false
       - if: runner.os == 'Linux'
@@ -63,15 +63,11 @@ jobs:
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - if: matrix.container
         run: git config --global --add safe.directory "$PWD"
-      # The tools and the programs of earlier releases change only with the scripts.
+      # The tools and the programs of the last release change only with the scripts.
       - if: matrix.container
         uses: actions/cache@v4
         with:
           key: release-${{ strategy.job-index }}-${{ hashFiles('.ci/*') }}
-          path: |
-            target/tools
-            target/releases/*
-            !target/releases/build
-            !target/releases/python
+          path: target/tools
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - run: ${{ matrix.script }}
