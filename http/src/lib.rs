@@ -58,6 +58,8 @@
 //   the ids of the newer events, and side files have the others. A node feeds it from its log. Before a
 //   lookup, a server adds the commits that its own requests have not reported, so a commit itself never waits
 //   for the table.
+// - The table has no digest of the data, so new events pay nothing for a comparison. A repeat reads its original
+//   (`http/src/publish/repeats.rs`).
 
 #![forbid(unsafe_code)]
 
@@ -110,9 +112,9 @@ pub use observe::SecurityState;
 pub use observe::{DiskMeasures, MeasuredDisk};
 pub use origin::{Origin, OriginError};
 pub use problem::Problem;
-#[doc(hidden)]
-pub use publish::OlderIds;
 pub use publish::{BatchError, event_identity};
+#[doc(hidden)]
+pub use publish::{OlderIds, Repeat, first_different};
 pub use server::{Server, ServerSettings};
 pub use store::reads::StoreHandle;
 #[doc(hidden)]

@@ -126,7 +126,7 @@ impl From<AppendError> for Problem {
                 DraftError::BatchInVersion1 | DraftError::TagsInVersion1 | DraftError::TagsUnsupported,
             )
             | AppendError::Unsupported => StatusCode::NOT_IMPLEMENTED,
-            AppendError::Conflict { .. } => StatusCode::CONFLICT,
+            AppendError::Conflict { .. } | AppendError::IdInUse { .. } => StatusCode::CONFLICT,
             AppendError::Undecidable(Unmet::PastEnd { .. }) => StatusCode::UNPROCESSABLE_ENTITY,
             AppendError::Undecidable(_) => StatusCode::GONE,
             AppendError::Draft(_) => StatusCode::BAD_REQUEST,

@@ -77,6 +77,17 @@ fn an_event_that_is_refused_inside_a_batch_is_the_first_missing_one() {
 }
 
 #[test]
+fn a_line_that_reuses_an_id_is_the_first_missing_one() {
+    let event = |data| format!(r#"{{"specversion":"1.0","id":"1","source":"s","type":"t","data":{data}}}"#);
+    let place = Place::new();
+    let (_server, address) = serve(&place, "127.0.0.1:0", &[]);
+    let lines = format!("{}\n2\n{}\n4\n", event(1), event(3));
+    let ran = feed(&mut publisher(&place, &address, &lines), b"");
+    assert!(first_missing(&ran) == 3 && ran.err.contains("409 Conflict: event 1 has the same"), "{ran:?}");
+    assert_stored(&place, 2);
+}
+
+#[test]
 #[cfg_attr(windows, ignore = "needs `ulimit`")]
 fn the_advice_after_a_full_disk_neither_skips_nor_doubles() {
     let place = Place::new();

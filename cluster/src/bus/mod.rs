@@ -6,6 +6,7 @@ mod lookups;
 mod node;
 mod own;
 mod recorder;
+mod repeats;
 mod requests;
 
 use std::ops::Range;
@@ -38,6 +39,7 @@ use crate::{Background, Cluster};
 use lookups::Lookups;
 use node::Node;
 use recorder::Recorder;
+use repeats::Repeats;
 use requests::{Change, ChangeRequest, EventAnswer, Request, Requests, Run};
 
 /// The longest time for which a start waits until the node has caught up.
@@ -147,7 +149,7 @@ fn untagged<'a>(events: &[EventDraft<'a>]) -> Vec<Parts<'a>> {
 
 impl ReplicatedBus {
     /// Publishes an event. If it is a CloudEvent that any node has published before, returns the number that
-    /// it has.
+    /// it has. If that event has the same source and `id`, but differs, the ticket returns [`AppendError::IdInUse`].
     ///
     /// # Errors
     /// Returns an [`AppendError`] if the node does not accept the event.
@@ -179,7 +181,7 @@ impl ReplicatedBus {
     /// Publishes an atomic batch: every node stores all events with adjacent numbers, or none. The node takes
     /// the events at this call. The future returns their numbers when they are durable on this node. If they
     /// are CloudEvents that any node has published before as adjacent events, it returns the numbers that
-    /// they have.
+    /// they have, or [`AppendError::IdInUse`] if one differs.
     ///
     /// # Errors
     /// Returns [`AppendError::Unsupported`] while another node runs a release without batches. After
@@ -286,6 +288,7 @@ impl ReplicatedBus {
             len,
             waiting: Arc::clone(&shared.waiting),
             run,
+            events: Vec::new(),
             searched: None,
         };
         if pending > WAITING_BYTES_MAX {
@@ -439,6 +442,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             incoming,
             requests: Requests::default(),
             lookups: Lookups::new(bus.events().clone(), older.clone(), Arc::clone(&stop)),
+            repeats: Repeats::default(),
             work,
             applied,
             stop: Arc::clone(&stop),

@@ -20,6 +20,7 @@ use super::identity::{Entry, check_not_moved, find_entry};
 use super::lookups::Lookups;
 use super::own::LocalBus;
 use super::recorder::Work;
+use super::repeats::Repeats;
 use super::requests::{Request, Requests};
 use crate::error::ClusterOpenError;
 use crate::link::{Link, LinkEvent};
@@ -38,6 +39,7 @@ pub(super) struct Node {
     pub(super) incoming: mpsc::UnboundedReceiver<Request>,
     pub(super) requests: Requests,
     pub(super) lookups: Lookups,
+    pub(super) repeats: Repeats,
     pub(super) work: mpsc::UnboundedSender<Work>,
     pub(super) applied: mpsc::UnboundedReceiver<()>,
     pub(super) stop: Arc<Stop>,
@@ -62,6 +64,7 @@ impl Node {
             self.requests.cancel_abandoned(&mut self.member);
             self.begin_lookups();
             self.perform(link).await;
+            self.repeats.begin(&self.bus, &mut self.requests);
             if self.requests.release(&mut self.member, &self.bus) {
                 continue;
             }
@@ -75,6 +78,11 @@ impl Node {
                 Some(request) = self.incoming.recv() => self.requests.take(request, &mut self.member),
                 Some(()) = self.applied.recv() => self.handle_applied(link.now()),
                 Some(finished) = self.lookups.next() => self.requests.take_lookup(finished, &mut self.member),
+                Some(outcomes) = self.repeats.next() => {
+                    for (token, outcome) in outcomes {
+                        self.requests.answer(token, outcome);
+                    }
+                }
                 older = &mut renewal => {
                     for events in older {
                         self.member.handle_older(events);
@@ -172,7 +180,7 @@ impl Node {
 
     fn handle_applied(&mut self, now: Monotonic) {
         for (token, number) in self.member.handle_applied(now) {
-            self.requests.answer(token, number);
+            self.requests.answer(token, Ok(number));
         }
         self.note_retained();
     }
@@ -208,7 +216,7 @@ impl Node {
             match step {
                 MemberStep::Append(after, records) => link.append(after, records),
                 MemberStep::Apply(steps) => self.record(steps),
-                MemberStep::Repeated(token, number) => self.requests.answer(token, number),
+                MemberStep::Repeated(token, number) => self.repeats.push(token, number),
                 MemberStep::Announce(status) => {
                     link.announce(status, self.member.activity()).await;
                     self.requests.expire(Instant::now());

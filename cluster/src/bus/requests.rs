@@ -50,6 +50,8 @@ pub(super) struct EventAnswer {
     pub(super) len: usize,
     pub(super) waiting: Arc<AtomicUsize>,
     pub(super) run: Option<Arc<Run>>,
+    /// The encoded events, in case they have known ids.
+    pub(super) events: Vec<Bytes>,
     /// Keeps the index of the events after the search in memory, for each check of the condition.
     pub(super) searched: Option<Searched>,
 }
@@ -108,14 +110,16 @@ impl Requests {
                     return answer.send(Err(*error));
                 }
                 let first_of_run = run.and_then(|run| run.first.get().copied());
-                let token = member.publish(event, first_of_run);
+                let token = member.publish(event.clone(), first_of_run);
                 if let Some(run) = run {
                     // Only the first event of the run sets this.
                     let _ = run.first.set(token);
                 }
+                answer.events.push(event);
                 self.events.insert(token, answer);
             }
-            Request::Batch(events, condition, answer) => {
+            Request::Batch(events, condition, mut answer) => {
+                answer.events.clone_from(&events);
                 let token = member.publish_batch(events, condition.map(|condition| *condition));
                 self.events.insert(token, answer);
             }
@@ -193,10 +197,15 @@ impl Requests {
         clients
     }
 
-    pub(super) fn answer(&mut self, token: Token, number: Seq) {
+    pub(super) fn answer(&mut self, token: Token, outcome: Result<Seq, BatchError>) {
         if let Some(mut answer) = self.events.remove(&token) {
-            answer.send(Ok(number));
+            answer.send(outcome);
         }
+    }
+
+    /// Takes the encoded events of a request that still waits for its answer.
+    pub(super) fn take_events(&mut self, token: Token) -> Option<Vec<Bytes>> {
+        Some(std::mem::take(&mut self.events.get_mut(&token)?.events))
     }
 
     pub(super) fn refuse(&mut self, token: Token, refused: BatchRefused) {

@@ -92,6 +92,9 @@ impl Serving {
             self.assert_reports_stored(found);
         }
         let mut answer = match (found, self.stored) {
+            (Ok(LookedUp::Answer(StoreAnswer { stored: Some(_), conflict: Some(other), .. })), _) => {
+                return Step::Refuse(Failure::id_in_use(other));
+            }
             (Ok(LookedUp::Answer(answer)), _) => answer,
             (Ok(LookedUp::Unmatched(last)), _) => {
                 self.has_offered = true;

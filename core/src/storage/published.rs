@@ -5,6 +5,8 @@
 //! search, and the publisher would then find it in neither place. A server therefore searches again if the
 //! [generation](RecentIds::generation) has changed. A node instead gives each waiting event its number before the move.
 
+pub(crate) mod repeat;
+
 use alloc::collections::{BTreeSet, VecDeque};
 use core::hash::BuildHasher;
 use core::ops::Range;

@@ -3,7 +3,9 @@
 use alloc::string::{String, ToString as _};
 use core::fmt::Display;
 
-use crate::{ReadError, Refusal};
+use crate::{ReadError, Refusal, Seq};
+
+const ID_IN_USE: &str = "an append with other events has the same `id`";
 
 /// An attempt without an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,6 +93,20 @@ impl Failure {
     /// Returns a failure that has had no effect.
     pub fn new(cause: Cause, message: impl Display) -> Self {
         Self { cause, message: message.to_string(), may_take_effect: false }
+    }
+
+    /// Returns the refusal of an append whose id another one has, to which the event `seq` belongs.
+    pub(crate) fn id_in_use(seq: Seq) -> Self {
+        let message = format_args!(
+            "{ID_IN_USE} (see event {seq}), so nothing was stored; give each append a new random `id`"
+        );
+        Self::new(Cause::Invalid, message)
+    }
+
+    /// Whether an append was refused because another one has its id.
+    #[must_use]
+    pub fn is_id_in_use(&self) -> bool {
+        self.message.starts_with(ID_IN_USE)
     }
 
     /// Puts the place of the failure before its message.

@@ -8,10 +8,11 @@ use bytes::Bytes;
 
 use super::cursor::{blank_cursor, cursor_of, hash_of_changes, is_cursor, toggle_changes};
 use super::{After, Append, EventPositions, Page, Read, Request, Source, Stop, StoreAnswer, StoreId};
+use crate::storage::published::repeat::repeats_appended;
 use crate::store::feed::Part;
 use crate::{
-    EventFraming, Filter, Framing as _, OPEN_END, Position, Query, ReadError, SelectionCursor, SelectionEnd,
-    Seq, Trims, View,
+    Event, EventFraming, Filter, Framing as _, Links, OPEN_END, Position, Query, ReadError, SelectionCursor,
+    SelectionEnd, Seq, Trims, View,
 };
 
 /// The pages of one request have about this many bytes of events.
@@ -63,7 +64,14 @@ pub fn look_up(
 
     let stored = match stored {
         Some(first) => Some(first),
-        None => lookup.earlier_attempt(append, request.attempts_after())?,
+        None => match lookup.earlier_attempt(append, request.attempts_after())? {
+            Some(marked) if lookup.has_other_events(append, marked)? => {
+                let answer = lookup.answer(Vec::new())?;
+                let other = Some(marked);
+                return Ok(LookedUp::Answer(StoreAnswer { stored: other, conflict: other, ..answer }));
+            }
+            marked => marked.map(|marked| append.first_seq(marked)),
+        },
     };
     if stored.is_some() {
         let pages = match lookup.pages(request) {
@@ -119,14 +127,39 @@ impl<S: Source> Lookup<'_, S> {
         })
     }
 
-    /// Returns the number of the first event, if an earlier attempt has stored the batch.
+    /// Returns the stored event that has the id of the append.
     fn earlier_attempt(&mut self, append: &Append, after: Seq) -> Result<Option<Seq>, Stop> {
         let query = Query::tagged(&append.id().tag());
         // A trim is reported later, and only if the tag is not among the other events.
         let retained = self.source.with_view(View::first);
         let range = after.next().max(retained)..self.end;
-        let marked = self.first_match(query, range)?;
-        Ok(marked.map(|seq| append.first_seq(seq)))
+        self.first_match(query, range)
+    }
+
+    /// Whether the atomic batch of the event `marked` differs from the append whose id it has. An unreadable event
+    /// proves no difference, and must not hide that a retry is stored.
+    fn has_other_events(&mut self, append: &Append, marked: Seq) -> Result<bool, Stop> {
+        let first = append.first_seq(marked);
+        let count = append.events().len();
+        let end = Seq::new(first.get().saturating_add(count as u64));
+        let mut selection = self.select(Filter::all().into(), first..end.min(self.end));
+        for (index, event) in append.events().iter().enumerate() {
+            let frame = match self.source.next_frame(&mut selection, SelectionEnd::Oldest) {
+                Ok(Some(frame)) => frame,
+                Ok(None) => return Ok(true),
+                Err(Stop::Refused(_)) => return Ok(false),
+                Err(stop) => return Err(stop),
+            };
+            let has_same_place =
+                EventFraming::links(&frame) == Links { previous: index > 0, next: index + 1 < count };
+            let is_repeated = |stored: Event<'_>| {
+                repeats_appended(event.parts(), (stored.into(), EventFraming::tags(&frame)))
+            };
+            if !has_same_place || !EventFraming::decode(&frame).is_some_and(is_repeated) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns an event that prevents the append. Without an error, no earlier attempt has stored the batch.

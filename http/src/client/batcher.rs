@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use super::publish::Confirmed;
 use super::route::{Failed, Route};
 use super::{Client, ClientError};
+use crate::publish::NONE_PUBLISHED;
 
 /// Publishes events in order and each one once. It serves the command line, and is not a part of the stable
 /// API.
@@ -124,7 +125,12 @@ impl Batcher {
         let status = failed.last.status();
         if !is_unanswered(&failed) {
             self.unanswered = before;
-            if refuses_event(&failed.last) || status == Some(StatusCode::TOO_MANY_REQUESTS) {
+            let has_stored_part = matches!(
+                &failed.last,
+                ClientError::Refused { status: StatusCode::CONFLICT, detail } if !detail.ends_with(NONE_PUBLISHED)
+            );
+            if refuses_event(&failed.last) || has_stored_part || status == Some(StatusCode::TOO_MANY_REQUESTS)
+            {
                 self.refused = self.refused.max(events.len());
             }
         }

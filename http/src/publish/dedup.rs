@@ -1,5 +1,5 @@
 //! Publishes each event once. If a new event has the source and the id of a retained event, it is not stored.
-//! Its publisher then gets the number of the retained event.
+//! Its publisher gets the number of the retained event, once a [comparison](super::repeats) has shown a duplicate.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -16,6 +16,7 @@ use super::atomic::{self, BatchError, StoredBatch};
 use super::older::{OlderIds, RENEWAL, Sought};
 use super::parse::Incoming;
 use super::progress::{EventState, Progress, Stored};
+use super::repeats::Repeat;
 use super::retained::read_retained;
 use crate::backend::Backend;
 use crate::cloud_event;
@@ -187,10 +188,20 @@ impl Published {
         Some((known, first))
     }
 
+    /// Returns the events from the position `from` on that have a durable original, and were not compared with it.
+    pub(super) fn uncompared(&self, backend: &impl Backend, sought: &Sought, from: usize) -> Vec<Repeat> {
+        let Some((known, first)) = self.lock_for(backend, sought) else { return Vec::new() };
+        let repeats = sought.identities.iter().enumerate().skip(from).filter_map(|(index, identity)| {
+            Some(Repeat { index, original: known.number(identity.as_ref()?, sought, first)? })
+        });
+        repeats.filter(|repeat| !sought.is_duplicate(*repeat)).collect()
+    }
+
     /// Publishes the events after those in `progress`, in order, until one is not accepted. If the disk is
     /// full, the journal can roll back (discard) an accepted event. The bus then refuses the later events.
     ///
-    /// Returns a future if the caller has to [wait for it](Progress::wait_for), and then call this again.
+    /// Returns a future if the caller has to [wait for it](Progress::wait_for), compare the
+    /// [repeats](Self::uncompared), and then call this again.
     pub(super) fn publish<S: Backend>(
         &self,
         backend: &S,
@@ -225,12 +236,13 @@ impl Published {
             let receipt = if let Some(identity) = &identity
                 && let Some(seq) = known.number(identity, sought, first)
             {
+                if !sought.is_duplicate(Repeat { index: progress.receipts.len(), original: seq }) {
+                    return Some(Box::pin(async {}));
+                }
                 EventState::Done { stored: Ok(seq), is_new: false }
             } else if let Some(pending) = identity.and_then(|identity| known.pending.get_mut(&identity)) {
-                // If another request loses the event, later ones must not be stored without it.
-                let can_continue =
-                    pending.index.is_some_and(|index| !is_ordered || progress.has_published(index, identity));
-                if !can_continue {
+                // The event of another request can be compared only when it is durable.
+                if !pending.index.is_some_and(|index| progress.has_published(index, identity)) {
                     return Some(pending.settled());
                 }
                 EventState::Repeated(pending.outcome())

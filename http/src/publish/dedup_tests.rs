@@ -30,6 +30,13 @@ fn drafts(events: &[Incoming]) -> Vec<OwnedDraft> {
     events.iter().map(|event| event.draft.clone()).collect()
 }
 
+impl Published {
+    /// Skips the comparison, because these tests concern only the ids.
+    fn assume_duplicates(&self, bus: &EventBus, sought: &mut Sought) {
+        sought.note_duplicates(&self.uncompared(bus, sought, 0));
+    }
+}
+
 /// A bus whose event 1 has the source `/a`.
 struct Bus(Arc<Published>, EventBus, #[expect(dead_code, reason = "deleted last")] TempDir);
 
@@ -46,7 +53,9 @@ impl Bus {
         events: &[Incoming],
         progress: &mut Progress<EventBus>,
     ) -> Option<BoxFuture<'static, ()>> {
-        self.0.publish(&self.1, &drafts(events), &Sought::new(events), progress)
+        let mut sought = Sought::new(events);
+        self.0.assume_duplicates(&self.1, &mut sought);
+        self.0.publish(&self.1, &drafts(events), &sought, progress)
     }
 
     fn attempt(&self, ids: &[u8], after: u64) -> Attempt {
@@ -155,9 +164,13 @@ async fn a_batch_continues_only_after_the_outcome_of_its_event_in_another_reques
 async fn repetitions_of_an_event_in_flight_get_its_number_without_another_commit() {
     let (bus, batch) = (Bus::new(), events(&[1, 2, 1]));
     let [mut first, mut second] = [(); 2].map(|()| Progress::new(&bus.0));
-    assert!(bus.publish(&batch, &mut first).is_none() && bus.publish(&batch[..1], &mut second).is_none());
+    assert!(bus.publish(&batch, &mut first).is_none());
+    let blocked = bus.publish(&batch[..1], &mut second).unwrap();
     let expected = [(2, true), (3, true), (2, false)].map(|(seq, is_new)| Ok((Seq::new(seq), is_new)));
     assert_eq!(Vec::from_iter(first.outcomes().await), expected);
+    blocked.await;
+    let uncompared = bus.0.publish(&bus.1, &drafts(&batch[..1]), &Sought::new(&batch[..1]), &mut second);
+    assert!(uncompared.is_some() && bus.publish(&batch[..1], &mut second).is_none());
     assert_eq!(Vec::from_iter(second.outcomes().await), expected[2..]);
 }
 

@@ -5,6 +5,7 @@ mod dedup;
 mod older;
 pub(crate) mod parse;
 mod progress;
+mod repeats;
 mod retained;
 pub(crate) mod validate;
 
@@ -35,6 +36,7 @@ pub use older::OlderIds;
 use older::Sought;
 use parse::Publication;
 use progress::Progress;
+pub use repeats::{Repeat, first_different};
 
 /// The memory of an event apart from its texts, in bytes: its draft, identity, receipt, pending entry and number.
 const EVENT_BYTES: usize = 512;
@@ -58,6 +60,9 @@ struct Request<S: Backend> {
 
 /// The header with the number of events that the server already had. It is absent if there was none.
 pub(crate) const KNOWN: &str = "strandline-known";
+
+/// The end of the refusal of a batch that has changed nothing.
+pub(crate) const NONE_PUBLISHED: &str = "; no event was published";
 
 /// The sequence numbers of the published events: `sequence` for a single event, or `sequences` for a batch.
 /// They have the order of the events in the batch.
@@ -116,6 +121,14 @@ impl<S: Backend> Request<S> {
         let progress = Progress::new(&server.published);
         let mut events: Vec<_> = events.into_iter().map(|event| event.draft).collect();
         events.shrink_to_fit();
+        if atomic.is_none()
+            && let Some(index) = sought.first_ambiguous(&events)
+        {
+            let detail = format!(
+                "event {index} of the batch, counted from 0, has the source and id of an earlier one, but differs from it; give each event its own id{NONE_PUBLISHED}"
+            );
+            return Err(Problem::new(StatusCode::CONFLICT, detail));
+        }
 
         let memory = events.iter().map(OwnedDraft::parts).map(|(event, tags)| {
             // A condition can have a copy of the source, and the tags have grown by doubling.
@@ -140,12 +153,11 @@ impl<S: Backend> Request<S> {
         if is_long { blocking(run).await } else { run() }
     }
 
-    /// Frees the events, once the bus has them. Returns their number.
-    fn drop_events(&mut self) -> usize {
-        let count = std::mem::take(&mut self.events).len();
+    /// Frees the events, once the bus has them.
+    fn drop_events(&mut self) {
+        self.events = Vec::new();
         self.atomic = None;
-        self.room.shrink_to(count * EVENT_BYTES);
-        count
+        self.room.shrink_to(self.sought.identities.len() * EVENT_BYTES);
     }
 
     /// Answers with the numbers of the events, of which some are new.
@@ -164,11 +176,49 @@ impl<S: Backend> Request<S> {
         response
     }
 
+    /// Refuses the request unless these events are duplicates.
+    async fn compare(&mut self, repeats: &[Repeat]) -> Result<(), Problem> {
+        let different = first_different(&self.server.backend, &mut self.events, repeats).await?;
+        let Some(Repeat { index, original }) = different else {
+            self.sought.note_duplicates(repeats);
+            return Ok(());
+        };
+        let error = AppendError::IdInUse { seq: original };
+        if !self.is_batch {
+            return Err(error.into());
+        }
+        let end = if self.progress.receipts.is_empty() { NONE_PUBLISHED } else { "" };
+        Err(Problem::new(
+            StatusCode::CONFLICT,
+            format!("event {index} of the batch, counted from 0: {error}{end}"),
+        ))
+    }
+
+    /// Answers an atomic batch whose ids the events with these numbers have.
+    async fn answer_repeated(mut self: Box<Self>, numbers: Range<Seq>) -> Result<Response, Problem> {
+        let sequences = Vec::from_iter(numbers.start.get()..numbers.end.get());
+        let repeats =
+            sequences.iter().enumerate().map(|(index, seq)| Repeat { index, original: Seq::new(*seq) });
+        self.compare(&Vec::from_iter(repeats)).await?;
+        self.server.count(None, 0, sequences.len() as u64);
+        Ok(self.answer(&sequences, 0))
+    }
+
     /// Publishes one event after the other.
     async fn publish_each(mut self: Box<Self>) -> Result<Response, Problem> {
+        let total = self.events.len();
+        // A batch is compared before its first event is published. A single event needs no such search.
+        let mut may_repeat = total > 1;
         let looked_up = loop {
             if let Err(error) = self.server.published.look_up(&self.server.backend, &mut self.sought).await {
                 break Err(unreadable(error));
+            }
+            if may_repeat {
+                let from = self.progress.receipts.len();
+                let repeats = self.server.published.uncompared(&self.server.backend, &self.sought, from);
+                if let Err(problem) = Box::pin(self.compare(&repeats)).await {
+                    break Err(problem);
+                }
             }
             let step = |Self { server, events, sought, progress, .. }: &mut Self| {
                 server.published.publish(&server.backend, events, sought, progress)
@@ -177,10 +227,11 @@ impl<S: Backend> Request<S> {
             (blocked, self) = self.run(step).await;
             let Some(other) = blocked else { break Ok(()) };
             self.progress.wait_for(other).await;
+            may_repeat = true;
         };
 
         let accepted = self.progress.receipts.len();
-        let total = self.drop_events();
+        self.drop_events();
         // Waiting for a ticket starts its commit. Let the requests that have already arrived join it first.
         tokio::task::yield_now().await;
         let outcomes = self.progress.outcomes().await;
@@ -206,7 +257,13 @@ impl<S: Backend> Request<S> {
             let problem = partial_failure(error, &sequences, accepted, total);
             return Err(server.with_cause(error, problem));
         }
-        looked_up?;
+        if let Err(mut problem) = looked_up {
+            if accepted > 0 {
+                problem.detail +=
+                    &format!("; the first {accepted} events of the batch are durable: {sequences:?}");
+            }
+            return Err(problem);
+        }
         Ok(self.answer(&sequences, are_new))
     }
 
@@ -225,12 +282,11 @@ impl<S: Backend> Request<S> {
     /// Publishes all events or none.
     async fn publish_atomic(mut self: Box<Self>) -> Result<Response, Problem> {
         let server = Arc::clone(&self.server);
-        let listed = |numbers: Range<Seq>| Vec::from_iter(numbers.start.get()..numbers.end.get());
         if let Some(foreign) = self.foreign.take() {
             // A stored batch is answered as such, or its client would decide again and store it twice.
             let stored = server.published.stored(&server.backend, &mut self.sought).await;
             let Some(numbers) = stored.map_err(unreadable)? else { return Err(foreign) };
-            return Ok(self.answer(&listed(numbers), 0));
+            return self.answer_repeated(numbers).await;
         }
 
         self.search_sealed().await;
@@ -258,11 +314,11 @@ impl<S: Backend> Request<S> {
             server.count(Some(error), 0, 0);
         }
         Ok(match outcome.map_err(|error| error.proven(after, server.backend.first())) {
-            Ok(StoredBatch { numbers, is_new }) => {
+            Ok(StoredBatch { numbers, is_new: false }) => self.answer_repeated(numbers).await?,
+            Ok(StoredBatch { numbers, is_new: true }) => {
                 let count = numbers.start.until(numbers.end);
-                let are_new = if is_new { count } else { 0 };
-                server.count(None, are_new, count);
-                self.answer(&listed(numbers), are_new)
+                server.count(None, count, count);
+                self.answer(&Vec::from_iter(numbers.start.get()..numbers.end.get()), count)
             }
             Err(error) => atomic::refusal(error, |error| server.with_cause(error, error.into())),
         })
@@ -282,6 +338,7 @@ fn partial_failure(error: AppendError, sequences: &[u64], accepted: usize, total
             format!("event {accepted} of the batch, counted from 0, can never be published: "),
             format!("Remove event {accepted} and send the batch again"),
         ),
+        AppendError::IdInUse { .. } => (String::new(), "Then send the batch again".to_string()),
         _ => (String::new(), "Send the batch again".to_string()),
     };
     let detail = format!(

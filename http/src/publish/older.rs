@@ -1,5 +1,6 @@
 //! Reads the identities that a server or a node does not have in memory.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,12 +9,13 @@ use std::time::Duration;
 
 use strandline::bus::EventBus;
 use strandline::tools::{Identities, NewIdentities, SharedJournal};
-use strandline_core::side::Identity;
-use strandline_core::{ReadError, Seq};
+use strandline_core::side::{Identity, repeats_cloud_event};
+use strandline_core::{OwnedDraft, ReadError, Seq};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::dedup::{event_identity, identity_of};
 use super::parse::Incoming;
+use super::repeats::Repeat;
 use crate::backend::blocking;
 
 /// How often a server or node checks for sealed segments, whose identities can leave its memory.
@@ -183,11 +185,39 @@ pub(super) struct Sought {
     pub(super) generation: u64,
     /// The older events with these identities, sorted.
     found: Vec<(Identity, Seq)>,
+    /// For each event, the original of which it has proved to be a duplicate. Empty before the first comparison.
+    originals: Vec<Option<Seq>>,
 }
 
 impl Sought {
     pub(super) fn new(events: &[Incoming]) -> Self {
-        Self { identities: events.iter().map(identity_of).collect(), generation: 0, found: Vec::new() }
+        let identities = events.iter().map(identity_of).collect();
+        Self { identities, generation: 0, found: Vec::new(), originals: Vec::new() }
+    }
+
+    /// Returns the position of the first event that has the identity of an earlier one, but is not its duplicate.
+    pub(super) fn first_ambiguous(&self, events: &[OwnedDraft]) -> Option<usize> {
+        if events.len() < 2 {
+            return None;
+        }
+        let mut earlier = HashMap::with_capacity(events.len());
+        self.identities.iter().zip(events).position(|(identity, event)| {
+            let original = identity.as_ref().map(|identity| *earlier.entry(identity).or_insert(event));
+            original.is_some_and(|original| {
+                !std::ptr::eq(original, event) && !repeats_cloud_event(event.parts(), original.parts())
+            })
+        })
+    }
+
+    pub(super) fn is_duplicate(&self, Repeat { index, original }: Repeat) -> bool {
+        self.originals.get(index) == Some(&Some(original))
+    }
+
+    pub(super) fn note_duplicates(&mut self, repeats: &[Repeat]) {
+        for repeat in repeats {
+            self.originals.resize(self.identities.len(), None);
+            self.originals[repeat.index] = Some(repeat.original);
+        }
     }
 
     pub(super) async fn look_up(&mut self, older: &OlderIds, generation: u64) -> Result<(), ReadError> {

@@ -43,6 +43,7 @@ async fn publish(published: &Arc<Published>, bus: &EventBus, events: &[Incoming]
         let (mut sought, mut progress) = (Sought::new(event), Progress::new(published));
         loop {
             published.look_up(bus, &mut sought).await.unwrap();
+            published.assume_duplicates(bus, &mut sought);
             let Some(blocked) = published.publish(bus, &drafts(event), &sought, &mut progress) else {
                 break;
             };

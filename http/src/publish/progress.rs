@@ -26,7 +26,7 @@ pub(super) enum EventState<T> {
         is_new: bool,
     },
     Published(T, Option<Identity>),
-    /// The event repeats one that is not durable yet.
+    /// The event repeats an earlier one of its request, which is not durable yet.
     Repeated(oneshot::Receiver<Stored>),
 }
 

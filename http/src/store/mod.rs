@@ -55,6 +55,7 @@ impl From<Problem> for Refusal {
 impl Refusal {
     fn of(failure: Failure, request: &Request) -> Self {
         let status = match failure.cause {
+            Cause::Invalid if failure.is_id_in_use() => StatusCode::CONFLICT,
             Cause::Invalid => StatusCode::BAD_REQUEST,
             Cause::TooLong => StatusCode::PAYLOAD_TOO_LARGE,
             Cause::StalePosition | Cause::MissingEvents => StatusCode::GONE,

@@ -1,5 +1,7 @@
 //! Tests publishing: valid events, refused ones, and events that are published twice.
 
+mod repeats;
+
 use serde_json::json;
 
 use strandline_http::{ConnectionLimits, Guard, ServerSettings};

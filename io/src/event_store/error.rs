@@ -192,7 +192,7 @@ pub fn append_failure(error: AppendError) -> Failure {
         AppendError::Unreadable(error) => return error.into(),
         AppendError::Draft(DraftError::TagsUnsupported | DraftError::LocalWrite)
         | AppendError::Unsupported => Cause::Refused,
-        AppendError::Draft(_) => Cause::Invalid,
+        AppendError::Draft(_) | AppendError::IdInUse { .. } => Cause::Invalid,
         AppendError::Undecidable(Unmet::PastEnd { .. }) => Cause::StalePosition,
         AppendError::Undecidable(_) => Cause::MissingEvents,
         AppendError::NoSpace | AppendError::TooManyFiles | AppendError::SequenceExhausted => Cause::Storage,

@@ -72,6 +72,14 @@ pub enum AppendError {
         "atomic batches and conditions need the support of all nodes of the cluster; upgrade every node first"
     )]
     Unsupported,
+    /// A server or a node has another CloudEvent with the same source and `id`. Trying again does not help.
+    #[error(
+        "event {seq} has the same source and id, but another type, subject, domain, tags or data; give each event its own id"
+    )]
+    IdInUse {
+        /// The stored event.
+        seq: Seq,
+    },
 }
 
 impl AppendError {

@@ -350,6 +350,22 @@ impl Ledger {
         }
     }
 
+    /// Notes the answer to another event with the id of a stored one.
+    pub(super) fn answered_other(&mut self, other: &Sent, number: u64) {
+        self.note(format_args!("answered another {} {number}", other.id));
+        if self.events.get(&number).is_some_and(|(text, _)| *text != other.text) {
+            self.report_violation(format!(
+                "N9: another event with the id {} got the number {number}",
+                other.id
+            ));
+        }
+    }
+
+    /// Notes that the server has taken a retry for another event with the same id.
+    pub(super) fn refused_retry(&mut self, id: &str) {
+        self.report_violation(format!("N9: {id} was refused, although no other event has its id"));
+    }
+
     /// Returns the events that a subscriber's filter matches, starting at `from`.
     fn wanted(&self, who: usize, from: u64) -> impl Iterator<Item = u64> {
         let wanted = self.followers.get(who).and_then(|follower| follower.source);

@@ -13,6 +13,7 @@
 //! | N6 | once all faults have ended, every subscriber receives every matching event |
 //! | N7 | after every commit and crash, the journal has all events of an atomic batch next to each other, or none |
 //! | N8 | no condition passes on stale state, and a batch that got a conflict is never stored |
+//! | N9 | an event that has the id of a retained one is refused exactly if it differs from it |
 //!
 //! A seed determines the whole run: its hosts, messages, delays, crashes and trace.
 

@@ -61,6 +61,7 @@ impl Publisher {
             let patience_ms = if choice.random_bool(0.2) { choice.random_range(1..40) } else { 1_000_000 };
             let published = timeout(Duration::from_millis(patience_ms), publish(&client, &events));
             let Ok(published) = published.await else { continue };
+            let is_stored = published.is_ok();
             match published {
                 Ok(numbers) => {
                     assert_eq!(numbers.clone().count(), events.len(), "each event gets a number");
@@ -74,6 +75,11 @@ impl Publisher {
                 }
                 // Retention has dropped events that the condition covers.
                 Err(ClientError::Refused { status, .. }) if status == 410 => {}
+                Err(ClientError::Refused { status, detail })
+                    if status == 409 && detail.contains("but another") =>
+                {
+                    self.ledger.lock().refused_retry(&events[0].id);
+                }
                 Err(error) => {
                     self.refused(&events[0].id, &error);
                     sleep(Duration::from_millis(500)).await;
@@ -84,6 +90,9 @@ impl Publisher {
             if !choice.random_bool(0.05) {
                 self.next.set(self.next.get() + 1);
                 self.retries.set(false);
+                if is_stored && choice.random_bool(0.05) {
+                    self.reuse_id(&client, &events[0]).await;
+                }
             }
             sleep(Duration::from_millis(choice.random_range(0..2 * self.plan.pause_ms))).await;
         }
@@ -111,6 +120,17 @@ impl Publisher {
             events.push(Sent { id, source, tag, text, next: None, is_later: index > 0, unchanged_after });
         }
         events
+    }
+
+    /// Sends another event with the id of a stored one. It is new only if that one is trimmed.
+    async fn reuse_id(&self, client: &Client, stored: &Sent) {
+        let text = stored.text.replace(r#""data":""#, r#""data":"other"#);
+        let other = Sent { text, next: None, is_later: false, unchanged_after: None, ..stored.clone() };
+        self.ledger.lock().sends(&other);
+        match client.publish(&other.text).await {
+            Ok(number) => self.ledger.lock().answered_other(&other, number),
+            Err(error) => self.refused(&other.id, &error),
+        }
     }
 
     fn refused(&self, id: &str, error: &ClientError) {

@@ -3,8 +3,10 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::value::RawValue;
+use strandline::core::OwnedDraft;
 use strandline::core::cluster::{ClusterAddress, Membership, OtherLog, Sighting, next_page};
 use strandline::core::content::content_of;
+use strandline::core::side::repeats_cloud_event;
 use strandline_http::cloud_event::{CloudEvent, Members};
 
 const ATTRIBUTES: &[u8] = br#"{"specversion":"1.0","id":"1","source":"s","type":"t","#;
@@ -13,10 +15,22 @@ const ATTRIBUTES: &[u8] = br#"{"specversion":"1.0","id":"1","source":"s","type":
 pub(super) fn run(bytes: &[u8]) {
     check(bytes);
     check_connections(&String::from_utf8_lossy(bytes));
+    check_repeats(bytes);
     check(&[ATTRIBUTES, bytes, b"}"].concat());
     check(&[ATTRIBUTES, br#""data":"#, bytes, b"}"].concat());
     check(&[ATTRIBUTES, br#""data_base64":""#, bytes, br#""}"#].concat());
     check(&[ATTRIBUTES, br#""datacontenttype":"text/plain","data":""#, bytes, br#""}"#].concat());
+}
+
+/// Uses the input as data. Other spacing never makes another event, and a further item always does.
+fn check_repeats(data: &[u8]) {
+    let event = |end: &[u8]| OwnedDraft::new("t", "s", [ATTRIBUTES, br#""data":["#, data, end].concat());
+    let [original, spaced, longer] = [&b"]}"[..], b" ]}", b",0]}"].map(event);
+    let is_repeat = |new: &OwnedDraft| repeats_cloud_event(new.parts(), original.parts());
+    let repeats = [is_repeat(&spaced), is_repeat(&longer)];
+    if str::from_utf8(data).is_ok_and(|json| serde_json::from_str::<&RawValue>(json).is_ok()) {
+        assert_eq!(repeats, [true, false], "{}", String::from_utf8_lossy(data));
+    }
 }
 
 /// The same parser reads the streams and the connections of a NATS server.

@@ -153,3 +153,29 @@ fn batches_are_refused_while_an_older_node_reports() {
     wait_until("batches are accepted", || runtime.block_on(batch(&a, "2 3", Some(1))) == Ok(2..4));
     assert_eq!(batch_starts(&b, 3), [1, 2, 2]);
 }
+
+#[test]
+fn of_two_events_with_one_id_at_different_nodes_one_is_refused() {
+    let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
+    let buses = [0, 1].map(|node| nodes.open(node));
+    let with_data =
+        |id: u64, data: usize| event(&id.to_string()).replace('}', &format!(r#","data":{data}}}"#));
+    for id in 1..=20 {
+        let texts = [0, 1].map(|node| with_data(id, node));
+        let draft = |node: usize| EventDraft::new("placed", "/shop", texts[node].as_bytes());
+        let tickets = [0, 1].map(|node| buses[node].publish(draft(node)).unwrap());
+        let outcomes = tickets.map(|ticket| runtime.block_on(ticket));
+
+        let (_, _, stored) = events(&buses[0], usize::try_from(id).unwrap()).pop().unwrap();
+        let (seq, winner) = (Seq::new(id), usize::from(stored == texts[1]));
+        let refusal = AppendError::IdInUse { seq };
+        assert_eq!([outcomes[winner], outcomes[1 - winner]], [Ok(seq), Err(refusal)]);
+        let atomic = |node| runtime.block_on(buses[1 - winner].publish_atomic(&[draft(node)]));
+        assert_eq!([atomic(winner), atomic(1 - winner)], [Ok(seq..seq.next()), Err(refusal.into())]);
+    }
+    runtime.block_on(async {
+        let refused = serve(&buses[1]).await.publish(&with_data(1, 2)).await;
+        assert!(matches!(refused, Err(ClientError::Refused { status, .. }) if status == 409), "{refused:?}");
+    });
+    assert_eq!(events(&buses[0], 20), events(&buses[1], 20));
+}

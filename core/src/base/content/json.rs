@@ -1,11 +1,15 @@
 //! Splits a JSON object into its members, and checks all of its syntax (RFC 8259). Nothing here is recursive, so
 //! no nesting overflows the stack.
 
+mod digest;
+
 use alloc::borrow::Cow;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::char::{DecodeUtf16, REPLACEMENT_CHARACTER, decode_utf16};
 use core::iter::from_fn;
+
+pub(crate) use digest::is_same_value;
 
 /// The text of one valid JSON value, without whitespace around it.
 #[derive(Clone, Copy)]

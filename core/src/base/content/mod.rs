@@ -5,7 +5,7 @@ pub(crate) mod json;
 
 use alloc::borrow::Cow;
 
-use json::{Members, Value};
+use json::{Members, Value, is_same_value};
 
 /// Returns the data of a CloudEvent, or any other payload as it is.
 #[must_use]
@@ -13,13 +13,35 @@ pub fn content_of(payload: &[u8]) -> Cow<'_, [u8]> {
     Envelope::read(payload).and_then(Envelope::content).unwrap_or(Cow::Borrowed(payload))
 }
 
-/// The members of a CloudEvent that its content depends on.
+/// Whether two CloudEvents have the same type, subject and data, in whatever mode they were sent. Other payloads
+/// must be the same as a whole.
+pub(crate) fn is_same_cloud_event(one: &[u8], other: &[u8]) -> bool {
+    if one == other {
+        return true;
+    }
+    let Some((one, other)) = Envelope::read(one).zip(Envelope::read(other)) else { return false };
+    let is_same = |one: Option<Value<'_>>, other: Option<Value<'_>>| {
+        is_same_value(
+            one.map_or("null", Value::json).as_bytes(),
+            other.map_or("null", Value::json).as_bytes(),
+        )
+    };
+    let has_same_data = if one.has_data() && other.has_data() {
+        is_same(one.data, other.data)
+    } else {
+        one.bytes().is_some_and(|bytes| other.bytes() == Some(bytes))
+    };
+    has_same_data && is_same(one.event_type, other.event_type) && is_same(one.subject, other.subject)
+}
+
+/// The members of a CloudEvent that its meaning depends on.
 #[derive(Clone, Copy, Default)]
 struct Envelope<'a> {
     specversion: Option<Value<'a>>,
     id: Option<Value<'a>>,
     source: Option<Value<'a>>,
     event_type: Option<Value<'a>>,
+    subject: Option<Value<'a>>,
     content_type: Option<Value<'a>>,
     data: Option<Value<'a>>,
     data_base64: Option<Value<'a>>,
@@ -49,6 +71,7 @@ impl<'a> Envelope<'a> {
             Some("id") => &mut self.id,
             Some("source") => &mut self.source,
             Some("type") => &mut self.event_type,
+            Some("subject") => &mut self.subject,
             Some("datacontenttype") => &mut self.content_type,
             Some("data") => &mut self.data,
             Some("data_base64") => &mut self.data_base64,
@@ -64,11 +87,20 @@ impl<'a> Envelope<'a> {
         has_version && is_set(self.id) && is_set(self.source) && is_set(self.event_type)
     }
 
+    fn has_data(&self) -> bool {
+        self.data.is_some_and(|data| !data.is_null())
+    }
+
+    /// Returns the content, but takes null for absent data.
+    fn bytes(self) -> Option<Cow<'a, [u8]>> {
+        Self { data: self.data.filter(|data| !data.is_null()), ..self }.content()
+    }
+
     /// Returns `None` for data that the server refuses: invalid Base64, or both members.
     fn content(self) -> Option<Cow<'a, [u8]>> {
         // Some libraries write both members, and set the unused one to null.
         if let Some(encoded) = self.data_base64.filter(|value| !value.is_null()) {
-            if self.data.is_some_and(|data| !data.is_null()) {
+            if self.has_data() {
                 return None;
             }
             return base64::decode(&encoded.text()?).map(Cow::Owned);

@@ -1,0 +1,116 @@
+//! Reads the originals of events with known ids, so that the core can compare them. New events never get here.
+
+use std::ops::ControlFlow;
+
+use axum::http::StatusCode;
+use strandline::bus::{EventQuery, Found, GapReason};
+use strandline_core::side::repeats_cloud_event;
+use strandline_core::{Filter, OwnedDraft, Query, Seq, Tags};
+
+use crate::backend::Backend;
+use crate::fetch::unreadable;
+use crate::problem::Problem;
+
+/// An event that has the source and the id of a durable one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Repeat {
+    /// Its position among the compared events.
+    pub index: usize,
+    /// The number of the durable event.
+    pub original: Seq,
+}
+
+/// The comparison of events whose originals are adjacent.
+struct Comparison {
+    events: Vec<OwnedDraft>,
+    /// The events that are not known to be duplicates, the next one last.
+    left: Vec<Repeat>,
+    /// Whether the next one differs from its original.
+    differs: bool,
+    is_corrupt: bool,
+}
+
+impl Comparison {
+    /// `tags` is `None` if the backend reports none.
+    fn add(&mut self, found: Found<'_>, tags: Option<Tags<'_>>) -> ControlFlow<()> {
+        match (found, self.left.last()) {
+            (Found::Event(original), Some(repeat)) if original.seq == repeat.original => {
+                let (event, own_tags) = self.events[repeat.index].parts();
+                self.differs =
+                    !repeats_cloud_event((event, own_tags), (original.into(), tags.unwrap_or(own_tags)));
+                if !self.differs {
+                    self.left.pop();
+                    return ControlFlow::Continue(());
+                }
+            }
+            (Found::Missing(gap), _) => self.is_corrupt = gap.reason == GapReason::Corrupt,
+            _ => {}
+        }
+        ControlFlow::Break(())
+    }
+
+    fn unreadable(&self, original: Seq) -> Problem {
+        let (status, next) = match self.is_corrupt {
+            true => {
+                (StatusCode::INTERNAL_SERVER_ERROR, "is corrupt; run `strandline doctor` on the directory")
+            }
+            false => (StatusCode::SERVICE_UNAVAILABLE, "was dropped before it could be compared; try again"),
+        };
+        Problem::new(status, format!("event {original} has the same source and id, but {next}"))
+    }
+}
+
+/// Returns the first repeat that is not a duplicate. The reading thread borrows `events`, which an error leaves empty.
+///
+/// # Errors
+/// Fails if an original cannot be read.
+pub async fn first_different(
+    backend: &impl Backend,
+    events: &mut Vec<OwnedDraft>,
+    repeats: &[Repeat],
+) -> Result<Option<Repeat>, Problem> {
+    for run in repeats.chunk_by(|one, next| one.original.next() == next.original) {
+        let query = EventQuery {
+            after: run.first().map(|first| first.original.previous()),
+            before: run.last().map(|last| last.original.next()),
+            ..EventQuery::default()
+        };
+        let left = run.iter().rev().copied().collect();
+        let comparison =
+            Comparison { events: std::mem::take(events), left, differs: false, is_corrupt: false };
+        let comparison = read(backend, query, comparison).await?;
+
+        let different = comparison.left.last().copied();
+        if let Some(repeat) = different.filter(|_| !comparison.differs) {
+            return Err(comparison.unreadable(repeat.original));
+        }
+        *events = comparison.events;
+        if different.is_some() {
+            return Ok(different);
+        }
+    }
+    Ok(None)
+}
+
+async fn read(
+    backend: &impl Backend,
+    query: EventQuery,
+    comparison: Comparison,
+) -> Result<Comparison, Problem> {
+    let has_tags = |repeat: &Repeat| !comparison.events[repeat.index].tags().is_empty();
+    // A backend may store tags although it implements no query with them.
+    if comparison.left.iter().any(has_tags) && !reports_tags(backend).await {
+        let read = backend.query(query, comparison, |comparison, found| comparison.add(found, None));
+        return read.await.map_err(unreadable);
+    }
+    let add =
+        |comparison: &mut Comparison, found: Found<'_>, tags: Tags<'_>| comparison.add(found, Some(tags));
+    backend.query_tagged(query, Filter::all().into(), comparison, add).await
+}
+
+/// Whether a backend accepts a query for a tag in an empty range.
+async fn reports_tags(backend: &impl Backend) -> bool {
+    let nothing = EventQuery { before: Some(Seq::ZERO), ..EventQuery::default() };
+    let read = backend.query_tagged(nothing, Query::tagged("any"), (), |(), _, _| ControlFlow::Break(()));
+    !read.await.is_err_and(|problem| problem.status == StatusCode::NOT_IMPLEMENTED)
+}
