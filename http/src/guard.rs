@@ -23,9 +23,12 @@ use crate::problem::Problem;
 /// The rules that decide which requests the server accepts.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Guard {
-    /// The token that clients have to send as `Authorization: Bearer TOKEN`. It has all rights. `None` accepts only
-    /// requests to `localhost` or a loopback address. [`Server::set_access`](crate::Server::set_access) replaces it.
-    /// With a placeholder such as `${TOKEN}`, which anybody could guess, the server refuses every client.
+    /// The token that clients have to send as `Authorization: Bearer TOKEN`. It has all rights. With a placeholder such
+    /// as `${TOKEN}`, which anybody could guess, the server refuses every client.
+    /// [`Server::set_access`](crate::Server::set_access) replaces it.
+    ///
+    /// `None` accepts only requests to `localhost` or a loopback address. The role `admin` then needs
+    /// [a secret](crate::Server::set_admin_secret).
     pub token: Option<Box<str>>,
     /// Whether to accept any `Host` without a token. Use this for a Unix socket, where file permissions
     /// control the access.
@@ -106,8 +109,13 @@ impl Gate {
         }
         self.check_directory(headers)?;
 
-        // A server without tokens ignores the header, which may be meant for a proxy.
-        let token = if self.tokens.are_needed() { token_in(headers)? } else { None };
+        let (token, role) = if self.tokens.are_needed() {
+            (token_in(headers)?, role)
+        } else {
+            // A header without the secret may be meant for a proxy. Each action that needs `admin` asks for it itself,
+            // so a wrong method gets 405 instead of a request for the secret.
+            (token_in(headers).unwrap_or_default(), role.min(Role::Write))
+        };
         let caller = self.tokens.caller(token);
         caller.require(role)?;
         Ok(caller)

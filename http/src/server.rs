@@ -18,7 +18,7 @@ use hyper_util::service::TowerToHyperService;
 use strandline::bus::{BusReport, EventBus};
 use strandline_core::ReadError;
 
-use crate::access::{Access, Tokens};
+use crate::access::{Access, AccessError, Tokens};
 use crate::backend::Backend;
 use crate::body::Bodies;
 use crate::compact;
@@ -202,6 +202,17 @@ impl Server {
     /// while the server runs. A token that loses a role also loses its streams and waits that need this role.
     pub fn set_access(&self, access: Access) {
         self.tokens.replace(access);
+    }
+
+    /// Gives the role `admin` to the clients that send this secret as their token, while the server has no tokens.
+    /// All other clients of such a server have the role `write`, so they cannot drop events, remove subscriptions or
+    /// force acknowledgements.
+    ///
+    /// # Errors
+    /// Returns an [`AccessError`] if the secret would not be a valid token.
+    pub fn set_admin_secret(&self, secret: &str) -> Result<(), AccessError> {
+        self.tokens.replace_secret(Access::of_secret(secret)?);
+        Ok(())
     }
 
     /// Shows the state of the files with the tokens and the certificate in the metrics.

@@ -5,14 +5,17 @@
 //! send the identity of the directory with each request, and a server that has another directory open refuses
 //! the request. Any program can take the address of a killed server, so a token is sent only while the server
 //! holds the file. Servers of earlier releases do not hold it, and are asked only if they need no token.
+//!
+//! A server without tokens writes a random secret to a second file, which commands treat as its token file. Like all
+//! files of the directory, only the owner can read it. The secret ends with the server, so a copy of it is worthless.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use strandline::{Directory, DirectoryError, Disk, StdDisk};
+use strandline::{Directory, DirectoryError, Disk, DiskFile, StdDisk};
 use strandline_http::client::{Client, ClientError};
 
 use crate::input::secret_file::TokenSource;
@@ -23,6 +26,8 @@ use crate::tls::client_of_own_server;
 
 /// The name of the file with the server's address. No file of a journal can have this name.
 const FILE: &str = strandline_core::names::SERVER;
+/// The name of the file with the secret of a server that has no tokens.
+const SECRET_FILE: &str = strandline_core::names::SERVER_SECRET;
 /// The maximum number of bytes to read from [`FILE`].
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
@@ -38,6 +43,17 @@ struct Contents {
     /// The path of the file with the named tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     access_file: Option<PathBuf>,
+    /// Whether `token_file` is [`SECRET_FILE`], which moves with the directory.
+    #[serde(default)]
+    has_secret: bool,
+}
+
+/// The proof that commands give to the server of their directory.
+pub(crate) enum Credentials {
+    /// A token from this file.
+    Tokens(TokenSource),
+    /// The secret of a server without tokens.
+    Secret(String),
 }
 
 /// The state of [`FILE`] when a command has read it.
@@ -47,45 +63,44 @@ struct Announcement {
     is_held: bool,
 }
 
-/// The file with the address of this server. Dropping this value removes the file.
+/// The file with the address of this server. Dropping this value removes the file, and that of the secret.
 pub(crate) struct ServerFile {
     disk: Arc<dyn Disk>,
     _proof: OwnerProof,
 }
 
 impl ServerFile {
-    /// Writes the file, and replaces a file that a killed server has left. Uses the open directory, because
+    /// Writes the files, and replaces those that a killed server has left. Uses the open directory, because
     /// the directory may have been moved since it was opened.
     pub(crate) fn write(
         disk: &Arc<dyn Disk>,
         directory: &Path,
         address: String,
-        tokens: Option<TokenSource>,
+        credentials: Credentials,
     ) -> io::Result<Self> {
-        let mut contents = Contents { address, token_file: None, access_file: None };
-        match tokens {
-            Some(TokenSource::TokenFile(path)) => contents.token_file = Some(std::path::absolute(path)?),
-            Some(TokenSource::AccessFile(path)) => contents.access_file = Some(std::path::absolute(path)?),
-            None => {}
+        remove_if_present(&**disk, FILE)?;
+        remove_if_present(&**disk, SECRET_FILE)?;
+
+        let mut contents = Contents { address, token_file: None, access_file: None, has_secret: false };
+        match credentials {
+            Credentials::Tokens(TokenSource::TokenFile(path)) => contents.token_file = Some(absolute(path)?),
+            Credentials::Tokens(TokenSource::AccessFile(path)) => {
+                contents.access_file = Some(absolute(path)?)
+            }
+            Credentials::Secret(secret) => {
+                write_all(&**disk, &disk.create(SECRET_FILE)?, format!("{secret}\n").as_bytes())?;
+                // JSON cannot hold a path that is not UTF-8.
+                let path = absolute(directory.join(SECRET_FILE))?;
+                contents.token_file = path.to_str().map(Into::into);
+                contents.has_secret = true;
+            }
         }
         let text = serde_json::to_vec(&contents)?;
-        match disk.remove(FILE) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
 
         let file = disk.create(FILE)?;
         let proof = OwnerProof::new(directory, file.get(), &text)?;
         let written = Self { disk: Arc::clone(disk), _proof: proof };
-        let mut rest = &*text;
-        while !rest.is_empty() {
-            let offset = (text.len() - rest.len()) as u64;
-            let len = written.disk.write_at(&file, offset, rest)?;
-            if len == 0 || len > rest.len() {
-                return Err(io::ErrorKind::WriteZero.into());
-            }
-            rest = &rest[len..];
-        }
+        write_all(&**disk, &file, &text)?;
         Ok(written)
     }
 }
@@ -94,7 +109,28 @@ impl Drop for ServerFile {
     fn drop(&mut self) {
         // A file that remains is harmless, because commands check that the server has this directory open.
         let _ = self.disk.remove(FILE);
+        let _ = self.disk.remove(SECRET_FILE);
     }
+}
+
+fn remove_if_present(disk: &dyn Disk, name: &str) -> io::Result<()> {
+    match disk.remove(name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+fn write_all(disk: &dyn Disk, file: &DiskFile, text: &[u8]) -> io::Result<()> {
+    let mut rest = text;
+    while !rest.is_empty() {
+        let offset = (text.len() - rest.len()) as u64;
+        let len = disk.write_at(file, offset, rest)?;
+        if len == 0 || len > rest.len() {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        rest = &rest[len..];
+    }
+    Ok(())
 }
 
 /// Returns the address at which programs on this machine reach a server.
@@ -110,8 +146,8 @@ pub(crate) fn local_address(listening: SocketAddr) -> SocketAddr {
 /// Returns the address of a server that listens on a Unix socket. If the socket is in the directory of the
 /// bus, its path is relative. So the address stays correct if the directory is moved.
 pub(crate) fn unix_address(socket: &Path, directory: &Path) -> io::Result<String> {
-    let socket = std::path::absolute(socket)?;
-    let directory = std::path::absolute(directory)?;
+    let socket = absolute(socket)?;
+    let directory = absolute(directory)?;
     Ok(format!("unix:{}", socket.strip_prefix(&directory).unwrap_or(&socket).display()))
 }
 
@@ -199,7 +235,8 @@ impl RunningServer {
     }
 
     fn new(directory: &Path, announcement: Announcement, locked: DirectoryError) -> Result<Self, Failure> {
-        let Contents { address, token_file, access_file } = announcement.contents;
+        let Contents { address, token_file, access_file, has_secret } = announcement.contents;
+        let token_file = if has_secret { Some(directory.join(SECRET_FILE)) } else { token_file };
         let tokens = TokenSource::of(token_file, access_file);
         if tokens.is_some() && !announcement.is_held {
             let reason =

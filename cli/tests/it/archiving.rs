@@ -30,7 +30,10 @@ fn compact_warns_of_failing_decisions_if_it_drops_events_of_a_journal_with_tags(
     let server = Running::start(program("serve").arg(&place.journal).args(["--listen", "127.0.0.1:0"]));
     let mut socket = TcpStream::connect(server.line().split_once("http://").unwrap().1).unwrap();
     let_events_age();
-    let head = "POST /v1/compact HTTP/1.1\r\nHost: localhost\r\nConnection: close";
+    let secret = std::fs::read_to_string(place.path("server.secret")).unwrap();
+    let authorization = format!("Authorization: Bearer {}", secret.trim());
+    let head =
+        format!("POST /v1/compact HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{authorization}");
     let body = r#"{"max_age_ms":0,"dry_run":true}"#;
     write!(socket, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
     let response = read_to_string(socket).unwrap();

@@ -1,6 +1,7 @@
 //! Commands that change a bus while its server runs.
 
 use std::fs;
+use std::io::Write as _;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -48,6 +49,7 @@ fn commands_change_the_bus_of_a_running_server() {
     if cfg!(unix) {
         assert_eq!(server.terminate().0, 0);
         assert!(!place.path("server.json").exists(), "a server removes its address at the end");
+        assert!(!place.path("server.secret").exists());
     }
 }
 
@@ -93,7 +95,9 @@ fn a_command_does_not_change_another_bus_at_the_address_of_a_killed_server() {
     // No process has the bus open, so the command opens the files.
     place.run("ack", &["late", "3", "--force"]).succeeds();
 
-    // Another program has the directory open, and no server answers at the old address.
+    // Another program has the directory open, and no server answers at the old address. A server of 0.7.0 has left it,
+    // because commands would not send a secret there.
+    fs::write(place.path("server.json"), json!({"address": format!("http://{listen}")}).to_string()).unwrap();
     let _locked = Directory::open(&place.journal).unwrap();
     place.run("ack", &["late", "4", "--force"]).fails(2, &["does not answer", "already open for writing"]);
     // Now the server of another bus has this address.
@@ -129,12 +133,22 @@ fn a_dry_run_predicts_what_a_running_server_drops() {
 
 #[test]
 fn no_command_sends_the_token_to_the_address_of_a_killed_server() {
-    let (place, port) = (Place::new(), strandline_testkit::ReservedPort::take());
-    let (token, listen) = (place.sibling("token"), port.to_string());
+    let place = Place::new();
+    let token = place.sibling("token");
     fs::write(&token, "0123456789abcdef\n").unwrap();
     set_mode(&token, 0o600);
-    let flags = ["--listen", &listen, "--token-file", token.to_str().unwrap()];
-    let (server, _) = serve_events(&place, &flags, &flags[2..]);
+    assert_nothing_is_sent_after_a_kill(&place, &["--token-file", token.to_str().unwrap()]);
+}
+
+#[test]
+fn no_command_sends_the_secret_to_the_address_of_a_killed_server() {
+    assert_nothing_is_sent_after_a_kill(&Place::new(), &[]);
+}
+
+fn assert_nothing_is_sent_after_a_kill(place: &Place, token_flags: &[&str]) {
+    let port = strandline_testkit::ReservedPort::take();
+    let listen = port.to_string();
+    let (server, _) = serve_events(place, &[&["--listen", &listen], token_flags].concat(), token_flags);
     place.run("ack", &["late", "3", "--force"]).succeeds();
     server.kill();
     let other = std::net::TcpListener::bind(&listen).unwrap();
@@ -151,6 +165,48 @@ fn no_command_sends_the_token_to_the_address_of_a_killed_server() {
         place.run(command, flags).fails(2, &["has ended", "already open for writing"]);
     }
     assert_eq!(other.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}
+
+/// Returns the status with which a server answers a request to remove `late`.
+fn status_of_removal(address: &str, secret: &str) -> String {
+    let mut socket = std::net::TcpStream::connect(address.strip_prefix("http://").unwrap()).unwrap();
+    let head = "DELETE /v1/subscriptions/late HTTP/1.0\r\nHost: localhost";
+    write!(socket, "{head}\r\nAuthorization: Bearer {}\r\n\r\n", secret.trim()).unwrap();
+    std::io::read_to_string(socket).unwrap().split(' ').nth(1).unwrap().into()
+}
+
+#[test]
+fn the_secret_is_private_stays_out_of_backups_and_ends_with_its_server() {
+    let place = Place::new();
+    let (server, address) = serve_events(&place, &["--listen", "127.0.0.1:0"], &[]);
+    let path = place.path("server.secret");
+    let first = fs::read_to_string(&path).unwrap();
+    #[cfg(unix)]
+    assert_eq!(std::os::unix::fs::MetadataExt::mode(&fs::metadata(&path).unwrap()) & 0o777, 0o600);
+    assert_eq!(status_of_removal(&address, ""), "401");
+
+    let backup = place.sibling("backup");
+    place.run("backup", &["--to", backup.to_str().unwrap()]).succeeds();
+    for entry in fs::read_dir(&backup).unwrap() {
+        let copied = entry.unwrap().path();
+        let text = String::from_utf8_lossy(&fs::read(&copied).unwrap()).into_owned();
+        assert!(!text.contains(first.trim()), "{}", copied.display());
+    }
+
+    server.kill();
+    let (_server, address) = crate::http::serve(&place, "127.0.0.1:0", &[]);
+    assert_eq!(status_of_removal(&address, &first), "401");
+    assert_eq!(status_of_removal(&address, &fs::read_to_string(&path).unwrap()), "204");
+}
+
+#[test]
+#[cfg_attr(windows, ignore = "an open directory cannot be moved")]
+fn commands_find_the_secret_of_a_moved_directory() {
+    let place = Place::new();
+    let (_server, _) = serve_events(&place, &["--listen", "127.0.0.1:0"], &[]);
+    let moved = place.sibling("moved");
+    fs::rename(&place.journal, &moved).unwrap();
+    feed(program("subscriptions").arg(&moved).args(["--remove", "late"]), b"").succeeds();
 }
 
 #[test]

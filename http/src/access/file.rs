@@ -29,7 +29,7 @@ pub struct Access {
     grants: BTreeMap<Digest, Grant>,
 }
 
-/// The reason why a text is not an [`Access`]. It contains no part of that text.
+/// The reason why a text is not an [`Access`] or a secret. It contains no part of that text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(transparent)]
 pub struct AccessError(Fault);
@@ -40,6 +40,10 @@ enum Fault {
     Empty,
     #[error("line {0}: {1}")]
     Line(usize, LineFault),
+    #[error(
+        "the secret could be guessed; generate one of at least {TOKEN_BYTES_MIN} visible ASCII characters"
+    )]
+    Secret,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -82,6 +86,15 @@ impl Access {
         }
         let grant = Grant { name: "token-file".into(), role: Role::Admin };
         Self { grants: BTreeMap::from([(Digest::of(token), grant)]) }
+    }
+
+    /// Returns the access for the secret of a server without tokens. Logs call it `secret`.
+    pub(crate) fn of_secret(secret: &str) -> Result<Self, AccessError> {
+        if !Self::is_token(secret) || Self::is_placeholder(secret) {
+            return Err(AccessError(Fault::Secret));
+        }
+        let grant = Grant { name: "secret".into(), role: Role::Admin };
+        Ok(Self { grants: BTreeMap::from([(Digest::of(secret), grant)]) })
     }
 
     /// Returns whether a server can require this token.

@@ -2,6 +2,9 @@
 //!
 //! A request does not keep the role that it had when it arrived. Each step looks its token up again, so a token that
 //! is removed or lowered also loses the requests that it has begun.
+//!
+//! A server without tokens gives every client the role `write`. Any user of the machine can reach a loopback address,
+//! so `admin` needs a secret there.
 
 mod file;
 mod routes;
@@ -19,6 +22,10 @@ pub(crate) use routes::role_of_route;
 /// The beginnings of two refusals. A [`Problem`] cannot get another field to tell them apart.
 const UNKNOWN_TOKEN: &str = "the token is missing or wrong: the server does not know this one";
 const WEAK_TOKEN: &str = "this request needs the role";
+
+const SEND_SECRET: &str = "send `Authorization: Bearer SECRET`; `strandline serve` writes it to the file \
+    server.secret in its directory, where commands such as `strandline compact DIR` find it";
+const SET_SECRET: &str = "this server has none, so call `Server::set_admin_secret` in its program";
 
 /// Returns the header `WWW-Authenticate` of a refusal, as in section 3 of RFC 6750.
 pub(crate) fn challenge(Problem { status, detail }: &Problem) -> Option<&'static str> {
@@ -79,20 +86,36 @@ pub(crate) struct Grant {
 pub(crate) struct Tokens {
     /// `None` if the server needs no token.
     access: RwLock<Option<Access>>,
+    /// The secret that has the role `admin` while the server needs no token.
+    secret: RwLock<Option<Access>>,
     changed: Notify,
-    /// The rights of each client while the server needs no token.
+    /// The rights of all other clients while the server needs no token.
     anonymous: Grant,
 }
 
 impl Tokens {
     pub(crate) fn new(access: Option<Access>) -> Arc<Self> {
-        let anonymous = Grant { name: "(none)".into(), role: Role::Admin };
-        Arc::new(Self { access: RwLock::new(access), changed: Notify::new(), anonymous })
+        let anonymous = Grant { name: "(none)".into(), role: Role::Write };
+        Arc::new(Self {
+            access: RwLock::new(access),
+            secret: RwLock::default(),
+            changed: Notify::new(),
+            anonymous,
+        })
     }
 
     pub(crate) fn replace(&self, access: Access) {
         *self.access.write().unwrap_or_else(PoisonError::into_inner) = Some(access);
         self.changed.notify_waiters();
+    }
+
+    pub(crate) fn replace_secret(&self, secret: Access) {
+        *self.secret.write().unwrap_or_else(PoisonError::into_inner) = Some(secret);
+    }
+
+    /// Whether a client gets the role `admin` by showing a secret.
+    pub(crate) fn have_secret(&self) -> bool {
+        !self.are_needed() && self.secret.read().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
     pub(crate) fn are_needed(&self) -> bool {
@@ -107,8 +130,13 @@ impl Tokens {
     fn grant(&self, digest: Option<&Digest>) -> Option<Grant> {
         match &*self.access.read().unwrap_or_else(PoisonError::into_inner) {
             Some(access) => access.grant(digest?).cloned(),
-            None => Some(self.anonymous.clone()),
+            None => self.grant_of_secret(digest).or_else(|| Some(self.anonymous.clone())),
         }
+    }
+
+    fn grant_of_secret(&self, digest: Option<&Digest>) -> Option<Grant> {
+        let digest = digest?;
+        self.secret.read().unwrap_or_else(PoisonError::into_inner).as_ref()?.grant(digest).cloned()
     }
 }
 
@@ -131,6 +159,12 @@ impl Caller {
         };
         if grant.role >= needed {
             return Ok(grant);
+        }
+        if !self.tokens.are_needed() {
+            let remedy = if self.tokens.have_secret() { SEND_SECRET } else { SET_SECRET };
+            let detail =
+                format!("{WEAK_TOKEN} `admin`, and so a secret on a server without tokens; {remedy}");
+            return Err(Problem::new(StatusCode::UNAUTHORIZED, detail));
         }
         let detail = format!(
             "{WEAK_TOKEN} `{}`, but the token `{}` has the role `{}`; use another token",

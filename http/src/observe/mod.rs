@@ -37,6 +37,8 @@ struct JournalDocument {
     status: JournalStatus,
     /// The role of the request's token, so that a page can hide what it cannot use.
     role: &'static str,
+    /// Whether the server has no tokens, and a secret gives the role `admin`.
+    has_secret: bool,
     /// The reason why the last append was refused, if that was a lack of space or of file descriptors.
     shortage: Option<String>,
     /// Absent if the backend has no store.
@@ -57,12 +59,14 @@ pub(crate) async fn journal<S: Backend>(
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, Problem> {
     let role = caller.require(Role::Read)?.role.label();
+    let has_secret = shared.gate.tokens.have_secret();
     let shortage = shared.shortage.last().map(|error| error.to_string());
     let store = shared.backend.store_reads().map(|StoreHandle(reads)| StoreDocument {
         store_id: reads.served_store().identity.map(|identity| identity.store.to_string()),
         drops_above: reads.drops_above(),
     });
-    Ok(Json(JournalDocument { status: shared.backend.journal(), role, shortage, store }).into_response())
+    Ok(Json(JournalDocument { status: shared.backend.journal(), role, has_secret, shortage, store })
+        .into_response())
 }
 
 /// Returns whether events can be published.

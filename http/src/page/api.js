@@ -8,6 +8,7 @@ const problem = document.getElementById('token-problem');
 let token = storedToken();
 let asking = null; // resolves when the user enters a token; all requests share it
 let roleResets = 0;
+let hasSecret = false; // the server has no tokens, and asks for a secret when a request needs the role `admin`
 
 function storedToken() {
   try {
@@ -79,7 +80,8 @@ export async function journalWithRole() {
     const journal = await json('v1/journal');
     // The answer may be about a token that was refused or replaced in the meantime.
     if (resets !== roleResets) continue;
-    showRole(journal.role);
+    hasSecret = journal.has_secret;
+    showRole(hasSecret ? 'admin' : journal.role);
     return journal;
   }
 }
@@ -114,7 +116,9 @@ function askForToken(wasRefused, signal) {
     resetRole();
     form.hidden = false;
     form.dispatchEvent(new Event('needed'));
-    problem.textContent = wasRefused ? 'The server refused this token.' : '';
+    const refusal = wasRefused ? 'The server refused this token. ' : '';
+    const advice = hasSecret ? 'Enter the secret from the file server.secret in the directory of the server.' : '';
+    problem.textContent = (refusal + advice).trim();
     // Keep the focus if the user is typing in another field.
     if (document.activeElement === document.body) field.focus();
   }

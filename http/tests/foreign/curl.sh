@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# curl.sh ADDRESS GUARDED_ADDRESS TOKEN SMALL_ADDRESS: publishes events, reads streams and sends invalid
-# requests with curl. The second server needs a token. The third accepts only one connection.
+# curl.sh ADDRESS GUARDED_ADDRESS TOKEN SMALL_ADDRESS SECRET: publishes events, reads streams and sends invalid
+# requests with curl. The first server has the secret. The second server needs a token. The third accepts only one connection.
 set -euo pipefail
-address=$1 guarded=$2 token=$3 small=$4
+address=$1 guarded=$2 token=$3 small=$4 secret=$5
 events=$address/v1/events
 work=$(mktemp -d)
 listener=
@@ -131,10 +131,12 @@ data: {"sequence":6}'
 answers ' 204' "$address/v1/subscriptions/billing/ack" -d "{\"sequence\":5,\"connection\":$connection}"
 refuses 409 'the last delivered event is 6' "$address/v1/subscriptions/billing/ack" -d "{\"sequence\":7,\"connection\":$connection}"
 answers ' 204' "$address/v1/subscriptions/billing/ack" -d '{"sequence":5}'
-answers ' 204' "$address/v1/subscriptions/billing/ack" -d '{"sequence":6,"force":true}'
-answers '{"dry_run":true,"first":1,"dropped":0,"retained":6,"losses":[]} 200' "$address/v1/compact" -d '{"max_size":20971520,"dry_run":true}'
+answers ' 204' "$address/v1/subscriptions/billing/ack" -d '{"sequence":6,"force":true}' --oauth2-bearer "$secret"
+refuses 401 server.secret "$address/v1/compact" -d '{"max_age_ms":0}'
+answers '{"dry_run":true,"first":1,"dropped":0,"retained":6,"losses":[]} 200' "$address/v1/compact" -d '{"max_size":20971520,"dry_run":true}' \
+  --oauth2-bearer "$secret"
 refuses 400 'neither a size nor an age' "$address/v1/compact" -d '{"dry_run":true}'
-answers ' 204' "$address/v1/subscriptions/billing" -X DELETE
+answers ' 204' "$address/v1/subscriptions/billing" -X DELETE --oauth2-bearer "$secret"
 same 'the end of a removed subscription' "$(messages 1)" 'event: strandline.ended
 data: {"reason":"taken_over_or_removed"}'
 hang_up

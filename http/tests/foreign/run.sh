@@ -52,7 +52,8 @@ run_curl() {
   serve small --max-connections 1
   local small=$address
   serve curl
-  timeout --foreground "$patience" bash "$here/curl.sh" "$address" "$guarded" "$(cat "$work/token")" "$small"
+  timeout --foreground "$patience" bash "$here/curl.sh" "$address" "$guarded" "$(cat "$work/token")" "$small" \
+    "$(cat "$work/curl/server.secret")"
 }
 
 run_python() {

@@ -11,7 +11,9 @@ use strandline::{Disk, DiskFile, DiskLayer, OwnedDraft, Seq, StdDisk, Timestamp}
 use strandline_core::store::named::{CHECKPOINT_TYPE, Name, NameList};
 use strandline_http::{ConnectionLimits, ServerSettings};
 
-use crate::server::{Answer, Running, until, while_time_passes, with_disk, with_server, with_stopped_clock};
+use crate::server::{
+    ADMIN, Answer, Running, until, while_time_passes, with_disk, with_server, with_stopped_clock,
+};
 use crate::wrapping::StoreWrapper;
 
 fn append(bus: &EventBus, event: OwnedDraft) -> u64 {
@@ -51,7 +53,7 @@ async fn gauge(running: &Running, metric: &str, name: &str) -> Option<i64> {
 async fn drop_all(running: &Running) -> Answer {
     let now = strandline::timestamp();
     until("the events have an age", || strandline::timestamp() > now).await;
-    running.send("POST", "/v1/compact", &[], br#"{"max_age_ms":0}"#).await
+    running.send("POST", "/v1/compact", &[ADMIN], br#"{"max_age_ms":0}"#).await
 }
 
 #[test]

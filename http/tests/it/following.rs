@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::guarding::One;
 use crate::reconnecting::SwitchableConnection;
-use crate::server::{Frames, Running, STREAM_HEADERS, until, with_server};
+use crate::server::{ADMIN, Frames, Running, STREAM_HEADERS, until, with_server};
 
 pub(crate) fn event(n: u64) -> String {
     format!(r#"{{"specversion":"1.0","id":"{n}","source":"/s{}","type":"t{}","data":{n}}}"#, n % 2, n % 3)
@@ -173,8 +173,8 @@ fn a_durable_subscription_continues_after_the_last_acknowledgement() {
         let _third = running.stream("?subscription=a%20b", &[]).await;
         assert_eq!(second.event().await.1, "strandline.ended");
         assert_eq!(second.next().await, None);
-        assert_eq!(running.send("DELETE", "/v1/subscriptions/a%20b", &[], b"").await.status, 204);
-        running.send("DELETE", "/v1/subscriptions/a%20b", &[], b"").await.refuses(404, "a b");
+        assert_eq!(running.send("DELETE", "/v1/subscriptions/a%20b", &[ADMIN], b"").await.status, 204);
+        running.send("DELETE", "/v1/subscriptions/a%20b", &[ADMIN], b"").await.refuses(404, "a b");
         running.acknowledge("a%20b", 3, &second).await.refuses(404, "a b");
     });
 }
@@ -438,7 +438,7 @@ fn a_client_continues_after_the_last_received_event_if_its_subscription_was_remo
             next_acknowledged(&mut events).await;
         }
         let again = running.restart().await;
-        assert_eq!(again.send("DELETE", "/v1/subscriptions/r", &[], b"").await.status, 204);
+        assert_eq!(again.send("DELETE", "/v1/subscriptions/r", &[ADMIN], b"").await.status, 204);
         publish(&again, 3..=4).await;
         connection.redirect_to(&again);
         for expected in 3..=4 {

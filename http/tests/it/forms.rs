@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::server::{Running, with_server};
+use crate::server::{ADMIN, Running, with_server};
 
 const STRUCTURED: &str = "Content-Type: application/cloudevents+json";
 
@@ -82,8 +82,8 @@ fn every_json_body_can_have_a_byte_order_mark_and_other_forms_are_named() {
                 format!("[{}]", event(2, r#""data":1"#)),
             ),
             ("/v1/events?type=t&source=s", "Content-Type: application/json", "1 ".into()),
-            ("/v1/subscriptions/d/ack", "X: y", r#"{"sequence":1,"force":true}"#.into()),
-            ("/v1/compact", "X: y", r#"{"max_age_ms":1,"dry_run":true}"#.into()),
+            ("/v1/subscriptions/d/ack", ADMIN, r#"{"sequence":1,"force":true}"#.into()),
+            ("/v1/compact", ADMIN, r#"{"max_age_ms":1,"dry_run":true}"#.into()),
         ] {
             let answer = running.send("POST", path, &[header], format!("\u{feff}{body}").as_bytes()).await;
             assert!((200..300).contains(&answer.status), "{path}: {answer:?}");

@@ -25,6 +25,10 @@ use tokio::time::timeout;
 pub(crate) const STREAM_HEADERS: [&str; 2] =
     ["content-type: text/event-stream; charset=utf-8", "cache-control: no-store, no-transform"];
 
+const SECRET: &str = "0123456789-secret";
+/// The header that has the role `admin` on a server without tokens.
+pub(crate) const ADMIN: &str = "Authorization: Bearer 0123456789-secret";
+
 /// A running server, with its bus in a temporary directory.
 pub(crate) struct Running {
     pub(crate) root: Arc<TempDir>,
@@ -193,6 +197,7 @@ impl Running {
     }
 
     async fn run(root: Arc<TempDir>, bus: EventBus, server: Server, limits: ConnectionLimits) -> Self {
+        server.set_admin_secret(SECRET).unwrap();
         let server = Arc::new(server);
         let port = ReservedPort::take();
         let address = port.address();
@@ -219,6 +224,11 @@ impl Running {
 
     pub(crate) fn client(&self) -> Client {
         Client::new(&format!("http://{}", self.address)).unwrap()
+    }
+
+    /// Returns a client that knows the secret.
+    pub(crate) fn admin(&self) -> Client {
+        self.client().with_token(SECRET)
     }
 
     /// Opens a connection without sending anything.

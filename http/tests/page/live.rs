@@ -274,8 +274,9 @@ fn tags_from_the_form_are_stored_and_shown_as_text() {
 }
 
 #[test]
-fn a_subscription_is_removed_after_a_confirmation() {
+fn a_subscription_is_removed_after_a_confirmation_and_the_secret() {
     let running = Running::new();
+    running.set_admin_secret("0123456789-secret");
     running.subscribe("ledger");
     running.subscribe("tides");
     with_page(running, |running, page| {
@@ -288,6 +289,9 @@ fn a_subscription_is_removed_after_a_confirmation() {
         assert_eq!(running.names(), ["ledger", "tides"]);
         page.click("#subscriptions button[aria-label='Remove ledger']");
         page.click("#remove-yes");
+        page.wait_for("document.getElementById('token-problem').textContent.includes('server.secret')");
+        assert_eq!(running.names(), ["ledger", "tides"]);
+        page.enter_token("0123456789-secret");
         page.wait_for("document.querySelectorAll('#subscriptions button').length === 1");
         assert_eq!(running.names(), ["tides"]);
         assert_eq!(page.evaluate("document.activeElement.id"), "subscriptions-title");

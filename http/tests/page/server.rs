@@ -102,6 +102,10 @@ impl Running {
         self.server.set_access(lines.parse().unwrap());
     }
 
+    pub(crate) fn set_admin_secret(&self, secret: &str) {
+        self.server.set_admin_secret(secret).unwrap();
+    }
+
     /// Publishes plain JSON, waits until it is durable and returns its number.
     pub(crate) fn publish(&self, event_type: &str, json: &str) -> u64 {
         let draft = EventDraft::new(event_type, "/test", json.as_bytes());

@@ -5,11 +5,13 @@ use std::future::pending;
 use std::path::PathBuf;
 
 use clap::Args;
+use strandline::random_seed;
 use strandline_http::{Access, SecurityState, Server};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use super::reload::reload;
+use crate::input::running_server::Credentials;
 use crate::input::secret_file::{SecretFile, TokenSource};
 use crate::tls::Certificate;
 
@@ -33,6 +35,9 @@ pub(super) struct SecurityFlags {
     /// PEM file with the private key of that certificate
     #[arg(long, value_name = "FILE", requires = "https_cert", conflicts_with = "unix")]
     https_key: Option<PathBuf>,
+    /// The secret of this run, in case it has no tokens.
+    #[arg(skip = new_secret())]
+    secret: String,
 }
 
 type SharedState = watch::Sender<SecurityState>;
@@ -40,12 +45,18 @@ type SharedState = watch::Sender<SecurityState>;
 /// The current tokens and the current certificate.
 pub(super) struct Security {
     access: Option<watch::Receiver<Access>>,
+    credentials: Credentials,
     pub(super) certificate: Option<Certificate>,
     state: SharedState,
 }
 
 impl SecurityFlags {
-    pub(super) fn token_source(&self) -> Option<TokenSource> {
+    /// Returns what the commands of the directory's owner have to send.
+    pub(super) fn token_source(&self) -> Credentials {
+        self.token_file().map_or_else(|| Credentials::Secret(self.secret.clone()), Credentials::Tokens)
+    }
+
+    fn token_file(&self) -> Option<TokenSource> {
         TokenSource::of(self.token_file.clone(), self.access_file.clone())
     }
 
@@ -55,7 +66,8 @@ impl SecurityFlags {
         let state = SharedState::default();
         let access = self.load_access(runtime, state.clone())?;
         let certificate = self.load_certificate(runtime, state.clone())?;
-        Ok(Security { access, certificate, state })
+        let credentials = self.token_source();
+        Ok(Security { access, credentials, certificate, state })
     }
 
     fn load_access(
@@ -63,7 +75,7 @@ impl SecurityFlags {
         runtime: &Runtime,
         state: SharedState,
     ) -> anyhow::Result<Option<watch::Receiver<Access>>> {
-        let Some(source) = self.token_source() else { return Ok(None) };
+        let Some(source) = self.token_file() else { return Ok(None) };
         let file = source.read()?;
         let (sender, receiver) = watch::channel(source.access(&file)?);
         let apply = move |[file]: &[SecretFile; 1]| {
@@ -95,13 +107,21 @@ impl SecurityFlags {
     }
 }
 
+/// Generates 128 random bits. Each half is a hash whose keys come from the system's secure generator.
+fn new_secret() -> String {
+    format!("{:016x}{:016x}", random_seed(), random_seed())
+}
+
 impl Security {
     pub(super) const fn has_tokens(&self) -> bool {
         self.access.is_some()
     }
 
-    /// Gives a server its tokens at once. The result passes each change on.
+    /// Gives a server its tokens or its secret at once. The result passes each change on.
     pub(super) fn protect<'a>(&self, server: &'a Server) -> impl Future<Output = Infallible> + use<'a> {
+        if let Credentials::Secret(secret) = &self.credentials {
+            server.set_admin_secret(secret).expect("32 hexadecimal digits are a valid secret");
+        }
         let mut access = self.access.clone();
         if let Some(access) = &mut access {
             server.set_access(access.borrow_and_update().clone());

@@ -20,6 +20,8 @@ pub const SOURCE: &str = "backup-source";
 pub const LOCK: &str = ".lock";
 /// The address of the server that has the directory open.
 pub const SERVER: &str = "server.json";
+/// The secret for the role `admin` of that server, if it has no tokens.
+pub const SERVER_SECRET: &str = "server.secret";
 pub(crate) const MEMBERSHIP: &str = "cluster-membership";
 const REMOVED: &str = ".strandline-removed-";
 

@@ -84,7 +84,9 @@ impl Contents {
             FileName::Removed(_) => Self::Remnant,
             FileName::Side(..) | FileName::Manifest(_) | FileName::Spare(_) => Self::Nothing,
             file if file.is_copied() => Self::Nothing,
-            FileName::Plain(names::LOCK | names::SERVER | "python.sock" | "lost+found") => Self::Nothing,
+            FileName::Plain(
+                names::LOCK | names::SERVER | names::SERVER_SECRET | "python.sock" | "lost+found",
+            ) => Self::Nothing,
             _ if Role::of(name, journal) != Role::Ignored => Self::Stray,
             FileName::Unnumbered(_) | FileName::Plain(_) => Self::Unknown,
         }
