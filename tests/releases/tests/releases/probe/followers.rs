@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::Facts;
 use super::commands::note_run;
-use super::server::{Answer, note_answer, note_metrics};
+use super::server::{Answer, note_as_owner, note_metrics};
 use crate::place::Place;
 
 const JSON: &str = "Content-Type: application/json";
@@ -38,8 +38,7 @@ pub(super) fn probe(place: &Place, facts: &mut Facts) {
     note_run(place, "strandline followers URL --json", &address, facts);
     note_run(place, "strandline compact followed --max-age 0s --dry-run --json", &address, facts);
     let request = ("POST /v1/compact", JSON, r#"{"max_age_ms":0,"dry_run":true}"#);
-    let (head, body) = Answer::request(&address, request).finish();
-    note_answer(request, &head, &body, facts);
+    note_as_owner(&place.path("followed"), &address, request, facts);
 
     // A slow machine can answer a scrape before it has read the names.
     let scrapes = std::iter::repeat_with(|| Answer::request(&address, ("GET /metrics", "", "")).finish().1);

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use super::commands::note_run;
 use super::{Facts, note_json};
@@ -53,6 +54,11 @@ const REQUESTS: &[(&str, &str, &str)] = &[
         PAGE,
         "",
     ),
+];
+
+/// Requests that need the role `admin`.
+const OF_OWNER: &[(&str, &str, &str)] = &[
+    ("DELETE /v1/subscriptions/unknown", "", ""),
     ("POST /v1/subscriptions/even/ack", "", r#"{"sequence":12,"force":true}"#),
     ("POST /v1/compact", "", r#"{"max_size":1048576,"max_age_ms":9000000000000,"dry_run":true}"#),
 ];
@@ -64,7 +70,6 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("GET /unknown", "", ""),
     ("PUT /v1/events", "", ""),
     ("POST /v1/events", "Content-Type: text/plain", "x"),
-    ("DELETE /v1/subscriptions/unknown", "", ""),
 ];
 
 /// The query of each stream, and the start of the message that shows that it has begun.
@@ -121,6 +126,9 @@ pub(super) fn probe(place: &Place, facts: &mut Facts) {
     for request in REQUESTS.iter().chain(REFUSED) {
         note_request(&address, *request, "", facts);
     }
+    for request in OF_OWNER {
+        note_as_owner(&place.path("bus"), &address, *request, facts);
+    }
     for line in ["strandline pub URL --ack", "strandline sub URL --after 20 --limit 1"] {
         note_run(place, line, &address, facts);
     }
@@ -150,7 +158,7 @@ pub(super) fn probe(place: &Place, facts: &mut Facts) {
     }
     note_request(&address, ("GET /v1/subscriptions", "", ""), "", facts);
     note_metrics(&note_request(&address, ("GET /metrics", "", ""), "", facts), facts);
-    note_request(&address, ("DELETE /v1/subscriptions/billing", "", ""), "", facts);
+    note_as_owner(&place.path("bus"), &address, ("DELETE /v1/subscriptions/billing", "", ""), facts);
     let [removed, others @ ..] = streams;
     note_messages(removed, facts);
     server.terminate();
@@ -176,6 +184,17 @@ fn note_request(address: &str, request: (&str, &str, &str), connection: &str, fa
         Answer::request(address, (line, headers, &sent.replace("CONNECTION", connection))).finish();
     note_answer(request, &head, &body, facts);
     body
+}
+
+/// Follows the upgrade step for a server without tokens: adds the secret to a request, if the directory has one.
+pub(super) fn note_as_owner(directory: &Path, address: &str, request: (&str, &str, &str), facts: &mut Facts) {
+    let (line, headers, sent) = request;
+    let headers = match fs::read_to_string(directory.join("server.secret")) {
+        Ok(secret) => format!("Authorization: Bearer {}, {headers}", secret.trim()),
+        Err(_) => headers.into(),
+    };
+    let (head, body) = Answer::request(address, (line, &headers, sent)).finish();
+    note_answer(request, &head, &body, facts);
 }
 
 pub(super) fn note_answer(

@@ -2,7 +2,7 @@
 
 use super::Facts;
 use super::commands::note_run;
-use super::server::{Answer, note_answer};
+use super::server::{Answer, note_answer, note_as_owner};
 use crate::place::Place;
 
 const JSON: &str = "Content-Type: application/json";
@@ -28,6 +28,5 @@ pub(super) fn probe(place: &Place, facts: &mut Facts) {
     note_run(place, "strandline sub URL --tag a --after 0 --limit 2", &address, facts);
     note_run(place, "strandline compact store --max-age 0s --dry-run --json", &address, facts);
     let request = ("POST /v1/compact", JSON, r#"{"max_age_ms":0,"dry_run":true}"#);
-    let (head, body) = Answer::request(&address, request).finish();
-    note_answer(request, &head, &body, facts);
+    note_as_owner(&place.path("store"), &address, request, facts);
 }
