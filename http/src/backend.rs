@@ -382,6 +382,7 @@ impl Backend for EventBus {
         let bus = self.clone();
         blocking(move || {
             let plan = bus.plan_trim(limits);
+            bus.check_compaction(plan.to)?;
             limits.check_frees_file(plan.to, strandline::timestamp(), &bus.events().view())?;
             if !is_dry_run {
                 bus.trim_to(plan.to)?;

@@ -23,7 +23,8 @@ use crate::output::terminal::print_json;
 
 /// Back up all journals of a directory, also while a program writes to them.
 ///
-/// The copy is an ordinary directory with the same journals, bus or session. Every copied record is verified.
+/// The copy has the same journals, bus or session. Programs can read it, and `restore` turns it into a directory
+/// that accepts appends. Every copied record is verified.
 /// If you repeat the command, it copies only the segment files that have changed, and removes those that the
 /// original has provably trimmed. For a journal with tags, a warning names the dropped events. If the original
 /// has lost files, the backup keeps them, and the exit code is 1.
@@ -51,7 +52,7 @@ pub(crate) struct Flags {
 
 /// Copy a backup to a new directory, completely or only up to an earlier event.
 ///
-/// Programs can then open the new directory. The subscribers of a bus continue after their last
+/// Programs can then write to the new directory. The subscribers of a bus continue after their last
 /// acknowledgement. If a subscriber has acknowledged events that were not restored, the bus reports this to
 /// it as a gap (`past_end`).
 ///
@@ -235,7 +236,7 @@ fn failure(error: BackupError) -> Failure {
     match &error {
         BackupError::Occupied { path, journal } if was_opened(path, journal) => {
             Failure::cannot_run(anyhow::anyhow!(
-                "{} contains a different history of the journal {journal}, because a program such as `serve` has opened it for writing; choose a new directory for the next backup, and try a backup with `strandline restore`",
+                "{} contains a different history of the journal {journal}, because a program has opened it for writing; choose a new directory for the next backup, and try a backup with `strandline restore`",
                 path.display()
             ))
         }

@@ -50,8 +50,8 @@ pub(crate) enum Writes {
     Subscriptions,
 }
 
-/// Refuses the directory of a node while others are seen running, or if it lacks events of the stream. Otherwise,
-/// warns and records that the next numbers of the journal are given out without the cluster.
+/// Refuses a backup, and the directory of a node while others are seen running or if it lacks events of the stream.
+/// Otherwise, warns and records that the next numbers of the journal are given out without the cluster.
 pub(crate) fn leave_cluster(
     directory: &Directory,
     path: &Path,
@@ -59,6 +59,9 @@ pub(crate) fn leave_cluster(
     writes: Writes,
 ) -> Result<Departure, Failure> {
     let refused = |why| Failure::cannot_run(anyhow::anyhow!("{}: {why}", path.display()));
+    if journal.is_backup() {
+        return Err(refused(strandline::DraftError::Backup.to_string()));
+    }
     let end = journal.durable_end();
     let earlier = read_membership(&**directory.disk()).map_err(refused)?;
     if let Some(mut stored) = earlier.clone() {

@@ -9,6 +9,7 @@ use strandline::tools::{LimitsFrom, faults_of, read_subscriptions, reread};
 use strandline::{Inspection, OpenError, open_to_read};
 use strandline_core::bus::{EventBus, Restore};
 use strandline_core::directory::{EVENT_JOURNAL, Fault, FaultKind, SUBSCRIPTIONS};
+use strandline_core::manifest::BusLimits;
 use strandline_core::{
     EventFraming, Framing, Monotonic, ReadUpTo, RecordFraming, RecoveryPolicy, Seq, Verdict, View,
 };
@@ -54,6 +55,8 @@ pub(crate) struct OfflineBus {
     pub(crate) events: View<EventFraming>,
     /// The size of all files of the bus.
     pub(crate) bytes: u64,
+    /// The limits that the directory stores.
+    pub(crate) limits: BusLimits,
     /// Whether the directory has a journal of subscriptions. A plain journal of events has none.
     pub(crate) has_subscriptions: bool,
     /// [`Outcome::Problem`] if a journal has a fault, or a torn tail: an incomplete write at its end.
@@ -131,8 +134,10 @@ impl OfflineBus {
         records: Option<&Source>,
     ) -> Result<Self, Failure> {
         let mut bytes = 0;
+        let mut limits = BusLimits::default();
         for source in [Some(events), records].into_iter().flatten() {
             let files = source.files()?;
+            limits = limits.or(source.manifest().map(|manifest| manifest.limits).unwrap_or_default());
             bytes += files.listing.bytes()
                 + files.other_bytes
                 + files.torn_bytes
@@ -155,6 +160,7 @@ impl OfflineBus {
         Ok(Self {
             events: view,
             bytes,
+            limits,
             has_subscriptions: records.is_some(),
             outcome,
             of_faults: Outcome::Sound,

@@ -38,6 +38,8 @@ fn a_second_backup_copies_only_what_has_changed() {
     let events = |place: &Place| place.run("export", &[]).succeeds().text().to_string();
     assert_eq!(events(&copy), events(&place));
 
+    // Without this file, the copy opens for writing, as it did in earlier releases.
+    std::fs::remove_file(copy.path("backup-source")).unwrap();
     copy.record("1\n");
     let diverged = feed(program("backup").arg(&place.journal).arg("--to").arg(&copy.journal), b"");
     diverged.fails(

@@ -31,9 +31,10 @@ mod moving; // The commands `export` and `import`, and the selection by time.
 mod newer_format; // A segment of a newer format version.
 mod old_files; // Files of format version 1, built byte by byte.
 #[cfg(unix)]
+mod only_bounded; // Only a chosen limit drops the events of a store.
+#[cfg(unix)]
 mod operations_guide; // The commands of `docs/operations.md`.
 mod origins; // The flag `serve --allow-origin`.
-#[cfg(unix)]
 mod owners; // The owner of a copy that root makes.
 mod pipes; // Slow input and signals.
 mod places; // Paths: how commands find a journal, and errors of paths and output.
@@ -42,6 +43,7 @@ mod program; // Helpers that run the binary.
 mod publishing; // The batches of `pub`: each line is stored once, and the advice is true.
 mod quick; // The flag `--verify` of `cat`, `record` and `import`.
 mod quick_backups; // The flag `backup --verify quick`.
+mod read_only_backups; // A backup accepts no append until it is restored.
 mod readers; // Every reader after a trim, a restore, a salvage and a lost segment.
 mod replay; // The command `replay`: missed events, or a gap.
 mod reporting; // A loss stays on record, and each result that it affects reports it.

@@ -154,15 +154,6 @@ fn the_first_way_out_for_an_old_segment_is_its_copy() {
 }
 
 #[test]
-fn a_backup_that_a_server_has_opened_is_refused_with_that_cause() {
-    let (place, backup) = (journal(), Place::new());
-    EventBus::open(&place.journal).unwrap().close().unwrap();
-    place.run("backup", &to(&backup.journal)).succeeds();
-    EventBus::open(&backup.journal).unwrap().close().unwrap();
-    place.run("backup", &to(&backup.journal)).fails(2, &["opened it for writing"]);
-}
-
-#[test]
 fn pub_counts_the_events_that_the_server_already_had() {
     let place = Place::new();
     let (_server, address) = serve(&place, "127.0.0.1:0", &[]);

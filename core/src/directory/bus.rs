@@ -1,9 +1,23 @@
-//! Decides which limits a bus has, and whether it may open with them.
+//! Decides which limits a bus has, whether it may open with them, and what they let it accept and drop.
+//!
+//! Tags, conditions and decisions rely on every old event. So only a size limit that a caller has chosen may drop
+//! the events of a journal that has them. The directory stores no size limit while only the default one applies.
 
-use super::{Accepts, Budget, Intent, Survey};
+use super::{Accepts, Admits, Budget, EVENT_JOURNAL, Intent, SUBSCRIPTIONS, Survey};
 use crate::bus::BusConfig;
 use crate::storage::manifest::{BusLimits, Manifest};
-use crate::{EventFraming, Seq, View};
+use crate::{EventFraming, Framing, Seq, View};
+
+/// The size limit of a bus that keeps all events.
+const UNLIMITED: (u64, u64) = (u64::MAX, u64::MAX);
+
+/// The refusal to drop the events of a store by their age or size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "nothing was dropped: the journal has tags, and queries and decisions fail if they cover dropped events; archive the events as in docs/recipes.md#archive-old-events, which drops them with `compact --through NUMBER`. If no program decides on them, first choose a size limit with `serve --max-size`"
+)]
+#[non_exhaustive]
+pub struct DropsTagged;
 
 impl BusLimits {
     /// Returns all limits of `config`.
@@ -17,31 +31,31 @@ impl BusLimits {
     }
 
     /// Returns the limits that the caller has chosen in `config`. A default value may be a choice or not. So
-    /// it replaces a stored limit only if it retains more.
+    /// it only replaces a stored limit, and only if it retains more or the caller `may_drop` events.
     #[must_use]
-    pub fn chosen(config: &BusConfig, stored: Self) -> Self {
+    pub fn chosen(config: &BusConfig, stored: Self, may_drop: bool) -> Self {
         fn pick<T: Copy + Eq>(
             given: Option<T>,
             default: Option<T>,
             stored: Option<T>,
-            retains_all: fn(T, T) -> bool,
+            replaces: impl Fn(T, T) -> bool,
         ) -> Option<T> {
             let value = given?;
-            let is_chosen = given != default || stored.is_some_and(|stored| retains_all(value, stored));
+            let is_chosen = given != default || stored.is_some_and(|stored| replaces(value, stored));
             is_chosen.then_some(value)
         }
 
         let given = Self::of(config);
         let default = Self::of(&BusConfig::default());
         let size = pick(given.size, default.size, stored.size, |(new_soft, new_max), (old_soft, old_max)| {
-            new_soft >= old_soft && new_max >= old_max
+            may_drop || (new_soft >= old_soft && new_max >= old_max)
         });
         let age_ms_max = pick(given.age_ms_max, default.age_ms_max, stored.age_ms_max, |new, old| {
-            new.unwrap_or(u64::MAX) >= old.unwrap_or(u64::MAX)
+            may_drop || new.unwrap_or(u64::MAX) >= old.unwrap_or(u64::MAX)
         });
         let replay_events_max =
             pick(given.replay_events_max, default.replay_events_max, stored.replay_events_max, |new, old| {
-                new >= old
+                may_drop || new >= old
             });
         Self { size, age_ms_max, replay_events_max }
     }
@@ -56,7 +70,28 @@ impl BusLimits {
         }
     }
 
-    /// Returns `config` with these limits.
+    /// Returns these limits, without a size limit unless they have one.
+    #[must_use]
+    pub fn or_unlimited(self) -> Self {
+        Self { size: self.size.or(Some(UNLIMITED)), ..self }
+    }
+
+    /// Whether a caller has chosen a size above which the bus drops events.
+    #[must_use]
+    pub fn has_chosen_size(self) -> bool {
+        self.size.is_some_and(|size| size != UNLIMITED)
+    }
+
+    /// Checks that a request by age or size may drop the events before `to`, in a directory with these stored limits.
+    ///
+    /// # Errors
+    /// Returns [`DropsTagged`] if the journal has tags, and no caller has chosen a size limit.
+    pub fn check_compaction(self, events: &View<EventFraming>, to: Seq) -> Result<(), DropsTagged> {
+        let is_refused = to > events.first() && has_tags(events) && !self.has_chosen_size();
+        if is_refused { Err(DropsTagged) } else { Ok(()) }
+    }
+
+    /// Returns `config` with these limits. Without a size limit, only a chosen limit applies to replays.
     #[must_use]
     pub fn apply(self, mut config: BusConfig) -> BusConfig {
         if let Some((compact_above, bytes_max)) = self.size {
@@ -64,7 +99,8 @@ impl BusLimits {
             config.retention.bytes_max = bytes_max;
         }
         config.retention.age_ms_max = self.age_ms_max.unwrap_or(config.retention.age_ms_max);
-        config.replay_events_max = self.replay_events_max.unwrap_or(config.replay_events_max);
+        let default_replay = if self.size == Some(UNLIMITED) { u64::MAX } else { config.replay_events_max };
+        config.replay_events_max = self.replay_events_max.unwrap_or(default_replay);
         config
     }
 }
@@ -77,6 +113,8 @@ pub enum LimitsFrom {
     Settings,
     /// These limits, and otherwise the stored ones.
     Given(BusLimits),
+    /// Like `Given`, but the bus keeps all events unless a limit on their size or age is given or stored.
+    Server(BusLimits),
     /// The settings, for this opening only. The stored limits stay, and no loss is accepted.
     Maintenance,
 }
@@ -90,16 +128,17 @@ impl LimitsFrom {
         let stored =
             manifests.iter().fold(BusLimits::default(), |limits, manifest| limits.or(manifest.limits));
         let given = match self {
-            Self::Settings if may_drop => BusLimits::of(config),
-            Self::Settings => BusLimits::chosen(config, stored),
+            Self::Settings => BusLimits::chosen(config, stored, may_drop),
             Self::Given(limits) => limits,
+            // An age limit applies only together with a size limit, so it keeps the default one.
+            Self::Server(limits) if limits.or(stored).age_ms_max.flatten().is_some() => limits,
+            Self::Server(limits) => limits.or(stored).or_unlimited(),
             Self::Maintenance => stored,
         };
 
         let is_maintenance = matches!(self, Self::Maintenance);
         let accepts = if is_maintenance { Accepts::Lasting } else { Accepts::LostEvents };
-        let uses_stored = !matches!(self, Self::Settings);
-        let intent = Intent { limits: given.or(stored), ..Intent::new(accepts, uses_stored) };
+        let intent = Intent { limits: given.or(stored), ..Intent::new(accepts) };
         let in_effect = if is_maintenance { BusLimits::of(config) } else { intent.limits };
         (in_effect, intent)
     }
@@ -121,21 +160,72 @@ pub enum BusRefusal {
     },
 }
 
-/// Returns the limits with which a plain journal becomes a bus, unless a size limit is given. It then drops
-/// nothing until a size limit is set.
+/// Returns limits that keep all events, if the default size limit in `limits` must not apply to this directory:
+///
+/// - The events have tags.
+/// - The stored limits are lost.
+/// - A plain journal with events becomes a bus, and the caller has not set `may_drop`.
 #[must_use]
 pub fn keeps_all(
     events: &View<EventFraming>,
     [own, subscriptions]: [&Survey; 2],
     limits: BusLimits,
+    may_drop: bool,
 ) -> Option<BusLimits> {
     let is_plain =
         subscriptions.files.is_empty() && subscriptions.manifest.is_none() && !own.has_subscriptions();
-    let is_protected = is_plain && limits.size.is_none() && events.first() < events.written_end();
-    is_protected.then_some(BusLimits { size: Some((u64::MAX, u64::MAX)), ..limits })
+    let is_converted = is_plain && !may_drop && events.first() < events.written_end();
+    // `may_drop` lets the default size replace a stored one, which is not a choice to drop tagged events.
+    let is_lowered = may_drop
+        && stored_limits(own, Some(subscriptions)).size == Some(UNLIMITED)
+        && limits.size == BusLimits::of(&BusConfig::default()).size;
+
+    let is_protected = match limits.size {
+        None => is_converted || outgrows_default(own, Some(subscriptions)),
+        Some(_) => is_lowered && has_tags(events),
+    };
+    is_protected.then_some(BusLimits { size: Some(UNLIMITED), ..limits })
 }
 
-/// Decides whether a bus may open. `sizes` has its budget, and the given and stored limits.
+/// Returns the limits that the manifest of an opening journal stores, and the appends that they allow. This applies
+/// to every opener, because a program can also open the events of a bus as a store.
+pub(super) fn settle_limits(own: &Survey, others: &[&Survey], intent: Intent) -> (BusLimits, Admits) {
+    let is_events = own.name.as_str() == EVENT_JOURNAL;
+    let partner = Survey::find(others, if is_events { SUBSCRIPTIONS } else { EVENT_JOURNAL });
+    let limits = intent.limits.or(stored_limits(own, partner));
+
+    let has_records = |survey: &Survey| {
+        !survey.files.is_empty() && !survey.manifest().is_some_and(|manifest| manifest.has_events)
+    };
+    let is_bus =
+        intent.accepts == Accepts::LostEvents || own.has_subscriptions() || partner.is_some_and(has_records);
+    if !is_events || !is_bus || limits.size.is_some() {
+        (limits, Admits::Everything)
+    } else if outgrows_default(own, partner) {
+        (limits.or_unlimited(), Admits::Everything)
+    } else {
+        (limits, Admits::Plain)
+    }
+}
+
+fn stored_limits(own: &Survey, partner: Option<&Survey>) -> BusLimits {
+    let manifests = [Some(own), partner].into_iter().flatten().filter_map(Survey::manifest);
+    manifests.fold(BusLimits::default(), |limits, manifest| limits.or(manifest.limits))
+}
+
+/// Whether a bus without a stored size limit must keep all events: they have tags, or both manifests are lost, and
+/// may have stated that.
+fn outgrows_default(events: &Survey, subscriptions: Option<&Survey>) -> bool {
+    let are_limits_lost =
+        events.manifest_error(&[events]).is_some() && subscriptions.and_then(Survey::manifest).is_none();
+    are_limits_lost || events.extent.as_ref().is_some_and(|extent| extent.has_tags)
+}
+
+pub(super) fn has_tags<F: Framing>(view: &View<F>) -> bool {
+    view.segments().any(|segment| segment.layout().has_tags())
+}
+
+/// Decides whether a bus may open with this budget.
 ///
 /// # Errors
 /// Returns a [`BusRefusal`] if the bus would lose all subscriptions, or drop events that no caller agreed to
@@ -143,18 +233,10 @@ pub fn keeps_all(
 pub fn check_bus(
     events: &View<EventFraming>,
     subscriptions: &Survey,
-    (budget, limits): (&Budget, BusLimits),
+    budget: &Budget,
     may_drop: bool,
 ) -> Result<(), BusRefusal> {
-    let is_plain = subscriptions.files.is_empty() && subscriptions.manifest.is_none();
-    let retention = budget.config.retention;
-    // A plain journal has no limit, so a default must not take effect with the next event.
-    let limit = if is_plain && limits.size.is_none() {
-        let soft = retention.compact_above.saturating_sub(retention.bytes_max - budget.events);
-        soft.min(budget.events.saturating_sub(3 * budget.event_segment))
-    } else {
-        retention.bytes_max
-    };
+    let limit = budget.config.retention.bytes_max;
     let bytes = events.bytes_since(events.first());
     if bytes > limit && !may_drop {
         return Err(BusRefusal::WouldDrop {
@@ -177,7 +259,7 @@ mod tests {
         let (config, mib) = (BusConfig::default(), 1 << 20);
         for (stored, expected) in [((48, 48), (48, 48)), ((8, 60), (8, 60)), ((8, 10), (40, 50))] {
             let stored = BusLimits { size: Some((stored.0 * mib, stored.1 * mib)), ..BusLimits::default() };
-            let size = BusLimits::chosen(&config, stored).or(stored).size;
+            let size = BusLimits::chosen(&config, stored, false).or(stored).size;
             assert_eq!(size, Some((expected.0 * mib, expected.1 * mib)));
         }
     }

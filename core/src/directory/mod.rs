@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `survey`, `judge`, `missing`, `parts` | what the files show, and which faults and losses follow from that |
 //! | `opening`, `keeper` | whether a journal may open, and when its manifest changes |
+//! | `backup` | whether a directory is a backup, which can only be read |
 //! | `bus`, `budget` | the limits of a bus, and how its files share them |
 //! | `copy` | the plans of backups, restores, salvages and splits |
 //! | `follow`, `reading` | reading a journal that another process writes |
@@ -23,6 +24,7 @@
 //!   decides whether appends and trims explain the changed files (`reading.rs`). Otherwise, the reader scans
 //!   them all again.
 
+mod backup;
 mod budget;
 mod bus;
 pub mod copy;
@@ -35,8 +37,9 @@ mod parts;
 mod reading;
 mod survey;
 
+pub use backup::{BackupRefusal, DirectoryUse};
 pub use budget::Budget;
-pub use bus::{BusRefusal, LimitsFrom, check_bus, keeps_all};
+pub use bus::{BusRefusal, DropsTagged, LimitsFrom, check_bus, keeps_all};
 pub use judge::{Fault, FaultKind, judge};
 pub use keeper::{Keeper, ManifestWrite};
 pub use missing::{Missing, describe_records};
@@ -47,3 +50,4 @@ pub use survey::{Extent, References, Survey, adopted_segment, partners, reading_
 
 pub use crate::deprecated::in_directory::*;
 pub use crate::storage::files::{EVENT_JOURNAL, EVENTS, INPUT, STATE, SUBSCRIPTIONS};
+pub use crate::storage::journal::Admits;

@@ -5,7 +5,8 @@ use core::hash::Hasher as _;
 
 use siphasher::sip::SipHasher13;
 
-use super::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, STATE, SUBSCRIPTIONS, Survey, judge};
+use super::bus::settle_limits;
+use super::{Admits, EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, STATE, SUBSCRIPTIONS, Survey, judge};
 use crate::base::config::tag_of;
 use crate::storage::manifest::{BusLimits, Manifest, ManifestError};
 use crate::{Config, Framing, JournalName, Recovery, RecoveryStep, Report, SegmentId, Seq, View};
@@ -34,8 +35,6 @@ pub enum Accepts {
 pub struct Intent {
     /// The faults with which the journal opens.
     pub accepts: Accepts,
-    /// Whether the stored `keeps_old` applies, because the caller has chosen no settings.
-    pub uses_stored: bool,
     /// Whether the caller is a session.
     pub is_session: bool,
     /// The new limits of the bus.
@@ -45,8 +44,8 @@ pub struct Intent {
 impl Intent {
     /// Creates an intent without new limits.
     #[must_use]
-    pub fn new(accepts: Accepts, uses_stored: bool) -> Self {
-        Self { accepts, uses_stored, limits: BusLimits::default(), is_session: false }
+    pub fn new(accepts: Accepts) -> Self {
+        Self { accepts, ..Self::default() }
     }
 
     /// Returns the intent of a session.
@@ -91,6 +90,8 @@ pub struct Opening {
     pub emptied: Vec<SegmentId>,
     /// The faults with which the journal opens. The caller reports them.
     pub faults: Vec<Fault>,
+    /// The appends that the open journal accepts.
+    pub admits: Admits,
     /// The first number, if the journal starts without files.
     fresh: Option<Seq>,
 }
@@ -133,7 +134,9 @@ impl Opening {
         }
 
         let manifest = own.current_manifest();
-        let mut opening = Self { manifest, needs_manifest: false, emptied: Vec::new(), faults, fresh: None };
+        let admits = if own.is_in_backup() { Admits::Nothing } else { Admits::Everything };
+        let mut opening =
+            Self { manifest, needs_manifest: false, emptied: Vec::new(), faults, admits, fresh: None };
         let is_lost = opening.faults.iter().any(|fault| matches!(fault.kind, FaultKind::NewestMissing(_)));
         // An earlier opening after a loss may have stopped before it created a segment. If an operator has accepted
         // that loss, only the branch in the history shows this.
@@ -153,6 +156,7 @@ impl Opening {
         opening.identify(own, others, config, first, end);
         opening.record_losses(intent.accepts, end, purpose);
         opening.undo_needed_trim(own, &all, intent);
+        opening.apply_settings(own, others, config, intent);
 
         let manifest = &mut opening.manifest;
         if intent.accepts == Accepts::Everything && manifest.trimmed < first {
@@ -167,10 +171,8 @@ impl Opening {
                 lost.end = lost.end.min(end);
             }
         }
-        manifest.keeps_old = config.keeps_old || intent.uses_stored && manifest.keeps_old;
         manifest.has_events = F::MAGIC == crate::EventFraming::MAGIC;
         manifest.is_session = purpose.is_session;
-        manifest.limits = intent.limits.or(manifest.limits);
         opening.needs_manifest |= intent.accepts == Accepts::Everything
             || own.manifest().is_some_and(|old| old.choices() != manifest.choices());
 
@@ -192,6 +194,21 @@ impl Opening {
     pub fn accept_lost(&mut self, view: &View<crate::EventFraming>) {
         self.manifest.accepted = view.all_lost();
         self.manifest.accepted.truncate(Manifest::LOST_MAX);
+    }
+
+    /// Adds the caller's settings to the stored ones. The reader of a backup changes none.
+    fn apply_settings(&mut self, own: &Survey, others: &[&Survey], config: &Config, intent: Intent) {
+        let is_backup = self.admits == Admits::Nothing;
+        let (limits, admits) = settle_limits(own, others, if is_backup { Intent::default() } else { intent });
+        self.manifest.limits = limits;
+        // If the manifest is lost, the kept segments still show the setting.
+        self.manifest.keeps_old |= own.has_kept && own.manifest().is_none();
+        if is_backup {
+            self.manifest.part = own.manifest().and_then(|old| old.part.clone());
+        } else {
+            self.manifest.keeps_old |= config.keeps_old;
+            self.admits = admits;
+        }
     }
 
     /// Undoes the trim of records that a session needs again, because the snapshot that allowed the trim is lost.
@@ -306,8 +323,13 @@ impl Opening {
             | FaultKind::PartOfBackup(_)
             | FaultKind::SessionNeeds(_) => None,
         });
-        // The original may have continued after a copy was made.
-        let copied = manifest.copied_from.take().map(|_| end);
+        // The original may have continued after a copy was made. A backup gets no records, so it stays a copy.
+        let copied = if self.admits == Admits::Nothing {
+            manifest.copied_from = Some(manifest.copied_from.unwrap_or(first).min(end));
+            None
+        } else {
+            manifest.copied_from.take().map(|_| end)
+        };
         if let Some(at) = reused.chain(copied).min() {
             manifest.history.branch(random(), at);
             if own.name.as_str() == EVENT_JOURNAL {

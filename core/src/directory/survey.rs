@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::{EVENT_JOURNAL, EVENTS, INPUT, STATE, SUBSCRIPTIONS};
+use super::{DirectoryUse, EVENT_JOURNAL, EVENTS, INPUT, STATE, SUBSCRIPTIONS};
 use crate::base::config::tag_of;
 use crate::bus::Restore;
 use crate::session::StoredState;
@@ -30,6 +30,10 @@ pub struct Survey {
     pub references: Option<References>,
     /// Whether a backup has written the directory.
     pub is_backup: bool,
+    /// The use of the whole directory. Only an opening finds it out.
+    pub directory_use: DirectoryUse,
+    /// Whether the directory has trimmed segments of this journal. Only an opening without a manifest looks.
+    pub has_kept: bool,
 }
 
 /// The records that a scan has found.
@@ -48,6 +52,8 @@ pub struct Extent {
     is_proven: bool,
     /// Whether records are in a format that no release without manifests could write.
     implies_manifest: bool,
+    /// Whether the journal has stored tags.
+    pub(crate) has_tags: bool,
 }
 
 /// The contents of a journal that refers to other journals.
@@ -158,7 +164,16 @@ impl Survey {
         listing: Listing,
         manifest: Option<Result<Manifest, ManifestError>>,
     ) -> Self {
-        Self { name, files: listing.files(), manifest, extent: None, references: None, is_backup: false }
+        Self {
+            name,
+            files: listing.files(),
+            manifest,
+            extent: None,
+            references: None,
+            is_backup: false,
+            directory_use: DirectoryUse::Original,
+            has_kept: false,
+        }
     }
 
     /// Takes the manifest as it is after the files were listed. A writer may have trimmed since the first one
@@ -185,6 +200,7 @@ impl Survey {
             stated_first: report.stated_first,
             end: report.end,
             implies_manifest: implies_manifest(view),
+            has_tags: super::bus::has_tags(view),
             has_long_tail: report.has_long_tail,
             is_proven: report.proven_end == report.end && report.verdict == Verdict::Sound,
             salts: view.segments().filter_map(|segment| Some((segment.id(), segment.salt?))).collect(),

@@ -18,6 +18,8 @@ pub struct ServedStore {
     pub first_history: Option<HistoryId>,
     /// Whether the directory has ever belonged to a node, or is a copy of one.
     pub was_node: bool,
+    /// Whether the directory is a backup.
+    pub is_backup: bool,
 }
 
 impl ServedStore {
@@ -31,6 +33,17 @@ impl ServedStore {
     #[must_use]
     pub fn meets(&self, expectation: &Expectation) -> bool {
         self.identity.is_none_or(|identity| expectation.is_met_by(&identity))
+    }
+
+    /// Checks that a handle whose expectation is unmet may move here.
+    ///
+    /// # Errors
+    /// Fails if the directory is a backup, which may lack events that the handle has seen.
+    pub fn check_move(&self, unmet: &Expectation) -> Result<(), Failure> {
+        if self.is_backup && matches!(unmet, Expectation::Exactly { .. }) {
+            return Err(Failure::new(Cause::Refused, crate::DraftError::Backup));
+        }
+        Ok(())
     }
 
     /// Checks the directory, and the member `store` of a request.

@@ -113,7 +113,7 @@ pub(crate) fn open_configured(
     let options = ScanOptions { index_events: Some(config.salt_seed), ..ScanOptions::default() };
     let (mut view, mut report) = scan(disk, disk.listing(), options);
     survey.add_scan(&mut view, &mut report, Verify::All);
-    let operator = Intent::new(Accepts::Everything, false);
+    let operator = Intent::new(Accepts::Everything);
     let mut opening = Opening::plan::<EventFraming>(&survey, &[], &config, operator).unwrap();
     change(&mut opening, &view);
     let mut step = opening.recover(config, *view, *report);

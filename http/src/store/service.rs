@@ -11,7 +11,7 @@ use strandline_core::remote::{
     Expectation, KeptTurns, Proofs, Reply, ServedStore, Serving, Stamp, Statement, Step, Wake,
 };
 use strandline_core::store::{Cause, Failure, Place, Request, StoreAnswer};
-use strandline_core::{Condition, Monotonic, Seq};
+use strandline_core::{Condition, DraftError, Monotonic, Seq};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -132,9 +132,10 @@ impl<S: Backend> StoreService<S> {
         Outcome { reply: Reply { answer, statement }, appended: call.appended, turn_wait }
     }
 
-    /// Returns the reason why the server refuses every request, if its directory belongs to a cluster.
+    /// Returns the reason why the server refuses every append, if its directory is a backup or belongs to a cluster.
     pub(crate) fn refusal(&self) -> Option<String> {
-        self.reads.as_ref()?.served_store().refusal
+        let served = self.reads.as_ref()?.served_store();
+        if served.is_backup { Some(DraftError::Backup.to_string()) } else { served.refusal }
     }
 
     fn proofs(&self) -> MutexGuard<'_, Proofs> {
@@ -166,6 +167,7 @@ impl<S: Backend> StoreService<S> {
         let Some(unmet) = expectation.filter(|expectation| !served.meets(expectation)) else {
             return Ok(served);
         };
+        served.check_move(unmet)?;
 
         // A node may still lack the client's last event, or the start of a new log.
         if self.place == Place::Node {

@@ -12,7 +12,7 @@ use crate::journal::error::{AppendError, DecideError};
 
 impl EventBus {
     /// Works like [`EventJournal::decide_on`](crate::EventJournal::decide_on). Open the bus with
-    /// [`keep_all`](super::BusSettings::keep_all), because a decision fails on dropped events.
+    /// [`keep_all`](super::BusSettings::keep_all), because the default limit refuses decisions.
     ///
     /// # Errors
     /// Returns the errors of that call.
@@ -59,7 +59,7 @@ impl EventBus {
     }
 
     /// Loads events, and publishes those of a rule, like [`EventJournal::decide`](crate::EventJournal::decide). Open
-    /// the bus with [`keep_all`](super::BusSettings::keep_all), because a decision fails on dropped events.
+    /// the bus with [`keep_all`](super::BusSettings::keep_all), because the default limit refuses decisions.
     ///
     /// # Errors
     /// Returns the errors of that call.

@@ -43,6 +43,13 @@ pub enum EventBusError {
     #[doc(hidden)]
     #[error(transparent)]
     FreesNothing(#[from] strandline_core::bus::FreesNothing),
+    /// A limit on the age or size would drop events of a store. Nothing was dropped.
+    #[doc(hidden)]
+    #[error(transparent)]
+    DropsTagged(#[from] strandline_core::directory::DropsTagged),
+    /// The directory is a backup, which stores neither a subscription nor a trim.
+    #[error("{}", strandline_core::DraftError::Backup)]
+    Backup,
 }
 
 impl EventBusError {

@@ -72,6 +72,7 @@ pub use strandline_core::bus::{
 };
 use strandline_core::bus::{Acknowledged, BusRequest, RecordId, Urgency};
 use strandline_core::directory::Budget;
+use strandline_core::manifest::BusLimits;
 use strandline_core::remote::ServedStore;
 pub use strandline_core::{Filter, HistoryId, InvalidHistory, Retention, TrimReason};
 
@@ -110,8 +111,8 @@ struct SharedBus {
     events: EventJournal,
     records: RecordJournal,
     budget: Budget,
-    /// Whether the bus drops old events although no caller has asked for that.
-    has_default_size: bool,
+    /// The limits that the directory stores.
+    limits: BusLimits,
     /// What a server of this bus knows about its store.
     served: Mutex<ServedStore>,
     state: Mutex<BusState>,
@@ -152,7 +153,7 @@ impl EventBus {
     /// # Errors
     /// Returns an [`EventBusError`] if the request is refused, or the subscription cannot be recorded.
     pub fn add_subscription(&self, request: &SubscribeRequest, after: Seq) -> Result<(), EventBusError> {
-        let mut state = self.inner.lock_open()?;
+        let mut state = self.inner.lock_writable()?;
         let add = |events: &_| state.core.add_subscription(timestamp(), request, after, events);
         self.inner.events.with_view(add)?;
         let id = request.name.as_deref().and_then(|name| state.core.find(name));
@@ -193,7 +194,7 @@ impl EventBus {
     /// Works like [`force_acknowledge`](Self::force_acknowledge) for several subscribers, with one sync for
     /// all. Returns the result of each.
     pub fn force_acknowledge_all(&self, positions: &[(&str, Seq)]) -> Vec<Result<(), EventBusError>> {
-        let mut state = match self.inner.lock_open() {
+        let mut state = match self.inner.lock_writable() {
             Ok(state) => state,
             Err(error) => return vec![Err(error); positions.len()],
         };
@@ -226,7 +227,7 @@ impl EventBus {
     /// Returns [`EventBusError::UnknownName`] if there is no durable subscription of this name. Returns
     /// another [`EventBusError`] if the bus is closed or the deletion cannot be recorded.
     pub fn remove(&self, name: &str) -> Result<(), EventBusError> {
-        let mut state = self.inner.lock_open()?;
+        let mut state = self.inner.lock_writable()?;
         if !state.core.remove(name) {
             return Err(EventBusError::UnknownName { name: name.into() });
         }
@@ -302,7 +303,7 @@ impl EventBus {
     /// # Errors
     /// Returns an [`EventBusError`] if the bus is closed or the drop cannot be stored.
     pub fn trim_to(&self, first: Seq) -> Result<(), EventBusError> {
-        let mut state = self.inner.lock_open()?;
+        let mut state = self.inner.lock_writable()?;
         self.inner.events.with_view(|events| state.core.trim_to(first, timestamp(), events));
         drop(state);
 
@@ -399,6 +400,12 @@ impl SharedBus {
             return Err(EventBusError::Closed);
         }
         Ok(state)
+    }
+
+    /// Works like [`lock_open`](Self::lock_open) for a change that must be stored.
+    fn lock_writable(&self) -> Result<MutexGuard<'_, BusState>, EventBusError> {
+        let state = self.lock_open()?;
+        if self.events.is_backup() { Err(EventBusError::Backup) } else { Ok(state) }
     }
 
     /// Passes an acknowledgement to the state machine, without recording it.

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use strandline_core::remote::{ServedStore, StoreIdentity};
-use strandline_core::{EventFraming, History, View};
+use strandline_core::{EventFraming, History, Seq, View};
 
 use super::{Core, EventBus, EventBusError};
 use crate::clock::random_seed;
 use crate::directory::files::membership::read_membership;
 use crate::disk::Disk;
 use crate::journal::EventJournal;
+use crate::journal::error::AppendError;
 use crate::sync::Locked as _;
 
 impl EventBus {
@@ -37,7 +38,21 @@ impl EventBus {
     #[doc(hidden)]
     #[must_use]
     pub fn has_default_size(&self) -> bool {
-        self.inner.has_default_size
+        self.inner.limits.size.is_none()
+    }
+
+    /// Checks that the bus accepts a condition.
+    #[doc(hidden)]
+    pub fn check_condition(&self) -> Result<(), AppendError> {
+        self.inner.check_process()?;
+        Ok(self.inner.events.shared().lock().core()?.check_store_write()?)
+    }
+
+    /// Checks that a request by age or size may drop the events before `to`.
+    #[doc(hidden)]
+    pub fn check_compaction(&self, to: Seq) -> Result<(), EventBusError> {
+        drop(self.inner.lock_writable()?);
+        Ok(self.inner.events.with_view(|events| self.inner.limits.check_compaction(events, to))?)
     }
 
     /// Returns the size at which the bus begins to drop events, or `None` if it keeps them all.
@@ -77,6 +92,7 @@ pub(super) fn served_store(events: &EventJournal, core: &Core) -> ServedStore {
         refusal: None,
         first_history: shared.history.first(),
         was_node: core.log_place().is_some() && !is_separate,
+        is_backup: events.is_backup(),
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use strandline_core::bus::SizeRules;
 use strandline_core::directory::LimitsFrom;
 use strandline_core::manifest::BusLimits;
-use strandline_core::{JournalName, Report, Retention, SyncPolicy};
+use strandline_core::{JournalName, Report, SyncPolicy};
 
 use super::opening::{OpenedBus, index_policy, open_bus};
 use super::recording::Records;
@@ -40,6 +40,9 @@ impl EventBus {
     /// Opens the bus in the directory `path` with its stored limits, or creates one. The directory stays
     /// locked while the bus is open. Use [`open_with`](Self::open_with) to change the settings, or to get the
     /// recovery reports.
+    ///
+    /// A new bus stays within 50 MiB by dropping old events, so it refuses tags, conditions and decisions. For
+    /// those, open it with [`BusSettings::keep_all`].
     ///
     /// # Errors
     /// Returns a [`BusOpenError`] if the directory or a journal cannot be opened, or the events exceed the
@@ -74,7 +77,7 @@ impl EventBus {
         let lease = |name| Ok::<_, OpenError>(directory.lease(&JournalName::parse(name)?)?);
         let records_lease = lease(SUBSCRIPTIONS)?;
         let events_lease = lease(EVENT_JOURNAL)?;
-        let OpenedBus { events, records, restore, budget, has_chosen_size } =
+        let OpenedBus { events, records, restore, budget, limits } =
             open_bus(directory.disk(), &settings, limits, SizeRules::default())?;
 
         let records_config = budget.records_config(&settings.events);
@@ -88,13 +91,7 @@ impl EventBus {
         )?;
 
         let config = budget.config;
-        let own = config.retention;
-        let default = Retention::default();
-        let drops_by_default =
-            own.bytes_max == default.bytes_max || own.compact_above == default.compact_above;
-        // An age limit applies only above `compact_above`.
-        let has_limit = own.compact_above.min(own.bytes_max) < u64::MAX;
-        events.shared().has_unreported_limit.store(has_limit, Ordering::Relaxed);
+        events.shared().has_unreported_limit.store(limits.has_chosen_size(), Ordering::Relaxed);
 
         let mut core = events.with_view(|view| restore.start(config, events.monotonic(), timestamp(), view));
         if settings.may_drop_at_open {
@@ -109,12 +106,11 @@ impl EventBus {
             dropped: BTreeMap::new(),
             ended: None,
         });
-        let has_default_size = drops_by_default && !has_chosen_size;
         let inner = Arc::new(SharedBus {
             events,
             records,
             budget,
-            has_default_size,
+            limits,
             served,
             state,
             retention_thread: Mutex::new(None),
@@ -165,6 +161,10 @@ impl SharedBus {
     /// If event files were lost, subscribers get gaps. This records these gaps before the first new event.
     fn record_opening_gaps(&self) -> Result<(), BusOpenError> {
         self.record(self.lock(), None)?;
+        // A restore of the backup must record the gaps again, because these records are only in memory.
+        if self.events.is_backup() {
+            return Ok(());
+        }
         let noted = self.events.shared().performer.note_gaps_recorded();
         noted.map_err(ListingError::Io).map_err(OpenError::from)?;
         Ok(())

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use strandline_core::bus::{Restore, SizeRules};
 use strandline_core::directory::copy::Split;
 use strandline_core::directory::{
-    Budget, BusRefusal, EVENT_JOURNAL, Keeper, LimitsFrom, SUBSCRIPTIONS, check_bus, keeps_all,
+    Accepts, Budget, BusRefusal, EVENT_JOURNAL, Intent, Keeper, LimitsFrom, SUBSCRIPTIONS, check_bus,
+    keeps_all,
 };
+use strandline_core::manifest::BusLimits;
 use strandline_core::side::IndexHome;
 use strandline_core::{Config, EventFraming, JournalName, RecordFraming, SegmentId, Seq, Verify};
 
@@ -20,8 +22,9 @@ use crate::directory::inspect::offline::OfflineReader;
 use crate::directory::inspect::positions::read_subscriptions;
 use crate::directory::open::error::OpenError;
 use crate::directory::open::scan_files::IndexPolicy;
-use crate::directory::open::{Examined, Opened, step_failed};
+use crate::directory::open::{Examined, Opened, open_journal, step_failed};
 use crate::disk::Disk;
+use crate::disk::memory::InMemory;
 use crate::journal::side_files::adopt_side_files;
 
 /// The open journals of a bus. The caller starts the bus, records its gaps, and then calls
@@ -36,8 +39,8 @@ pub struct OpenedBus {
     pub restore: Restore,
     /// The limits in effect.
     pub budget: Budget,
-    /// Whether a caller has chosen the size limit, now or at an earlier opening.
-    pub has_chosen_size: bool,
+    /// The limits that the directory stores.
+    pub limits: BusLimits,
 }
 
 /// Opens or creates the journals of a bus. It uses the seed and the time in the settings unchanged.
@@ -74,17 +77,20 @@ pub fn open_bus(
     let mut restore = read_subscriptions(reader)??;
     let examine = |config| Examined::<EventFraming>::with_policy(disk, &name, config, index_policy(&budget));
     let events = examine(config.clone())?;
-    check_bus(&events.view, &records.survey, (&budget, limits), settings.may_drop_at_open)
-        .map_err(|refusal| refused(refusal, events.view.first()))?;
-    if let Some(limits) = keeps_all(&events.view, [&events.survey, &records.survey], limits)
-        && !settings.may_drop_at_open
-    {
+    if events.survey.is_in_backup() {
+        events.survey.check_backup(intent).map_err(OpenError::from)?;
+        return open_backup(events, restore, settings, rules);
+    }
+    let surveys = [&events.survey, &records.survey];
+    if let Some(limits) = keeps_all(&events.view, surveys, limits, settings.may_drop_at_open) {
         tracing::info!(
-            "{EVENT_JOURNAL}: this journal was not a bus, so it keeps all events until you set a size limit"
+            "{EVENT_JOURNAL}: the default size limit could drop events that a program needs, so the bus keeps all events until you set a size limit"
         );
         drop((events, records));
         return open_bus(disk, settings, LimitsFrom::Given(limits), rules);
     }
+    check_bus(&events.view, &records.survey, &budget, settings.may_drop_at_open)
+        .map_err(|refusal| refused(refusal, events.view.first()))?;
     // Without a manifest, missing subscriptions get only a warning. With one, their loss is a fault.
     if records.survey.files.is_empty() && events.view.bytes() > 0 && events.survey.manifest.is_none() {
         tracing::warn!(
@@ -115,7 +121,30 @@ pub fn open_bus(
     if let Some(manifest) = events.performer.stored_manifest() {
         restore.set_history(manifest.history, manifest.reused_from);
     }
-    Ok(OpenedBus { events, records, restore, budget, has_chosen_size: limits.size.is_some() })
+    Ok(OpenedBus { events, records, restore, budget, limits: intent.limits })
+}
+
+/// Opens the events of a backup for reading. No limit applies, and the bus records its subscriptions only in memory.
+fn open_backup(
+    events: Examined<EventFraming>,
+    mut restore: Restore,
+    settings: &BusSettings,
+    rules: SizeRules,
+) -> Result<OpenedBus, BusOpenError> {
+    let limits = BusLimits::default().or_unlimited();
+    let mut budget = budget(limits.apply(settings.bus), rules)?;
+    budget.side_files_above = u64::MAX;
+
+    // A bus that continued after a loss would have to store that.
+    let events = events.open(Intent::new(Accepts::Nothing))?;
+    if let Some(manifest) = events.performer.stored_manifest() {
+        restore.set_history(manifest.history, manifest.reused_from);
+    }
+
+    let memory: Arc<dyn Disk> = Arc::new(InMemory::default());
+    let config = budget.records_config(&settings.events);
+    let records = open_journal(&memory, &JournalName::own(SUBSCRIPTIONS), config, Intent::default())?;
+    Ok(OpenedBus { events, records, restore, budget, limits })
 }
 
 pub(super) const fn index_policy(budget: &Budget) -> IndexPolicy {

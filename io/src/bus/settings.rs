@@ -10,6 +10,8 @@ use super::BusOpenError;
 ///
 /// The directory stores the limits on size, age and replays. A stored limit applies until other settings
 /// replace it. A default value replaces it only if it retains more, or if `may_drop_at_open` is set.
+///
+/// While only the default size limit applies, the bus refuses tags, conditions and decisions.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct BusSettings {
     /// The retention policy and the limits of replays and subscriptions.

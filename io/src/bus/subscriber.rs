@@ -76,6 +76,9 @@ impl Subscriber {
         request: SubscribeRequest,
         followed: Option<HistoryId>,
     ) -> Result<Self, EventBusError> {
+        if request.name.is_some() && inner.events.is_backup() {
+            return Err(EventBusError::Backup);
+        }
         let name = request.name.clone().unwrap_or_default();
         let connection = inner
             .events

@@ -44,7 +44,7 @@ impl<F: Framing> Journal<F> {
     }
 
     /// Copies the journal to another directory while other threads append. The copy contains all records that
-    /// are durable now, and opens as a sound journal. A second backup to the same directory copies only the
+    /// are durable now, and opens for reading. A second backup to the same directory copies only the
     /// segments that have changed.
     ///
     /// ```
@@ -90,6 +90,14 @@ impl<F: Framing> Journal<F> {
         self.shared().process.check()?;
         let journal = self.clone();
         self.shared().workers.run(move || journal.close()).await
+    }
+
+    /// Whether the journal belongs to a backup, and can only be read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_backup(&self) -> bool {
+        self.shared().process.check().is_ok()
+            && self.shared().lock().core().is_ok_and(|core| core.is_backup())
     }
 
     pub(crate) fn flush_records(&self) -> Result<(), FlushError> {

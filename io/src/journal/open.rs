@@ -87,9 +87,7 @@ impl EventJournal {
 
     pub(crate) fn open_in(directory: &Directory, verify: Verify) -> Result<Self, OpenError> {
         let config = Config { verify, ..Config::default() };
-        let intent = Intent::new(Accepts::Nothing, true);
-        let (journal, _report) =
-            Self::open_for(directory, EVENT_JOURNAL, config, intent, TagQueries::Expected)?;
+        let (journal, _report) = Self::open_with(directory, EVENT_JOURNAL, config)?;
         Ok(journal)
     }
 }
@@ -103,8 +101,7 @@ impl RecordJournal {
     /// changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, OpenError> {
         let directory = Directory::open(path)?;
-        let (journal, _report) =
-            Self::open_as_stored(&directory, "records", Config::default(), Accepts::Nothing)?;
+        let (journal, _report) = Self::open_with(&directory, "records", Config::default())?;
         Ok(journal)
     }
 }
@@ -113,6 +110,9 @@ impl<F: Framing> Journal<F> {
     /// Opens the journal `name` for writing, or creates it. A directory can hold several journals. The call
     /// verifies the records that [`Config::verify`] selects, by default all of them, and truncates an
     /// incomplete record that a crash left at the end. The [`Report`] contains the verdict and the repairs.
+    ///
+    /// A journal in a backup opens only for reading, and refuses appends with
+    /// [`DraftError::Backup`](crate::DraftError::Backup).
     ///
     /// If [`Config::salt_seed`] is 0, the call chooses a random seed and sets [`Config::opened_at`] to the
     /// current time.
@@ -128,7 +128,7 @@ impl<F: Framing> Journal<F> {
         Self::open_for(directory, name, config, Intent::default(), TagQueries::Expected)
     }
 
-    /// Works like [`open_with`](Self::open_with), but keeps trimmed segments if the journal did so before.
+    /// Works like [`open_with`](Self::open_with) for a tool, which builds no index unless `config` asks for one.
     #[doc(hidden)]
     pub fn open_as_stored(
         directory: &Directory,
@@ -136,7 +136,7 @@ impl<F: Framing> Journal<F> {
         config: Config,
         accepts: Accepts,
     ) -> Result<(Self, Report), OpenError> {
-        Self::open_for(directory, name, config, Intent::new(accepts, true), TagQueries::Unlikely)
+        Self::open_for(directory, name, config, Intent::new(accepts), TagQueries::Unlikely)
     }
 
     /// Opens a journal of a session. It cannot leave its index in files, so at least its tail is verified.
@@ -168,12 +168,15 @@ impl<F: Framing> Journal<F> {
         let indexing = Indexing::of::<F>(directory, &name, &config, queries);
         config.index_events = indexing != Indexing::OnFirstUse;
         let above = if indexing == Indexing::Stored { STORED_ABOVE } else { u64::MAX };
-        let policy = IndexPolicy { above, ..IndexPolicy::without_writes(&config) };
+        let mut policy = IndexPolicy { above, ..IndexPolicy::without_writes(&config) };
 
         let mut opened =
             Examined::with_policy(directory.disk(), &name, config.clone(), policy)?.open(intent)?;
+        if opened.core.is_backup() {
+            policy.above = u64::MAX;
+        }
         if indexing == Indexing::Stored {
-            adopt_side_files(&mut opened, above);
+            adopt_side_files(&mut opened, policy.above);
         }
         Self::start(opened, lease, &config, policy)
     }

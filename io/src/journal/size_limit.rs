@@ -1,4 +1,4 @@
-//! Warns once that the size limit of a bus will drop the events of a store.
+//! Warns once that the chosen size limit of a bus will drop the events of a store.
 
 use std::sync::atomic::Ordering;
 

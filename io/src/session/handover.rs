@@ -10,7 +10,6 @@ use strandline_core::{Engine, RecordFraming, Seq};
 
 use super::error::guard;
 use super::inspected::Inspected;
-use super::open::stored_settings;
 use super::opening::{BlockingJournal, SessionJournals, append_state, open_state, read_one, restore_start};
 use super::{ExecutionError, SessionOpenError, SessionSettings, SessionStopped};
 use crate::directory::files::directory::Directory;
@@ -47,8 +46,8 @@ pub fn hand_over<E: Engine>(
     boundary: Boundary,
     on_doubt: OnDoubt,
 ) -> Result<HandoverPlan, SessionOpenError<E::Error>> {
-    // A refusal must not open the journals for writing, because that turns a backup into a session.
-    let settings = stored_settings(directory);
+    // A refusal must not open the journals for writing, because a copy then starts a history of its own.
+    let settings = SessionSettings::default();
     let inspected = SessionJournals::<Inspected>::open(directory, &settings)?;
     let decided = inspected.decide_handover::<E>(boundary, on_doubt)?;
     // Opening makes all records durable, so that no crash can lose one before the boundary.

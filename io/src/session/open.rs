@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::session::{FIRST_EVENT, Origin, TrimLimit};
-use strandline_core::{Config, Engine, JournalName, RecordFraming, Report, ScanOptions, Seq};
+use strandline_core::{Config, Engine, RecordFraming, Report, ScanOptions, Seq};
 
 use super::engine_thread::{EngineStop, EngineThread};
 use super::files::target;
@@ -19,11 +19,8 @@ use super::settings::SessionSettings;
 use super::shared_engine::SharedEngine;
 use super::snapshots::make_snapshots;
 use super::state::StateJournal;
-use super::{
-    CommandQueue, EVENTS, INPUT, Session, SessionCloser, SessionOpenError, SessionStopped, SharedSession,
-};
+use super::{CommandQueue, INPUT, Session, SessionCloser, SessionOpenError, SessionStopped, SharedSession};
 use crate::directory::files::directory::Directory;
-use crate::directory::files::manifest::manifest_of;
 use crate::directory::inspect::inspect_within;
 use crate::directory::open::error::OpenError;
 use crate::disk::Disk;
@@ -59,7 +56,7 @@ impl<E: Engine + Send + 'static> Session<E> {
     /// setup, or the engine's events differ from the recorded ones.
     pub fn open_or_create(path: impl AsRef<Path>, setup: &[u8]) -> Result<Self, SessionOpenError<E::Error>> {
         let directory = Directory::open(path).map_err(OpenError::from)?;
-        let settings = stored_settings(&directory);
+        let settings = SessionSettings::default();
         let (session, _resumed) = Self::open_or_create_with(&directory, setup, settings)?;
         Ok(session)
     }
@@ -158,16 +155,6 @@ impl<E: Engine + Send + 'static> Session<E> {
     }
 }
 
-/// Returns the default settings, but keeps trimmed segments if the session has done so before.
-pub(super) fn stored_settings(directory: &Directory) -> SessionSettings {
-    let mut settings = SessionSettings::default();
-    for (name, config) in [(INPUT, &mut settings.input), (EVENTS, &mut settings.events)] {
-        let manifest = manifest_of(&**directory.disk(), &JournalName::own(name));
-        config.keeps_old = manifest.is_some_and(|manifest| manifest.keeps_old);
-    }
-    settings
-}
-
 /// Withdraws the newest snapshot of a session that is not running, for example because a
 /// [`replay_check`](super::replay_check) has found it wrong. Returns its last command, or `None` if there is
 /// no snapshot to withdraw.
@@ -181,7 +168,7 @@ pub fn withdraw_snapshot(directory: &Directory) -> Result<Option<Seq>, SessionOp
     let request = open_request(&**directory.disk(), false, None)?;
     request.check_open(None)?;
     let input = target(INPUT);
-    // Opening `input` could remove trimmed segments, because the session's own settings are unknown here.
+    // Opening `input` could fail or remove trimmed segments, although only its end matters here.
     let found =
         inspect_within::<RecordFraming>(Arc::clone(directory.disk()), input, ScanOptions::default(), 1);
     let last = found.map_or(Seq::LAST, |found| found.report.end.previous());

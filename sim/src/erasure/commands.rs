@@ -27,7 +27,7 @@ pub(super) fn config() -> Config {
 }
 
 pub(super) fn open(disk: &SimDisk, config: Config) -> Checked<Opened<EventFraming>> {
-    let intent = Intent::new(Accepts::Nothing, true);
+    let intent = Intent::new(Accepts::Nothing);
     open_journal(&shared(disk), &name(EVENT_JOURNAL), config, intent).map_err(text)
 }
 

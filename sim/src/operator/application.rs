@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline::tools::{CopyKind, CopyRequest, Destination, known_journals, open_journal};
-use strandline::{Disk, DiskLayer, Entry};
+use strandline::{Disk, DiskLayer, Entry, OpenError};
 use strandline_core::directory::Intent;
 use strandline_core::directory::copy::Clocks;
 use strandline_core::{Config, EventFraming, OwnedDraft, Timestamp};
@@ -42,10 +42,10 @@ struct ApplicationWriter {
     seed: u64,
 }
 
-fn open(disk: &SimDisk, journal: &str) -> Checked<Driven<EventFraming>> {
+fn open(disk: &SimDisk, journal: &str) -> Result<Driven<EventFraming>, OpenError> {
     let config =
         Config { preallocate_bytes: 0, segment_bytes: 2_500, ..Config::new(1, Timestamp::default()) };
-    open_journal(&shared(disk), &name(journal), config, Intent::default()).map(Driven::new).map_err(text)
+    open_journal(&shared(disk), &name(journal), config, Intent::default()).map(Driven::new)
 }
 
 impl ApplicationWriter {
@@ -140,9 +140,12 @@ fn check_transfers(there: &DiskState, backup: &DiskState) -> Checked {
             (0..).zip(&all).filter(|(bit, _)| subset >> bit & 1 == 1).map(|(_, file)| *file).collect();
         let half =
             arrived.iter().fold(there.clone(), |half, (file, bytes)| files::with_file(&half, file, bytes));
-        // A program can also start on the transferred directory itself.
+        // A program can also read the transferred directory itself, but cannot add a journal to it.
         let used = SimDisk::from_state(half.clone());
-        let opens = JOURNALS.iter().rev().all(|journal| open(&used, journal).is_ok());
+        let opens = JOURNALS
+            .iter()
+            .rev()
+            .all(|journal| matches!(open(&used, journal), Ok(_) | Err(OpenError::Backup(_))));
         let results = [restored(&half, CopyKind::Restore(None)), opens.then(|| used.state())];
         for result in &results {
             let is_right = match result {

@@ -15,11 +15,14 @@
 //! | D9 | a read model that resumes from its saved position equals a full scan, or gets an error |
 //! | D10 | a backup of several busy journals, and its restore up to a time, has each event with its cause |
 //! | D11 | any subset of such a backup's files is refused, or is a state that existed |
+//! | D12 | without a chosen limit, no opener and no repair drops an event of a server, or one with a tag or a condition |
+//! | D13 | a backup accepts no append, and can be updated after it was read |
 
 mod accidents;
 mod application;
 pub(crate) mod copies;
 pub(crate) mod files;
+mod limits;
 mod read_model;
 mod reports;
 mod scenario;
@@ -115,8 +118,8 @@ pub fn explore_operator(
             files::describe(&world.backup)
         ));
     }
-    let checked = guarded(|| Ok(application::check_application(scenario.seed)))
-        .unwrap_or_else(|it: Broken| Err(it.detail));
+    let check = |seed| limits::check_limits(seed).and_then(|()| application::check_application(seed));
+    let checked = guarded(|| Ok(check(scenario.seed))).unwrap_or_else(|it: Broken| Err(it.detail));
     checked.map_err(|detail| BrokenPromise {
         promised: scenario.steps.len(),
         crashes: Vec::new(),

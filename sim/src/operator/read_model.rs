@@ -44,8 +44,7 @@ impl ReadModel {
             accept_lost_events(&shared(&disk), &journal, &config).map_err(text)?;
         }
         let mut opened =
-            open_journal(&shared(&disk), &journal, config, Intent::new(Accepts::LostEvents, true))
-                .map_err(text)?;
+            open_journal(&shared(&disk), &journal, config, Intent::new(Accepts::LostEvents)).map_err(text)?;
         let history = manifest_of(&disk, &journal).unwrap_or_default().history;
         let (mut all, mut lost, before) = (Records::new(), Vec::new(), self.position.seq());
         files::scan::<EventFraming>(&disk.state(), EVENT_JOURNAL, |event| match event.event_type {

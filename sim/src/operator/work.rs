@@ -25,7 +25,7 @@ use crate::session::scenario::{Limits, command, reference};
 
 pub(super) const SEGMENT_BYTES: u64 = 400;
 /// The size limit of a bus that was never given one, in bytes.
-const DEFAULT_LIMIT: u64 = 9_000;
+pub(super) const DEFAULT_LIMIT: u64 = 9_000;
 /// The bytes of a size limit that may be unused, or used for other files than retained events.
 const SLACK: u64 = 6_000;
 
@@ -65,7 +65,7 @@ fn why(Stopped(why): Stopped) -> String {
 pub(super) fn start(disk: &SimDisk, scenario: &OperatorScenario) -> Checked {
     let Some(limits) = scenario.session else {
         let config = Config { preallocate_bytes: 0, ..Config::new(1, Timestamp::from_millis(0)) };
-        let intent = Intent::new(Accepts::Nothing, true);
+        let intent = Intent::new(Accepts::Nothing);
         return open_journal::<EventFraming>(&shared(disk), &name(EVENT_JOURNAL), config, intent)
             .map(drop)
             .map_err(text);

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::Path;
 
-use strandline::bus::{BusOpenError, BusSettings, EventBus, Retention};
+use strandline::bus::{BusSettings, EventBus, Retention};
 use strandline::{Config, Directory, DirectoryError, EventDraft, EventJournal, Seq, StdDisk};
 use strandline_sim::disk::{SimDisk, Survivors};
 
@@ -29,10 +29,7 @@ fn a_large_plain_journal_loses_events_only_to_a_limit_that_it_was_given() {
     let root = tempfile::tempdir().unwrap();
     let path = &root.path().join("bus");
     EventJournal::open(path).unwrap().append_all([event(); 440]).unwrap();
-    let refused = EventBus::open(path).unwrap_err();
-    assert!(matches!(refused, BusOpenError::WouldDrop { .. }) && refused.to_string().contains("--max-size"));
-
-    assert_eq!(first_after_publish(&open(path, BusSettings::keep_all())), 1);
+    assert_eq!(first_after_publish(&EventBus::open(path).unwrap()), 1);
     std::fs::remove_file(path.join("event-journal.manifest")).unwrap();
     assert_eq!(first_after_publish(&open(path, BusSettings::default())), 1);
     strandline::restore_directory(path, root.path().join("copy"), None).unwrap();

@@ -31,8 +31,9 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// records a gap for that subscription. The gap ends at the newest event, so it also covers events that the
 /// journal still has. `cat DIR` prints those events.
 ///
-/// Queries and decisions that cover dropped events fail, even for a new entity. If a program decides on this
-/// journal, follow docs/store-reference.md#archive-old-events first.
+/// Queries and decisions that cover dropped events fail, even for a new entity. So --max-size and --max-age
+/// refuse a journal with tags, unless its directory has a size limit from `serve --max-size`. To shrink a store,
+/// follow docs/recipes.md#archive-old-events, which uses --through.
 ///
 /// A named follower that still needs a dropped event is stranded: it fails until `followers --move` gives it a new
 /// place. The others first get a new checkpoint, so that they continue. If that cannot be stored, nothing is dropped,
@@ -297,10 +298,15 @@ impl EffectDocument {
     fn new(flags: &Flags, before: OfflineBus) -> Result<Self, Failure> {
         let bytes = Change { before: before.bytes, after: None };
         let occupied = flags.occupied()?;
+        let stored_limits = before.limits;
         let before = before.start(BusSettings::keep_all().bus);
 
         let plan = before.bus.plan_trim(flags.limits(), timestamp(), &before.events, occupied);
-        let first = plan.to.max(flags.first_kept(&before.events)?);
+        let by_number = flags.first_kept(&before.events)?;
+        if plan.to > by_number {
+            stored_limits.check_compaction(&before.events, plan.to).map_err(Failure::cannot_run)?;
+        }
+        let first = plan.to.max(by_number);
         let dropped = before.events.first().until(first);
         let retained = first.until(before.events.written_end());
         flags.warn_if_covered(&before.events, first);

@@ -58,19 +58,19 @@ pub(crate) struct Flags {
     /// Maximum number of connections
     #[arg(long, value_name = "N", default_value_t = ConnectionLimits::default().connections_max, value_parser = at_least_one)]
     max_connections: usize,
-    /// Size limit of the directory, or `none`. A store needs `none`, because its decisions fail once any event
-    /// is dropped. Above 80% of a limit, the oldest events that no durable subscriber
-    /// needs are dropped, at any age; at the limit, needed ones too. The directory stores this limit and
-    /// the next two; a default applies only if none is stored. A small plain journal with events
-    /// gets `none`, and a large one needs this flag
-    /// [default: 50MiB]
+    /// Size limit of the directory, or `none`. Above 80% of a limit, the oldest events that no durable subscriber
+    /// needs are dropped, at any age; at the limit, needed ones too. Never limit a store, because its decisions
+    /// fail once any event is dropped. The directory stores this limit and the next two; a default applies only
+    /// if none is stored [default: none]
     #[arg(long, value_name = "SIZE", value_parser = parse_size_limit)]
     max_size: Option<u64>,
     /// Age after which events are dropped even if a subscriber needs them, or `forever`; applies only above
-    /// 80% of --max-size, so never with the `--max-size none` of a store [default: 1h]
+    /// 80% of a size limit. Without a given or stored one, an age sets that limit to 50MiB, and the bus then
+    /// refuses tags and conditions [default: 1h with a size limit]
     #[arg(long, value_name = "DURATION", value_parser = MaxAge::parse)]
     retain: Option<MaxAge>,
-    /// Largest number of missed events that a subscriber gets instead of a gap, or `none` [default: 1000]
+    /// Largest number of missed events that a subscriber gets instead of a gap, or `none`
+    /// [default: 1000 with a size limit, otherwise none]
     #[arg(long, value_name = "N", value_parser = parse_replay_limit)]
     replay_limit: Option<u64>,
     /// Which events to verify at the start. Readers always verify what they read
@@ -131,7 +131,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
         )));
     }
 
-    let limits = LimitsFrom::Given(limits(flags)?);
+    let limits = LimitsFrom::Server(limits(flags)?);
     refuse_other_journals(&flags.directory)?;
     // Listens before it creates the directory, so that a bad address leaves no directory behind. A socket
     // inside a missing directory is the exception: the directory must exist first.

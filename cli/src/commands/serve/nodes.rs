@@ -49,6 +49,9 @@ impl NodeFlags {
     ) -> Result<(), Failure> {
         self.check()?;
         match (&self.servers, read_membership(&**directory.disk())) {
+            (None, _) if bus.events().is_backup() => {
+                warn(format_args!("{}: {}", path.display(), strandline::DraftError::Backup));
+            }
             (Some(_), Ok(Some(stored))) => {
                 let checked = self.check_name(&stored);
                 checked.map_err(|why| Failure::cannot_run(anyhow::anyhow!("{}: {why}", path.display())))?;

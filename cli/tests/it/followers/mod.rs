@@ -71,10 +71,10 @@ fn idle_and_late() -> (Place, u64) {
     idle_and_late_in(Place::new())
 }
 
-/// Returns an empty bus whose server refuses the appends of a store.
-fn bus_of_default_size() -> Place {
+/// Returns an empty bus with a chosen size limit.
+fn bus_with_limit() -> Place {
     let place = Place::new();
-    serve(&place, &[]).0.stop();
+    serve(&place, &["--max-size", "50MiB"]).0.stop();
     place
 }
 

@@ -75,7 +75,7 @@ fn retiring_through_the_directory_of_a_server_ends_a_running_instance() {
 
 #[test]
 fn a_server_with_the_default_size_lists_and_names_the_flag_that_a_move_needs() {
-    let (place, _) = idle_and_late_in(bus_of_default_size());
+    let (place, _) = idle_and_late_in(bus_with_limit());
     let (_server, address) = serve(&place, &[]);
     followers_at(&address, &[]).succeeds();
     place.run("followers", &["--move", "late"]).fails(2, &["--max-size none"]);
@@ -83,7 +83,7 @@ fn a_server_with_the_default_size_lists_and_names_the_flag_that_a_move_needs() {
 
 #[test]
 fn a_move_keeps_the_limits_and_the_subscriptions_of_a_stopped_bus() {
-    let (place, _) = idle_and_late_in(bus_of_default_size());
+    let (place, _) = idle_and_late_in(bus_with_limit());
     let (server, address) = serve(&place, &[]);
     feed(program("sub").arg(&address).args(["--durable", "audit", "--after", "0", "--limit", "2"]), b"")
         .succeeds();
@@ -92,9 +92,7 @@ fn a_move_keeps_the_limits_and_the_subscriptions_of_a_stopped_bus() {
     says(&place, &["--move", "late"], "moved late");
     let subscriptions = place.run("subscriptions", &["--json"]).succeeds().json();
     assert_eq!(subscriptions[0]["subscriptions"][0]["acknowledged"], 2);
-    // The bus still has its default size.
-    let (_server, address) = serve(&place, &[]);
-    followers_at(&address, &["--move", "late"]).fails(2, &["--max-size none"]);
+    assert_eq!(strandline::bus::EventBus::open(&place.journal).unwrap().drops_above(), Some(40 << 20));
 }
 
 #[test]

@@ -58,8 +58,8 @@ fn a_server_keeps_the_new_checkpoints_although_no_age_is_allowed() {
 }
 
 #[test]
-fn a_server_with_the_default_size_and_its_stopped_bus_renew_too() {
-    let (place, pending) = idle_and_late_in(bus_of_default_size());
+fn a_server_with_a_size_limit_and_its_stopped_bus_renew_too() {
+    let (place, pending) = idle_and_late_in(bus_with_limit());
     let (server, _) = serve(&place, &[]);
     assert_strands_late(&compact(&place, &["--max-age", "0s"]), pending);
     server.stop();

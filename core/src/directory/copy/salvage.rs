@@ -6,7 +6,7 @@ use core::ops::Range;
 
 use super::{Copied, RecordHash};
 use crate::Tags;
-use crate::directory::{EVENTS, INPUT, Missing, STATE, Survey};
+use crate::directory::{EVENTS, INPUT, Missing, STATE, SUBSCRIPTIONS, Survey};
 use crate::storage::manifest::{Manifest, confirmed_trim};
 use crate::{Config, Framing, JournalName, RecordFraming, SalvagedSegment, SegmentId, Seq, SyncPolicy};
 
@@ -22,6 +22,8 @@ const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 #[derive(Debug)]
 pub struct Salvage {
     manifest: Option<Manifest>,
+    /// The settings to store if the manifest is lost.
+    assumed: Manifest,
     /// The first record that the session of this journal can make again.
     rebuilds_from: Option<Seq>,
     /// The first record of the new journal. `None` before the first valid frame.
@@ -160,6 +162,7 @@ impl Salvage {
             newest: None,
             fingerprints: BTreeMap::new(),
             summary: SalvageSummary::default(),
+            assumed: Manifest::default(),
             manifest,
         }
     }
@@ -170,7 +173,12 @@ impl Salvage {
     pub fn with_names(self, journal: &JournalName, oldest: Option<Seq>, has_kept: bool) -> Self {
         // A replay check reads all commands and events that the files have.
         let reads_trimmed = self.reads_trimmed || has_kept || [INPUT, EVENTS].contains(&journal.as_str());
-        Self { named_first: oldest, reads_trimmed, ..self }
+        let mut assumed = Manifest { keeps_old: has_kept, ..Manifest::default() };
+        // The bus may have kept all events. A limit in the manifest of its events takes precedence.
+        if journal.as_str() == SUBSCRIPTIONS {
+            assumed.limits = assumed.limits.or_unlimited();
+        }
+        Self { named_first: oldest, reads_trimmed, assumed, ..self }
     }
 
     /// Begins a file with this first number. `next` is the first number of the next file. Returns false if
@@ -298,7 +306,7 @@ impl Salvage {
     /// Returns the manifest of the new journal. `written` is the one that it got when it was written.
     #[must_use]
     pub fn manifest<F: Framing>(&self, written: &Manifest) -> Manifest {
-        let old = self.manifest.clone().unwrap_or_default();
+        let old = self.manifest.as_ref().unwrap_or(&self.assumed).clone();
         let summary = self.summary();
         let first = summary.range.start;
         let mut lost = old.lost;

@@ -463,6 +463,16 @@ pub enum DraftError {
     /// The journal is set to format version 1, which has no erased events.
     #[error("format version 1 cannot store erased events; open the journal with the default version")]
     ErasedInVersion1,
+    /// The journal belongs to a bus that drops old events although no caller has chosen a size limit.
+    #[error(
+        "this bus has the default size limit and drops old events, so it refuses tags, conditions and decisions; to keep all events from now on, open it once with `BusSettings::keep_all()` or `strandline serve --max-size none`"
+    )]
+    DefaultLimit,
+    /// The journal belongs to a backup.
+    #[error(
+        "the directory is a backup, which can only be read; use its original, or run `strandline restore BACKUP --to DIR` and use that directory"
+    )]
+    Backup,
 }
 
 /// The result of checking the first frame of a buffer.

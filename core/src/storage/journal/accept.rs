@@ -7,7 +7,55 @@ use crate::{
     PAYLOAD_BYTES_MAX, Query, Seq, Timestamp, Unmet, untagged,
 };
 
+/// The appends that the directory of a journal allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admits {
+    /// All appends.
+    Everything,
+    /// Only appends without tags, conditions and decisions, because a default limit will drop their events.
+    Plain,
+    /// No append and no trim, because the directory is a backup.
+    Nothing,
+}
+
 impl<F: Framing> Journal<F> {
+    /// Restricts the appends as the [opening](crate::directory::Opening::admits) has decided.
+    #[doc(hidden)]
+    pub const fn restrict(&mut self, admits: Admits) {
+        self.admits = admits;
+    }
+
+    /// Whether the journal belongs to a backup.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_backup(&self) -> bool {
+        matches!(self.admits, Admits::Nothing)
+    }
+
+    /// Checks that the directory allows tags, conditions and decisions, which all rely on old events.
+    ///
+    /// # Errors
+    /// Returns [`DraftError::DefaultLimit`] or [`DraftError::Backup`].
+    #[doc(hidden)]
+    pub const fn check_store_write(&self) -> Result<(), DraftError> {
+        match self.admits {
+            Admits::Everything => Ok(()),
+            Admits::Plain => Err(DraftError::DefaultLimit),
+            Admits::Nothing => Err(DraftError::Backup),
+        }
+    }
+
+    /// Checks that a program may decide, or append under a condition.
+    ///
+    /// # Errors
+    /// Returns the errors of [`check_store_write`](Self::check_store_write) and
+    /// [`check_local_write`](Self::check_local_write).
+    #[doc(hidden)]
+    pub fn check_decision(&self) -> Result<(), DraftError> {
+        self.check_store_write()?;
+        self.check_local_write()
+    }
+
     /// Checks a record that will be appended later.
     ///
     /// # Errors
@@ -92,7 +140,7 @@ impl<F: Framing> Journal<F> {
         self.nodes = self.nodes.saturating_sub(1);
     }
 
-    /// Checks that a program may append or decide. On a node, even a refusal could rest on outdated events.
+    /// Checks that a program may write without a cluster. On a node, even a refusal could rest on outdated events.
     ///
     /// # Errors
     /// Returns [`DraftError::LocalWrite`] while the journal belongs to a node.
@@ -129,11 +177,16 @@ impl<F: Framing> Journal<F> {
         if count == 0 {
             return Err(DraftError::EmptyBatch);
         }
+        let has_tags = needed_version::<F>(drafts.clone()) == TAGS_VERSION;
+        if has_tags || self.is_backup() {
+            self.check_store_write()?;
+        }
+
         let is_version_1 = self.config.version == 1;
-        if is_version_1 && has_erased::<F>(drafts.clone()) {
+        if is_version_1 && has_erased::<F>(drafts) {
             return Err(DraftError::ErasedInVersion1);
         }
-        if is_version_1 && needed_version::<F>(drafts) == TAGS_VERSION {
+        if is_version_1 && has_tags {
             return Err(DraftError::TagsInVersion1);
         }
         if count == 1 {
@@ -217,6 +270,7 @@ impl Journal<EventFraming> {
         condition: &Condition,
         drafts: impl Drafts<'a, EventFraming>,
     ) -> Result<Accepted, ConditionError> {
+        self.check_decision().map_err(AppendError::from)?;
         let len = self.admit(drafts.clone())?;
         let conflict = match condition.check(&self.view) {
             Err(Unmet::Conflict { seq }) if seq >= self.view.durable_end() => {

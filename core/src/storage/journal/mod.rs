@@ -16,6 +16,7 @@ mod unwritten;
 
 use alloc::collections::VecDeque;
 
+pub use accept::Admits;
 use commit::Phase;
 pub use output::{Accepted, AppendError, BackupPlan, Output, Poison};
 use queue::Queue;
@@ -80,6 +81,7 @@ pub struct Journal<F: Framing> {
     closing: bool,
     /// The number of nodes of a cluster that use the journal. While there is one, only its log may append.
     nodes: usize,
+    admits: Admits,
     poison: Option<Poison>,
     /// A time that no written event exceeds. `None` before the first event. Marks state this time, so that
     /// readers can find events by time.
@@ -124,6 +126,7 @@ impl<F: Framing> Journal<F> {
             paused_after: None,
             closing: false,
             nodes: 0,
+            admits: Admits::Everything,
             poison: None,
             latest,
             salts,
@@ -198,7 +201,7 @@ impl<F: Framing> Journal<F> {
     /// If `seq` is inside an atomic batch, the [whole batch](View::batch_start) stays.
     pub fn trim_to(&mut self, seq: Seq) {
         let first = self.view.batch_start(seq.min(self.view.durable_end()));
-        if first <= self.view.first() || self.poison.is_some() || self.closing {
+        if first <= self.view.first() || self.poison.is_some() || self.closing || self.is_backup() {
             return;
         }
         assert!(

@@ -45,7 +45,12 @@ impl Stamp {
     pub fn into_manifest(self, end: Seq) -> Manifest {
         assert!(end > self.manifest.end, "each erasure appends a notice");
         let erasure = Erasure { id: self.id, unreached_end: Seq::ZERO };
-        Manifest { end, erasure: Some(erasure), ..self.manifest }
+        let mut manifest = self.manifest;
+        // The original of a backup may have given the numbers of the notices to other events.
+        if manifest.copied_from.is_some() {
+            manifest.history.branch(self.id.rotate_left(32).max(1), manifest.end);
+        }
+        Manifest { end, erasure: Some(erasure), ..manifest }
     }
 }
 

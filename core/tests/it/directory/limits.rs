@@ -107,11 +107,46 @@ fn a_default_replaces_a_stored_limit_only_if_it_retains_more() {
         let (found, intent) = from.resolve(&config(given), may_drop, &manifests);
         assert_eq!((found.apply(config(given)), intent.limits), (config(in_effect), limits(then_stored)));
         assert_eq!(intent.accepts == Accepts::Lasting, matches!(from, LimitsFrom::Maintenance));
-        assert_ne!(intent.uses_stored, matches!(from, LimitsFrom::Settings));
     }
     for stored in [BusLimits::default(), limits(default)] {
-        assert_eq!(BusLimits::chosen(&BusConfig::default(), stored), stored);
+        assert_eq!(BusLimits::chosen(&BusConfig::default(), stored, false), stored);
     }
+}
+
+#[test]
+fn a_server_keeps_and_replays_everything_unless_a_limit_is_given_or_stored() {
+    let with = |size: Option<u64>, age_ms_max, replay_events_max| {
+        let mut limits = BusLimits::default();
+        limits.size = size.map(|bytes| (bytes, bytes));
+        limits.age_ms_max = age_ms_max;
+        limits.replay_events_max = replay_events_max;
+        limits
+    };
+    for (limits, bytes_max, replay_events_max) in [
+        (with(None, None, None), u64::MAX, u64::MAX),
+        (with(None, Some(None), None), u64::MAX, u64::MAX),
+        (with(None, None, Some(1_000)), u64::MAX, 1_000),
+        (with(Some(u64::MAX), Some(Some(HOUR)), None), u64::MAX, u64::MAX),
+        (with(Some(MIB), None, None), MIB, 1_000),
+        (with(None, Some(Some(HOUR)), None), 50 * MIB, 1_000),
+    ] {
+        for (given, stored) in [(limits, BusLimits::default()), (BusLimits::default(), limits)] {
+            let mut manifest = Manifest::default();
+            manifest.limits = stored;
+            let (found, _) = LimitsFrom::Server(given).resolve(&BusConfig::default(), false, &[manifest]);
+            let config = found.apply(BusConfig::default());
+            assert_eq!(
+                (config.retention.bytes_max, config.replay_events_max),
+                (bytes_max, replay_events_max)
+            );
+        }
+    }
+}
+
+#[test]
+fn permission_to_drop_does_not_make_the_default_limit_a_chosen_one() {
+    let (_, intent) = LimitsFrom::Settings.resolve(&BusConfig::default(), true, &[]);
+    assert_eq!(intent.limits, BusLimits::default());
 }
 
 #[test]
@@ -123,10 +158,11 @@ fn a_plain_journal_with_events_keeps_them_all_until_it_gets_a_size_limit() {
         ("event-journal; subscriptions new", 1, given, false),
         ("event-journal; subscriptions files=", 1, none, false),
         ("event-journal; subscriptions manifest=none", 1, none, false),
+        ("event-journal manifest=none; subscriptions manifest=none", 1, none, true),
         ("event-journal has_subscriptions; subscriptions new", 1, none, false),
     ] {
         let surveys = surveys(directory);
-        let found = keeps_all(events(count).view(), [&surveys[0], &surveys[1]], limits);
+        let found = keeps_all(events(count).view(), [&surveys[0], &surveys[1]], limits, false);
         assert_eq!(found.map(|it| it.size.unwrap()), expected.then_some((u64::MAX, u64::MAX)), "{directory}");
     }
 }
@@ -134,8 +170,7 @@ fn a_plain_journal_with_events_keeps_them_all_until_it_gets_a_size_limit() {
 #[test]
 fn a_bus_that_would_drop_events_opens_only_with_permission() {
     let events = events(5);
-    let (bytes, none, given) =
-        (events.view().bytes(), BusLimits::default(), BusLimits::of(&BusConfig::default()));
+    let bytes = events.view().bytes();
     // The files other than the segments of events get 50 bytes.
     let rules = SizeRules {
         bytes_min: 0,
@@ -144,19 +179,10 @@ fn a_bus_that_would_drop_events_opens_only_with_permission() {
         subscriptions_min: 0,
         event_overhead: 0,
     };
-    for (subscriptions, limits, compact_above, bytes_max, refusal) in [
-        ("subscriptions", none, 0, bytes, None),
-        ("subscriptions", none, 0, bytes - 1, Some((bytes - 1, 2))),
-        ("subscriptions files=", none, 0, bytes, None),
-        ("subscriptions new", given, 0, bytes, None),
-        // A plain journal must also stay below the sizes at which retention begins.
-        ("subscriptions new", none, 2_550, MIB, Some((2_500, 4))),
-        ("subscriptions new", none, 2_580, 2_580, Some((2_500, 4))),
-    ] {
-        let config = BusConfig { subscriptions_bytes_max: 0, ..config([compact_above, bytes_max, 0, 0]) };
-        let (budget, survey) = (Budget::new(config, rules).unwrap(), Words(subscriptions).survey());
-        let found = [false, true]
-            .map(|may_drop| check_bus(events.view(), &survey, (&budget, limits), may_drop).err());
+    for (bytes_max, refusal) in [(bytes, None), (bytes - 1, Some((bytes - 1, 2)))] {
+        let config = BusConfig { subscriptions_bytes_max: 0, ..config([0, bytes_max, 0, 0]) };
+        let (budget, survey) = (Budget::new(config, rules).unwrap(), Words("subscriptions").survey());
+        let found = [false, true].map(|may_drop| check_bus(events.view(), &survey, &budget, may_drop).err());
         assert_eq!(
             found,
             [refusal.map(|(limit, to)| BusRefusal::WouldDrop { bytes, limit, to: Seq::new(to) }), None]
@@ -167,7 +193,7 @@ fn a_bus_that_would_drop_events_opens_only_with_permission() {
 #[test]
 fn emptied_subscriptions_are_refused_if_there_are_events() {
     let (emptied, budget) = (Words("subscriptions files=0 empty=0").survey(), budget(MIB).unwrap());
-    let check = |events: &_| check_bus(events, &emptied, (&budget, BusLimits::default()), true);
+    let check = |events: &_| check_bus(events, &emptied, &budget, true);
     assert_eq!(check(events(1).view()), Err(BusRefusal::Emptied));
     assert_eq!(check(&scan_all(&Disk::default()).0), Ok(()));
 }

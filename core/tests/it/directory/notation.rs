@@ -155,6 +155,10 @@ impl<'a> Words<'a> {
         let disk = self.disk();
         let mut survey = Survey::new(name(self.name()), disk.listing(), manifest);
         survey.is_backup = self.has("backup");
+        survey.has_kept = self.has("has_kept");
+        if self.has("in_backup") {
+            survey.directory_use = strandline_core::directory::DirectoryUse::Backup;
+        }
         if !self.has("unscanned") {
             let (mut view, mut report) = scan_all::<RecordFraming>(&disk);
             survey.add_scan(&mut view, &mut report, Verify::All);

@@ -1,7 +1,7 @@
 //! Whether a journal opens, and how its manifest changes. In a description, the words `+bus`, `+session`,
-//! `+maintenance` and `+operator` name the caller. `+stored`, `+keeps_old` and `+v1` are its settings.
+//! `+maintenance` and `+operator` name the caller. `+keeps_old` and `+v1` are its settings.
 
-use strandline_core::directory::{Accepts, Fault, Intent, Opening};
+use strandline_core::directory::{Accepts, Admits, Fault, Intent, Opening};
 use strandline_core::manifest::Manifest;
 use strandline_core::{Answer, Config, Effect, EventFraming, Framing, RecordFraming, RecoveryStep, Seq};
 
@@ -16,7 +16,7 @@ fn intent(words: Words<'_>) -> Intent {
         () if words.has("+operator") => Accepts::Everything,
         () => Accepts::Nothing,
     };
-    Intent::new(accepts, words.has("+stored"))
+    Intent::new(accepts)
 }
 
 /// Plans the opening of the first journal.
@@ -94,9 +94,9 @@ fn opening_makes_the_manifest_describe_the_files_and_the_settings() {
         a tagged_from= => tagged_from=7 !
         a foreign=6 newest=4 => newest=6 tagged_from=7 !
         a +keeps_old => keeps_old=true !
-        a keeps_old => keeps_old=false !
-        a keeps_old +stored =>
-        a +stored =>";
+        a keeps_old =>
+        a manifest=corrupt has_kept +operator => newest=6 tagged_from=6 keeps_old=true !
+        a has_kept =>";
     check(table, changes);
 }
 
@@ -224,7 +224,7 @@ fn tags_begin_only_at_a_number_that_a_segment_can_have() {
 
 #[test]
 fn the_recovered_journal_has_the_stored_trim_tag_and_settings() {
-    let words = Words("a trimmed=5 keeps_old +stored");
+    let words = Words("a trimmed=5 keeps_old");
     let mut disk = words.disk();
     let (view, report) = scan_all::<RecordFraming>(&disk);
     let mut step = plan(words.0).unwrap().recover(Config { segment_bytes: 150, ..small(2) }, *view, *report);
@@ -254,5 +254,43 @@ fn each_possible_first_writer_but_the_operator_checks_the_whole_backup() {
         a copied_from=1 +operator => false";
     check(table, |journal| {
         Opening::checks_parts(&Words(journal).survey(), intent(Words(journal))).to_string()
+    });
+}
+
+#[test]
+fn a_backup_opens_only_for_a_reader_or_an_operator_and_stays_a_backup() {
+    let table = "a copied_from=1 in_backup => journal bus operator
+        a copied_from=1 => journal bus session maintenance operator
+        a new in_backup => operator";
+    check(table, |directory| {
+        let mut callers = vec!["journal", "bus", "session", "maintenance", "operator"];
+        let survey = Words(directory).survey();
+        callers.retain(|caller| survey.check_backup(intent(Words(&format!("a +{caller}")))).is_ok());
+        callers.join(" ")
+    });
+
+    for directory in
+        ["a copied_from=0 part=1,b in_backup +keeps_old", "a manifest=corrupt in_backup +operator"]
+    {
+        let opening = plan(directory).unwrap();
+        assert_eq!(opening.admits, Admits::Nothing);
+        assert_eq!(opening.manifest.copied_from, Some(Seq::ZERO));
+        assert_eq!(opening.manifest.history.branch_points().count(), 0);
+    }
+    assert_eq!(changes("a copied_from=0 part=1,b in_backup +keeps_old"), "");
+}
+
+#[test]
+fn the_default_limit_restricts_each_opener_of_a_bus_unless_the_limits_are_lost() {
+    let table = "event-journal => Everything false
+        event-journal +bus => Plain false
+        event-journal has_subscriptions => Plain false
+        event-journal; subscriptions => Plain false
+        event-journal manifest=corrupt +operator; subscriptions => Plain false
+        event-journal manifest=corrupt +operator; subscriptions manifest=corrupt => Everything true
+        subscriptions +bus; event-journal => Everything false";
+    check(table, |directory| {
+        let opening = plan(&directory.replace(';', " ;")).unwrap();
+        format!("{:?} {}", opening.admits, opening.manifest.limits.size == Some((u64::MAX, u64::MAX)))
     });
 }

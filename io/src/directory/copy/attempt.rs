@@ -184,11 +184,14 @@ impl CopyAttempt<'_> {
             written.push(Written { source, plan, unchanged_segments });
         }
 
-        if let Some(source_path) = &self.to.source
-            && self.request.is_backup()
-            && !stage.has_same_path()
-        {
-            stage.write(names::SOURCE, source_path)?;
+        if !self.request.is_backup() {
+            // A leftover of an earlier backup would make the restored directory a backup too.
+            if is_backup(&*self.to.disk) {
+                stage.switch.add(names::SOURCE.into(), None);
+            }
+        } else if !stage.has_same_path() {
+            // This file also marks the directory as a backup, so a source without a path leaves an empty one.
+            stage.write(names::SOURCE, self.to.source.as_deref().unwrap_or_default())?;
         }
         if self.request.separate_as.is_none() {
             self.add_membership(&names, stage)?;

@@ -55,8 +55,7 @@ pub(crate) fn split_segments(
 pub fn split_at(disk: &Arc<dyn Disk>, config: &Config, first: Seq) -> Result<(), OpenError> {
     let name = JournalName::own(EVENT_JOURNAL);
     let config = Config { index_events: true, preallocate_bytes: 0, ..config.clone() };
-    let open =
-        || open_journal::<EventFraming>(disk, &name, config.clone(), Intent::new(Accepts::Lasting, true));
+    let open = || open_journal::<EventFraming>(disk, &name, config.clone(), Intent::new(Accepts::Lasting));
     let mut journal = open()?;
 
     let mut splits = Split::plan(journal.core.view(), config.segment_bytes, first);

@@ -43,7 +43,7 @@ impl ErasePreview {
         let staging = Staging(Arc::clone(disk));
         staging.clear()?;
         if self.plan.is_done() {
-            // A torn tail may repeat a payload. Without one, a backup stays a backup, which it would not if it were opened.
+            // A torn tail may repeat a payload.
             if self.has_torn_tail {
                 self.recover(disk, config)?;
             } else {
@@ -72,7 +72,7 @@ impl ErasePreview {
         // The search has verified all events.
         let config =
             Config { verify: Verify::Tail, index_events: false, preallocate_bytes: 0, ..config.clone() };
-        let intent = Intent::new(Accepts::Nothing, true);
+        let intent = Intent::new(Accepts::Nothing);
         let mut journal = open_journal::<EventFraming>(disk, &self.journal, config, intent)?;
         journal.close().map_err(|poison| poison.failure)?;
         // Opening tolerates a disk without room for the manifest.

@@ -1,9 +1,11 @@
 //! Reads the journals of a directory, so that the core can judge it as a whole.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use strandline_core::directory::{
-    Accepts, EVENT_JOURNAL, Fault, References, Survey, judge, judge_parts, partners, reading_order,
+    Accepts, DirectoryUse, EVENT_JOURNAL, Fault, References, Survey, judge, judge_parts, partners,
+    reading_order,
 };
 use strandline_core::manifest::Manifest;
 use strandline_core::names::{self, FileName};
@@ -97,6 +99,20 @@ pub(crate) fn glance(disk: &dyn Disk, name: &JournalName) -> Result<Survey, Insp
 
 pub(crate) fn is_backup(disk: &dyn Disk) -> bool {
     disk.open(names::SOURCE, Access::Read).is_ok()
+}
+
+/// Returns whether the directory is a backup. It lists only a directory that a backup has written.
+pub(crate) fn directory_use(disk: &dyn Disk) -> Result<DirectoryUse, ListingError> {
+    match disk.open(names::SOURCE, Access::Read) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(DirectoryUse::Original),
+        _ => {}
+    }
+    // The file may exist although it cannot be opened.
+    let entries = entries(disk)?;
+    if entries.iter().all(|entry| entry.name != names::SOURCE) {
+        return Ok(DirectoryUse::Original);
+    }
+    Ok(DirectoryUse::after_backup(manifests(disk, entries).filter_map(|(_, manifest)| manifest)))
 }
 
 /// Scans a journal at most `tries` times. The inspection is `None` if the journal has no files.

@@ -4,18 +4,20 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use strandline_core::directory::{Accepts, Fault, Intent};
+use strandline_core::manifest::Manifest;
 use strandline_core::{
     Config, EventFraming, Framing, FramingKind, JournalName, Poison, RecordFraming, RecoveryError,
     ScanOptions, Seq, Verdict,
 };
 
+use crate::directory::files::listing::{ListingError, entries};
 use crate::directory::files::manifest::manifest_of;
 use crate::directory::files::switch::finish_switch;
 use crate::directory::inspect::segment_reader::Target;
-use crate::directory::inspect::survey::{Scanned, faults_of, kind_of, known_journals, survey};
+use crate::directory::inspect::survey::{Scanned, faults_of, kind_of, known_journals, manifests, survey};
 use crate::directory::inspect::{InspectError, inspect_on};
 use crate::directory::open::error::OpenError;
-use crate::directory::open::{Examined, Opened, open_journal, step_failed};
+use crate::directory::open::{Examined, Opened, step_failed};
 use crate::disk::Disk;
 
 /// Lets a directory continue without the records that are missing. Returns the faults that it had.
@@ -31,8 +33,12 @@ pub fn accept_faults(disk: &Arc<dyn Disk>, config: &Config) -> Result<Vec<Fault>
         let first_seq =
             (name.as_str() == strandline_core::directory::EVENTS).then_some(EventFraming::FIRST_SEQ);
         let config = Config { preallocate_bytes: 0, first_seq, ..config.clone() };
-        let opened = open_journal::<F>(disk, name, config, Intent::new(Accepts::Everything, true))?;
-        close(name, opened)
+        let examined = Examined::<F>::new(disk, name, config)?;
+        let mut opening = examined.plan(Intent::new(Accepts::Everything))?;
+        // The journals of a backup no longer come from one update.
+        opening.manifest.part = None;
+        let opening = examined.store(opening)?;
+        close(name, examined.recover(opening)?)
     }
 
     // The faults of a journal are unknown while its files are refused.
@@ -56,7 +62,14 @@ pub fn accept_faults(disk: &Arc<dyn Disk>, config: &Config) -> Result<Vec<Fault>
 
     // The events come before the subscriptions, so that they note which positions are no longer valid.
     faults.sort_by(|one, other| one.journal.cmp(&other.journal));
-    for Fault { journal, .. } in &faults {
+    let mut journals = Vec::from_iter(faults.iter().map(|fault| fault.journal.clone()));
+    if !faults.is_empty() {
+        let entries = entries(&**disk).map_err(ListingError::from)?;
+        let is_tied = |manifest: &Option<Manifest>| manifest.as_ref().is_some_and(|it| it.part.is_some());
+        let tied = manifests(&**disk, entries).filter(|(_, manifest)| is_tied(manifest));
+        journals.extend(tied.map(|(journal, _)| journal));
+    }
+    for journal in &journals {
         match kind_of(disk, journal)? {
             FramingKind::Event => accept::<EventFraming>(disk, journal, config)?,
             FramingKind::Record => accept::<RecordFraming>(disk, journal, config)?,
@@ -84,7 +97,7 @@ pub fn accept_lost_events(
     if !lost.is_empty() {
         let config = Config { preallocate_bytes: 0, index_events: true, ..config.clone() };
         let examined = Examined::<EventFraming>::new(disk, name, config)?;
-        let mut opening = examined.plan(Intent::new(Accepts::Everything, true))?;
+        let mut opening = examined.plan(Intent::new(Accepts::Everything))?;
         opening.accept_lost(&examined.view);
         // The manifest has room for a limited number of ranges.
         lost.retain(|lost| opening.manifest.is_accepted(lost));

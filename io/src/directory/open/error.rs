@@ -1,6 +1,6 @@
 //! The error of opening a journal.
 
-use strandline_core::directory::Fault;
+use strandline_core::directory::{BackupRefusal, Fault};
 use strandline_core::{InvalidName, JournalName, RecoveryError};
 
 use crate::directory::files::directory::{AlreadyOpen, DirectoryError};
@@ -40,4 +40,7 @@ pub enum OpenError {
     /// Another journal of the same bus or session cannot be read.
     #[error(transparent)]
     Unreadable(#[from] InspectError),
+    /// The directory is a backup, and the caller would write to it or add a journal.
+    #[error(transparent)]
+    Backup(#[from] BackupRefusal),
 }

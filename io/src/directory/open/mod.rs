@@ -10,7 +10,7 @@ mod verify_ahead;
 
 use std::sync::Arc;
 
-use strandline_core::directory::{Fault, Intent, Keeper, Opening, Survey, partners};
+use strandline_core::directory::{DirectoryUse, Fault, Intent, Keeper, Opening, Survey, partners};
 use strandline_core::manifest::ManifestFile;
 use strandline_core::{
     Completion, Config, Framing, History, IoFailure, IoOperation, Journal as Core, JournalName, Output,
@@ -20,12 +20,13 @@ use strandline_core::{
 
 use self::scan_files::{IndexPolicy, ScanFiles};
 use self::verify_ahead::{checks_for, verify_ahead};
+use crate::directory::copy::stage::kept_files;
 use crate::directory::files::listing::ListingError;
 use crate::directory::files::manifest::{read_manifest_file, unless_short};
 use crate::directory::files::perform::Performer;
 use crate::directory::files::switch::finish_switch;
 use crate::directory::inspect::InspectError;
-use crate::directory::inspect::survey::{fault_of_parts, glance, is_backup, survey};
+use crate::directory::inspect::survey::{directory_use, fault_of_parts, glance, is_backup, survey};
 use crate::directory::open::adopt::files_to_open;
 use crate::directory::open::error::OpenError;
 use crate::directory::open::recovery::run_recovery;
@@ -81,10 +82,17 @@ impl<F: Framing> Examined<F> {
     pub(crate) fn with_policy(
         disk: &Arc<dyn Disk>,
         name: &JournalName,
-        config: Config,
-        policy: IndexPolicy,
+        mut config: Config,
+        mut policy: IndexPolicy,
     ) -> Result<Self, OpenError> {
         finish_switch(&**disk)?;
+        let directory_use = directory_use(&**disk)?;
+        if directory_use == DirectoryUse::Backup {
+            // An update of the backup would neither renew nor remove side files.
+            policy.above = u64::MAX;
+            config.preallocate_bytes = 0;
+        }
+
         let performer = Performer::new(Arc::clone(disk), name.clone());
         let listing = files_to_open::<F>(disk, name)?.listing;
         let mut survey = Survey::new(name.clone(), listing.clone(), None);
@@ -127,6 +135,8 @@ impl<F: Framing> Examined<F> {
             read_manifest_file(&**disk, name).map_err(step_failed(name, "read the manifest for", first))?;
         survey.manifest = file.clone().map(|file| file.map(|file| file.manifest));
         survey.is_backup = file.is_none() && is_backup(&**disk);
+        survey.directory_use = directory_use;
+        survey.has_kept = survey.manifest().is_none() && !kept_files(&**disk, name)?.is_empty();
         let has_read_all =
             options.index_events.is_some() && !view.segments().any(SegmentView::has_stored_index);
         let verified = if has_read_all { Verify::All } else { options.verify };
@@ -169,6 +179,7 @@ impl<F: Framing> Examined<F> {
         {
             return Err(fault.into());
         }
+        self.survey.check_backup(intent)?;
         for fault in &opening.faults {
             tracing::error!("{fault}");
         }
@@ -203,6 +214,7 @@ impl<F: Framing> Examined<F> {
         noted.map_err(step_failed(&survey.name, "write the manifest for", SegmentId(report.end)))?;
         indexes.keep();
         core.set_index_home(policy.home);
+        core.restrict(opening.admits);
         performer.remove_wrong_indexes(core.view(), seed);
         Ok(Opened { core, performer, report, faults: opening.faults, history: opening.manifest.history })
     }
