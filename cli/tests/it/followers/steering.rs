@@ -75,8 +75,8 @@ fn retiring_through_the_directory_of_a_server_ends_a_running_instance() {
 
 #[test]
 fn a_server_with_the_default_size_lists_and_names_the_flag_that_a_move_needs() {
-    let (place, _) = idle_and_late_in(bus_with_limit());
-    let (_server, address) = serve(&place, &[]);
+    let place = Place::new();
+    let (_server, address) = serve(&place, &["--retain", "1h"]);
     followers_at(&address, &[]).succeeds();
     place.run("followers", &["--move", "late"]).fails(2, &["--max-size none"]);
 }
