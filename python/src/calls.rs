@@ -72,7 +72,7 @@ impl Calls {
     fn read(&self, request: &Request, call: &Read) -> Result<OwnerAnswer, Failure> {
         let (items, after, _) = &call.scope;
         if let Some(ticket) = ticket_of(request) {
-            self.notices.watch(&request.journal, ticket, &query_of(items));
+            self.notices.watch(&request.journal, ticket, &request.revision.query_of(items));
         }
 
         // A guest of 0.3.0 creates its journal with a read.
@@ -168,7 +168,7 @@ impl Calls {
         let Lookup::Open(open) = self.find(request, IfAbsent::Create)? else {
             unreachable!("an append creates its journal");
         };
-        let condition = condition.map(|scope| resolve(&open.journal, scope)).transpose()?;
+        let condition = condition.map(|scope| resolve(&open.journal, scope, request.revision)).transpose()?;
 
         if let Some(ticket) = ticket
             && let Some((query, _)) = &condition
@@ -188,12 +188,12 @@ impl Calls {
 }
 
 /// Checks the position of a condition, and returns its query and its number.
-fn resolve(journal: &EventJournal, scope: &Scope) -> Result<(Query, Seq), Failure> {
+fn resolve(journal: &EventJournal, scope: &Scope, revision: Revision) -> Result<(Query, Seq), Failure> {
     let (items, after, known) = scope;
     if let Some(known) = known {
         journal.resume(parse_position(known)?)?;
     }
-    Ok((query_of(items), Seq::new(*after)))
+    Ok((revision.query_of(items), Seq::new(*after)))
 }
 
 fn ticket_of(request: &Request) -> Option<Ticket> {

@@ -1,9 +1,10 @@
 //! The parts of an event that a program sees.
 
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use strandline::core::content::content_of;
-use strandline::core::store::erase;
+use strandline::core::store::{self, InvalidRequest, erase};
 use strandline::core::{CallId, EventDraft};
 
 /// Returns the data of a CloudEvent, or any other payload without copying it.
@@ -23,6 +24,16 @@ pub fn is_call_tag(tag: &str) -> bool {
     CallId::of_tag(tag).is_some()
 }
 
+/// Refuses a new event that only a follower or an erasure may write.
+#[pyfunction]
+pub fn check_unforged(event_type: &str, source: &str, payload: &[u8]) -> PyResult<()> {
+    store::check_unforged(EventDraft::new(event_type, source, payload)).map_err(forged)
+}
+
+fn forged(error: InvalidRequest) -> PyErr {
+    PyValueError::new_err(format!("events: {error}"))
+}
+
 /// The core's rule for stored events that an append gives new numbers.
 #[pyclass]
 #[derive(Default)]
@@ -31,7 +42,7 @@ pub struct Copies(erase::Copies);
 #[pymethods]
 impl Copies {
     #[classattr]
-    const TYPES: [&str; 2] = erase::Copies::TYPES;
+    const TYPES: [&str; 3] = erase::Copies::TYPES;
 
     #[new]
     fn new() -> Self {
@@ -39,12 +50,8 @@ impl Copies {
     }
 
     /// Returns the payload to store instead of this one, if any.
-    fn renumber(&mut self, event_type: &str, source: &str, payload: &[u8]) -> Option<String> {
-        self.0.renumber(EventDraft::new(event_type, source, payload))
-    }
-
-    fn note_built(&mut self, event_type: &str, source: &str, payload: &[u8]) {
-        self.0.note_built(EventDraft::new(event_type, source, payload));
+    fn of_copy(&mut self, event_type: &str, source: &str, payload: &[u8]) -> PyResult<Option<String>> {
+        self.0.of_copy(EventDraft::new(event_type, source, payload)).map_err(forged)
     }
 
     fn note_lost_mark(&mut self) {

@@ -100,7 +100,9 @@ impl Exchange {
                 self.request.wait_ms = wait_ms;
                 let body = wire::request::encode(&self.request);
                 let expected = expectation.map(|it| format!("{STORE_HEADER}: {it}\r\n")).unwrap_or_default();
-                let headers = format!("Content-Length: {}\r\n{expected}\r\n", body.len());
+                // All queries of Python hide the bookkeeping.
+                let hide = format_args!("{}: {}\r\n", Request::HIDE_HEADER, Request::HIDE_BOOKKEEPING);
+                let headers = format!("Content-Length: {}\r\n{expected}{hide}\r\n", body.len());
                 Ok(Step::Send(address, [headers.as_bytes(), &body].concat()))
             }
         }

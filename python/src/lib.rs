@@ -38,7 +38,7 @@ mod _native {
     #[pymodule_export]
     use crate::envelope::{pack, unpack};
     #[pymodule_export]
-    use crate::events::{Copies, content, is_call_tag};
+    use crate::events::{Copies, check_unforged, content, is_call_tag};
     #[pymodule_export]
     use crate::exchange::Exchange;
     use crate::failure::Failure;
@@ -59,6 +59,8 @@ mod _native {
     #[pymodule_export]
     use crate::standing::{Seen, Standing};
 
+    #[pymodule_export]
+    const BOOKKEEPING_TYPES: [&str; 2] = strandline::core::store::named::BOOKKEEPING_TYPES;
     #[pymodule_export]
     const CLOSING_MS: u64 = strandline::core::store::named::CLOSING_MS;
     #[pymodule_export]

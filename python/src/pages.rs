@@ -1,10 +1,10 @@
 //! Translates between the pages of the core and those of Python and of the socket. The core selects the events.
 
 use strandline::core::store::{self, After, LookedUp, Page};
-use strandline::{Filter, Position, ReadError, Seq};
+use strandline::{Filter, Position, Query, ReadError, Seq};
 
 use crate::failure::{Failure, Kind};
-use crate::request::{OwnerAnswer, Read, Request, Revision, query_of};
+use crate::request::{OwnerAnswer, Read, Request, Revision};
 use crate::rows::Rows;
 
 /// Performs reads on the durable events of a directory.
@@ -22,7 +22,9 @@ pub fn read_absent(call: &Read) -> Result<OwnerAnswer, Failure> {
 /// Answers a read of a directory in the form that its caller understands.
 pub fn read(request: &Request, call: &Read, look_up: &mut LookUp) -> Result<OwnerAnswer, Failure> {
     let links = request.options.links;
-    let pages = pages_of(reads_of(call, links)?, look_up)?;
+    let (items, ..) = &call.scope;
+    let query = || request.revision.query_of(items);
+    let pages = pages_of(reads_of(call, query(), links)?, look_up)?;
     let [.., page, at_end] = &pages[..] else { unreachable!("each read has a page") };
 
     let rows = Rows::Frames(page.frames.clone());
@@ -36,7 +38,7 @@ pub fn read(request: &Request, call: &Read, look_up: &mut LookUp) -> Result<Owne
 
     let mut linked = linked_in(page);
     let may_cut_batch = call.before.is_some() || (has_more && !call.backwards);
-    if may_cut_batch && let Some(newest) = linked_beyond(page, call, look_up) {
+    if may_cut_batch && let Some(newest) = linked_beyond(page, call, query(), look_up) {
         let index = if call.backwards { 0 } else { linked.len() };
         linked.insert(index, newest);
     }
@@ -47,8 +49,8 @@ pub fn read(request: &Request, call: &Read, look_up: &mut LookUp) -> Result<Owne
 }
 
 /// Returns the check of the position, if the scope has one, then the read itself, and then one that finds its end.
-fn reads_of(call: &Read, has_positions: bool) -> Result<Vec<store::Read>, Failure> {
-    let (items, after, known) = &call.scope;
+fn reads_of(call: &Read, query: Query, has_positions: bool) -> Result<Vec<store::Read>, Failure> {
+    let (_, after, known) = &call.scope;
     let after = After::Number(Seq::new(*after));
     let before = call.before.map(Seq::new);
     let without_events = |after, before| store::Read {
@@ -63,7 +65,7 @@ fn reads_of(call: &Read, has_positions: bool) -> Result<Vec<store::Read>, Failur
         reads.push(without_events(After::Position(parse_position(known)?), Some(Seq::ZERO)));
     }
     reads.push(store::Read {
-        query: query_of(items),
+        query,
         after,
         before,
         limit: Some(call.limit),
@@ -83,14 +85,13 @@ fn pages_of(reads: Vec<store::Read>, look_up: &mut LookUp) -> Result<Vec<Page>, 
 }
 
 /// Returns the newest event of a page, if its atomic batch has a further match.
-fn linked_beyond(page: &Page, call: &Read, look_up: &mut LookUp) -> Option<u64> {
+fn linked_beyond(page: &Page, call: &Read, query: Query, look_up: &mut LookUp) -> Option<u64> {
     let newest = if call.backwards { page.positions.first() } else { page.positions.last() };
     let newest = newest.filter(|event| event.own != event.batch_end)?;
-    let (items, ..) = &call.scope;
     let rest = store::Read {
         before: Some(newest.batch_end.seq().next()),
         limit: Some(1),
-        ..store::Read::new(query_of(items), After::Position(newest.own))
+        ..store::Read::new(query, After::Position(newest.own))
     };
     // An unreadable event counts as a match, so that no caller takes a part of a batch for the whole.
     let is_last = pages_of(vec![rest], look_up).is_ok_and(|pages| pages[0].frames.is_empty());
@@ -110,8 +111,10 @@ pub fn batch_ends_of(page: &Page) -> Vec<u64> {
 pub fn linked_in(page: &Page) -> Vec<u64> {
     let mut linked = Vec::new();
     for pair in page.positions.windows(2) {
-        if pair[0].batch_end == pair[1].batch_end {
-            linked.push(pair[0].own.seq().min(pair[1].own.seq()).get());
+        let is_forwards = pair[0].own.seq() < pair[1].own.seq();
+        let (earlier, later) = if is_forwards { (pair[0], pair[1]) } else { (pair[1], pair[0]) };
+        if later.own.seq() <= earlier.batch_end.seq() {
+            linked.push(earlier.own.seq().get());
         }
     }
     linked

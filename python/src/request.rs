@@ -88,6 +88,19 @@ pub enum Revision {
     BatchEnds,
     /// Also erased events, and [`OwnerAnswer::BegunAfterErasure`].
     Erasures,
+    /// Also answers without the bookkeeping of followers. An older caller needs it for landmarks and receipts.
+    HiddenBookkeeping,
+}
+
+impl Revision {
+    const NEWEST: Self = Self::HiddenBookkeeping;
+
+    /// Returns the query that a caller of this revision means.
+    pub fn query_of(self, items: &[Item]) -> Query {
+        let alternatives = items.iter().map(alternative_of);
+        let query = alternatives.reduce(Query::or).unwrap_or_else(|| Filter::all().into());
+        if self >= Self::HiddenBookkeeping { query.hiding_bookkeeping() } else { query }
+    }
 }
 
 #[pyclass(frozen)]
@@ -141,7 +154,7 @@ impl Request {
         static SEED: LazyLock<u64> = LazyLock::new(strandline::random_seed);
         let process = *SEED << 32 | u64::from(std::process::id());
         let options = Options { process, ticket, ..Options::default() };
-        Self { journal, call, options, revision: Revision::Erasures, erasure: None }
+        Self { journal, call, options, revision: Revision::NEWEST, erasure: None }
     }
 
     /// Fails if the caller would overlook the newest erasure of the journal.
@@ -168,7 +181,7 @@ impl Request {
         }
         if let Some((revision, rest)) = rest.split_at_checked(1) {
             // A later revision includes this one.
-            request.revision = postcard::from_bytes(revision).unwrap_or(Revision::Erasures);
+            request.revision = postcard::from_bytes(revision).unwrap_or(Revision::NEWEST);
             if request.revision >= Revision::Erasures {
                 request.erasure = postcard::from_bytes(rest)?;
             }
@@ -257,9 +270,9 @@ impl Request {
     }
 }
 
+/// Returns a query of this process. It matches the bookkeeping of followers only through an item that names its type.
 pub fn query_of(items: &[Item]) -> Query {
-    let alternatives = items.iter().map(alternative_of);
-    alternatives.reduce(Query::or).unwrap_or_else(|| Filter::all().into())
+    Revision::NEWEST.query_of(items)
 }
 
 fn alternative_of(item: &Item) -> Query {

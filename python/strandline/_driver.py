@@ -131,7 +131,7 @@ class Driver:
         outage = self._outage
         self._outage = None
         try:
-            return self._task.next_step(self._is_closing)
+            return self._task.next_step(self._is_closing, self._store.lock_id())
         except Unavailable as error:
             if not outage:
                 raise

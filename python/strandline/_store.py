@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from ._connection import cancellation
 from ._errors import Closed, Refused
-from ._native import Seen
+from ._native import BOOKKEEPING_TYPES, Seen
 from ._notices import Notices, Ticket, Tickets
 
 # Sources, types, tags, domain.
@@ -31,6 +31,8 @@ T = TypeVar("T")
 PAGE = 1000
 # No event has an empty type.
 NOTHING: Sequence[Item] = (((), ("",), (), None),)
+# The bookkeeping of named followers matches only an item that names its type.
+EVERYTHING: Sequence[Item] = (((), (), (), None), ((), tuple(BOOKKEEPING_TYPES), (), None))
 
 
 class Scope(NamedTuple):
@@ -162,6 +164,10 @@ class Store(ABC):
 
     def check_current(self) -> None:
         """Raises if a rule could miss events that were acknowledged elsewhere."""
+
+    def lock_id(self) -> int | None:
+        """Returns a number for this process's lock of the directory, if all its earlier owners are gone."""
+        return None
 
     def warn_if_absent(self) -> None:
         """Tells a reader that it may have forgotten the name of its journal."""

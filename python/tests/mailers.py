@@ -10,6 +10,7 @@ from strandline import Event, Query
 INVOICE = Event("invoice.issued", "/billing")
 OTHER = Event("other", "/billing")
 INVOICES = Query(type="invoice.issued")
+CHECKPOINT = "follower.checkpoint"
 SOURCE = "/strandline/follower/mailer"
 # Only a failing test waits this long.
 LONG = 120
@@ -34,7 +35,13 @@ def invoices(journal):
 
 
 def checkpoints(journal):
-    return [json.loads(event.data) for event in journal.select(source=SOURCE)]
+    return [json.loads(event.data) for event in journal.select(type=CHECKPOINT, source=SOURCE)]
+
+
+def forge_checkpoint(journal, payload):
+    """Appends a checkpoint on the way that followers use, and returns its number."""
+    (seq,) = journal._store.append([(CHECKPOINT, SOURCE, payload, (), 1)], None)
+    return seq
 
 
 def place_of(journal):

@@ -12,7 +12,7 @@ import subprocess
 import pytest
 from eventsourcing import persistence as es
 from eventsourcing.dcb.api import DCBEvent
-from mailers import LONG, catch_up, running
+from mailers import CHECKPOINT, LONG, catch_up, forge_checkpoint, running
 from proxy import Proxy
 from test_processes import kill
 from test_receipts import interrupted  # noqa: F401
@@ -411,15 +411,16 @@ def test_the_events_of_recorders_are_refused(path, command, capfd, recorder, dat
 @pytest.mark.parametrize("way", ["append", "decide"])
 def test_a_copied_notice_names_no_events_and_each_lost_meaning_is_logged(path, tmp_path, command, caplog, way):
     with strandline.open(path) as journal:
-        journal.append([named("ann"), named("bob"), Event("follower.checkpoint", "/strandline/follower/mailer", "{}")])
+        journal.append([named("ann"), named("bob")])
+        forge_checkpoint(journal, b"{}")
     command("erase", path, "--yes", "--event=2")
     with strandline.open(path) as journal:
-        live, *others = journal.select()
+        live, *others = journal.select(Query() | Query(type=CHECKPOINT))
 
     with strandline.open(tmp_path / "copy") as target:
         store = target.append if way == "append" else lambda events: target.decide_on(state_of(), lambda _: events)
         caplog.clear()
-        store([live, Event("follower.checkpoint", "/hotel", "{}")])
+        store([live])
         assert not caplog.text
         store(others)
         assert target.select(source="strandline")[0].data == b'{"events":[]}'
@@ -427,6 +428,5 @@ def test_a_copied_notice_names_no_events_and_each_lost_meaning_is_logged(path, t
             assert words in caplog.text
 
         notice = others[-1]
-        store([Event(notice.type, notice.source, notice.data)])
-        assert target.select(source="strandline")[1].data == notice.data == b'{"events":[2]}'
-        assert "it now names the wrong ones" in caplog.text
+        with pytest.raises(ValueError, match="reserved for `strandline erase`"):
+            store([Event(notice.type, notice.source, notice.data)])

@@ -15,9 +15,9 @@ from mailers import (
     INVOICES,
     LONG,
     OTHER,
-    SOURCE,
     catch_up,
     checkpoints,
+    forge_checkpoint,
     invoices,
     mailed,
     mailer_of,
@@ -136,7 +136,7 @@ def test_a_failing_handler_skips_nothing_and_splits_no_batch(journal, caplog):
         return send(invoice)
 
     catch_up(mailer_of(journal, patience=0.5), fail_once)
-    assert calls == [1, 2, 3, 2, 3, 4]
+    assert calls == [1, 2, 3, 3, 4]
     assert mailed(journal) == [1, 2, 3, 4]
     assert not {2, 3} & {it["through"] for it in checkpoints(journal)}
     (record,) = errors_in(caplog)
@@ -210,7 +210,7 @@ def test_another_query_and_a_malformed_checkpoint_are_refused(journal):
     for call in lambda: other.run(send), lambda: other.wait_caught_up(0):
         with pytest.raises(strandline.Refused, match="follower mailer: the name follows the query"):
             call()
-    (seq,) = journal.append(Event("follower.checkpoint", SOURCE, "{}"))
+    seq = forge_checkpoint(journal, b"{}")
     with pytest.raises(strandline.Refused, match=f"event {seq}, is unusable.*--move mailer"):
         mailer_of(journal).run(send)
 

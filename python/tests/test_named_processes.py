@@ -5,6 +5,7 @@ import sys
 
 import pytest
 from mailers import (
+    DAY,
     INVOICE,
     LONG,
     catch_up,
@@ -138,3 +139,48 @@ def test_rust_and_python_share_a_name_while_they_and_the_nodes_are_killed(served
 
         assert mailer.wait_caught_up(LONG)
         assert mailed(journal) == invoices(journal)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems cannot see a former owner")
+@pytest.mark.parametrize("options", ["", "shared=False"])
+def test_the_follower_of_a_killed_owner_is_replaced_at_once(path, spawn, options):
+    owner = spawn(f"    journal.append(Event('invoice.issued', '/s')){HALTING.format(patience=DAY)}", options)
+    assert owner.stdout.readline() == "1\n"
+    owner.kill()
+    owner.wait()
+    with strandline.open(path) as journal:
+        catch_up(mailer_of(journal), send)
+        assert mailed(journal) == [1]
+
+
+def assert_stands_by(journal):
+    mailer = mailer_of(journal)
+    with running(mailer, send):
+        assert not mailer.wait_caught_up(1)
+
+
+def test_a_guest_keeps_its_name_if_the_owner_is_killed(path, spawn):
+    owner = spawn("journal.append(Event('invoice.issued', '/s')); print('ready'); sys.stdin.read()")
+    assert owner.stdout.readline() == "ready\n"
+    guest = spawn(HALTING.format(patience=DAY))
+    assert guest.stdout.readline() == "1\n"
+    owner.kill()
+    owner.wait()
+    with strandline.open(path) as journal:
+        assert_stands_by(journal)
+
+
+def test_an_owner_keeps_its_name_if_a_fork_has_cost_it_the_lock(path, spawn):
+    forking = spawn(f"""
+        def fork(_):
+            if not os.fork():
+                os._exit(0)
+            print("forked")
+            sys.stdin.read()
+
+        journal.append(Event("invoice.issued", "/s"))
+        journal.named_follower("mailer", type="invoice.issued", patience={DAY}).run(fork)
+    """)
+    assert forking.stdout.readline() == "forked\n"
+    with strandline.open(path, shared=False) as journal:
+        assert_stands_by(journal)

@@ -2,6 +2,7 @@
 
 use serde_json::value::RawValue;
 use strandline_core::store::erase::Copies;
+use strandline_core::store::named::is_bookkeeping;
 use strandline_core::{DraftError, EventDraft, EventFraming, Framing, OwnedDraft, PAYLOAD_BYTES_MAX};
 
 use crate::input::json_text::cause;
@@ -81,6 +82,11 @@ impl<'a> EventLine<'a> {
     /// Whether the line is a CloudEvent that a server has delivered as erased.
     pub(crate) fn is_marked_erased(&self) -> bool {
         self.cloud_event.as_ref().is_some_and(CloudEvent::is_marked_erased)
+    }
+
+    /// Whether the line is a CloudEvent with the bookkeeping of a named follower.
+    pub(crate) fn is_copied_bookkeeping(&self) -> bool {
+        self.cloud_event.as_ref().is_some_and(|event| is_bookkeeping(&event.event_type, &event.source))
     }
 
     /// Takes a CloudEvent as a copy from another store. Returns the payload to store instead of the line, if any.

@@ -57,6 +57,7 @@ everywhere! {
     named::events_that_the_store_refuses_count_as_a_failure,
     named::followers_of_all_events_get_no_checkpoints,
     named::only_a_new_name_starts_after_its_position,
+    named::bookkeeping_is_invisible_and_the_last_visible_event_ends_its_batch,
     named::another_query_needs_an_operator,
     named::a_trimmed_name_never_starts_as_a_new_one,
     named::a_renewed_holder_outlasts_a_trim,

@@ -66,6 +66,7 @@
 //!   turns. The commit leader or the housekeeping thread passes expired turns on. A long fold prolongs its
 //!   turn, because the next caller would only repeat it.
 
+pub(crate) mod bookkeeping;
 pub(crate) mod condition;
 pub(crate) mod cursor;
 pub mod decide;

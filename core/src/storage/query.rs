@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use crate::storage::bookkeeping::{BOOKKEEPING_TYPES, CHECKPOINT_TYPE, is_wide};
 use crate::{Event, Filter, Position, Tags};
 
 /// Selects the events that a read returns, or that a condition covers.
@@ -21,6 +22,7 @@ use crate::{Event, Filter, Position, Tags};
 pub struct Query {
     first: Item,
     others: Vec<Item>,
+    hides_bookkeeping: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -33,7 +35,7 @@ impl Query {
     /// Creates a query for the events that pass a filter.
     #[must_use]
     pub const fn of(filter: Filter) -> Self {
-        Self { first: Item { filter, tags: Vec::new() }, others: Vec::new() }
+        Self { first: Item { filter, tags: Vec::new() }, others: Vec::new(), hides_bookkeeping: false }
     }
 
     /// Creates a query for the events that have a tag.
@@ -54,9 +56,36 @@ impl Query {
     /// Adds the events that match another query.
     #[must_use]
     pub fn or(mut self, other: impl Into<Self>) -> Self {
-        let Self { first, others } = other.into();
-        self.others.extend(core::iter::once(first).chain(others));
+        let other = other.into();
+        if self.hides_bookkeeping != other.hides_bookkeeping {
+            // The result must have all matches of both sides.
+            let showing = if self.hides_bookkeeping { &other } else { &self };
+            let needs_bookkeeping = showing.items().any(|(filter, tags)| is_wide(filter, tags));
+            self.hides_bookkeeping = !needs_bookkeeping;
+        }
+        self.others.extend(core::iter::once(other.first).chain(other.others));
         self
+    }
+
+    /// Leaves out the bookkeeping of named followers, except for the items that name its type. An event then ends its
+    /// atomic batch if only a hidden checkpoint follows it.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn hiding_bookkeeping(mut self) -> Self {
+        self.hides_bookkeeping = true;
+        self
+    }
+
+    /// Whether the query comes from [`hiding_bookkeeping`](Self::hiding_bookkeeping).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn hides_bookkeeping(&self) -> bool {
+        self.hides_bookkeeping
+    }
+
+    /// Whether an item of the query names a type.
+    pub(crate) fn names_type(&self, event_type: &str) -> bool {
+        Wanted::from(self).names_type(event_type)
     }
 
     /// Leaves out the events up to a position, because a saved state covers them.
@@ -91,11 +120,12 @@ impl Query {
         Wanted::from(self).width()
     }
 
-    /// Returns the filter that matches the same events, unless the query has tags or several items.
+    /// Returns the filter that matches the same events, unless the query has tags or several items, or hides events.
     #[doc(hidden)]
     #[must_use]
     pub fn as_filter(&self) -> Option<&Filter> {
-        (self.others.is_empty() && self.first.tags.is_empty()).then_some(&self.first.filter)
+        let is_plain = self.others.is_empty() && self.first.tags.is_empty() && !self.hides_bookkeeping;
+        is_plain.then_some(&self.first.filter)
     }
 
     /// Returns a filter that matches at least the same events.
@@ -131,6 +161,14 @@ impl Scope {
     pub fn into_parts(self) -> (Query, Option<Position>) {
         (self.query, self.after)
     }
+
+    /// Applies [`Query::hiding_bookkeeping`].
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn hiding_bookkeeping(mut self) -> Self {
+        self.query.hides_bookkeeping = true;
+        self
+    }
 }
 
 impl<Q: Into<Query>> From<Q> for Scope {
@@ -144,13 +182,31 @@ impl<Q: Into<Query>> From<Q> for Scope {
 pub(crate) struct Wanted<'a> {
     first: (&'a Filter, &'a [Box<str>]),
     others: &'a [Item],
+    hides_bookkeeping: bool,
 }
 
 impl<'a> Wanted<'a> {
     pub(crate) fn selects(self, domain: u8, source: &str, event_type: &str, tags: Tags<'_>) -> bool {
         self.items().any(|(filter, wanted)| {
-            filter.selects(domain, source, event_type) && wanted.iter().all(|tag| tags.contains(tag))
+            let is_hidden = self.hides_from(filter, wanted) && BOOKKEEPING_TYPES.contains(&event_type);
+            !is_hidden
+                && filter.selects(domain, source, event_type)
+                && wanted.iter().all(|tag| tags.contains(tag))
         })
+    }
+
+    /// Whether bookkeeping must be taken out of the matches of this item.
+    pub(crate) fn hides_from(self, filter: &Filter, tags: &[Box<str>]) -> bool {
+        self.hides_bookkeeping && is_wide(filter, tags)
+    }
+
+    /// Whether an atomic batch ends before its checkpoint, for the reader of this query.
+    pub(crate) fn hides_checkpoints(self) -> bool {
+        self.hides_bookkeeping && !self.names_type(CHECKPOINT_TYPE)
+    }
+
+    fn names_type(self, event_type: &str) -> bool {
+        self.items().any(|(filter, _)| filter.event_types().len() > 0 && filter.selects_type(event_type))
     }
 
     pub(crate) fn has_tags(self) -> bool {
@@ -167,7 +223,7 @@ impl<'a> Wanted<'a> {
 
     /// Iterates over the items, each as a separate query.
     pub(crate) fn each(self) -> impl Iterator<Item = Self> {
-        self.items().map(|first| Self { first, others: &[] })
+        self.items().map(move |first| Self { first, others: &[], ..self })
     }
 
     pub(crate) fn items(self) -> impl Iterator<Item = (&'a Filter, &'a [Box<str>])> {
@@ -176,13 +232,13 @@ impl<'a> Wanted<'a> {
 }
 
 impl<'a> From<&'a Query> for Wanted<'a> {
-    fn from(Query { first, others }: &'a Query) -> Self {
-        Self { first: (&first.filter, &first.tags), others }
+    fn from(Query { first, others, hides_bookkeeping }: &'a Query) -> Self {
+        Self { first: (&first.filter, &first.tags), others, hides_bookkeeping: *hides_bookkeeping }
     }
 }
 
 impl<'a> From<&'a Filter> for Wanted<'a> {
     fn from(filter: &'a Filter) -> Self {
-        Self { first: (filter, &[]), others: &[] }
+        Self { first: (filter, &[]), others: &[], hides_bookkeeping: false }
     }
 }

@@ -117,11 +117,13 @@ struct Planned {
     is_sparse: bool,
     /// Whether the cache was asked for the event, and did not have it.
     is_missed: bool,
+    /// Whether the rest of its atomic batch is a checkpoint that the query hides.
+    precedes_hidden_end: bool,
 }
 
 impl Planned {
     fn new(hit: Hit<'_>, view: &View<EventFraming>) -> Self {
-        let Hit { seq, segment, bytes } = hit;
+        let Hit { seq, segment, bytes, precedes_hidden_end } = hit;
         let frame = view.frame_in_memory(seq);
         Self {
             seq,
@@ -131,6 +133,7 @@ impl Planned {
             frame,
             is_sparse: true,
             is_missed: false,
+            precedes_hidden_end,
         }
     }
 
@@ -138,6 +141,9 @@ impl Planned {
     /// of other entities in memory.
     fn hand_out(&mut self) -> Option<Bytes> {
         let frame = self.frame.take()?;
+        if self.precedes_hidden_end {
+            return Some(EventFraming::ending_batch(&frame));
+        }
         Some(if self.is_sparse { Bytes::copy_from_slice(&frame) } else { frame })
     }
 

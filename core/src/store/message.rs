@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::StoreId;
+use super::forgery::check_no_notice;
 use crate::{
     CallId, DraftError, EventFraming, Filter, Framing as _, Links, OwnedDraft, Position, Query, Seq,
     TAGS_MAX, Timestamp,
@@ -117,6 +118,16 @@ pub enum InvalidRequest {
     /// The last tag of an event looks like the id of a request.
     #[error("tags of the form `strandline.call:ID` are reserved for servers; use another tag")]
     ReservedTag,
+    /// An event of a program has the type of a follower's bookkeeping.
+    #[error(
+        "the types `follower.checkpoint` and `follower.names` are reserved for named followers; use another type, or set the place of a follower with `strandline followers --move`"
+    )]
+    ForgedBookkeeping,
+    /// An event of a program looks like the notice of an erasure.
+    #[error(
+        "the type `strandline-erasure` is reserved for `strandline erase`, because read models delete the rows that it names; use another type, or leave the event out"
+    )]
+    ForgedNotice,
     /// No event has room for the tag of the request.
     #[error(
         "every event of the append has {TAGS_MAX} tags, but a server needs room for one more, to recognise a repeated request; give one event fewer tags"
@@ -146,6 +157,10 @@ impl Request {
     pub const VALUES_MAX: usize = 16_384;
     /// The longest wait.
     pub const WAIT_MS_MAX: u64 = 60_000;
+    /// The header that asks a server to hide events. A server of 0.7.0 ignores it, but would refuse an unknown member.
+    pub const HIDE_HEADER: &str = "strandline-hide";
+    /// The only value of that header.
+    pub const HIDE_BOOKKEEPING: &str = "bookkeeping";
 
     /// Returns a fresh request that only reads.
     #[must_use]
@@ -190,6 +205,19 @@ impl Request {
             return Err(InvalidRequest::Bounded);
         }
         Ok(())
+    }
+
+    /// Whether a read hides the bookkeeping of followers. A server is asked for that once, for all reads.
+    #[must_use]
+    pub fn hides_bookkeeping(&self) -> bool {
+        self.reads.iter().any(|read| read.query.hides_bookkeeping())
+    }
+
+    /// Lets all reads hide the bookkeeping of followers.
+    #[must_use]
+    pub fn hiding_bookkeeping(self) -> Self {
+        let hiding = |read: Read| Read { query: read.query.hiding_bookkeeping(), ..read };
+        Self { reads: self.reads.into_iter().map(hiding).collect(), ..self }
     }
 
     /// Returns the query that matches the events of all reads.
@@ -267,6 +295,7 @@ impl Append {
         }
         for event in &events {
             event.check()?;
+            check_no_notice(event.as_draft())?;
         }
         check_own_tags(&events)?;
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `message`, `failure`, `id` | the one request of a store, its answer, and how it can fail |
 //! | `look_up`, `source`, `cursor` | answering that request from a journal |
+//! | `forgery` | the events that only followers and erasures may write |
 //! | `feed` | following a query in an open journal |
 //! | `named` | when a named follower claims, works and stores a checkpoint, and what a trim means for it |
 //! | `erase` | which payloads an erasure removes, from which files, and the new segments |
@@ -33,6 +34,9 @@
 //! - **Its steps are async functions of the core,** over a trait with reads, appends and waits
 //!   (`named/store.rs`). Rust awaits them. Python polls them, and performs each call that they post. So both
 //!   languages, the commands and the simulator run the same code.
+//! - **A query can hide their bookkeeping,** and the handles of programs ask for that. The index leaves it out, so
+//!   limits, conditions, feeds and cached states agree. A query shows it by default, because digests, landmarks and
+//!   clients of 0.7.0 need every event.
 //! - **Only pending work proves that a holder is gone.** Heartbeats would make an idle store grow, and a lease
 //!   would need clocks that agree.
 //!
@@ -46,6 +50,7 @@ mod cursor;
 pub mod erase;
 mod failure;
 pub mod feed;
+mod forgery;
 mod id;
 mod look_up;
 mod message;
@@ -54,6 +59,7 @@ mod source;
 
 pub use cursor::{KnownCursors, is_cursor};
 pub use failure::{Cause, Failure, Sender};
+pub use forgery::check_unforged;
 pub use id::StoreId;
 pub use look_up::{LookedUp, Place, look_up};
 pub use message::{

@@ -12,6 +12,7 @@ use serde::de::{Error as _, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use strandline::AppendError;
+use strandline_core::store::check_unforged;
 use strandline_core::{OwnedDraft, PAYLOAD_BYTES_MAX};
 
 use super::atomic::Atomic;
@@ -62,10 +63,11 @@ enum ParsedBody {
 }
 
 impl Incoming {
-    /// Refuses an event that the journal cannot store. Otherwise, the journal would refuse this event only
+    /// Refuses an event that is forged, or that the journal cannot store. Otherwise, the journal would refuse this event only
     /// after the earlier events of the same batch were published.
     fn checked(self) -> Result<Self, Problem> {
         self.draft.check().map_err(AppendError::Draft)?;
+        check_unforged(self.draft.as_draft()).map_err(|error| Problem::bad(error.to_string()))?;
         Ok(self)
     }
 

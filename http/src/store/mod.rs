@@ -112,9 +112,10 @@ async fn try_exchange<S: Backend>(
     })?;
     check_content_type(headers)?;
     check_encoding(headers)?;
+    let hides_bookkeeping = hides_bookkeeping(headers)?;
     let (request, room) = match body.bytes.len() {
-        ..=SHORT_BYTES_MAX => parse(body)?,
-        len => Box::pin(server.bodies.parse_long(len, move || parse(body))).await?,
+        ..=SHORT_BYTES_MAX => parse(body, hides_bookkeeping)?,
+        len => Box::pin(server.bodies.parse_long(len, move || parse(body, hides_bookkeeping))).await?,
     };
 
     // A turn delays the decisions of others, and so does a request that ends one.
@@ -194,6 +195,16 @@ fn expectation_in(headers: &HeaderMap) -> Result<Option<Expectation>, Problem> {
     parsed.map_err(|error| Problem::bad(format!("the header `Strandline-Store` is not valid: {error}")))
 }
 
+fn hides_bookkeeping(headers: &HeaderMap) -> Result<bool, Problem> {
+    match header(headers, Request::HIDE_HEADER)? {
+        None => Ok(false),
+        Some(Request::HIDE_BOOKKEEPING) => Ok(true),
+        Some(_) => Err(Problem::bad(
+            "the header `Strandline-Hide` is not valid; send `bookkeeping`, or leave it out",
+        )),
+    }
+}
+
 /// A web page of another origin can send other types without the server's consent.
 fn check_content_type(headers: &HeaderMap) -> Result<(), Problem> {
     let value = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -206,8 +217,12 @@ fn check_content_type(headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 /// Parses a body. From then on, the parsed request counts towards the memory of all requests in its place.
-fn parse(CountedBody { bytes, mut room }: CountedBody) -> Result<(Arc<Request>, Room), Problem> {
+fn parse(
+    CountedBody { bytes, mut room }: CountedBody,
+    hides_bookkeeping: bool,
+) -> Result<(Arc<Request>, Room), Problem> {
     let request = wire::request::parse(text(&bytes)?).map_err(Problem::bad)?;
+    let request = if hides_bookkeeping { request.hiding_bookkeeping() } else { request };
     let events = request.append.as_ref().map_or(0, |append| append.events().len());
     let query_parts = request.reads.len() + request.items() + request.values();
     room.resize(TEXT_COPIES * bytes.len() + EVENT_BYTES * events + QUERY_PART_BYTES * query_parts)?;

@@ -2,15 +2,17 @@
 
 use std::fmt::Display;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 
 use strandline_core::remote::check_store;
+use strandline_core::store::named::LockId;
 use strandline_core::store::{LookedUp, Place, Request, StoreAnswer, check_own_tags};
 use strandline_core::{Condition, HistoryId, OwnedDraft, Scope, Seq};
 
 use super::error::StoreError;
 use crate::bus::EventBus;
+use crate::clock::random_seed;
 use crate::directory::files::membership::{read_membership, store_id_of};
 use crate::journal::EventJournal;
 use crate::journal::decide::running::Waits;
@@ -68,6 +70,14 @@ impl Local {
             failure.message = format!("{}. {remedy}", failure.message);
         }
         Err(failure.at(&path.display()).into())
+    }
+
+    /// Returns a number that all stores on this opening of the journal share.
+    pub(super) fn lock(&self) -> LockId {
+        static OF_PROCESS: LazyLock<u64> = LazyLock::new(random_seed);
+        // The children of one process share its seed.
+        let process = *OF_PROCESS ^ u64::from(std::process::id()) << 32;
+        LockId(process.wrapping_add(self.journal.shared().id))
     }
 
     /// Returns the journal, unless a cluster decides on its events.

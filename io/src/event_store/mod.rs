@@ -69,6 +69,8 @@ use selection::StoreSelection;
 /// Each call takes effect at most once, and its answer reflects all events that were acknowledged before it began.
 /// The calls that end in `_async` work with any runtime. If you drop such a future, its events may still be stored,
 /// but only all of them.
+///
+/// The checkpoints of [named followers](Self::named_follower) match a query only if it names their type.
 #[derive(Clone)]
 pub struct EventStore {
     backend: Backend,
@@ -132,12 +134,13 @@ impl EventStore {
 
     /// Stores all events or none, and returns their numbers once they survive a power loss.
     ///
-    /// If you copy the notice of an erasure with its time, the copy names no events, because their numbers differ here.
+    /// The notice of an erasure and the checkpoint of a follower are invalid as new events. If you copy one with its time,
+    /// the notice names no events, and the follower waits for an operator, because the numbers differ here.
     ///
     /// # Errors
     /// Fails if an event is [invalid](StoreError::Invalid), or cannot be stored.
     pub fn append(&self, events: &[OwnedDraft]) -> Result<Range<Seq>, StoreError> {
-        let events = &*renumbered(events);
+        let events = &*admitted(events)?;
         match &self.backend {
             Backend::Local(local) => local.append(None, events),
             Backend::Remote(remote) => block_on(remote.append(events, Waits::AsThread)),
@@ -149,7 +152,7 @@ impl EventStore {
     /// # Errors
     /// Returns the errors of that call.
     pub async fn append_async(&self, events: &[OwnedDraft]) -> Result<Range<Seq>, StoreError> {
-        let events = &*renumbered(events);
+        let events = &*admitted(events)?;
         match &self.backend {
             Backend::Local(local) => local.append_async(None, events).await,
             Backend::Remote(remote) => remote.append(events, Waits::AsTask).await,
@@ -167,9 +170,10 @@ impl EventStore {
         unmatched: impl Into<Scope>,
         events: &[OwnedDraft],
     ) -> Result<Range<Seq>, StoreError> {
-        let events = &*renumbered(events);
+        let events = &*admitted(events)?;
+        let unmatched = visible(unmatched);
         match &self.backend {
-            Backend::Local(local) => local.append(Some(unmatched.into()), events),
+            Backend::Local(local) => local.append(Some(unmatched), events),
             Backend::Remote(remote) => {
                 block_on(remote.append_if(read_of(unmatched), None, events, Waits::AsThread))
             }
@@ -185,9 +189,10 @@ impl EventStore {
         unmatched: impl Into<Scope>,
         events: &[OwnedDraft],
     ) -> Result<Range<Seq>, StoreError> {
-        let events = &*renumbered(events);
+        let events = &*admitted(events)?;
+        let unmatched = visible(unmatched);
         match &self.backend {
-            Backend::Local(local) => local.append_async(Some(unmatched.into()), events).await,
+            Backend::Local(local) => local.append_async(Some(unmatched), events).await,
             Backend::Remote(remote) => {
                 remote.append_if(read_of(unmatched), None, events, Waits::AsTask).await
             }
@@ -197,14 +202,15 @@ impl EventStore {
     /// Selects the events that match a query, from the start or [after a position](crate::Query::after). This reads
     /// nothing until you iterate over the selection, or [load](StoreSelection::load) it.
     pub fn select(&self, query: impl Into<Scope>) -> StoreSelection {
-        StoreSelection::new(self.clone(), read_of(query))
+        StoreSelection::new(self.clone(), read_of(visible(query)))
     }
 
     /// Follows the events that match a query, from the start or [after a position](crate::Query::after).
     pub fn follow(&self, query: impl Into<Scope>) -> StoreFeed {
+        let query = visible(query);
         match &self.backend {
             Backend::Local(local) => StoreFeed::local(local.journal.follow(query)),
-            Backend::Remote(remote) => StoreFeed::remote(Arc::clone(remote), query.into()),
+            Backend::Remote(remote) => StoreFeed::remote(Arc::clone(remote), query),
         }
     }
 
@@ -239,7 +245,7 @@ impl EventStore {
         states: T,
         mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
-        let mut rule = move |values: T::Values<'_>| rule(values).map(renumbered_owned);
+        let mut rule = move |values: T::Values<'_>| admitted_result(rule(values));
         match &self.backend {
             Backend::Local(local) => local.decide_on(states, rule),
             Backend::Remote(remote) => {
@@ -258,7 +264,7 @@ impl EventStore {
         states: T,
         mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
-        let mut rule = move |values: T::Values<'_>| rule(values).map(renumbered_owned);
+        let mut rule = move |values: T::Values<'_>| admitted_result(rule(values));
         match &self.backend {
             Backend::Local(local) => local.decide_on_async(states, rule).await,
             Backend::Remote(remote) => {
@@ -351,6 +357,10 @@ impl EventStore {
     }
 }
 
+fn visible(scope: impl Into<Scope>) -> Scope {
+    scope.into().hiding_bookkeeping()
+}
+
 fn read_of(scope: impl Into<Scope>) -> Read {
     let (query, after) = scope.into().into_parts();
     Read::new(query, after.map_or(After::START, After::Position))
@@ -371,20 +381,21 @@ impl EventBus {
     }
 }
 
-/// Applies the core's rule for copies.
-fn renumbered(events: &[OwnedDraft]) -> Cow<'_, [OwnedDraft]> {
+/// Applies the core's rules for forged events and for copies.
+fn admitted(events: &[OwnedDraft]) -> Result<Cow<'_, [OwnedDraft]>, StoreError> {
     let mut copies = Copies::default();
-    let stored = copies.of_append(events);
+    let stored = copies.of_append(events).map_err(StoreError::invalid)?;
     for warning in copies.take_warnings("STORE") {
         tracing::warn!("{warning}");
     }
-    stored
+    Ok(stored)
 }
 
-fn renumbered_owned(events: Vec<OwnedDraft>) -> Vec<OwnedDraft> {
-    match renumbered(&events) {
-        Cow::Owned(changed) => changed,
-        Cow::Borrowed(_) => events,
+fn admitted_result<E: From<StoreError>>(result: Result<Vec<OwnedDraft>, E>) -> Result<Vec<OwnedDraft>, E> {
+    let events = result?;
+    match admitted(&events)? {
+        Cow::Owned(changed) => Ok(changed),
+        Cow::Borrowed(_) => Ok(events),
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Instant;
 use pyo3::prelude::*;
 use strandline::core::Monotonic;
 use strandline::core::store::named::{
-    Deadline, Handled, Handler, Host, Last, Matches, Notice, Search, Store,
+    Deadline, Handled, Handler, Host, Last, LockId, Matches, Notice, Search, Store,
 };
 use strandline::core::store::{Cause, Failure};
 use strandline::{OwnedDraft, Position, Query, Seq};
@@ -48,6 +48,7 @@ pub struct Mailbox {
     pub reply: Option<Reply>,
     pub log: Vec<(bool, String)>,
     pub is_closing: bool,
+    pub lock: Option<LockId>,
     deadline: Deadline,
     start: Instant,
 }
@@ -55,7 +56,15 @@ pub struct Mailbox {
 impl Mailbox {
     pub fn new() -> Self {
         let deadline = Deadline::default();
-        Self { step: None, reply: None, log: Vec::new(), is_closing: false, deadline, start: Instant::now() }
+        Self {
+            step: None,
+            reply: None,
+            log: Vec::new(),
+            is_closing: false,
+            lock: None,
+            deadline,
+            start: Instant::now(),
+        }
     }
 
     pub fn is_overdue(&mut self, is_closing: bool) -> bool {
@@ -160,6 +169,10 @@ impl Host for MailboxHost {
 
     fn set_deadline(&mut self, deadline: Deadline) {
         locked(&self.mailbox).deadline = deadline;
+    }
+
+    fn lock(&self) -> Option<LockId> {
+        locked(&self.mailbox).lock
     }
 
     fn log(&mut self, notice: Notice, message: &str) {

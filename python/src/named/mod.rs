@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::BytesMut;
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
-use strandline::core::store::named::{self, Deadline, Handled, Last, Matches, Settings};
+use strandline::core::store::named::{self, Deadline, Handled, Last, LockId, Matches, Settings};
 use strandline::core::store::{self, After};
 use strandline::core::{EventDraft, Timestamp};
 use strandline::{EventFraming, Framing as _, Seq};
@@ -97,8 +97,9 @@ impl FollowerTask {
 #[pymethods]
 impl FollowerTask {
     /// Returns the next step, or raises the error of the call. A step without a reply counts as interrupted.
-    fn next_step(&self, is_closing: bool) -> Result<Step, Failure> {
+    fn next_step(&self, is_closing: bool, lock: Option<u64>) -> Result<Step, Failure> {
         locked(&self.mailbox).is_closing = is_closing;
+        locked(&self.mailbox).lock = lock.map(LockId);
         let mut work = locked(&self.work);
         let Some(future) = work.as_mut() else { return Ok(Step::end(false)) };
         match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {

@@ -22,6 +22,7 @@ from .. import _native
 from .._connection import Connection, check_cancellation
 from .._errors import ONLY_TO_READ, Closed, Error, Locked, OlderOwner, OwnerLeft, StorageError
 from .._notices import OwnerNotices
+from .lock_id import new_lock_id
 
 # Processes with different numbers cannot share a directory. `src/request.rs` shows how to avoid a new one.
 PROTOCOL = 1
@@ -99,6 +100,7 @@ class Link:
         self.epoch = object()
         self._process = os.getpid()
         self._owner: _native.Owner | None = None
+        self._lock_id: int | None = None
         self._idle: list[Connection] = []
         # The greeting names the directory, because a copy with hard links has the socket of its original.
         self._greeting = f"strandline {PROTOCOL} {device} {inode}".encode()
@@ -113,6 +115,10 @@ class Link:
         folder = short if os.path.isdir(short) else path
         self._address = os.path.join(folder, SOCKET)
         self.path = path
+
+    def lock_id(self) -> int | None:
+        is_owner = self._owner is not None and self._process == os.getpid()
+        return self._lock_id if is_owner else None
 
     def call(self, request: _native.Request, timeout: float) -> Any:
         """Returns the answer of the owner. This process becomes the owner if there is none."""
@@ -198,6 +204,7 @@ class Link:
             try:
                 if self.is_shared:
                     owner.serve(self._address, self._greeting)
+                self._lock_id = new_lock_id(self.path, self._folder)
                 self._owner = owner
             except OSError as error:
                 raise StorageError(

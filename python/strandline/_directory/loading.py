@@ -117,6 +117,6 @@ def _divide(page: Page, matcher: Matcher, count: int) -> list[Page]:
     parts = []
     for own in indexes:
         rows = [page.rows[index] for index in own]
-        linked = [page.rows[index][SEQ] for index, later in pairwise(own) if ends[index] == ends[later]]
+        linked = [page.rows[index][SEQ] for index, later in pairwise(own) if page.rows[later][SEQ] <= ends[index]]
         parts.append(Page(rows, page.has_more, page.end, page.position, linked))
     return parts

@@ -12,7 +12,7 @@ from typing import Any
 from .._errors import ONLY_TO_READ, Error, Interrupted, OlderOwner, StorageError, unconfirmed
 from .._native import Request, clock_offset, is_stored
 from .._notices import Notices
-from .._store import PAGE, SEQ, Draft, Item, Moment, Page, Row, Scope, Store, position_of
+from .._store import EVERYTHING, PAGE, SEQ, Draft, Item, Moment, Page, Row, Scope, Store, position_of
 from .._turns import Turn
 from .link import Link, Settings
 
@@ -135,6 +135,9 @@ class DirectoryStore(LocalStore):
         super().close()
         self.link.leave(self)
 
+    def lock_id(self) -> int | None:
+        return self.link.lock_id()
+
     def check_current(self) -> None:
         if not self._is_current:
             # The owner refuses this in the directory of a node.
@@ -166,7 +169,7 @@ class DirectoryStore(LocalStore):
     def _is_stored(self, events: Sequence[Draft], first: int, time: int, offset: int | None) -> bool:
         """Lets the core compare a receipt with what the next owner has."""
         try:
-            scope = Scope((), first - 1)
+            scope = Scope(EVERYTHING, first - 1)
             last = self.last()
             found: list[Row] = []
             if last >= first:

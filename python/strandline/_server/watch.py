@@ -16,15 +16,13 @@ from collections.abc import Sequence
 from .._errors import Error
 from .._native import FOLLOW_WAIT_MS, Interests
 from .._notices import SLICE, Notices, Tickets
-from .._store import Item
+from .._store import EVERYTHING, Item
 from .client import Client, Read, Request
 
 # The seconds for which a new thread stays while the followers read again.
 READ_MAX = 5
 # With more values in all queries, the thread follows every event, and compares them itself.
 VALUES_MAX = 1000
-
-_EVERYTHING: Item = ((), (), (), None)
 
 
 class _Outdated(Exception):
@@ -121,7 +119,7 @@ class _Queries:
         """Returns the query for the next request."""
         self.update()
         self.unasked.clear()
-        self._asked = set(self._items) if self._are_few() else {_EVERYTHING}
+        self._asked = set(self._items) if self._are_few() else set(EVERYTHING)
         return list(self._asked)
 
     def _are_few(self) -> bool:
@@ -146,7 +144,7 @@ class _Queries:
         self._known[number] = query
         self.interests.insert(number, query)
         self._items.update(query)
-        if _EVERYTHING not in self._asked and not self._asked.issuperset(query):
+        if not self._asked.issuperset(EVERYTHING) and not self._asked.issuperset(query):
             self.unasked.add(number)
 
     def _remove(self, number: int) -> None:

@@ -152,7 +152,7 @@ class _Versioned(Recorder):
             self._read_disorders(versions, highest)
             drafts = _pack_records(records, highest)
             try:
-                numbers = self._store.append(drafts, Scope(query, end, position))
+                numbers = self._append(drafts, Scope(query, end, position))
             except (Conflict, StalePosition):
                 guess = None
                 continue

@@ -36,7 +36,7 @@ class DCBRecorder(Recorder, dcb.DCBRecorder):
         if sum(check.event_size(event.type, "/", event.data, event.tags) for event in events) > check.BYTES_MAX:
             raise check.too_large("events")
         drafts = [(event.type, "/", pack(event.data), event.tags, 1) for event in events]
-        numbers = self._store.append(drafts, scope)
+        numbers = self._append(drafts, scope)
         return numbers[-1]
 
     @translated

@@ -15,7 +15,9 @@ from .. import _arguments as check
 from .. import _errors as errors
 from .._directory.store import DirectoryStore, scope_after
 from .._journal import Journal
-from .._store import PAGE, Cursor, Item, Row, Scope
+from .._native import check_unforged
+from .._store import PAGE, Cursor, Draft, Item, Row, Scope
+from .._values import NUMBERED_TYPES
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -69,6 +71,12 @@ class Recorder:
         if not isinstance(store, DirectoryStore):
             raise ValueError(f"journal must be in a directory: {NO_SERVER}")  # noqa: TRY004
         self._store = store
+
+    def _append(self, drafts: Sequence[Draft], condition: Scope | None) -> range:
+        for type, source, payload, _, _ in drafts:
+            if type in NUMBERED_TYPES:
+                check_unforged(type, source, payload)
+        return self._store.append(drafts, condition)
 
     def _select(
         self, query: Sequence[Item], after: int | None, limit: int | None, before: int | None = None

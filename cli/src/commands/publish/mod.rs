@@ -148,6 +148,8 @@ async fn soon_after_signal() {
     tokio::time::sleep(LAST_WAIT).await;
 }
 
+const LEFT_OUT: &str = "the checkpoints of named followers are left out, because their numbers would be wrong here; before you start a follower, set its place with `strandline followers STORE --move NAME --through NUMBER`";
+
 /// Queues the events of the input until it ends, a line is invalid or the sender stops.
 fn read_all(flags: &Flags, mut input: Input, queue: &Queue) -> Result<(), Box<Stopped>> {
     let _closer = Closer(queue);
@@ -158,6 +160,7 @@ fn read_all(flags: &Flags, mut input: Input, queue: &Queue) -> Result<(), Box<St
     let run = format!("{:016x}", std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()));
     let mut count = 0;
     let mut copies = Copies::default();
+    let mut has_left_out = false;
     loop {
         let step = input.next().map_err(|halt| Stopped::at(halt.place, halted(&halt)))?;
         let (place, parsed) = match step {
@@ -170,6 +173,12 @@ fn read_all(flags: &Flags, mut input: Input, queue: &Queue) -> Result<(), Box<St
         };
         let refused = |bad| Stopped::at(place, Failure::problem(anyhow!("{place}: {bad}")));
         let is_open = match parsed.map_err(refused)? {
+            Some(line) if line.is_copied_bookkeeping() => {
+                if !std::mem::replace(&mut has_left_out, true) {
+                    warn(format!("{place}: {LEFT_OUT}"));
+                }
+                !queue.is_closed()
+            }
             Some(line) => {
                 if flags.event_type.is_none() {
                     line.refuse_if_own().map_err(refused)?;

@@ -109,7 +109,8 @@ fn every_command_that_takes_delivered_events_empties_notices_and_warns() {
             _ => copy.feed(command, &[], &lines_of(&all)),
         };
         assert_eq!(ran.code, 0, "{ran:?}");
-        for warning in [EMPTIED, UNMARKED, "may be wrong: mailer"] {
+        let of_checkpoint = if command == "pub" { "followers are left out" } else { "may be wrong: mailer" };
+        for warning in [EMPTIED, UNMARKED, of_checkpoint] {
             assert_eq!(ran.err.matches(warning).count(), 1, "{command}: {ran:?}");
         }
         assert_eq!(named(&events(&copy)), [json!([]), json!([])], "{command}");
@@ -117,18 +118,19 @@ fn every_command_that_takes_delivered_events_empties_notices_and_warns() {
 }
 
 #[test]
-fn a_store_empties_a_copied_notice_but_keeps_one_that_a_program_has_built() {
+fn a_store_empties_a_copied_notice_and_refuses_one_that_a_program_has_built() {
     let notice = events(&erased_hotel()).pop().unwrap();
     let copied = OwnedDraft::from(EventDraft::from(notice.as_event()));
     let built = OwnedDraft::new(notice.event_type(), notice.source(), notice.payload());
     let copy = Place::new();
     let store = EventStore::open(&copy.journal).unwrap();
-    store.append(&[copied.clone(), built]).unwrap();
+    assert!(matches!(store.append(&[copied.clone(), built]), Err(StoreError::Invalid { .. })));
+    store.append(std::slice::from_ref(&copied)).unwrap();
     store.append_if(Filter::all().event_type("other"), std::slice::from_ref(&copied)).unwrap();
     let state = States::new(1, (), |(), _| Ok(())).of(Query::tagged("other"));
     store.decide_on(state, |()| Ok::<_, StoreError>(vec![copied.clone()])).unwrap();
     let stored = Vec::from_iter(store.select(Filter::all()).map(Result::unwrap));
-    assert_eq!(named(&stored), [json!([]), json!([2]), json!([]), json!([])]);
+    assert_eq!(named(&stored), [json!([]), json!([]), json!([])]);
 }
 
 #[test]

@@ -30,10 +30,11 @@ fn append(store: &EventStore, event_type: &str) -> u64 {
     store.append(&[OwnedDraft::new(event_type, "/s", "1")]).unwrap().start.get()
 }
 
-/// Appends a checkpoint as any writer could.
+/// Appends a checkpoint to the journal, which checks none.
 fn forge(store: &EventStore, name: &str, payload: &str) {
     let source = format!("/strandline/follower/{name}");
-    store.append(&[OwnedDraft::new("follower.checkpoint", source, payload.to_string())]).unwrap();
+    let checkpoint = OwnedDraft::new("follower.checkpoint", source, payload.to_string());
+    store.journal().unwrap().append_tagged(None, &[checkpoint]).unwrap();
 }
 
 /// Returns a follower of the events whose type is its name.

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use strandline::core::store::named::{self, CHECKPOINT_TYPE, Checkpoint, Name, State, TrimPlan};
 use strandline::tools::StoreCalls;
-use strandline::{EventStore, Filter, NamedFollower, OwnedDraft, OwnedEvent, Query, Seq, StoreError};
+use strandline::{
+    EventStore, Filter, NamedFollower, OwnedDraft, OwnedEvent, Query, Seq, States, StoreError, StoreSelection,
+};
 use strandline_testkit::{PATIENCE, wait_until};
 
 use super::places::Place;
@@ -231,6 +233,63 @@ pub(super) fn followers_of_all_events_get_no_checkpoints(place: &Place) {
     assert_eq!(checkpoints(&store).len(), 10);
 }
 
+pub(super) fn bookkeeping_is_invisible_and_the_last_visible_event_ends_its_batch(place: &Place) {
+    type Seen = Vec<(String, bool)>;
+    let describe = |event: &OwnedEvent| (event.event_type().to_owned(), event.continues_batch());
+    let states = || {
+        States::new(1, Seen::new(), move |seen, event| {
+            seen.push(describe(event));
+            Ok(())
+        })
+    };
+    let store = place.handle();
+    let cached = states();
+    store.append(&[invoice(1), invoice(2)]).unwrap();
+    store.read_state(cached.of(Filter::all())).unwrap();
+    catch_up(&mailer(&store, ENDLESS), mail);
+    let before = store.select(Filter::all()).load().unwrap();
+    let handled = Mutex::new(Seen::new());
+    catch_up(&store.named_follower("audit", Filter::all()), |event| {
+        handled.lock().unwrap().push(describe(event));
+        Ok(Vec::new())
+    });
+
+    let visible = [("invoice", true), ("invoice", false), ("mail", true), ("mail", false)];
+    let visible = visible.map(|(event_type, continues)| (event_type.to_owned(), continues));
+    let selected =
+        |selection: StoreSelection| Seen::from_iter(selection.load().unwrap().iter().map(describe));
+    assert_eq!(handled.into_inner().unwrap(), visible);
+    assert_eq!(selected(store.select(Filter::all())), visible);
+    assert_eq!(selected(store.select(of_type("mail"))), visible[2..]);
+    assert_eq!(selected(store.select(Filter::all()).limit(3)), visible[..3]);
+    assert_eq!(selected(store.select(Filter::all()).backwards().limit(1)), visible[3..]);
+    assert_eq!(selected(store.select(Filter::all().source("/strandline/follower/mailer"))), []);
+    let batch = store.follow(Filter::all()).next_batch(Some(PATIENCE)).unwrap().unwrap();
+    assert_eq!(Seen::from_iter(batch.iter().map(describe)), visible);
+    for states in [cached, states()] {
+        assert_eq!(store.read_state(states.of(Filter::all())).unwrap().0, visible);
+    }
+
+    let with_checkpoints = selected(store.select(of_type("mail").or(of_type(CHECKPOINT_TYPE))));
+    assert!(with_checkpoints.iter().all(|(event_type, continues)| *continues == (event_type == "mail")));
+    let conflict = store.append_if(of_type(CHECKPOINT_TYPE).after(before.position()), &[other()]);
+    assert!(matches!(conflict, Err(StoreError::Conflict { .. })), "{conflict:?}");
+    store.append_if(Query::of(Filter::all()).after(before.position()), &[other()]).unwrap();
+}
+
+#[test]
+fn a_follower_of_a_reopened_directory_replaces_its_dead_holder_at_once() {
+    let directory = strandline::Directory::in_memory();
+    let store = EventStore::open_with(&directory, Default::default()).unwrap();
+    store.append(&[invoice(1)]).unwrap();
+    let crashed = mailer(&store, ENDLESS).run(|_| Ok(store.close().map(|()| Vec::new())?));
+    assert!(matches!(crashed, Err(StoreError::Closed)), "{crashed:?}");
+
+    let store = EventStore::open_with(&directory, Default::default()).unwrap();
+    catch_up(&mailer(&store, ENDLESS), mail);
+    assert_eq!(mails(&store, Seq::ZERO), [1]);
+}
+
 pub(super) fn only_a_new_name_starts_after_its_position(place: &Place) {
     let store = place.handle();
     let old = store.position(store.append(&[invoice(1)]).unwrap().start).unwrap();
@@ -328,7 +387,8 @@ pub(super) fn a_malformed_checkpoint_stops_the_name_until_it_is_moved(place: &Pl
     catch_up(&mailer(&store, ENDLESS), mail);
     let bad =
         OwnedDraft::new(CHECKPOINT_TYPE, "/strandline/follower/mailer", r#"{"version":1,"state":"held"}"#);
-    let seq = store.append(&[bad]).unwrap().start;
+    assert!(matches!(store.append(std::slice::from_ref(&bad)), Err(StoreError::Invalid { .. })));
+    let seq = store.append(&[bad.at(strandline::timestamp())]).unwrap().start;
     store.append(&[invoice(2)]).unwrap();
 
     let error = mailer(&store, ENDLESS).run(mail).unwrap_err().to_string();
@@ -362,10 +422,10 @@ pub(super) fn a_run_ends_with_its_store_and_checks_its_settings(place: &Place) {
 /// Copies the events that `keeps` chooses into a new store, as an export and an import would.
 fn imported(store: &EventStore, keeps: impl Fn(&OwnedEvent) -> bool, before: &[OwnedDraft]) -> EventStore {
     let copy = EventStore::open_with(&strandline::Directory::in_memory(), Default::default()).unwrap();
-    let kept = store.select(Filter::all()).map(Result::unwrap).filter(keeps);
+    let kept = store.journal().unwrap().events(..).map(Result::unwrap).filter(keeps);
     let kept = kept.map(|it| OwnedDraft::new(it.event_type(), it.source(), it.payload()).at(it.timestamp()));
     for draft in before.iter().cloned().chain(kept) {
-        copy.append(&[draft]).unwrap();
+        copy.journal().unwrap().append_tagged(None, &[draft]).unwrap();
     }
     copy
 }
@@ -377,7 +437,8 @@ fn the_work_before_lost_events_is_stored() {
     store.journal().unwrap().append(strandline::EventDraft::lost()).unwrap();
     store.append(&[invoice(2)]).unwrap();
     let moved = r#"{"version":1,"state":"moved","through":0,"patience_ms":0,"landmarks":[]}"#;
-    store.append(&[OwnedDraft::new(CHECKPOINT_TYPE, "/strandline/follower/mailer", moved)]).unwrap();
+    let moved = OwnedDraft::new(CHECKPOINT_TYPE, "/strandline/follower/mailer", moved);
+    store.journal().unwrap().append_tagged(None, &[moved]).unwrap();
 
     let error = mailer(&store, ENDLESS).run(mail).unwrap_err();
     assert!(matches!(error, StoreError::MissingEvents { .. }), "{error}");
@@ -416,7 +477,7 @@ fn a_follower_notices_each_shift_of_the_numbers() {
                 store.append(&[other(), invoice(1), invoice(2), invoice(3)]).unwrap();
                 assert!(follower.wait_caught_up(PATIENCE).unwrap());
             }
-            crashed_at.store(store.select(Filter::all()).count(), Ordering::Relaxed);
+            crashed_at.store(store.journal().unwrap().events(..).count(), Ordering::Relaxed);
         },
     );
     let end = crashed_at.into_inner() as u64;

@@ -5,7 +5,7 @@
 //! payload also has the [`Links`]. In version 4, the field of the source also has the [`Tags`]. An event of
 //! version 5 or 6 is erased, and has at most an identity in place of its payload.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
 use super::flipped_bit::{CASTAGNOLI, FlippedBit, ISO_HDLC, find_flipped_bit};
 use super::tags::{contains_tag, starts_tag};
@@ -13,6 +13,7 @@ use super::{BATCH_VERSION, ERASURE_VERSION, TAGGED_ERASURE_VERSION, TAGS_VERSION
 use super::{Bounds, Checksum, DraftError, Frame, Framing, LOST_TYPE, Layout, Mark, RESERVED_TYPES};
 use super::{Links, Tags, i64_at, u16_at, u32_at, u64_at};
 use crate::base::config::{LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use crate::storage::bookkeeping::CHECKPOINT_TYPE;
 use crate::storage::query::Wanted;
 use crate::{Seq, Timestamp};
 
@@ -101,6 +102,26 @@ impl EventFraming {
     /// Whether a frame is a mark. Does not verify the frame.
     pub(crate) fn is_mark(frame: &[u8]) -> bool {
         frame.get(DOMAIN_AT) == Some(&DOMAIN_MARK) && frame.get(VERSION_AT) != Some(&1)
+    }
+
+    /// Returns a copy of a verified frame, in which the event is the last of its atomic batch.
+    pub(crate) fn ending_batch(frame: &[u8]) -> Bytes {
+        let mut copy = frame.to_vec();
+        if let Some((links, payload_len)) = payload_field(frame)
+            && let Some((header, body)) = copy.split_at_mut_checked(HEADER)
+        {
+            let (fields, mut checksum) = header.split_at_mut(CHECKSUM_AT);
+            let (_, mut payload_field) = fields.split_at_mut(PAYLOAD_LEN_AT);
+            payload_field.put_u32_le(Links { next: false, ..links }.join(payload_len as usize));
+            checksum.put_u32_le(crc32c::crc32c_append(crc32c::crc32c(fields), body));
+        }
+        copy.into()
+    }
+
+    /// Whether a frame is a checkpoint that ends its atomic batch.
+    pub(crate) fn is_final_checkpoint(frame: &[u8]) -> bool {
+        let is_checkpoint = |labels: RawLabels<'_>| labels.event_type == CHECKPOINT_TYPE.as_bytes();
+        !Self::continues(frame) && RawLabels::of(frame).is_some_and(is_checkpoint)
     }
 }
 

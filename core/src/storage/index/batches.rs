@@ -81,6 +81,12 @@ impl SegmentView {
         }
     }
 
+    /// Whether exactly one more record of the same batch follows `seq`.
+    pub(super) fn is_last_but_one(&self, seq: Seq) -> bool {
+        let next = self.first.until(seq).saturating_add(1);
+        self.batches.is_linked(next) && !self.batches.is_linked(next.saturating_add(1))
+    }
+
     /// Returns the first record of the batch that contains `seq`.
     pub(crate) fn batch_start(&self, seq: Seq) -> Seq {
         let at = self.first.until(seq);

@@ -12,6 +12,7 @@ use super::positions::{List, PositionsInRange, Set, Stored};
 use super::search::IndexPiece;
 use super::sections::FromFile;
 use super::{SegmentView, View};
+use crate::storage::bookkeeping::BOOKKEEPING_TYPES;
 use crate::storage::query::Wanted;
 use crate::{Event, EventFraming, Filter, Framing as _, LOST_TYPE, SegmentId, Seq, Timestamp};
 
@@ -241,8 +242,20 @@ impl EventIndex {
         fetched: FromFile<'a>,
     ) -> PositionsInRange<'a> {
         let range = self.range(from, to);
-        let items = wanted.items().filter_map(|(filter, tags)| self.item(filter, tags, &range, fetched));
+        let items = wanted.items().filter_map(|(filter, tags)| {
+            let item = self.item(filter, tags, &range, fetched)?;
+            if !wanted.hides_from(filter, tags) {
+                return Some(item);
+            }
+            let hidden = BOOKKEEPING_TYPES.map(|event_type| self.of_type(event_type, fetched).within(&range));
+            Some(hidden.into_iter().fold(item, Set::except))
+        });
         PositionsInRange { set: items.fold(Set::EMPTY, Set::or), range }
+    }
+
+    /// Returns the positions of all events that have a type.
+    pub(super) fn of_type<'a>(&'a self, event_type: &str, fetched: FromFile<'a>) -> List<'a> {
+        self.event_types.find(event_type.as_bytes(), fetched).unwrap_or(List::EMPTY)
     }
 
     /// Returns the events in `range` that pass a filter and have all the tags. `None` if there can be none.

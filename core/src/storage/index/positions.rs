@@ -77,6 +77,11 @@ impl<'a> List<'a> {
         range.contains(&found).then_some(found)
     }
 
+    /// Whether the list has a position. Later calls must ask for positions that are further from the same end.
+    pub(super) fn has(&mut self, at: usize, end: SelectionEnd) -> bool {
+        self.find(at..at.saturating_add(1), end).is_some()
+    }
+
     pub(super) fn within(mut self, range: &Range<usize>) -> Self {
         self.drop_before(range.start);
         self.drop_from(range.end);
@@ -137,9 +142,11 @@ pub(super) enum Set<'a> {
     Wide(Box<WideUnion<'a>>),
     /// The events in all of these sets.
     All(Vec<Self>),
+    /// The events of a set that are not in a list.
+    Except(Box<Self>, List<'a>),
 }
 
-impl Set<'_> {
+impl<'a> Set<'a> {
     pub(super) const EMPTY: Self = Self::Any(Vec::new());
 
     pub(super) fn or(self, other: Self) -> Self {
@@ -164,6 +171,10 @@ impl Set<'_> {
         }
     }
 
+    pub(super) fn except(self, list: List<'a>) -> Self {
+        if list.len() == 0 { self } else { Self::Except(Box::new(self), list) }
+    }
+
     /// Returns a limit for the number of events, and so for the steps of a search. It is exact for one list,
     /// and for a union of lists that share no event.
     pub(super) fn len_max(&self) -> usize {
@@ -172,6 +183,7 @@ impl Set<'_> {
             Self::Any(sets) => sets.iter().map(Self::len_max).fold(0, usize::saturating_add),
             Self::Wide(union) => union.sets.iter().map(Self::len_max).fold(0, usize::saturating_add),
             Self::All(sets) => sets.iter().map(Self::len_max).min().unwrap_or(0),
+            Self::Except(set, _) => set.len_max(),
         }
     }
 
@@ -187,6 +199,25 @@ impl Set<'_> {
             }
             Self::Wide(union) => union.find(range, end),
             Self::All(sets) => Self::find_in_all(sets, range, end),
+            Self::Except(set, list) => set.find_except(list, range, end),
+        }
+    }
+
+    fn find_except(
+        &mut self,
+        list: &mut List<'_>,
+        mut range: Range<usize>,
+        end: SelectionEnd,
+    ) -> Option<usize> {
+        loop {
+            let found = self.find(range.clone(), end)?;
+            if !list.has(found, end) {
+                return Some(found);
+            }
+            match end {
+                SelectionEnd::Oldest => range.start = found + 1,
+                SelectionEnd::Newest => range.end = found,
+            }
         }
     }
 

@@ -15,6 +15,7 @@ use super::file::{IndexFile, IndexFileId};
 use super::sections::{Excerpt, Fetched, Miss};
 use super::summary::{Narrowed, Probes};
 use super::{EventIndex, SegmentView, SummaryId, SummaryRead, View};
+use crate::storage::bookkeeping::CHECKPOINT_TYPE;
 use crate::storage::query::Wanted;
 use crate::{EventFraming, ReadRequest, SelectionEnd, Seq};
 
@@ -46,6 +47,8 @@ pub(crate) struct Hit<'a> {
     pub(crate) segment: &'a SegmentView,
     /// The bytes of the event, including the marks between it and the next event.
     pub(crate) bytes: Range<u64>,
+    /// Whether the rest of its atomic batch is a checkpoint that the query hides.
+    pub(crate) precedes_hidden_end: bool,
 }
 
 /// The index of some adjacent events of a segment.
@@ -167,9 +170,17 @@ impl Search {
         let piece_bytes = piece.file.map_or(piece.segment.bytes, |file| file.body.segment.bytes);
         let mut matches = piece.index.search(wanted, left.start, left.end, Some(&fetched));
         let steps_max = matches.set.len_max();
+        let hides_checkpoints = wanted.hides_checkpoints();
+        let mut checkpoints = None;
         let obstacle = loop {
             let at = end.next_of(&mut matches);
             let bytes = at.and_then(|at| piece.index.bytes_of(at, piece_bytes, Some(&fetched)));
+            let precedes_hidden_end = at.is_some_and(|at| {
+                let find = || piece.index.of_type(CHECKPOINT_TYPE, Some(&fetched));
+                hides_checkpoints
+                    && piece.segment.is_last_but_one(piece.index.seq(at))
+                    && checkpoints.get_or_insert_with(find).has(at + 1, end)
+            });
             if let Some(miss) = fetched.miss() {
                 break SearchObstacle::Unread(read_around(miss, self.excerpts.len(), width));
             }
@@ -180,7 +191,7 @@ impl Search {
             let Some(bytes) = bytes else { break SearchObstacle::Bad };
             let seq = piece.index.seq(at);
             end.pass(left, seq..seq.next());
-            take(Hit { seq, segment: piece.segment, bytes })?;
+            take(Hit { seq, segment: piece.segment, bytes, precedes_hidden_end })?;
         };
 
         assert!(file.is_some(), "an index in memory is complete and valid");

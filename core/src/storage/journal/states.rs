@@ -10,8 +10,8 @@ use super::{Accepted, AppendError, Journal};
 use crate::storage::decide::{Caller, Confirmation, Seen};
 use crate::storage::query::Wanted;
 use crate::{
-    Drafts, EventFraming, History, OPEN_END, Query, ReadError, SelectionCursor, Seq, SyncPolicy, Timestamp,
-    Trims,
+    Drafts, EventFraming, Framing as _, History, OPEN_END, Query, ReadError, SelectionCursor, Seq,
+    SyncPolicy, Timestamp, Trims,
 };
 
 #[doc(hidden)]
@@ -79,7 +79,7 @@ impl Journal<EventFraming> {
             }
             for seq in self.view.matching(query, seen.end, written_end) {
                 let frame = self.view.frame_in_memory(seq)?;
-                frames.push(Bytes::copy_from_slice(&frame));
+                frames.push(self.copy_for(query, seq, &frame));
                 seen.matched_end = seq.next();
             }
         }
@@ -98,7 +98,7 @@ impl Journal<EventFraming> {
         }
         let visited = self.visit_unwritten(query.into(), seen.end, |found| match found {
             Ok((seq, frame)) => {
-                frames.push(Bytes::copy_from_slice(frame));
+                frames.push(self.copy_for(query, seq, frame));
                 seen.matched_end = seq.next();
                 ControlFlow::Continue(())
             }
@@ -152,6 +152,26 @@ impl Journal<EventFraming> {
                 caller.add_items(item);
             }
         }
+    }
+
+    /// Copies the frame of a match in memory, in the form in which a selection of the query returns it.
+    fn copy_for(&self, query: &Query, seq: Seq, frame: &[u8]) -> Bytes {
+        let may_precede_hidden_end =
+            EventFraming::continues(frame) && Wanted::from(query).hides_checkpoints();
+        if may_precede_hidden_end && self.is_final_checkpoint(seq.next()) {
+            return EventFraming::ending_batch(frame);
+        }
+        Bytes::copy_from_slice(frame)
+    }
+
+    fn is_final_checkpoint(&self, seq: Seq) -> bool {
+        if seq < self.view.written_end() {
+            return self
+                .view
+                .frame_in_memory(seq)
+                .is_some_and(|frame| EventFraming::is_final_checkpoint(&frame));
+        }
+        self.unwritten_frame(seq).is_some_and(EventFraming::is_final_checkpoint)
     }
 
     /// Updates a state for the rollbacks since it was computed. Returns `None` if they may have discarded one of

@@ -153,6 +153,13 @@ impl Journal<EventFraming> {
         judge(wanted, event.frame)
     }
 
+    pub(super) fn unwritten_frame(&self, seq: Seq) -> Option<&[u8]> {
+        let offset = self.queue.index.as_ref().and_then(|unwritten| unwritten.index.offset(seq));
+        let known = offset.map(|offset| Location { seq, offset }).or_else(|| self.last_indexed());
+        let commit = self.unwritten_commits(seq).next()?;
+        commit.events_from(seq, known).next().map(|event| event.frame)
+    }
+
     /// The first unwritten event that is not indexed.
     fn indexed_end(&self) -> Seq {
         self.queue.index.as_ref().map_or(self.view.written_end(), |unwritten| unwritten.events.end)

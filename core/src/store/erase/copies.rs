@@ -3,7 +3,7 @@
 //! | event | its copy |
 //! |---|---|
 //! | a notice | names no events, because the old numbers would make a read model delete other rows |
-//! | a checkpoint | is unchanged, and its follower refuses to run until an operator moves it |
+//! | a checkpoint | keeps its place, and its follower refuses to run until an operator moves it |
 //! | an erased event | stays marked only as a line of `export`; no append and no route can mark an event |
 
 use alloc::borrow::Cow;
@@ -13,7 +13,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::notice::{NOTICE_TYPE, SOURCE, emptied_notice, with_payload};
-use crate::store::named::{CHECKPOINT_TYPE, Name};
+use crate::store::InvalidRequest;
+use crate::store::forgery::{check_no_notice, check_unforged};
+use crate::store::named::{CHECKPOINT_TYPE, Checkpoint, Landmark, NAMES_TYPE, Name, NameList};
 use crate::{Event, EventDraft, OwnedDraft, Seq, Tags, Timestamp};
 
 /// A warning has at most this many names.
@@ -22,7 +24,6 @@ const SHOWN_MAX: usize = 10;
 const NOTICES: &str = "the copied notices of erasures now name no events, because their numbers may have changed; if you have copied any of those events before their erasure, erase them in the copy too";
 const MARKS: &str = "erased events are copied as ordinary events without data, so `is_erased` is false for the copies, and a receiver can take one for a duplicate of a live CloudEvent; leave them out, or pipe `strandline export` into `strandline import --renumber`";
 const BUILT_NOTICE: &str = "a new event has the type `strandline-erasure`, so read models will delete the rows of the events that it names; if it is a copy from another store, it now names the wrong ones, so leave it out";
-const BUILT_CHECKPOINT: &str = "a new event is the checkpoint of a follower; if it is a copy from another store, its numbers are wrong here, so leave it out";
 const CONTINUED: &str = "the notice of an erasure may name events that this journal already had; read models will delete their rows, but an import erases nothing, so check those events, and erase them here too";
 
 /// Applies the rule to the events of one copy, and gives each warning once.
@@ -35,8 +36,8 @@ pub struct Copies {
 }
 
 impl Copies {
-    /// The types of the events that have numbers in their payloads.
-    pub const TYPES: [&str; 2] = [NOTICE_TYPE, CHECKPOINT_TYPE];
+    /// The types of the events that these rules can change or refuse.
+    pub const TYPES: [&str; 3] = [NOTICE_TYPE, CHECKPOINT_TYPE, NAMES_TYPE];
 
     /// Takes an event that gets another number. Returns the payload to store instead of its own, if any.
     #[must_use]
@@ -57,30 +58,38 @@ impl Copies {
         Some(emptied)
     }
 
-    /// Takes an event that a program has built field by field. That need not be a copy, so it stays as it is.
-    pub fn note_built(&mut self, event: EventDraft<'_>) {
-        if changed_notice(event).is_some() {
-            self.due.insert(BUILT_NOTICE);
-        }
-        if follower_of(event).is_some() {
-            self.due.insert(BUILT_CHECKPOINT);
-        }
+    /// Works like [`renumber`](Self::renumber) for the append of a program. That could be to the store of the original,
+    /// so no follower may rely on the copy of its bookkeeping.
+    ///
+    /// # Errors
+    /// Fails if the copy would have the type of a notice, and could still name events.
+    pub fn of_copy(&mut self, event: EventDraft<'_>) -> Result<Option<String>, InvalidRequest> {
+        let changed = self.renumber(event).or_else(|| disarmed(event));
+        let payload = changed.as_ref().map_or(event.payload, String::as_bytes);
+        check_no_notice(EventDraft { payload, ..event })?;
+        Ok(changed)
     }
 
     /// Returns the events that an append stores. One that has a time of its own counts as a copy.
-    pub fn of_append<'a>(&mut self, events: &'a [OwnedDraft]) -> Cow<'a, [OwnedDraft]> {
+    ///
+    /// # Errors
+    /// Fails if an event is forged.
+    pub fn of_append<'a>(
+        &mut self,
+        events: &'a [OwnedDraft],
+    ) -> Result<Cow<'a, [OwnedDraft]>, InvalidRequest> {
         let mut stored = Cow::Borrowed(events);
         for (index, event) in events.iter().enumerate() {
             let draft = event.as_draft();
             if draft.timestamp.is_none() {
-                self.note_built(draft);
-            } else if let Some(payload) = self.renumber(draft)
+                check_unforged(draft)?;
+            } else if let Some(payload) = self.of_copy(draft)?
                 && let Some(copy) = stored.to_mut().get_mut(index)
             {
                 *copy = with_payload(event, &payload);
             }
         }
-        stored
+        Ok(stored)
     }
 
     /// Takes an event that keeps its number, in a journal whose earlier events may not be those of the original.
@@ -122,6 +131,23 @@ impl Copies {
 fn follower_of(EventDraft { domain, event_type, source, payload, .. }: EventDraft<'_>) -> Option<Name> {
     let timestamp = Timestamp::default();
     Name::of_checkpoint(&Event { seq: Seq::ZERO, timestamp, domain, event_type, source, payload })
+}
+
+/// Returns the payload of a checkpoint that its follower refuses, or of a list that replaces no other.
+fn disarmed(event: EventDraft<'_>) -> Option<String> {
+    match event.event_type {
+        CHECKPOINT_TYPE => {
+            let (mut checkpoint, splitting) = Checkpoint::parse_with_splitting(event.payload).ok()?;
+            // A landmark that is not before its checkpoint shows that the events were renumbered.
+            checkpoint.landmarks = Vec::from([Landmark { seq: Seq::LAST, checksum: 0 }]);
+            Some(checkpoint.encode_with(splitting))
+        }
+        NAMES_TYPE => {
+            let list = NameList::parse(event.payload).filter(|list| list.is_complete)?;
+            Some(NameList { is_complete: false, ..list }.encode())
+        }
+        _ => None,
+    }
 }
 
 fn changed_notice(event: EventDraft<'_>) -> Option<String> {

@@ -24,6 +24,7 @@ mod rewrite;
 #[doc(hidden)]
 pub use copies::{Copies, erased_id};
 pub use files::{Contents, OldSegment};
+pub(super) use notice::is_empty_notice;
 pub use notice::{NOTICE_TYPE, notices, numbers_in_notice, renumbered_notice};
 pub use numbers::Numbers;
 pub use plan::{Choice, Plan, Planner, Tally, Unerasable};

@@ -72,6 +72,19 @@ pub(super) fn emptied_notice(event: EventDraft<'_>) -> Option<String> {
     with_member(event.payload, &["data", "data_base64", "datacontenttype"], &format!(r#""data":{emptied}"#))
 }
 
+/// Whether a payload is that of a notice without numbers, in any spacing, also as the data of a CloudEvent.
+pub(in crate::store) fn is_empty_notice(payload: &[u8]) -> bool {
+    let content = content_of(payload);
+    let Ok(json) = str::from_utf8(&content) else { return false };
+    let mut lists = Vec::new();
+    let read = Members::new(json).read(|name, value| {
+        if name.text().is_some_and(|name| name == "events") {
+            lists.push(value);
+        }
+    });
+    matches!((read, &lists[..]), (Some(()), [list]) if list.items().is_some_and(|items| items.is_empty()))
+}
+
 /// Replaces the members with these names by a new one. `None` unless the JSON is an object with one of them.
 fn with_member(json: &[u8], names: &[&str], new: &str) -> Option<String> {
     let mut members = Vec::new();

@@ -7,15 +7,15 @@ use core::fmt;
 use core::num::NonZeroU64;
 use core::str::FromStr;
 
+use super::lock::LockId;
 use super::names::is_name_list;
 use super::query_text::{self, list, members_of, quoted};
 use super::settings::{GROWTH_MAX, PATIENCE_MS_MAX, QUERY_BYTES_MAX};
 use crate::base::content::json::Value;
+use crate::storage::bookkeeping::{CHECKPOINT_TYPE, NAMES_TYPE};
 use crate::store::{Cause, Failure};
 use crate::{Event, Filter, OwnedDraft, Query, Seq};
 
-/// The type of a checkpoint. Servers refuse the types that begin with `strandline.`.
-pub const CHECKPOINT_TYPE: &str = "follower.checkpoint";
 /// The source of a checkpoint is this text and the name.
 const SOURCE_PREFIX: &str = "/strandline/follower/";
 const VERSION: u64 = 1;
@@ -86,15 +86,19 @@ impl fmt::Display for Name {
 
 /// Whether a match is for the handler. If the events of followers were, two followers of all events would never rest.
 pub(crate) fn is_work(event: &Event<'_>) -> bool {
-    let is_checkpoint = event.event_type == CHECKPOINT_TYPE && event.source.starts_with(SOURCE_PREFIX);
-    !is_checkpoint && !is_name_list(event)
+    !is_bookkeeping(event.event_type, event.source)
 }
 
-/// Whether a query can match an event that is not [work](is_work).
+/// Whether an event with these fields is a checkpoint or a list of names.
+#[must_use]
+pub fn is_bookkeeping(event_type: &str, source: &str) -> bool {
+    let is_checkpoint = event_type == CHECKPOINT_TYPE && source.starts_with(SOURCE_PREFIX);
+    is_checkpoint || is_name_list(event_type, source)
+}
+
+/// Whether a query can match an event that is not [work](is_work). A server of 0.7.0 hides none of them.
 pub(super) fn may_match_own_events(query: &Query) -> bool {
-    query.items().any(|(filter, _)| {
-        filter.selects_type(CHECKPOINT_TYPE) || filter.selects_type(super::names::NAMES_TYPE)
-    })
+    query.items().any(|(filter, _)| filter.selects_type(CHECKPOINT_TYPE) || filter.selects_type(NAMES_TYPE))
 }
 
 /// The state of a name, which determines the instance that may work.
@@ -164,6 +168,8 @@ pub struct Checkpoint {
     pub through: Seq,
     /// The instance that works, or whose handler has failed.
     pub holder: Option<String>,
+    /// The lock that the holder's process has on the directory. `None` if the holder could outlive that lock.
+    pub lock: Option<LockId>,
     /// How long work must be pending without a new checkpoint before another instance takes over.
     pub patience_ms: u64,
     /// The event on which the handler has failed.
@@ -221,13 +227,14 @@ impl Checkpoint {
     /// Returns the payload.
     #[must_use]
     pub fn encode_with(&self, Splitting { checkpoint_every, is_inside_batch }: Splitting) -> String {
-        let Self { state, through, holder, patience_ms, failed, landmarks, query } = self;
+        let Self { state, through, holder, lock, patience_ms, failed, landmarks, query } = self;
         let version = if is_inside_batch { VERSION_INSIDE_BATCH } else { VERSION };
         let mut members = Vec::new();
         members.push(format!("\"version\":{version}"));
         members.push(format!("\"state\":\"{}\"", state.word()));
         members.push(format!("\"through\":{through}"));
         members.extend(holder.iter().map(|holder| format!("\"holder\":{}", quoted(holder))));
+        members.extend(lock.map(|lock| format!("\"lock\":\"{lock}\"")));
         members.push(format!("\"patience_ms\":{patience_ms}"));
         members.extend(checkpoint_every.map(|count| format!("\"checkpoint_every\":{count}")));
         members.extend(failed.iter().map(|failed| format!("\"failed\":{failed}")));
@@ -265,6 +272,7 @@ impl Checkpoint {
             state: object.required("state", state_of)?,
             through: object.required("through", seq_of)?,
             holder: object.optional("holder", |holder| Some(holder.text()?.into_owned()))?,
+            lock: object.optional("lock", |lock| LockId::parse(&lock.text()?)).unwrap_or_default(),
             patience_ms: object.required("patience_ms", patience_of)?,
             failed: object.optional("failed", seq_of)?,
             landmarks: object.required("landmarks", landmarks_of)?,

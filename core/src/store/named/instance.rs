@@ -1,7 +1,8 @@
 //! Decides when an instance claims its name, works, waits, and releases the name.
 //!
 //! A standby takes over when work has been pending, without a new checkpoint, for the patience of the newest checkpoint.
-//! So an idle holder needs no heartbeat.
+//! So an idle holder needs no heartbeat. A holder that has failed, and keeps results, tries again after half of that
+//! patience, because any other instance would repeat their calls.
 
 use alloc::format;
 use alloc::string::String;
@@ -10,14 +11,16 @@ use alloc::vec::Vec;
 
 use super::checkpoint::{Checkpoint, Payload, Place, Splitting, State};
 use super::deadline::Deadline;
+use super::lock::LockId;
 use super::look::{Sight, Stored, check_after, first_pending, may_be_outdated, stranded};
 use super::names::NameList;
 use super::patient::{Patient, may_pass};
+use super::results::Results;
 use super::settings::Settings;
 use super::store::{Handler, Notice};
 use super::work;
-use crate::Seq;
 use crate::store::Failure;
+use crate::{Monotonic, Seq};
 
 /// The most failures in a row after which an instance looks again. The text of a lasting one can change with each event.
 const DOUBTS_MAX: usize = 16;
@@ -28,7 +31,8 @@ const DOUBTS_MAX: usize = 16;
 /// Fails if the instance cannot continue without an operator, or if it was closed and could not release the name.
 pub async fn run(host: &mut impl Handler, settings: &Settings, holder: String) -> Result<(), Failure> {
     let store = Patient::new(host, settings);
-    let mut instance = Instance { store, settings, holder, may_hold: false, standby: None };
+    let results = Results::default();
+    let mut instance = Instance { store, settings, holder, may_hold: false, standby: None, results };
     let mut sight = None;
     let mut doubted: Vec<Failure> = Vec::new();
     while !instance.is_over() {
@@ -46,7 +50,7 @@ pub async fn run(host: &mut impl Handler, settings: &Settings, holder: String) -
             Err(failure) => return Err(settings.name.blame(failure)),
         }
     }
-    Ok(())
+    instance.store.fatal.map_or(Ok(()), |failure| Err(settings.name.blame(failure)))
 }
 
 /// Whether a failure may be gone after a new look. A round can be long enough to meet another restore or trim, but that
@@ -62,6 +66,7 @@ struct Instance<'a, H> {
     /// Whether the newest checkpoint may name this instance.
     may_hold: bool,
     standby: Option<Standby>,
+    results: Results,
 }
 
 /// The wait of an instance for a holder that has pending work.
@@ -70,11 +75,16 @@ struct Standby {
     pending: Seq,
     /// The sum of its pauses. Unlike a clock, this does not count a frozen store against the holder.
     waited_ms: u64,
+    since: Monotonic,
 }
 
 impl<H: Handler> Instance<'_, H> {
     fn is_over(&self) -> bool {
-        self.store.host.is_closing() && !self.may_hold
+        self.is_ending() && !self.may_hold
+    }
+
+    fn is_ending(&self) -> bool {
+        self.store.host.is_closing() || self.store.fatal.is_some()
     }
 
     fn set_may_hold(&mut self, may_hold: bool) {
@@ -90,17 +100,25 @@ impl<H: Handler> Instance<'_, H> {
             Some(sight) => sight,
             None => {
                 self.standby = None;
-                Sight::take(&mut self.store, name).await?
+                let sight = Sight::take(&mut self.store, name).await?;
+                self.results.check_store(&mut self.store).await?;
+                sight
             }
         };
         let holder = sight.newest.as_ref().and_then(|stored| stored.checkpoint.holder.as_ref());
         self.set_may_hold(holder == Some(&self.holder));
+        match &sight.newest {
+            Some(stored) if self.may_hold => {
+                self.results.note_checkpoint(stored.checkpoint.through, sight.end)
+            }
+            _ => self.results = Results::default(),
+        }
 
         let end = sight.end;
         match sight.newest.clone() {
             _ if self.is_over() => {}
             None => self.register(&sight).await?,
-            Some(stored) if self.store.host.is_closing() => self.release(&sight, &stored).await?,
+            Some(stored) if self.is_ending() => self.release(&sight, &stored).await?,
             Some(stored) => self.follow(&mut sight, &stored).await?,
         }
         let is_renewed = sight.end != end;
@@ -114,13 +132,13 @@ impl<H: Handler> Instance<'_, H> {
         let Settings { name, query, patience_ms, .. } = self.settings;
         let checkpoint = &stored.checkpoint;
         self.settings.admit(checkpoint)?;
-        let any_news = || name.checkpoints().or(query);
+        let any_news = || name.checkpoints().or(query).hiding_bookkeeping();
         if checkpoint.state == State::Moved || !self.settings.has_query_of(checkpoint) {
             // The claim settles the query. Without it, no command could compute the lag, or renew the name.
             return self.claim(sight, stored, *patience_ms).await;
         }
         if checkpoint.state == State::Held && self.may_hold {
-            let had_work = work::work(&mut self.store, sight, stored).await?;
+            let had_work = work::work(&mut self.store, sight, stored, &mut self.results).await?;
             return if had_work { Ok(()) } else { self.store.wait(&any_news(), sight.end).await };
         }
 
@@ -133,10 +151,18 @@ impl<H: Handler> Instance<'_, H> {
                 else {
                     return self.store.wait(&any_news(), sight.end).await;
                 };
-                Standby { checkpoint: stored.landmark.seq, pending, waited_ms: 0 }
+                let since = self.store.host.now();
+                Standby { checkpoint: stored.landmark.seq, pending, waited_ms: 0, since }
             }
         };
         if checkpoint.state == State::Released {
+            return self.claim(sight, stored, *patience_ms).await;
+        }
+        if !self.may_hold && LockId::has_ended(checkpoint.lock, self.store.host.lock()) {
+            let holder = checkpoint.holder.as_deref().unwrap_or_default();
+            let message =
+                format!("it takes over from {holder:?}, whose process has lost the lock of the directory");
+            self.store.log(Notice::Warning, &message);
             return self.claim(sight, stored, *patience_ms).await;
         }
         self.stand_by(sight, stored, standby).await
@@ -152,15 +178,20 @@ impl<H: Handler> Instance<'_, H> {
             // The holder has probably waited for the store too.
             standby.waited_ms = 0;
         }
-        let Checkpoint { state, holder, patience_ms, .. } = &stored.checkpoint;
-        if standby.waited_ms < *patience_ms {
+        let Checkpoint { state, ref holder, through, mut patience_ms, .. } = stored.checkpoint;
+        if self.results.has_any_after(through) {
+            // Neither a slow connection nor an outage may let another instance come first.
+            standby.waited_ms = self.store.host.now().since(standby.since);
+            patience_ms /= 2;
+        }
+        if standby.waited_ms < patience_ms {
             let tick_ms = self.settings.tick_ms();
             self.store.host.sleep(tick_ms).await;
             self.standby = Some(Standby { waited_ms: standby.waited_ms + tick_ms, ..standby });
             return Ok(());
         }
 
-        if *state == State::Held {
+        if state == State::Held {
             let message = format!(
                 "it takes over from {:?}, because event {} has been pending for {patience_ms} ms",
                 holder.as_deref().unwrap_or_default(),
@@ -198,6 +229,7 @@ impl<H: Handler> Instance<'_, H> {
         let mut release = stored.successor();
         release.checkpoint.state = State::Released;
         release.checkpoint.holder = None;
+        release.checkpoint.lock = None;
         let is_released = sight.append(&mut self.store, &self.settings.name, Vec::new(), &release).await?;
         self.set_may_hold(!is_released);
         Ok(())
@@ -208,6 +240,7 @@ impl<H: Handler> Instance<'_, H> {
             state: State::Held,
             through,
             holder: Some(self.holder.clone()),
+            lock: self.store.host.lock(),
             patience_ms,
             failed: None,
             landmarks: Vec::new(),

@@ -12,7 +12,7 @@ use super::settings::Settings;
 use super::status::Pending;
 use super::store::{Matches, Search, Store};
 use crate::store::{After, Cause, Failure};
-use crate::{Event, OwnedDraft, Position, Query, Seq};
+use crate::{Event, Filter, OwnedDraft, Position, Query, Seq};
 
 /// The events of followers can come before the first pending one, so a search for it reads this many at once.
 const PROBE_EVENTS: usize = 8;
@@ -203,8 +203,11 @@ pub(super) async fn check_start(
     }
     let found = event_at(store, through, end).await?;
     let batch_end = found.map_or(through, |(_, batch_end)| batch_end);
-    let is_inside_batch = batch_end > through;
-    if is_inside_batch && !splits_batches {
+    let mut place = Place { through, is_inside_batch: batch_end > through };
+    if batch_end == through.next() && !is_visible(store, batch_end, end).await? {
+        place = Place::after_batch(batch_end);
+    }
+    if place.is_inside_batch && !splits_batches {
         let message = format_args!(
             "event {through} is inside an atomic batch; start after its last event, which is {batch_end}, or before its first. Only a name that runs with `checkpoint_every` can start inside"
         );
@@ -215,7 +218,14 @@ pub(super) async fn check_start(
         next.map_err(|failure| too_early(through, failure))?;
     }
     let landmark = found.map(|(landmark, _)| landmark);
-    Ok(Start { place: Place { through, is_inside_batch }, landmark })
+    Ok(Start { place, landmark })
+}
+
+/// Whether the readers of all events get this one. For them, an atomic batch ends before its checkpoint.
+async fn is_visible(store: &mut impl Store, seq: Seq, end: Position) -> Result<bool, Failure> {
+    let search =
+        Search { before: Some(seq.next()), ..Search::between(Filter::all().into(), seq.previous(), end) };
+    Ok(pending(store, search, 1).await?.is_some())
 }
 
 /// Fails unless a new name can start where its program says.

@@ -18,11 +18,13 @@
 mod checkpoint;
 mod deadline;
 mod instance;
+mod lock;
 mod look;
 mod names;
 mod patient;
 mod progress;
 mod query_text;
+mod results;
 mod settings;
 mod status;
 mod steer;
@@ -34,13 +36,16 @@ mod watch;
 mod work;
 
 pub(crate) use checkpoint::is_work;
-pub use checkpoint::{CHECKPOINT_TYPE, Checkpoint, Landmark, Malformed, Name, Splitting, State};
+pub use checkpoint::{Checkpoint, Landmark, Malformed, Name, Splitting, State, is_bookkeeping};
 pub use deadline::{CLOSING_MS, Deadline};
 pub use instance::run;
-pub use names::{NAMES_TYPE, NameList, Names};
+pub use lock::LockId;
+pub use names::{NameList, Names};
 pub use settings::{PATIENCE_MS, Settings};
 pub use status::{Listed, PENDING_MAX, Pending, Status, list, survey};
 pub use steer::{Steered, move_name, retire};
 pub use store::{Handled, Handler, Host, Last, Matches, Notice, Search, Store};
 pub use trim::{Stranded, TrimPlan};
 pub use watch::wait_caught_up;
+
+pub use crate::storage::bookkeeping::{BOOKKEEPING_TYPES, CHECKPOINT_TYPE, NAMES_TYPE};

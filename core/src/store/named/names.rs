@@ -5,18 +5,17 @@
 
 use alloc::collections::BTreeSet;
 use alloc::format;
-use alloc::string::ToString as _;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
-use super::checkpoint::{CHECKPOINT_TYPE, Name};
+use super::checkpoint::Name;
 use super::look::last_of;
 use super::query_text::{list, members_of, quoted};
 use super::store::{Search, Store};
+use crate::storage::bookkeeping::{CHECKPOINT_TYPE, NAMES_TYPE};
 use crate::store::{Cause, Failure};
-use crate::{Event, Filter, OwnedDraft, Position, Query, Seq};
+use crate::{Filter, OwnedDraft, Position, Query, Seq};
 
-/// The type of a list of names.
-pub const NAMES_TYPE: &str = "follower.names";
 const SOURCE: &str = "/strandline/followers";
 /// A search reads this many lists at once. It ends at the newest complete one.
 const LISTS_AT_ONCE: usize = 64;
@@ -30,8 +29,8 @@ pub struct NameList {
     pub is_complete: bool,
 }
 
-pub(super) fn is_name_list(event: &Event<'_>) -> bool {
-    event.event_type == NAMES_TYPE && event.source == SOURCE
+pub(super) fn is_name_list(event_type: &str, source: &str) -> bool {
+    event_type == NAMES_TYPE && source == SOURCE
 }
 
 impl NameList {
@@ -47,9 +46,12 @@ impl NameList {
     /// Returns the event.
     #[must_use]
     pub fn draft(&self) -> OwnedDraft {
+        OwnedDraft::new(NAMES_TYPE, SOURCE, self.encode())
+    }
+
+    pub(crate) fn encode(&self) -> String {
         let names = list(self.names.iter().map(|name| quoted(&name.to_string())));
-        let payload = format!("{{\"version\":1,\"names\":{names},\"complete\":{}}}", self.is_complete);
-        OwnedDraft::new(NAMES_TYPE, SOURCE, payload)
+        format!("{{\"version\":1,\"names\":{names},\"complete\":{}}}", self.is_complete)
     }
 
     /// Parses a payload. `None` if it is malformed, or has another version.

@@ -34,6 +34,8 @@ pub(super) struct Patient<'a, H> {
     pub(super) settings: &'a Settings,
     /// Whether a call has failed since this was last cleared.
     pub(super) was_disturbed: bool,
+    /// The error with which the run ends, once it has released the name.
+    pub(super) fatal: Option<Failure>,
     next_warning: Monotonic,
     has_reached_store: bool,
     /// The time since which all calls have met a wrong server.
@@ -46,6 +48,7 @@ impl<'a, H: Host> Patient<'a, H> {
             host,
             settings,
             was_disturbed: false,
+            fatal: None,
             next_warning: Monotonic::default(),
             has_reached_store: false,
             wrong_since: None,

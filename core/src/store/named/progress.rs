@@ -1,10 +1,13 @@
 //! The work of a holder that no checkpoint covers yet.
 
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::checkpoint::{Landmark, Place};
-use crate::store::{InvalidRequest, check_own_tags};
-use crate::{OwnedDraft, Seq};
+use super::store::Last;
+use crate::store::{InvalidRequest, check_own_tags, check_unforged};
+use crate::{OwnedDraft, Query, Seq};
 
 pub(super) struct Progress {
     /// The end of the atomic batch of the last handled event. More of its events may match.
@@ -26,6 +29,8 @@ pub(super) struct Reaction {
     /// A place that passes all earlier matches.
     pub(super) before: Place,
     pub(super) events: Vec<OwnedDraft>,
+    /// The size of these events.
+    pub(super) bytes: usize,
 }
 
 impl Progress {
@@ -44,20 +49,56 @@ impl Progress {
         Some(if next > self.open { Place::after_batch(self.open) } else { after_last })
     }
 
-    pub(super) fn add_reaction(&mut self, reaction: Reaction, bytes: usize) {
+    pub(super) fn add_reaction(&mut self, reaction: Reaction) {
         if !reaction.events.is_empty() {
-            self.bytes += bytes;
+            self.bytes += reaction.bytes;
             self.reactions.push(reaction);
         }
     }
 }
 
+/// The checked result of one call of the handler.
+pub(super) enum Outcome {
+    Succeeded {
+        events: Vec<OwnedDraft>,
+        bytes: usize,
+    },
+    Failed(String),
+    /// It has returned an event of this type, for which it would be called again.
+    FeedsItself(String),
+    Interrupted,
+}
+
+impl Outcome {
+    pub(super) fn of(last: Last, query: &Query) -> Self {
+        let events = match last {
+            Last::Returned(events) => events,
+            Last::Failed(message) => return Self::Failed(message),
+            Last::Interrupted => return Self::Interrupted,
+        };
+        match (check_returned(&events), unintended_match(query, &events)) {
+            (Err(error), _) => Self::Failed(format!("it has returned an invalid event: {error}")),
+            (Ok(_), Some(event_type)) => Self::FeedsItself(event_type.into()),
+            (Ok(bytes), None) => Self::Succeeded { events, bytes },
+        }
+    }
+}
+
 /// Checks the events that a handler has returned, and returns their size.
-pub(super) fn check_returned(events: &[OwnedDraft]) -> Result<usize, InvalidRequest> {
+fn check_returned(events: &[OwnedDraft]) -> Result<usize, InvalidRequest> {
     let mut bytes = 0;
     for event in events {
         bytes += event.check()?;
+        check_unforged(event.as_draft())?;
     }
     check_own_tags(events)?;
     Ok(bytes)
+}
+
+/// Returns the type of a returned event that the handler would get, although its query has not asked for that type.
+fn unintended_match<'a>(query: &Query, events: &'a [OwnedDraft]) -> Option<&'a str> {
+    events.iter().map(OwnedDraft::parts).find_map(|(event, tags)| {
+        let is_match = query.selects(event.domain, event.source, event.event_type, tags);
+        (is_match && !query.names_type(event.event_type)).then_some(event.event_type)
+    })
 }

@@ -62,6 +62,7 @@ async fn steer(
         let mut payload = sight.newest.as_ref().map_or_else(without_place, Stored::successor);
         payload.checkpoint.state = state;
         payload.checkpoint.holder = None;
+        payload.checkpoint.lock = None;
         payload.checkpoint.failed = None;
         match (through, &sight.newest, &problem) {
             (Some(through), ..) => {
@@ -108,6 +109,7 @@ fn without_place() -> Payload {
         state: State::Retired,
         through: Seq::ZERO,
         holder: None,
+        lock: None,
         patience_ms: 0,
         failed: None,
         landmarks: Vec::new(),

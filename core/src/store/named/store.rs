@@ -8,6 +8,8 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::deadline::Deadline;
+use super::lock::LockId;
+use crate::storage::bookkeeping::BOOKKEEPING_TYPES;
 use crate::store::{After, Failure, Read, Request, StoreAnswer};
 use crate::{Event, EventFraming, Filter, Framing as _, Monotonic, OwnedDraft, Position, Query, Seq};
 
@@ -62,6 +64,12 @@ pub trait Host: Store {
 
     /// Replaces the deadline of the searches, appends and waits. A host whose calls can take long must abandon them then.
     fn set_deadline(&mut self, _deadline: Deadline) {}
+
+    /// Returns the lock that this process has on the directory of the store. A host may state one only if no follower that
+    /// has run under an earlier lock can continue.
+    fn lock(&self) -> Option<LockId> {
+        None
+    }
 
     /// Writes to the program's log.
     fn log(&mut self, notice: Notice, message: &str);
@@ -141,9 +149,10 @@ pub struct Matches {
 }
 
 impl Search {
-    /// Returns a search for the matches after a number, up to a position.
+    /// Returns a search for the matches after a number, up to a position. It finds bookkeeping only by its type.
     pub(super) const fn between(query: Query, after: Seq, end: Position) -> Self {
         let before = Some(end.seq().next());
+        let query = query.hiding_bookkeeping();
         Self { query, after, before, limit: None, is_backwards: false, anchor: Some(end) }
     }
 
@@ -157,9 +166,10 @@ impl Search {
         Self { limit: Some(0), ..Self::newest(Filter::all().into(), Seq::ZERO) }
     }
 
-    /// Returns a search for one event.
+    /// Returns a search for one event, even if it is bookkeeping.
     pub(super) fn event(seq: Seq, anchor: Position) -> Self {
-        let all_later = Self::between(Filter::all().into(), seq.previous(), anchor);
+        let bookkeeping = BOOKKEEPING_TYPES.into_iter().fold(Filter::all(), Filter::event_type);
+        let all_later = Self::between(Query::of(Filter::all()).or(bookkeeping), seq.previous(), anchor);
         Self { before: Some(seq.next()), limit: Some(1), is_backwards: true, ..all_later }
     }
 

@@ -39,6 +39,7 @@ fn the_examples_of_the_format_are_what_a_follower_writes() {
         holder: Some("web-1:4711:c42b344a7317a2ed".into()),
         patience_ms: 30_000,
         failed: None,
+        lock: None,
         landmarks: vec![Landmark { seq: Seq::new(5), checksum: 2_712_847_316 }, Landmark::of(&invoice)],
         query: Some(Filter::all().event_type("invoice.issued").into()),
     };

@@ -17,7 +17,8 @@ use super::checkpoint::{Checkpoint, Landmark, Payload, Place, State, is_work, ma
 use super::deadline::Deadline;
 use super::look::{Sight, Stored, event_at, last_of, pending, stranded};
 use super::patient::Patient;
-use super::progress::{Progress, Reaction, check_returned};
+use super::progress::{Outcome, Progress, Reaction};
+use super::results::Results;
 use super::store::{Handled, Handler, Last, Matches, Notice, Search, Store as _};
 use crate::store::erase::notices;
 use crate::store::{Cause, Failure};
@@ -29,8 +30,6 @@ const WORK_MS: u64 = 100;
 const PATIENCE_FACTOR: u64 = 4;
 /// The search for the start of an atomic batch reads this many events at once.
 const EVENTS_AT_ONCE: usize = 64;
-/// An idle holder passes this many events of followers with a checkpoint, because each look would read them again.
-const LEFT_OUT_MAX: usize = 256;
 /// With `checkpoint_every`, a page has this limit, because only then does it state the ends of all atomic batches.
 const PAGE_EVENTS: usize = 1_000;
 /// With `checkpoint_every`, returned events of this size are stored at once. That is far below the limit of any store.
@@ -42,6 +41,7 @@ pub(super) async fn work(
     store: &mut Patient<'_, impl Handler>,
     sight: &mut Sight,
     stored: &Stored,
+    results: &mut Results,
 ) -> Result<bool, Failure> {
     let through = stored.checkpoint.through;
     let limit = store.settings.splits_batches().then_some(PAGE_EVENTS);
@@ -51,24 +51,10 @@ pub(super) async fn work(
     let progress = Progress::new(through);
     let end = sight.end.seq();
     let stored = stored.clone();
-    let mut work = Work {
-        store,
-        sight,
-        stored,
-        search,
-        page,
-        index: 0,
-        erasures_known: end,
-        left_out: 0,
-        since,
-        progress,
-    };
+    let mut work =
+        Work { store, sight, results, stored, search, page, index: 0, erasures_known: end, since, progress };
     if work.next_event().await?.is_none() {
-        let is_due = work.left_out >= LEFT_OUT_MAX;
-        if is_due {
-            work.complete(Place::after_batch(end)).await?;
-        }
-        return Ok(is_due);
+        return Ok(false);
     }
     while work.step().await? == Flow::Continue {}
     Ok(true)
@@ -83,6 +69,7 @@ enum Flow {
 struct Work<'a, 'host, H> {
     store: &'a mut Patient<'host, H>,
     sight: &'a mut Sight,
+    results: &'a mut Results,
     /// The newest checkpoint, which names this instance.
     stored: Stored,
     /// The search for the next page.
@@ -92,8 +79,6 @@ struct Work<'a, 'host, H> {
     index: usize,
     /// No notice of an erasure up to this number is newer than the page.
     erasures_known: Seq,
-    /// The events of followers that were left out.
-    left_out: usize,
     /// The time of the last checkpoint.
     since: Monotonic,
     progress: Progress,
@@ -146,10 +131,7 @@ impl<H: Handler> Work<'_, '_, H> {
         loop {
             match self.page.get(self.index) {
                 Some(event) if is_work(&event) => return Ok(Some(event.seq)),
-                Some(_) => {
-                    self.index += 1;
-                    self.left_out += 1;
-                }
+                Some(_) => self.index += 1,
                 None if self.page.has_more => self.read_page().await?,
                 None => return Ok(None),
             }
@@ -177,7 +159,7 @@ impl<H: Handler> Work<'_, '_, H> {
 
     /// Returns the next events of the page that are all work, up to the number `last`.
     fn run_up_to(&self, last: Seq) -> Range<usize> {
-        let end = self.page.frames.partition_point(|frame| EventFraming::stated_seq(frame) <= Some(last));
+        let end = self.index_after(last);
         if !may_match_own_events(&self.store.settings.query) {
             return self.index..end;
         }
@@ -188,33 +170,75 @@ impl<H: Handler> Work<'_, '_, H> {
     }
 
     async fn handle(&mut self, indexes: Range<usize>, until: Monotonic) -> Result<Flow, Failure> {
-        let Handled { count, last } = self.store.host.handle(&self.page, indexes.clone(), until).await;
-        assert!((1..=indexes.len()).contains(&count), "the handler gets at least one event, and no other");
-        // The time of the handler does not count against the store.
-        self.store.host.set_deadline(Deadline::OF_HOLDER);
+        let first = self.seq_at(indexes.start);
+        let kept = self.kept_result(indexes.clone());
+        let is_new = kept.is_none();
+        let Handled { count, last } = match kept {
+            Some(handled) => handled,
+            None => self.call_handler(indexes.clone(), until).await,
+        };
+        let seq = self.seq_at(indexes.start + count - 1);
+        let outcome = Outcome::of(last, &self.store.settings.query);
+        match &outcome {
+            Outcome::Succeeded { events, .. } if is_new => self.results.add(first, seq, events.clone()),
+            _ if is_new && first < seq => {
+                self.results.add(first, self.seq_at(indexes.start + count - 2), Vec::new())
+            }
+            _ => {}
+        }
 
-        let seq = self.page.get(indexes.start + count - 1).expect("the page has the handled events").seq;
         let splits_batches = self.store.settings.splits_batches();
         // A last event that has failed becomes part of the progress only if the checkpoint will leave out its batch.
         self.pass(if splits_batches { count - 1 } else { count }).await?;
         let before = self.place_before(seq);
 
-        match last {
-            Last::Returned(events) => match check_returned(&events) {
-                Ok(bytes) => {
-                    self.pass(usize::from(splits_batches)).await?;
-                    self.progress.add_reaction(Reaction { cause: seq, before, events }, bytes);
-                    Ok(Flow::Continue)
-                }
-                Err(error) => self.fail(seq, &format!("it has returned an invalid event: {error}")).await,
-            },
-            Last::Failed(message) => self.fail(seq, &message).await,
-            Last::Interrupted if splits_batches => self.stop_at(before).await,
-            Last::Interrupted => {
+        match outcome {
+            Outcome::Succeeded { events, bytes } => {
+                self.pass(usize::from(splits_batches)).await?;
+                self.progress.add_reaction(Reaction { cause: seq, before, events, bytes });
+                Ok(Flow::Continue)
+            }
+            Outcome::Failed(message) => self.fail(seq, &message).await,
+            Outcome::FeedsItself(event_type) => self.end_run(seq, &event_type).await,
+            Outcome::Interrupted if splits_batches => self.stop_at(before).await,
+            Outcome::Interrupted => {
                 self.show_progress().await?;
                 Ok(Flow::Stop)
             }
         }
+    }
+
+    /// Returns the result of an earlier attempt, if the handler has already succeeded for the first of these events.
+    fn kept_result(&self, indexes: Range<usize>) -> Option<Handled> {
+        let first = self.seq_at(indexes.start);
+        let (last, run) = self.results.run_from(first).filter(|(_, run)| run.first <= first)?;
+        let end = indexes.end.min(self.index_after(last));
+        let returned = if self.seq_at(end - 1) == last { run.returned.clone() } else { Vec::new() };
+        Some(Handled { count: end - indexes.start, last: Last::Returned(returned) })
+    }
+
+    /// Calls the handler with some events, but with none that has a kept result.
+    async fn call_handler(&mut self, mut indexes: Range<usize>, until: Monotonic) -> Handled {
+        if let Some((_, run)) = self.results.run_from(self.seq_at(indexes.start)) {
+            indexes.end = indexes.end.min(self.index_after(run.first.previous()));
+        }
+        let count_max = indexes.len();
+        let handled = self.store.host.handle(&self.page, indexes, until).await;
+        assert!(
+            (1..=count_max).contains(&handled.count),
+            "the handler gets at least one event, and no other"
+        );
+        // The time of the handler does not count against the store.
+        self.store.host.set_deadline(Deadline::OF_HOLDER);
+        handled
+    }
+
+    fn seq_at(&self, index: usize) -> Seq {
+        self.page.get(index).expect("the page has the handled events").seq
+    }
+
+    fn index_after(&self, last: Seq) -> usize {
+        self.page.frames.partition_point(|frame| EventFraming::stated_seq(frame) <= Some(last))
     }
 
     /// Adds the next events of the page to the progress.
@@ -314,27 +338,56 @@ impl<H: Handler> Work<'_, '_, H> {
         self.commit(Vec::new(), &payload).await
     }
 
-    /// Stores the progress before a failed event or its batch, and lets all instances wait for the patience.
+    /// Stores the progress before a failed event or its batch, and lets all instances wait.
     async fn fail(&mut self, seq: Seq, error: &str) -> Result<Flow, Failure> {
-        let place = if self.store.settings.splits_batches() {
-            self.place_before(seq)
-        } else {
-            self.progress.reactions.clear();
-            self.before_open_batch().await?
-        };
+        let place = self.retreat_before(seq).await?;
         let payload = self.report(seq, place, error);
         self.commit_reactions(&payload).await?;
         Ok(Flow::Stop)
     }
 
-    /// Logs a failure, and returns its checkpoint.
-    fn report(&mut self, seq: Seq, place: Place, error: &str) -> Payload {
-        let settings = self.store.settings;
+    /// Works like [`fail`](Self::fail) for a handler that would feed itself for ever, but lets the run end.
+    async fn end_run(&mut self, seq: Seq, event_type: &str) -> Result<Flow, Failure> {
+        let message = format!(
+            "for event {seq}, the handler has returned an event of the type {event_type:?}, which matches the follower's own query; that event is not stored, and event {seq} is not passed. Return an event that does not match, or name the types to handle in the query, and run `{}`",
+            self.store.settings.name.move_command()
+        );
+        self.store.fatal = Some(Failure::new(Cause::Refused, message));
+        let place = self.retreat_before(seq).await?;
+        let payload = self.failure_at(seq, place);
+        self.commit_reactions(&payload).await?;
+        Ok(Flow::Stop)
+    }
+
+    /// Returns the place at which work continues after a failure, and drops the reactions that it does not pass.
+    async fn retreat_before(&mut self, seq: Seq) -> Result<Place, Failure> {
+        if self.store.settings.splits_batches() {
+            return Ok(self.place_before(seq));
+        }
+        self.progress.reactions.clear();
+        self.before_open_batch().await
+    }
+
+    fn failure_at(&self, seq: Seq, place: Place) -> Payload {
         let mut payload = self.payload(place);
         payload.checkpoint.state = State::Failed;
         payload.checkpoint.failed = Some(seq);
         if place.through == self.stored.checkpoint.through {
-            payload.checkpoint.patience_ms = settings.patience_near(self.stored.checkpoint.patience_ms);
+            payload.checkpoint.patience_ms =
+                self.store.settings.patience_near(self.stored.checkpoint.patience_ms);
+        }
+        payload
+    }
+
+    /// Logs a failure, and returns its checkpoint.
+    fn report(&mut self, seq: Seq, place: Place, error: &str) -> Payload {
+        let settings = self.store.settings;
+        let mut payload = self.failure_at(seq, place);
+        let mut pause_ms = payload.checkpoint.patience_ms;
+        if self.results.has_any_after(place.through) {
+            // The other instances lack these results, so they wait twice as long.
+            payload.checkpoint.patience_ms = settings.patience_near(2 * pause_ms);
+            pause_ms = payload.checkpoint.patience_ms / 2;
         }
 
         let command = settings.name.move_command();
@@ -342,13 +395,12 @@ impl<H: Handler> Work<'_, '_, H> {
             format!("`{command} --through {seq}` would skip it too")
         } else {
             format!(
-                "`{command} --through {}` would skip it too, but with every other match of its atomic batch. Each attempt repeats the effects for that batch, unless you set the option `checkpoint_every`",
+                "`{command} --through {}` would skip it too, but with every other match of its atomic batch, unless you set the option `checkpoint_every`",
                 self.progress.open
             )
         };
         let message = format!(
-            "the handler has failed on event {seq}: {error}; nothing is skipped, and an instance tries again in {} ms. If the event cannot be handled, let the handler ignore it. {way_out}",
-            payload.checkpoint.patience_ms
+            "the handler has failed on event {seq}: {error}; nothing is skipped, and an instance tries again in {pause_ms} ms. If the event cannot be handled, let the handler ignore it. {way_out}"
         );
         self.store.log(Notice::Error, &message);
         payload
@@ -379,7 +431,9 @@ impl<H: Handler> Work<'_, '_, H> {
         if self.store.settings.splits_batches() {
             return self.commit_one_by_one(reactions, payload).await;
         }
-        let seq = self.progress.last.map_or(payload.checkpoint.through, |landmark| landmark.seq);
+        // Only another result can make the batch fit, and the largest one is the most likely cause.
+        let largest = reactions.iter().max_by_key(|reaction| reaction.bytes);
+        let seq = largest.expect("the store has refused some reactions").cause;
         let closed = self.before_open_batch().await?;
         self.fail_to_store(seq, closed, &refusal).await
     }
@@ -387,7 +441,7 @@ impl<H: Handler> Work<'_, '_, H> {
     /// Gives each reaction its own checkpoint. Only one that the store refuses alone is a failure of the handler.
     async fn commit_one_by_one(&mut self, reactions: Vec<Reaction>, last: &Payload) -> Result<Flow, Failure> {
         let mut rest = reactions.into_iter().peekable();
-        while let Some(Reaction { cause, before, events }) = rest.next() {
+        while let Some(Reaction { cause, before, events, .. }) = rest.next() {
             let mut payload = match rest.peek() {
                 Some(next) => self.payload(next.before),
                 None => last.clone(),
@@ -408,6 +462,7 @@ impl<H: Handler> Work<'_, '_, H> {
     }
 
     async fn fail_to_store(&mut self, seq: Seq, place: Place, refusal: &Failure) -> Result<Flow, Failure> {
+        self.results.reject(seq);
         let error = format!("the store has refused the events that it has returned: {}", refusal.message);
         let payload = self.report(seq, place, &error);
         self.commit(Vec::new(), &payload).await?;
@@ -428,6 +483,7 @@ impl<H: Handler> Work<'_, '_, H> {
 
             let Checkpoint { through, state, .. } = newest.checkpoint;
             self.stored = newest;
+            self.results.note_checkpoint(through, self.sight.end);
             if (through, state) == (checkpoint.through, checkpoint.state) {
                 let own_events = if is_stored { returned.len() as u64 + 1 } else { 0 };
                 let known = core::mem::replace(&mut self.erasures_known, self.sight.end.seq());

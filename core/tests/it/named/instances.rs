@@ -1,6 +1,6 @@
 //! When an instance claims its name, stands by, and releases the name.
 
-use strandline_core::store::named::{Checkpoint, Landmark, Notice, Settings, State};
+use strandline_core::store::named::{Checkpoint, Landmark, LockId, Notice, Settings, State};
 use strandline_core::store::{After, Cause};
 use strandline_core::{Position, Seq};
 
@@ -248,5 +248,23 @@ fn a_trim_of_events_that_a_name_has_not_passed_ends_its_instances() {
         world.trim_to(2);
         assert_fails(world.run(), Cause::MissingEvents, "some events after its checkpoint at 0 were trimmed");
         assert_eq!(world.handled, []);
+    }
+}
+
+#[test]
+fn only_the_holder_of_an_earlier_lock_is_replaced_at_once() {
+    let [old, new] = [1, 2].map(|id| Some(LockId(id)));
+    for state in [State::Held, State::Failed] {
+        for (stated, own, waited_ms) in
+            [(old, new, 0), (new, new, 1_000), (old, None, 1_000), (None, new, 1_000)]
+        {
+            let mut world = World::new("a");
+            world.register("mailer", &Checkpoint { lock: stated, ..checkpoint(state, 0) });
+            world.lock = own;
+            world.run().unwrap();
+            assert_eq!((&world.handled[..], world.now_ms), (&[1][..], waited_ms), "{stated:?} {own:?}");
+            let locks = Vec::from_iter(world.checkpoints().iter().map(|checkpoint| checkpoint.lock));
+            assert_eq!(locks, [stated, own, own, None]);
+        }
     }
 }

@@ -8,7 +8,6 @@ use strandline_core::{Filter, OwnedDraft, Seq};
 
 use super::{World, assert_fails, checkpoint, failure, finish, name};
 use crate::disk::at;
-use crate::store::source;
 
 fn statuses(world: &mut World, known: &mut Names) -> Result<Vec<Status>, Failure> {
     let first = world.first();
@@ -191,7 +190,8 @@ fn counting_large_events_ends_early_and_says_so() {
 fn counting_also_ends_among_the_events_of_followers() {
     let mut world = World::new("");
     let other = "/strandline/follower/audit";
-    world.register("mailer", &Checkpoint { query: Some(source(other)), ..checkpoint(State::Held, 0) });
+    let query = Some(Filter::all().event_type(CHECKPOINT_TYPE).source(other).into());
+    world.register("mailer", &Checkpoint { query, ..checkpoint(State::Held, 0) });
     let audit = |payload_len: usize| OwnedDraft::new(CHECKPOINT_TYPE, other, vec![0; payload_len]);
     let overhead = audit(0).check().unwrap();
     for _ in 0..12 {

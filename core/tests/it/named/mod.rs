@@ -5,6 +5,7 @@ mod formats;
 mod instances;
 mod listing;
 mod outages;
+mod retries;
 mod splitting;
 mod steering;
 mod trims;
@@ -47,6 +48,7 @@ fn checkpoint(state: State, through: u64) -> Checkpoint {
         state,
         through: Seq::new(through),
         holder: Some("other".into()),
+        lock: None,
         patience_ms: PATIENCE_MS,
         failed: None,
         landmarks: Vec::new(),

@@ -128,7 +128,7 @@ fn only_the_events_that_the_store_refuses_alone_are_a_failure() {
     world.append_max = 2;
     world.results.insert(2, Last::Returned(vec![reply(0), reply(0)]));
     world.run().unwrap();
-    assert_eq!(world.handled, [1, 2, 3, 2, 3]);
+    assert_eq!(world.handled, [1, 2, 3, 2]);
     assert!(world.written().starts_with("name+held 0, r+held 1 inside, failed 1 inside, held 1 inside, "));
     assert!(world.log[0].1.contains("failed on event 2: the store has refused"), "{:?}", world.log);
 }
@@ -189,7 +189,7 @@ fn an_instance_without_the_option_continues_inside_a_batch_but_splits_no_other()
     world.settings = mailer(source("a"), After::START);
     world.results.insert(3, Last::Failed("no mail".into()));
     world.run().unwrap();
-    assert_eq!(world.handled, [1, 2, 3, 2, 3]);
+    assert_eq!(world.handled, [1, 2, 3, 3]);
     assert_eq!(world.written(), "held 1 inside, failed 1 inside, held 1 inside, r+r+held 11, released 11");
     assert!(world.log[0].1.ends_with("unless you set the option `checkpoint_every`"), "{:?}", world.log);
     assert_fails(move_to(&mut world, 2), Cause::Invalid, "Only a name that runs with `checkpoint_every`");

@@ -1,10 +1,12 @@
 //! Which events a holder handles, and which checkpoints cover them.
 
+use strandline_core::store::erase::NOTICE_TYPE;
 use strandline_core::store::named::{CHECKPOINT_TYPE, Last, NAMES_TYPE, Notice, State};
 use strandline_core::store::{After, Cause};
 use strandline_core::{Filter, OwnedDraft, Seq};
 
 use super::{World, assert_fails, checkpoint, failure, mailer};
+use crate::store::source;
 
 fn replying(events: &str) -> World {
     let mut world = World::new(events);
@@ -91,10 +93,10 @@ fn an_interrupted_handler_passes_only_the_earlier_batches() {
 }
 
 #[test]
-fn after_a_failure_the_whole_atomic_batch_is_handled_again() {
+fn after_a_failure_only_the_failed_event_is_handled_again_but_no_checkpoint_splits_its_batch() {
     let mut world = failing("a aaa", 3);
     world.run().unwrap();
-    assert_eq!(world.handled, [1, 2, 3, 2, 3, 4]);
+    assert_eq!(world.handled, [1, 2, 3, 3, 4]);
     assert_eq!(world.written(), "name+held 0, failed 1, held 1, held 8, released 8");
     assert_eq!(world.now_ms, 1_000);
     let failed = Vec::from_iter(world.checkpoints().iter().map(|checkpoint| checkpoint.failed.map(Seq::get)));
@@ -128,7 +130,8 @@ fn the_start_of_a_long_atomic_batch_is_searched_in_pages() {
 #[test]
 fn an_invalid_returned_event_counts_as_a_failure() {
     let reserved = OwnedDraft::new("t", "r", "").tag(&format!("strandline.call:{}", "0".repeat(32)));
-    for invalid in [OwnedDraft::new("t", "r", "").domain(0), reserved] {
+    let forged = [CHECKPOINT_TYPE, NAMES_TYPE, NOTICE_TYPE].map(|forged| OwnedDraft::new(forged, "r", "{}"));
+    for invalid in [OwnedDraft::new("t", "r", "").domain(0), reserved].into_iter().chain(forged) {
         let mut world = World::new("a");
         world.results.insert(1, Last::Returned(vec![invalid]));
         world.run().unwrap();
@@ -241,7 +244,7 @@ fn events_that_only_resemble_those_of_followers_are_work() {
     for source in ["/strandline/follower/audit", "/strandline/followers"] {
         world.append(vec![OwnedDraft::new("t", source, "")]);
     }
-    world.settings = mailer(Filter::all().into(), After::START);
+    world.settings = mailer(source("a").or(Filter::all().event_type("t")), After::START);
     world.run().unwrap();
     assert_eq!(world.handled, [1, 2, 3, 4]);
 }
@@ -259,15 +262,67 @@ fn a_query_that_excludes_the_events_of_followers_is_handled_in_whole_pages() {
 }
 
 #[test]
-fn an_idle_holder_passes_many_events_of_other_followers() {
-    for (count, written) in [(254, "name+held 0, released 0"), (255, "name+held 0, held 256, released 256")] {
-        let mut world = World::new("");
-        world.settings = mailer(Filter::all().into(), After::START);
-        // The first two events of its own count too.
-        for _ in 1..count {
-            world.put("audit", &checkpoint(State::Held, 0));
-        }
-        world.run().unwrap();
-        assert_eq!(world.written(), written);
+fn an_idle_holder_neither_reads_nor_passes_the_events_of_other_followers() {
+    let mut world = World::new("");
+    world.settings = mailer(Filter::all().into(), After::START);
+    world.page_max = 1;
+    for _ in 0..300 {
+        world.put("audit", &checkpoint(State::Held, 0));
     }
+    world.before("wait", |world| world.put("audit", &checkpoint(State::Held, 0)));
+    world.run().unwrap();
+    assert_eq!(world.written(), "name+held 0, released 0");
+    assert_eq!(world.calls_of("find any").len(), 3, "two searches check the start, and one looks for work");
+    assert_eq!(world.calls_of("wait").len(), 1);
+}
+
+#[test]
+fn a_returned_event_that_matches_the_query_without_its_type_ends_the_run() {
+    for (every, written) in
+        [(None, "r+held 1, failed 1, released 1"), (Some(9), "r+r+failed 2 inside, released 2 inside")]
+    {
+        let mut world = replying("a aa");
+        if let Some(matches) = every {
+            world.settings = world.settings.clone().checkpoint_every(matches).unwrap();
+        }
+        world
+            .results
+            .insert(3, Last::Returned(vec![OwnedDraft::new("t", "r", ""), OwnedDraft::new("mail", "a", "")]));
+        assert_fails(
+            world.run(),
+            Cause::Refused,
+            "for event 3, the handler has returned an event of the type \"mail\"",
+        );
+        assert_eq!(world.handled, [1, 2, 3]);
+        assert_eq!(world.written(), format!("name+held 0, {written}"));
+        assert_eq!(world.checkpoints().pop().unwrap().failed, Some(Seq::new(3)));
+
+        world.run().unwrap();
+        assert_eq!(
+            (world.handled.last(), world.now_ms),
+            (Some(&3), 0),
+            "a corrected handler gets the event at once"
+        );
+    }
+}
+
+#[test]
+fn a_returned_event_is_handled_if_the_query_names_its_type() {
+    let mut world = World::new("a");
+    world.settings = mailer(Filter::all().event_type("t").into(), After::START);
+    world.results.insert(1, Last::Returned(vec![OwnedDraft::new("t", "r", "")]));
+    world.run().unwrap();
+    assert_eq!(world.handled, [1, 4]);
+}
+
+#[test]
+fn a_name_can_start_after_the_last_visible_event_of_a_batch() {
+    let mut world = World::new("");
+    let audit = OwnedDraft::new(CHECKPOINT_TYPE, "/strandline/follower/audit", "{}");
+    world.append(vec![OwnedDraft::new("t", "a", ""), audit]);
+    world.write("a");
+    world.settings = mailer(source("a"), After::Number(Seq::new(1)));
+    world.run().unwrap();
+    assert_eq!(world.handled, [3]);
+    assert!(world.written().starts_with("name+held 2, "));
 }

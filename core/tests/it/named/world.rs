@@ -6,8 +6,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use strandline_core::store::erase::NOTICE_TYPE;
 use strandline_core::store::named::{
-    self, CHECKPOINT_TYPE, Checkpoint, Deadline, Handled, Handler, Host, Last, Matches, NAMES_TYPE, NameList,
-    Notice, Search, Settings,
+    self, CHECKPOINT_TYPE, Checkpoint, Deadline, Handled, Handler, Host, Last, LockId, Matches, NAMES_TYPE,
+    NameList, Notice, Search, Settings,
 };
 use strandline_core::store::{
     After, Cause, Failure, LookedUp, Place, Read, Request, Source, Stop, StoreAnswer, look_up,
@@ -48,6 +48,7 @@ pub(super) struct World {
     /// The most events in an append.
     pub(super) append_max: usize,
     pub(super) deadline: Deadline,
+    pub(super) lock: Option<LockId>,
 
     /// The time that the handler needs for an event.
     pub(super) handler_ms: u64,
@@ -78,6 +79,7 @@ impl World {
             loses_answer: false,
             append_max: usize::MAX,
             deadline: Deadline::default(),
+            lock: None,
             handler_ms: 0,
             is_replying: false,
             results: BTreeMap::new(),
@@ -346,6 +348,10 @@ impl Host for World {
 
     fn set_deadline(&mut self, deadline: Deadline) {
         self.deadline = deadline;
+    }
+
+    fn lock(&self) -> Option<LockId> {
+        self.lock
     }
 
     fn log(&mut self, notice: Notice, message: &str) {

@@ -99,6 +99,9 @@ impl HttpLink {
         if let Some(expectation) = expectation {
             head = head.header(IDENTITY, expectation.to_string());
         }
+        if request.hides_bookkeeping() {
+            head = head.header(Request::HIDE_HEADER, Request::HIDE_BOOKKEEPING);
+        }
 
         let node = &self.client.nodes.list[address];
         let request = self.client.complete(node, head, wire::request::encode(request).into())?;

@@ -4,7 +4,9 @@ use std::error::Error;
 use std::future::pending;
 use std::ops::Range;
 
-use strandline_core::store::named::{Deadline, Handled, Handler, Host, Last, Matches, Notice, Search, Store};
+use strandline_core::store::named::{
+    Deadline, Handled, Handler, Host, Last, LockId, Matches, Notice, Search, Store,
+};
 use strandline_core::store::{Cause, Failure};
 use strandline_core::{Monotonic, OwnedDraft, Position, Query, Seq};
 
@@ -139,6 +141,13 @@ impl<H> Host for FollowerHost<'_, H> {
 
     fn set_deadline(&mut self, deadline: Deadline) {
         self.deadline = deadline;
+    }
+
+    fn lock(&self) -> Option<LockId> {
+        match &self.calls.store.backend {
+            Backend::Local(local) => Some(local.lock()),
+            Backend::Remote(_) => None,
+        }
     }
 
     fn log(&mut self, notice: Notice, message: &str) {

@@ -49,7 +49,7 @@ impl<S: Clone + Send + Sync + 'static> States<S> {
 
     /// Names the state that results from the events that match a query. This reads nothing yet.
     pub fn of(&self, query: impl Into<Query>) -> State<S> {
-        State { kind: Arc::clone(&self.kind), query: query.into(), saved: None }
+        State { kind: Arc::clone(&self.kind), query: query.into().hiding_bookkeeping(), saved: None }
     }
 }
 
