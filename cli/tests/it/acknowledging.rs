@@ -1,4 +1,4 @@
-//! `sub --durable` acknowledges batches, but each clean end leaves exactly the printed events acknowledged.
+//! `sub --durable` acknowledges batches, but each clean end leaves exactly those events acknowledged that were read.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::{Child, ChildStdout, Stdio};
@@ -60,7 +60,7 @@ fn ctrl_c_within_a_batch_repeats_and_skips_nothing() {
 
 #[test]
 #[cfg_attr(windows, ignore = "a test cannot send Ctrl-C to one process")]
-fn a_full_pipe_does_not_hold_back_the_acknowledgement_of_its_events() {
+fn a_stalled_reader_has_its_lines_acknowledged_but_not_the_one_in_the_pipe() {
     let backlog = Backlog::new();
     let (mut child, output) = backlog.follow(1);
     wait_until("the batch is acknowledged", || {
@@ -69,16 +69,17 @@ fn a_full_pipe_does_not_hold_back_the_acknowledgement_of_its_events() {
     });
     assert!(signal("-TERM", child.id()));
     child.wait().unwrap();
-    assert_eq!(backlog.passed(), 1 + output.lines().count());
+    assert_eq!(backlog.passed(), 1);
+    assert!(output.lines().count() <= 1);
 }
 
 #[test]
-fn a_closed_pipe_repeats_no_event_that_was_read() {
+fn a_closed_pipe_repeats_exactly_the_events_that_were_not_read() {
     let backlog = Backlog::new();
     let (mut child, output) = backlog.follow(20);
     drop(output);
     assert_eq!(child.wait().unwrap().code(), Some(0));
-    assert!(backlog.passed() >= 20);
+    assert_eq!(backlog.passed(), 20);
 }
 
 #[test]

@@ -11,14 +11,13 @@ use serde_json::value::RawValue;
 use strandline_http::Gap;
 use strandline_http::client::{Client, Received, SubscribeRequest};
 
-use crate::input::filter_flags::{QueryFlags, selects_all};
+use crate::input::filter_flags::QueryFlags;
 use crate::input::server_flags::{ServerFlags, log_connection_failures, runtime};
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::terminal::print_json;
-use crate::output::trimmed::warn_of_trimmed;
 use crate::platform::ReaderWatch;
 use crate::signals;
-use printer::Printer;
+use printer::{Line, Printer};
 
 /// The time to wait for the first message of a connection that may have none.
 const FIRST_MESSAGE_WAIT: Duration = Duration::from_secs(3);
@@ -34,25 +33,25 @@ const FIRST_MESSAGE_WAIT: Duration = Duration::from_secs(3);
 /// With --tag, `sub` follows one entity, and stores nothing on the server. So it cannot be --durable. It gets
 /// all missed events that are retained, as with --fetch-missed.
 ///
-/// In `sub --durable NAME | worker`, an event is acknowledged once it is in the pipe. If the worker ends, it
-/// loses the events that it has not processed. So let it store the number of its last event, and pass that to
-/// --after, or let it acknowledge over HTTP itself.
+/// In `sub --durable NAME | worker`, the pipe holds one line at a time, and an event is acknowledged only after
+/// the worker has read its line. So the next run begins with the first line that the worker has not read. To
+/// acknowledge an event only after you have processed it, use a client or HTTP.
 #[derive(Args)]
 pub(crate) struct Flags {
     #[command(flatten)]
     server: ServerFlags,
     /// Name of a durable subscription; a new name starts with the next published event
     ///
-    /// The filter of this run replaces the stored filter. `sub` warns if waiting events no longer match.
+    /// The filter of this run replaces the stored filter, unless that would give up waiting events.
     #[arg(long, value_name = "NAME")]
     durable: Option<String>,
-    /// Start after this event; 0 for all retained events; the default is the stored position, or the newest
+    /// Start after this event; 0 for all events; the default is the stored position, or the newest
     /// event if no position is stored
     ///
     /// If you missed more events than the server replays, you get a gap. With --fetch-missed, you get all of
     /// them that are still retained. If SEQ is before the acknowledged position, events are repeated in
-    /// this run. If that causes a gap, later runs get it too. 0 discards a waiting gap, and reports dropped
-    /// events only with a filter: as a gap with --tag, and otherwise as a warning.
+    /// this run. If that causes a gap, later runs get it too. 0 discards a waiting gap. It reports the dropped
+    /// events as a gap, and the retained ones follow.
     #[arg(long, value_name = "SEQ")]
     after: Option<u64>,
     /// Fetch all missed events that are retained, however many they are
@@ -89,28 +88,17 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     runtime()?.block_on(print(flags.server.client()?, request, flags))
 }
 
-/// Warns if a filter is to search all events, but the server has dropped some. The subscriber reports any failure.
-async fn warn_if_partial(client: &Client, flags: &Flags) {
-    if flags.after == Some(0)
-        && !selects_all(&flags.query.query())
-        && let Ok(first @ 2..) = client.first_retained().await
-    {
-        warn_of_trimmed(client.address(), first.into());
-    }
-}
-
 async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Result<Outcome, Failure> {
-    warn_if_partial(&client, flags).await;
     if flags.durable.is_some() {
         signals::defer();
         signals::limit_delay();
     }
     let subscriber = client.subscribe(request.clone());
     let subscriber = if flags.fetch_missed { subscriber.fetch_missed() } else { subscriber };
-    let mut printer = Printer::new(subscriber, flags);
+    let watched = ReaderWatch::of_stdout();
+    let mut printer = Printer::new(subscriber, flags, &watched);
     let mut last = None;
     let mut has_expired = false;
-    let watched = ReaderWatch::of_stdout();
     let mut left = flags.limit.unwrap_or(u64::MAX);
     let mut outcome = Outcome::Sound;
 
@@ -123,17 +111,24 @@ async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Resu
         };
         match delivered.map_err(|error| flags.server.failure(error))? {
             Received::Event { sequence, data, .. } => {
+                match printer.print(sequence, data).await {
+                    Ok(Line::Taken) => {}
+                    Ok(Line::Unread) => break,
+                    Err(failure) => {
+                        printer.leave().await;
+                        return Err(failure);
+                    }
+                }
                 left -= 1;
                 last = Some(sequence);
-                if let Err(failure) = printer.print(sequence, data).await {
-                    printer.leave().await;
-                    return Err(failure);
-                }
             }
             Received::Gap(gap) => {
                 outcome = Outcome::Problem;
                 has_expired |= gap.reason == "expired";
                 print_gap(&gap)?;
+                if printer.wait_for_reader().await? == Line::Unread {
+                    break;
+                }
                 printer.acknowledge(gap.resume_after).await?;
             }
             Received::AwaitingAck { sequence } => printer.acknowledge(sequence).await?,

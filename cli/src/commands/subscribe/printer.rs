@@ -1,15 +1,21 @@
 //! Prints the events of a subscription, and acknowledges them in batches.
 //!
 //! A batch ends whenever `sub` would have to wait for the server or for its output. So only a kill repeats events.
+//!
+//! An event counts as printed when it has left the pipe. The next line is written only then, because a reader with a
+//! buffer would take all lines at once, and lose them if it ends.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use strandline_http::client::Subscriber;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Flags, print_event};
 use crate::outcome::{Failure, warn};
+use crate::platform::ReaderWatch;
+use crate::signals;
 
 /// The most events that share an acknowledgement. After a kill, the next run repeats at most these.
 const BATCH_EVENTS_MAX: u32 = 1_000;
@@ -17,14 +23,25 @@ const BATCH_EVENTS_MAX: u32 = 1_000;
 const BATCH_TIME_MAX: Duration = Duration::from_millis(200);
 /// The time for which a batch waits for its next event.
 const NEXT_EVENT_WAIT: Duration = Duration::from_millis(5);
+/// The time that the reader has for the last line after a signal.
+const LAST_LINE_WAIT: Duration = Duration::from_secs(1);
 /// The time that an early end has for its last acknowledgement. A signal ends the process a little later.
 const LEAVE_WAIT: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Printer<'a> {
     pub(super) subscriber: Subscriber,
     flags: &'a Flags,
+    reader: &'a ReaderWatch,
     /// If there is a batch, the subscriber already has the next event.
     batch: Option<Batch>,
+}
+
+/// The fate of a printed line.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Line {
+    Taken,
+    /// The line is still in the pipe, and its reader has ended or a signal has arrived.
+    Unread,
 }
 
 /// Events that are printed, but not acknowledged.
@@ -36,18 +53,19 @@ struct Batch {
 }
 
 impl<'a> Printer<'a> {
-    pub(super) const fn new(subscriber: Subscriber, flags: &'a Flags) -> Self {
-        Self { subscriber, flags, batch: None }
+    pub(super) const fn new(subscriber: Subscriber, flags: &'a Flags, reader: &'a ReaderWatch) -> Self {
+        Self { subscriber, flags, reader, batch: None }
     }
 
-    /// Prints an event. Acknowledges it, unless the next event follows at once.
-    pub(super) async fn print(&mut self, sequence: u64, data: String) -> Result<(), Failure> {
+    /// Prints an event. Acknowledges it when it is taken, unless the next event follows at once.
+    pub(super) async fn print(&mut self, sequence: u64, data: String) -> Result<Line, Failure> {
         if let Err(failure) = self.write(sequence, data).await {
             self.end_batch().await?;
             return Err(failure);
         }
-        if self.flags.durable.is_none() {
-            return Ok(());
+        let line = self.wait_for_reader().await?;
+        if self.flags.durable.is_none() || line == Line::Unread {
+            return Ok(line);
         }
 
         let now = Instant::now();
@@ -56,9 +74,26 @@ impl<'a> Printer<'a> {
         batch.events += 1;
         let has_room = batch.events < BATCH_EVENTS_MAX && now < batch.due;
         if has_room && self.subscriber.has_event_by(now + NEXT_EVENT_WAIT).await {
-            return Ok(());
+            return Ok(Line::Taken);
         }
-        self.end_batch().await
+        self.end_batch().await?;
+        Ok(Line::Taken)
+    }
+
+    /// Waits until the last line has left the pipe, if it will be acknowledged. A slow reader must not hold back the
+    /// earlier events.
+    pub(super) async fn wait_for_reader(&mut self) -> Result<Line, Failure> {
+        if self.flags.durable.is_none() {
+            return Ok(Line::Taken);
+        }
+        let mut line = pin!(fate_of_line(self.reader));
+        if let Some(Batch { due, .. }) = self.batch {
+            if let Ok(line) = timeout_at(due, &mut line).await {
+                return Ok(line);
+            }
+            self.end_batch().await?;
+        }
+        Ok(line.await)
     }
 
     /// Acknowledges the printed events.
@@ -89,5 +124,17 @@ impl<'a> Printer<'a> {
         }
         self.end_batch().await?;
         writing.await.map_err(Failure::problem)?
+    }
+}
+
+async fn fate_of_line(reader: &ReaderWatch) -> Line {
+    let interrupted = async {
+        signals::until_received().await;
+        sleep(LAST_LINE_WAIT).await;
+    };
+    tokio::select! {
+        biased;
+        has_read = reader.has_read_all() => if has_read { Line::Taken } else { Line::Unread },
+        () = interrupted => Line::Unread,
     }
 }

@@ -1,10 +1,21 @@
-//! Notices that the reader of standard output has exited, even if there is nothing to write.
+//! Notices that the reader of standard output has read all bytes, or has exited, even if there is nothing to write.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::thread;
+use std::time::{Duration, Instant};
 
+use rustix::fs::{FileType, fstat};
+use rustix::io::ioctl_fionread;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
+use tokio::time::timeout;
+
+/// No event reports that a pipe is empty, so it is polled. For this long, the thread only yields in between.
+const YIELDING: Duration = Duration::from_micros(100);
+/// The timers of the runtime are too coarse for a shorter pause, so the thread itself sleeps.
+const TIMER_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Watches the pipe at standard output. So `sub ... | head -1` ends as soon as `head` ends, and not only when
 /// the next event arrives.
@@ -21,6 +32,32 @@ impl ReaderWatch {
         // `from_owned_fd` would set non-blocking mode, which also affects other processes that share the
         // pipe. This type only polls the pipe, so it does not need that mode.
         Self(output.and_then(Sender::from_owned_fd_unchecked).ok())
+    }
+
+    /// Waits until the pipe is empty. Returns false if its reader has closed it before. Any other output has no reader
+    /// to wait for.
+    pub(crate) async fn has_read_all(&self) -> bool {
+        let began = Instant::now();
+        while self.has_unread_bytes() {
+            let waited = began.elapsed();
+            let pause = (waited / 4).min(PAUSE_MAX);
+            if waited < YIELDING {
+                thread::yield_now();
+            } else if pause < TIMER_MIN {
+                thread::sleep(pause);
+            } else if timeout(pause, self.gone()).await.is_ok() {
+                return !self.has_unread_bytes();
+            }
+        }
+        true
+    }
+
+    fn has_unread_bytes(&self) -> bool {
+        let Some(output) = &self.0 else { return false };
+        let Ok(status) = fstat(output) else { return false };
+        // At the end for writing, macOS states the unread bytes as the size, and Linux through the other call.
+        FileType::from_raw_mode(status.st_mode) == FileType::Fifo
+            && (status.st_size > 0 || ioctl_fionread(output).is_ok_and(|bytes| bytes > 0))
     }
 
     /// Waits until the reader has closed the pipe.

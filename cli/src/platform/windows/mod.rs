@@ -99,6 +99,17 @@ impl ReaderWatch {
         Self
     }
 
+    /// Waits until the pipe at standard output is empty. Returns false if its reader has closed it before.
+    pub(crate) async fn has_read_all(&self) -> bool {
+        let Ok(output) = io::stdout().as_handle().try_clone_to_owned().map(File::from) else { return true };
+        if !file::typ(&output).is_ok_and(|kind| kind.is_pipe()) {
+            return true;
+        }
+        // Flushing a pipe blocks until its reader has all bytes.
+        let flushed = tokio::task::spawn_blocking(move || output.sync_all()).await;
+        !matches!(flushed, Ok(Err(error)) if is_closed_pipe(&error))
+    }
+
     pub(crate) async fn gone(&self) {
         std::future::pending::<()>().await;
     }
