@@ -144,7 +144,9 @@ impl From<EventBusError> for Problem {
             EventBusError::Subscribe(SubscribeError::Full { .. }) | EventBusError::NoSpace => {
                 StatusCode::INSUFFICIENT_STORAGE
             }
-            EventBusError::FreesNothing(_) => StatusCode::CONFLICT,
+            EventBusError::Subscribe(SubscribeError::OtherFilter { .. }) | EventBusError::FreesNothing(_) => {
+                StatusCode::CONFLICT
+            }
             EventBusError::Subscribe(_) => StatusCode::BAD_REQUEST,
             EventBusError::Acknowledge(
                 AcknowledgeError::TakenOver { .. }

@@ -29,6 +29,8 @@ use strandline_http::Gap;
 /// retained. It is past_end if the journal ends before the given event, for example because the journal was
 /// emptied or restored from an old copy.
 ///
+/// With --after 0, an expired gap covers only the dropped events, and the retained ones follow it.
+///
 /// After a gap, a subscriber must get its state from another source. It then continues after "resume_after".
 /// The command changes nothing, and works while another process has the bus open.
 #[derive(Args)]
@@ -36,7 +38,7 @@ pub(crate) struct Flags {
     /// Directory of an event bus
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// Last event that was processed; 0 for all retained events
+    /// Last event that was processed; 0 for all events
     #[arg(long, value_name = "SEQ", required_unless_present = "since")]
     after: Option<u64>,
     #[command(flatten)]
@@ -79,6 +81,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         // reason past_end.
         return Ok(report_verdict(source, &inspection));
     }
+    let dropped = if flags.after == Some(0) { report_dropped(source, view)? } else { Outcome::Sound };
     let missed = match missed_after(view, last, &flags.query, limit) {
         Ok(missed) => missed.start.max(since)..missed.end,
         Err(mut gap) => {
@@ -92,13 +95,26 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         }
     };
 
-    let trimmed = if from.is_none() { report_trimmed(source, query, time)? } else { Outcome::Sound };
+    let trimmed = if flags.after.is_none() { report_trimmed(source, query, time)? } else { dropped };
     let mut out = flags.output.output();
     let printed = print_missed(source, &inspection, missed, query, &times, flags.output, &mut out);
     out.flush()?;
     let printed = printed?;
     let outcome = report_verdict(source, &inspection);
     Ok(trimmed.and(printed).and(outcome))
+}
+
+/// Prints the gap for the events before the oldest retained one, if there were any.
+fn report_dropped(source: &Source, view: &View<EventFraming>) -> Result<Outcome, Failure> {
+    let origin = source.manifest().map_or(Seq::ZERO, |manifest| manifest.origin);
+    let from = origin.max(EventFraming::FIRST_SEQ);
+    if from >= view.first() {
+        return Ok(Outcome::Sound);
+    }
+    let to = view.first().previous();
+    let gap = SubscriptionGap { from, to, count: None, reason: GapReason::Expired, resume_after: to };
+    print_json(&GapLine { gap: gap.into() })?;
+    Ok(Outcome::Problem)
 }
 
 /// Decides as a bus does, but only events with the tags count towards the limit.

@@ -51,7 +51,7 @@ pub(crate) fn report_trimmed_before(
 }
 
 /// Warns that the events before `first` could not be searched.
-pub(crate) fn warn_of_trimmed(place: impl Display, first: Seq) {
+fn warn_of_trimmed(place: impl Display, first: Seq) {
     warn(format_args!(
         "{place}: the events before {first} are not retained, and any of them may have matched, so the output may be incomplete; look for the dropped events in an archive or an older backup"
     ));

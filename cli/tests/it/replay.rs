@@ -73,7 +73,11 @@ fn removed_events_are_a_gap() {
         |from: u64| json!({"from": from, "to": 20, "count": null, "reason": "expired", "resume_after": 20});
     assert_eq!(gap(&place.run("replay", &["--after", "9"]))["gap"], expired(10));
     assert_eq!(gap(&place.run("replay", &["--after", "1"]))["gap"], expired(2));
-    assert_eq!(sequences(place.run("replay", &["--after", "0"]).succeeds()), (11..=20).collect::<Vec<_>>());
+
+    let all = place.run("replay", &["--after", "0"]);
+    let dropped = json!({"from": 1, "to": 10, "count": null, "reason": "expired", "resume_after": 10});
+    assert_eq!((all.code, &all.json()[0]["gap"]), (1, &dropped));
+    assert_eq!(all.json()[1..], place.run("replay", &["--after", "10"]).json());
 }
 
 #[test]

@@ -102,7 +102,7 @@ fn a_filter_warns_only_if_it_reaches_trimmed_events() {
     run("cat --tag a").succeeds();
     trim(&place, "1");
 
-    for command in ["cat", "cat --limit 2", "cat --since 1970-01-01", "export", "tail", "replay --after 0"] {
+    for command in ["cat", "cat --limit 2", "cat --since 1970-01-01", "export", "tail"] {
         run(command).succeeds();
         for (filter, code) in [("--tag a", 1), ("--source /s", 0), ("--type t", 0)] {
             let ran = run(&format!("{command} {filter}"));
@@ -116,11 +116,15 @@ fn a_filter_warns_only_if_it_reaches_trimmed_events() {
 
     let (server, address) = serve(&place, "");
     let flags = ["--source", "/s", "--after", "0", "--limit", "2"];
-    feed(program("sub").arg(address).args(flags), b"").fails(0, &[PARTIAL_WARNING]);
+    for ran in [feed(program("sub").arg(address).args(flags), b""), run("replay --source /s --after 0")] {
+        let lines = ran.json();
+        assert_eq!((ran.code, lines[0]["gap"]["to"].as_u64(), lines.len()), (1, Some(1), 3), "{ran:?}");
+    }
     server.stop();
 
     trim(&place, "3");
-    for line in ["cat --tag a", "tail --tag a -n 1", "replay --tag a --after 0"] {
+    assert_eq!(run("replay --tag a --after 0").json()[0]["gap"]["to"], 3);
+    for line in ["cat --tag a", "tail --tag a -n 1"] {
         run(line).fails(1, &["the events before 4"]);
     }
 }

@@ -86,6 +86,12 @@ impl Backend for ReplicatedBus {
             return Backend::subscribe(self.local(), request).await;
         }
 
+        // Only a node with all events and acknowledgements knows what a new filter would give up.
+        let stored = request.name.as_deref().and_then(|name| self.local().subscription(self.find(name)?));
+        if stored.is_some_and(|stored| *stored.filter != request.filter) {
+            self.confirm(Seq::LAST).await?;
+        }
+
         let reported = if request.ack_mode == AckMode::OnReconnect { request.last_sequence } else { None };
         // When this node has the change, it also has all earlier acknowledgements.
         let subscriber = self.change(Change::Connect(request)).await?.ok_or(EventBusError::Closed)?;

@@ -89,6 +89,9 @@ impl EventBus {
         let recorded = self.recorded;
         let Some(subscription) = self.connected(connection) else { return Delivery::Ended };
         subscription.assert_invariants();
+        if let Some(gap) = subscription.report_dropped(events) {
+            return Delivery::Gap(gap);
+        }
         let is_durable = subscription.is_durable();
         let is_recorded = subscription.is_recorded(recorded);
         let filter = Arc::clone(&subscription.filter);

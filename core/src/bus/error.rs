@@ -32,6 +32,19 @@ pub enum SubscribeError {
         /// The length limit in bytes.
         max: usize,
     },
+    /// The subscription has waiting events that only its stored filter matches.
+    #[error(
+        "{waiting} events wait for `{name}` that the new filter does not match; keep the stored filter, or use another name. To give these events up, remove the subscription, and subscribe after {after}"
+    )]
+    #[non_exhaustive]
+    OtherFilter {
+        /// The name of the subscription.
+        name: Box<str>,
+        /// The number of these events.
+        waiting: u64,
+        /// The last event before those that wait.
+        after: Seq,
+    },
     /// There is no space for another durable subscription.
     #[error(
         "{count} durable subscriptions take {bytes} bytes, and the limit is {max}; remove unused subscriptions, then subscribe again"

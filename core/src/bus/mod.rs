@@ -38,6 +38,7 @@
 
 mod config;
 mod deliver;
+mod dropped;
 mod error;
 mod event_cursor;
 mod gap;

@@ -452,8 +452,7 @@ impl EventBus {
         let Some(own) = self.names.get(name).and_then(|id| self.subscriptions.get_mut(id)) else {
             return Ok(());
         };
-        own.given_up = 0;
-        own.replace_filter(request.filter, Seq::ZERO, at.events, &mut self.recorded_bytes);
+        own.replace_filter(request.filter, at.events, &mut self.recorded_bytes);
 
         let was_connected = own.connection.take().is_some();
         if was_connected {

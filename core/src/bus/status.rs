@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::EventBus;
+use super::dropped::dropped_gap;
 use super::gap::SubscriptionGap;
 use super::lifecycle::SubscriptionState;
 use super::subscription::{ConnectionId, DeliveryPhase, Subscription, SubscriptionId};
@@ -49,8 +50,6 @@ pub struct ConnectionStatus {
     pub passed: Seq,
     /// Whether the next delivery is a gap.
     pub is_gap_due: bool,
-    /// The number of waiting events that the filter of this connection has given up.
-    pub given_up: u64,
 }
 
 impl EventBus {
@@ -62,7 +61,10 @@ impl EventBus {
         let connection = subscription.connection.as_ref().filter(|current| current.number == id.number)?;
         let is_gap_due = connection.phase == DeliveryPhase::GapDue;
         let next = if is_gap_due { subscription.resume_from.get() } else { connection.cursor.next_seq() };
-        Some(ConnectionStatus { passed: next.previous(), is_gap_due, given_up: connection.given_up })
+        Some(ConnectionStatus {
+            passed: next.previous(),
+            is_gap_due: is_gap_due || connection.dropped_end.is_some(),
+        })
     }
 
     /// Returns the status of every subscription, ordered by identity.
@@ -100,7 +102,7 @@ impl Subscription {
             lag_events: events.possible_matches(&self.filter, from, end).at_most(),
             lag_bytes: first.map_or(0, |place| events.bytes_from(&place)),
             pins: self.pins(events),
-            gap: self.gap.map(report),
+            gap: self.gap.map(report).or(self.dropped_end.map(|end| dropped_gap(end, events))),
             connection: ConnectionId { subscription: self.id, number: self.latest_connection },
         }
     }

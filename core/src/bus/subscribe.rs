@@ -24,12 +24,12 @@ const RECORD_BYTES: usize = 96;
 pub struct SubscribeRequest {
     /// The name of a durable subscription. `None` for a subscription that ends with its connection.
     pub name: Option<Box<str>>,
-    /// The events to deliver. This filter replaces the one of an existing durable subscription. The bus logs a
-    /// warning if that gives up waiting events.
+    /// The events to deliver. This filter replaces the one of an existing durable subscription, but the bus refuses
+    /// it if that would give up waiting events.
     pub filter: Filter,
-    /// The last event that the subscriber has processed, or 0 for all retained events. If `None`, an existing
-    /// durable subscription continues after its last acknowledgement. Any other subscription starts with the
-    /// next published event.
+    /// The last event that the subscriber has processed. After 0, it gets a gap for the dropped events, and then the
+    /// retained ones. If `None`, an existing durable subscription continues after its last acknowledgement. Any other
+    /// subscription starts with the next published event.
     pub last_sequence: Option<Seq>,
     /// The last event that a durable subscriber has received, but perhaps not processed. Events up to this
     /// one are not delivered again, but still need an acknowledgement. Has no effect together with
@@ -88,8 +88,8 @@ impl EventBus {
     /// The subscription is durable once [`is_recorded`](Self::is_recorded) returns true.
     ///
     /// # Errors
-    /// Returns a [`SubscribeError`] and changes nothing if the name or filter is invalid, or if the durable
-    /// subscriptions would exceed their limit.
+    /// Returns a [`SubscribeError`] and changes nothing if the name or filter is invalid, if a new filter would give
+    /// up waiting events, or if the durable subscriptions would exceed their limit.
     pub fn subscribe(
         &mut self,
         wall: Timestamp,
@@ -110,12 +110,14 @@ impl EventBus {
         events: &View<EventFraming>,
     ) -> Result<ConnectionId, SubscribeError> {
         let known = self.check(&request)?;
+        let is_foreign = self.is_foreign(&request, known, followed, events);
+        let processed = if is_foreign { None } else { request.last_sequence };
+        self.check_filter(&request, processed, events)?;
         self.note_connection(&request, events.durable_end());
 
         let end = events.durable_end();
         let first = events.first().max(self.trim.as_ref().map_or(Seq::ZERO, |trim| trim.to));
         let window = ReplayWindow { first, end, events_max: self.config.replay_events_max };
-        let is_foreign = self.is_foreign(&request, known, followed, events);
         let starts_over = request.starts_over();
         let start = if is_foreign {
             self.start_of_foreign(&request, followed, first)
@@ -137,8 +139,7 @@ impl EventBus {
         let Some(subscription) = self.subscriptions.get_mut(&id) else {
             return Ok(ConnectionId { subscription: id, number });
         };
-        let stated = request.last_sequence.map_or(Seq::ZERO, Seq::next);
-        subscription.replace_filter(request.filter, stated, events, &mut self.recorded_bytes);
+        subscription.replace_filter(request.filter.clone(), events, &mut self.recorded_bytes);
         subscription.enter_history(self.history.current().or_else(|| self.shared.history.current()));
         if is_foreign {
             // The report of an earlier gap must not settle the new one.
@@ -163,6 +164,7 @@ impl EventBus {
             subscription.plan_delivery(from, request.last_sequence, window, events);
         assert!(from >= Some(first) || matches!(missed, MissedEvents::Gap(_)), "dropped events are a gap");
         subscription.connect(number, awaits_acks, missed, end, from.unwrap_or(end));
+        subscription.plan_dropped(&request, first, events);
 
         let is_live = subscription
             .connection
@@ -253,6 +255,31 @@ impl EventBus {
             return Err(SubscribeError::Full { count: self.names.len(), bytes: taken, max });
         }
         Ok(known)
+    }
+
+    /// Refuses a new filter that does not match all waiting events of its subscription. `processed` is the last event
+    /// that the subscriber states to have processed.
+    pub(crate) fn check_filter(
+        &self,
+        request: &SubscribeRequest,
+        processed: Option<Seq>,
+        events: &View<EventFraming>,
+    ) -> Result<(), SubscribeError> {
+        let Some(name) = &request.name else { return Ok(()) };
+        let stored = self.find(name).and_then(|id| self.subscriptions.get(&id));
+        let Some(stored) = stored.filter(|stored| *stored.filter != request.filter) else { return Ok(()) };
+
+        let end = events.durable_end();
+        let stated = processed.filter(|last| *last < end).map_or(Seq::ZERO, Seq::next);
+        let from = stated.max(stored.resume_from.get());
+        let count = |filter: &Filter| events.count_matches(filter, from, end);
+        let by_both = stored.filter.and(&request.filter).as_ref().map_or(0, count);
+        match count(&stored.filter).saturating_sub(by_both) {
+            0 => Ok(()),
+            waiting => {
+                Err(SubscribeError::OtherFilter { name: name.clone(), waiting, after: from.previous() })
+            }
+        }
     }
 
     fn create(&mut self, wall: Timestamp, request: &SubscribeRequest, first: Seq) -> SubscriptionId {
@@ -359,25 +386,16 @@ impl Subscription {
         first
     }
 
-    /// Sets the filter, and counts the waiting events from `from` on that only the old one matches. The events
-    /// of a recorded gap are counted again with the new filter.
+    /// Sets the filter. The events of a recorded gap are counted again with the new filter.
     pub(super) fn replace_filter(
         &mut self,
         filter: Filter,
-        from: Seq,
         events: &View<EventFraming>,
         all_bytes: &mut usize,
     ) {
         if *self.filter == filter {
             return;
         }
-        let count = |filter: &Filter| {
-            events.count_matches(filter, from.max(self.resume_from.get()), events.durable_end())
-        };
-        let by_old = count(&self.filter);
-        let by_both = self.filter.and(&filter).as_ref().map_or(0, count);
-        self.given_up = by_old.saturating_sub(by_both);
-
         *all_bytes -= self.record_bytes();
         self.filter = Arc::new(filter);
         self.unmatched = Seq::ZERO..Seq::ZERO;
@@ -416,6 +434,7 @@ impl Subscription {
             self.acknowledged = last;
             self.touch(Unrecorded::Position);
         }
+        self.settle_dropped(last);
         self.move_to(last.next(), Passed::Received);
         moves
     }
@@ -508,8 +527,8 @@ impl Subscription {
         let was_open = self.connection.is_some();
         let last = if undelivered.is_none() { Some(from.previous()) } else { None };
         self.given.note_connection(was_open, last);
-        let given_up = core::mem::take(&mut self.given_up);
-        self.connection = Some(Connection { number, cursor, phase, awaits_acks, undelivered, given_up });
+        self.connection =
+            Some(Connection { number, cursor, phase, awaits_acks, undelivered, dropped_end: None });
     }
 }
 

@@ -84,8 +84,9 @@ pub(super) struct Subscription {
     pub(super) given: Given,
     /// The dropped events at the end of the gap that did not match the filter.
     pub(super) unmatched: Range<Seq>,
-    /// The number of waiting events that a new filter has given up, until a connection reports it.
-    pub(super) given_up: u64,
+    /// The exclusive end of the events that were dropped before the subscriber asked for all, until it acknowledges
+    /// their gap.
+    pub(super) dropped_end: Option<Seq>,
     /// The history in which a subscriber last connected. `None` if it is unknown.
     pub(super) history: Option<HistoryId>,
     /// The exclusive end of the numbers of the current history that the subscriber may know besides the
@@ -107,8 +108,8 @@ pub(super) struct Connection {
     /// The part of the recorded gap that the bus reports on this connection. `None` if there is no gap, or
     /// once the gap is acknowledged.
     pub(super) undelivered: Option<Undelivered>,
-    /// The number of waiting events that the filter of this connection has given up.
-    pub(super) given_up: u64,
+    /// The exclusive end of the dropped events that the bus reports before anything else.
+    pub(super) dropped_end: Option<Seq>,
 }
 
 /// The part of a recorded gap that the bus reports on a connection. Events that the connection received
@@ -159,7 +160,7 @@ impl Subscription {
             connection: None,
             latest_connection: 0,
             given: Given::default(),
-            given_up: 0,
+            dropped_end: None,
             unmatched: Range::default(),
             history: None,
             known_end: Seq::ZERO,
@@ -168,7 +169,8 @@ impl Subscription {
         }
     }
 
-    pub(super) fn restored(recorded: Recorded) -> Self {
+    pub(super) fn restored(mut recorded: Recorded) -> Self {
+        let dropped_end = recorded.take_dropped_end();
         let Recorded { id, name, filter, acknowledged, resume_from, presence, since, gap, history } =
             recorded;
         let state = match presence {
@@ -177,7 +179,7 @@ impl Subscription {
             Presence::Connected | Presence::Suspended => SubscriptionState::Suspended,
         };
         let new = Self::new(id, Some(name), filter, resume_from, since);
-        Self { acknowledged, delivered: acknowledged, state, gap, history, ..new }
+        Self { acknowledged, delivered: acknowledged, state, gap, dropped_end, history, ..new }
     }
 
     pub(super) const fn is_durable(&self) -> bool {
@@ -205,7 +207,7 @@ impl Subscription {
                     SubscriptionState::Expired => Presence::Expired,
                 },
                 since: self.since,
-                gap: self.gap,
+                gap: self.gap_to_record(),
                 history: self.history,
             })),
         }

@@ -244,6 +244,7 @@ impl BusMember {
     ) -> Result<Token, SubscribeError> {
         bus.check(request)?;
         bus.check_reused(request);
+        bus.check_filter(request, request.last_sequence, events)?;
 
         let name = request.name.clone().unwrap_or_default();
         let filter = request.filter.clone();

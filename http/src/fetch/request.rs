@@ -67,13 +67,7 @@ impl PageRequest {
         let by = of_page(&parameters)?;
         let reports_all = last.is_some() || by.as_filter().is_none();
         let is_load = last.is_some() && after.is_some();
-        let after = match after {
-            None if reports_all => Some(Seq::ZERO),
-            // `after=0` alone selects all retained events. With `before`, the client names a range, and the
-            // page also reports the events of this range that are no longer retained.
-            Some(Seq::ZERO) if before.is_none() && !reports_all => None,
-            after => after,
-        };
+        let after = after.or(reports_all.then_some(Seq::ZERO));
 
         Ok(Self {
             after,
@@ -210,7 +204,7 @@ mod tests {
     #[test]
     fn a_page_starts_with_the_oldest_event_unless_the_client_names_a_range() {
         assert_eq!(parse("").unwrap().after, None);
-        assert_eq!(parse("after=0").unwrap().after, None);
+        assert_eq!(parse("after=0").unwrap().after, Some(Seq::ZERO));
         assert_eq!(parse("after=0&before=9").unwrap().after, Some(Seq::ZERO));
         assert_eq!(parse("before=9").unwrap().before(Seq::new(5)).before, Some(Seq::new(5)));
     }

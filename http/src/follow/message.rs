@@ -86,7 +86,7 @@ pub(crate) enum Notice {
     /// A gap for a client of 249e39d, which takes every message with an `id` for an event.
     GapWithoutId(Gap),
     /// The first message of a durable subscription. Acknowledgements need the number of the connection.
-    Subscribed { name: Box<str>, connection: u64, given_up: u64 },
+    Subscribed { name: Box<str>, connection: u64 },
     /// Only an id, which clients store but do not return. No event up to this one is still to come.
     Passed(Seq),
     /// A live stream begins. It delivers the events after this one.
@@ -117,11 +117,8 @@ impl Notice {
                 write_id(&mut out, *last);
                 (out + "\n").into()
             }
-            Self::Subscribed { name, connection, given_up } => {
-                let mut document = serde_json::json!({ "subscription": name, "connection": connection });
-                if *given_up > 0 {
-                    document["given_up"] = (*given_up).into();
-                }
+            Self::Subscribed { name, connection } => {
+                let document = serde_json::json!({ "subscription": name, "connection": connection });
                 encode(None, "strandline.subscribed", &document.to_string())
             }
             // This message has an id. A client that loses its connection before the first event sends this id

@@ -265,8 +265,7 @@ async fn answer<S: Backend>(
     let start = subscriber.status();
     if let Some(name) = name {
         let connection = subscriber.connection();
-        let given_up = start.map_or(0, |start| start.given_up);
-        greeting.extend(Notice::Subscribed { name, connection, given_up }.encode());
+        greeting.extend(Notice::Subscribed { name, connection }.encode());
     }
 
     streams.metrics.streams.inc();
@@ -390,7 +389,7 @@ impl<S: Backend> EventStream<S> {
     /// Once events are dropped, an older position goes wrong in two ways:
     ///
     /// - The client gets a gap, although none of the dropped events matched its filter.
-    /// - A client that began with 0 asks for all retained events again, and gets no gap for the dropped ones.
+    /// - A client that began with 0 asks for all events again, and gets a gap for dropped ones that it has passed.
     fn position(&mut self) -> Option<Bytes> {
         self.first = self.backend.first();
         let now = self.subscriber.status().filter(|now| !now.is_gap_due)?;

@@ -128,6 +128,8 @@ fn a_page_has_a_gap_in_place_of_missing_events() {
             [3, 4, 5, 6],
             "the oldest retained event is the first"
         );
+        let all = page(&running, "?after=0").await;
+        assert_eq!((numbers(&all), &all.json()[0]), (vec![2, 3, 4, 5, 6], &gap(1, 2, None, "expired")));
         let range = page(&running, "?after=0&before=2").await;
         assert_eq!(range.json(), json!([gap(1, 1, None, "expired")]));
         let other = page(&running, "?after=70").await;

@@ -25,7 +25,10 @@ fn the_id_of_an_empty_bus_differs_from_a_request_for_all_events() {
             let (_, kind, gap) = server.stream(query, &["Last-Event-ID: 00"]).await.event().await;
             assert_eq!((&*kind, gap["from"].as_u64()), ("strandline.gap", Some(1)), "{query}");
         }
-        assert_eq!(server.stream("", &["Last-Event-ID: 0"]).await.event().await.0, Some(3));
+        let mut all = server.stream("", &["Last-Event-ID: 0"]).await;
+        let (id, _, gap) = all.event().await;
+        assert_eq!((id, gap["from"].as_u64(), gap["to"].as_u64()), (Some(2), Some(1), Some(2)));
+        assert_eq!(all.event().await.0, Some(3));
     });
 }
 
@@ -50,19 +53,17 @@ fn a_filtered_stream_reports_its_position_at_a_heartbeat_a_trim_and_its_end() {
 }
 
 #[test]
-fn a_new_filter_reports_the_waiting_events_that_it_gives_up() {
+fn a_new_filter_is_refused_if_it_gives_up_waiting_events() {
     with_server(|server| async move {
         let both = Filter::all().event_type("order").event_type("refund");
         drop(server.bus.subscribe(SubscribeRequest::durable("billing").filter(both)).unwrap());
         for event_type in ["order", "other", "refund", "order"] {
             publish(&server, event_type, 1);
         }
-        for (query, given_up) in
-            [("&type=refund&type=other", Some(2)), ("&type=refund&type=other", None), ("", None)]
-        {
-            let stream = server.stream(&format!("?subscription=billing{query}"), &[]).await;
-            assert_eq!(stream.given_up, given_up, "{query}");
-        }
+        let refused = server.get("/v1/events?subscription=billing&type=refund&type=other").await;
+        refused.refuses(409, "2 events wait for `billing`");
+        let mut wider = server.stream("?subscription=billing", &[]).await;
+        assert_eq!(wider.event().await.0, Some(1));
     });
 }
 

@@ -277,8 +277,7 @@ impl Running {
         let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
         let request = format!("GET /v1/events{query} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut frames =
-            Frames { stream: BufReader::new(stream), text: Vec::new(), connection: 0, given_up: None };
+        let mut frames = Frames { stream: BufReader::new(stream), text: Vec::new(), connection: 0 };
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             assert!(frames.stream.read_line(&mut head).await.unwrap() > 0, "{head}");
@@ -300,7 +299,6 @@ impl Running {
             let (id, kind, data) = frames.event().await;
             assert_eq!((id, &*kind), (None, "strandline.subscribed"));
             frames.connection = data["connection"].as_u64().unwrap();
-            frames.given_up = data["given_up"].as_u64();
         }
         frames
     }
@@ -344,7 +342,6 @@ pub(crate) struct Frames {
     text: Vec<u8>,
     /// The number of the connection, if the subscription is durable.
     pub(crate) connection: u64,
-    pub(crate) given_up: Option<u64>,
 }
 
 impl Frames {

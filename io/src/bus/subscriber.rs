@@ -79,14 +79,9 @@ impl Subscriber {
         if request.name.is_some() && inner.events.is_backup() {
             return Err(EventBusError::Backup);
         }
-        let name = request.name.clone().unwrap_or_default();
         let connection = inner
             .events
             .with_view(|events| state.core.subscribe_in(timestamp(), request, followed, events))?;
-        let count = state.core.connection_status(connection).map_or(0, |status| status.given_up);
-        if count > 0 {
-            tracing::warn!("subscription {name:?}: its new filter gives up {count} waiting events");
-        }
         Ok(Self {
             inner: Arc::clone(inner),
             connection,

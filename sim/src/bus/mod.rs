@@ -16,8 +16,10 @@
 //! | B9 | opening trims no event, whatever the clocks show |
 //! | B10 | the index and the identities agree with the events, whatever happened to their side files |
 //! | B11 | with or without a name, a subscriber passes no event that may match without a gap, and has neither a gap nor a lag if it missed nothing |
+//! | B12 | after 0, a gap covers exactly the dropped events, also after a crash, and another filter gives up no waiting event |
 
 mod check;
+mod dropped;
 pub(crate) mod machine;
 mod once;
 mod positions;

@@ -82,7 +82,7 @@ pub(super) fn check(scenario: &BusScenario, disk: &SimDisk) -> Result<(), Stoppe
         run.machine.run()?;
         run.dropped = run.dropped.max(run.machine.first());
     }
-    Ok(())
+    super::dropped::check(run.machine, open)
 }
 
 impl PositionsRun {

@@ -5,6 +5,7 @@ use strandline_core::OwnedDraft;
 use strandline_core::bus::{AckRequest, ConnectionId, SubscribeRequest};
 
 use super::check::{BusPromise, Check};
+use super::dropped::is_dropped_start;
 use super::machine::{Given, Machine, bytes, segment_bytes};
 use super::scenario::{BusScenario, NAMES, Step, filter, payload, seq, source, wants};
 use crate::disk::{Call, Fault, SimDisk, Survivors};
@@ -293,6 +294,8 @@ impl ScenarioRun<'_> {
         for given in self.machine.next(connection)? {
             match given {
                 Given::Event(number, _) => self.subscribers[who].position = number,
+                // The check B12 covers the gap that only precedes the retained events.
+                Given::Gap(gap) if is_dropped_start(gap, self.subscribers[who].position) => {}
                 Given::Gap(gap) => {
                     let resume_after = gap.resume_after.get();
                     self.subscribers[who].position = resume_after;

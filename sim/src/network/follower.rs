@@ -129,8 +129,9 @@ impl Follower {
                 self.ledger.lock().gap(self.who, &gap);
                 // A subscriber without a subscription does not have to acknowledge a gap. A subscriber that
                 // fetches the missed events in pages does not have to either, because a page can continue
-                // after a gap.
-                let owes_gap = self.plan.subscription.is_some() && !self.fetches_missed();
+                // after a gap. Delivery also continues after the gap that precedes the oldest event.
+                let precedes_all = gap.from == 1 && gap.count.is_none() && gap.events.is_none();
+                let owes_gap = self.plan.subscription.is_some() && !self.fetches_missed() && !precedes_all;
                 self.ledger.lock().expect(self.who, |place| place.owes_gap &= owes_gap);
                 self.processed.set(gap.resume_after);
                 false

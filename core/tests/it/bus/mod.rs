@@ -1,5 +1,6 @@
 //! Tests of the event bus.
 
+mod dropped;
 mod harness;
 mod history;
 mod model;

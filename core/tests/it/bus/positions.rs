@@ -132,7 +132,7 @@ fn a_subscriber_without_acknowledgements_that_continues_at_0_learns_of_dropped_e
     for (request, expected) in [
         (SubscribeRequest::default(), gap(1, 4, None, Expired)),
         (reporting(), gap(1, 4, Some(4), Expired)),
-        (request(), Seen::Event(3)),
+        (request(), gap(1, 2, None, Expired)),
     ] {
         let (mut harness, _) = connected(0, 4);
         harness.trim(3);
@@ -153,14 +153,6 @@ fn starting_over_moves_the_acknowledged_position_back_only_if_it_may_belong_to_o
         harness.subscribe(request().after(0));
         assert_eq!(harness.named("a").acknowledged.get(), acknowledged);
     }
-}
-
-#[test]
-fn a_new_subscription_for_all_retained_events_never_misses_earlier_ones() {
-    let (mut harness, _) = connected(0, 4);
-    harness.trim(3);
-    harness.subscribe(SubscribeRequest::durable("new").after(0));
-    assert_eq!(harness.first_seen(SubscribeRequest::durable("new")), Seen::Event(3));
 }
 
 #[test]

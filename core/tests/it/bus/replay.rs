@@ -472,7 +472,7 @@ fn a_subscriber_can_start_over_with_position_0_after_a_wiped_journal() {
 }
 
 #[test]
-fn position_0_means_every_retained_event() {
+fn position_0_replaces_a_gap_with_one_for_the_dropped_events() {
     let mut harness = retaining_bus();
     let context = harness.subscribe(SubscribeRequest::durable("context"));
     harness.publish(30);
@@ -486,7 +486,9 @@ fn position_0_means_every_retained_event() {
         let is_durable = request.name.is_some();
         let connection = harness.subscribe(request.after(0));
         let last = if is_durable { Seen::Awaiting(30) } else { Seen::CaughtUp };
-        assert_eq!(harness.receive(connection), events_then(11..=30, last));
+        let seen = harness.receive(connection);
+        assert_eq!(seen[0], gap(1, 10, None, GapReason::Expired));
+        assert_eq!(seen[1..], events_then(11..=30, last));
         if is_durable {
             harness.acknowledge(connection, 30).unwrap();
         }

@@ -9,7 +9,7 @@ use strandline_core::{
     Completion, Config, Effect, EventDraft, Filter, IoCause, IoFailure, IoOperation, Output, Retention, Seq,
 };
 
-use super::harness::{Harness, Seen, events_then, settings, wall};
+use super::harness::{Harness, Seen, events_then, gap, settings, wall};
 use crate::disk::drain;
 
 /// Settings for a small bus with segments of 2 KiB. The hard limit is eight segments. The soft limit is four:
@@ -110,7 +110,9 @@ fn a_subscriber_that_starts_over_during_a_pending_trim_starts_after_it() {
     let (oldest, newest) = (first(&harness), harness.events.next_seq().get() - 1);
     assert!(oldest > 1);
     assert_eq!(harness.named("late").acknowledged.get(), oldest - 1);
-    assert_eq!(harness.receive(late), events_then(oldest..=newest, Seen::Awaiting(newest)));
+    let seen = harness.receive(late);
+    assert_eq!(seen[0], gap(1, oldest - 1, None, GapReason::Expired));
+    assert_eq!(seen[1..], events_then(oldest..=newest, Seen::Awaiting(newest)));
 }
 
 #[test]
@@ -125,12 +127,8 @@ fn events_that_do_not_match_the_filter_are_neither_pinned_nor_lost() {
     assert_eq!((status.state, status.lag_events, status.pins), (SubscriptionState::Suspended, 0, None));
     harness.publish_as("source", "rare", 1);
     let mut harness = harness.restart();
-    let connection = harness.subscribe(rare.after(0));
-    assert_eq!(
-        harness.receive(connection),
-        [Seen::Event(301), Seen::Awaiting(301)],
-        "position 0 means every retained event"
-    );
+    let connection = harness.subscribe(rare);
+    assert_eq!(harness.receive(connection), [Seen::Event(301), Seen::Awaiting(301)]);
 }
 
 #[test]

@@ -4,8 +4,8 @@
 //! Its subscriptions may also contradict its events in any way.
 
 use strandline_core::bus::{
-    AckMode, AckRequest, BusConfig, BusRequest, Delivery, EventBus, GapReason, Restore, SubscribeRequest,
-    SubscriptionGap, Urgency,
+    AckMode, AckRequest, BusConfig, BusRequest, ConnectionId, Delivery, EventBus, GapReason, Restore,
+    SubscribeError, SubscribeRequest, SubscriptionGap, Urgency,
 };
 use strandline_core::{EventDraft, EventFraming, Filter, Monotonic, ReadRequest, Seq, View};
 
@@ -168,12 +168,12 @@ fn any_record_and_any_calls_with_any_views_leave_a_subscriber_connected() {
     for _ in 0..2_000 {
         let mut view = &views[usize::from(pick(4))];
         let mut bus = any_bus(pick, view);
-        let mut connection = bus.subscribe(wall(0), any_request(pick), view).unwrap();
+        let Some(mut connection) = connect(&mut bus, any_request(pick), view) else { continue };
         for _ in 0..40 {
             let sequence = any_seq(pick);
             match pick(12) {
                 0 => view = &views[usize::from(pick(4))],
-                1 => connection = bus.subscribe(wall(0), any_request(pick), view).unwrap(),
+                1 => connection = connect(&mut bus, any_request(pick), view).unwrap_or(connection),
                 2 => _ = bus.acknowledge(now, wall(0), AckRequest { connection, sequence }, Urgency::Now),
                 3 => _ = bus.force_acknowledge(wall(0), connection.subscription, sequence, view),
                 4 => bus.trim_to(sequence, wall(0), view),
@@ -193,5 +193,13 @@ fn any_record_and_any_calls_with_any_views_leave_a_subscriber_connected() {
             }
             assert!(bus.status(connection.subscription, view).unwrap().state.is_connected());
         }
+    }
+}
+
+/// Subscribes. `None` if the bus refuses a new filter.
+fn connect(bus: &mut EventBus, request: SubscribeRequest, view: &View<EventFraming>) -> Option<ConnectionId> {
+    match bus.subscribe(wall(0), request, view) {
+        Err(SubscribeError::OtherFilter { .. }) => None,
+        subscribed => Some(subscribed.unwrap()),
     }
 }

@@ -42,18 +42,50 @@ fn a_new_filter_replaces_the_old_one_in_the_limit_of_all_subscriptions() {
     assert_eq!(subscribe(&mut harness.restart(), "next", filter_of(21)), full);
 }
 
+fn sources(names: &str) -> Filter {
+    names.split_whitespace().fold(Filter::all(), Filter::source)
+}
+
+/// Returns a bus on which one, two and four events of the sources `a`, `b` and `c` have followed the subscription.
+fn waiting_for(filter: &str) -> Harness {
+    let mut harness = Harness::new(settings());
+    subscribe(&mut harness, "a", sources(filter)).unwrap();
+    for (source, events) in [("a", 1), ("b", 2), ("c", 4)] {
+        harness.publish_as(source, "type", events);
+    }
+    harness
+}
+
 #[test]
-fn a_new_filter_reports_the_waiting_events_that_only_the_old_one_matches() {
-    let filter = |sources: &str| sources.split_whitespace().fold(Filter::all(), Filter::source);
-    for (old, new, given_up) in [("", "b", 5), ("b", "", 0), ("a b", "b c", 1), ("b", "c", 2), ("b", "b", 0)]
+fn a_new_filter_is_refused_if_waiting_events_match_only_the_old_one() {
+    for (old, new, given_up) in
+        [("", "b", 5), ("b", "", 0), ("a b", "b c", 1), ("b", "c", 2), ("b d", "b", 0)]
     {
-        let mut harness = Harness::new(settings());
-        subscribe(&mut harness, "a", filter(old)).unwrap();
-        for (source, events) in [("a", 1), ("b", 2), ("c", 4)] {
-            harness.publish_as(source, "type", events);
+        let mut harness = waiting_for(old);
+        let before = harness.named("a");
+        match subscribe(&mut harness, "a", sources(new)) {
+            Err(SubscribeError::OtherFilter { waiting, .. }) => {
+                assert_eq!(waiting, given_up, "{old} to {new}");
+                assert_eq!(harness.named("a"), before);
+            }
+            result => {
+                assert_eq!((result, given_up), (Ok(()), 0), "{old} to {new}");
+                assert_eq!(*harness.named("a").filter, sources(new));
+            }
         }
-        let connection = harness.subscribe(SubscribeRequest::durable("a").filter(filter(new)));
-        assert_eq!(harness.bus.connection_status(connection).unwrap().given_up, given_up, "{old} to {new}");
+    }
+}
+
+#[test]
+fn only_a_position_after_the_waiting_events_lets_a_filter_leave_them_out() {
+    for (after, is_accepted) in [(0, false), (2, false), (3, true), (99, false)] {
+        let mut harness = waiting_for("b");
+        let request = SubscribeRequest::durable("a").filter(sources("c")).after(after);
+        assert_eq!(
+            harness.bus.subscribe(wall(0), request, harness.events.view()).is_ok(),
+            is_accepted,
+            "{after}"
+        );
     }
 }
 

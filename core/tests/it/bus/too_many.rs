@@ -51,6 +51,8 @@ fn a_narrower_filter_or_a_later_position_replaces_the_gap_with_a_replay() {
     // The subscriber has this number from the gap. The events went to a process that has died.
     let request = SubscribeRequest { received: Some(Seq::new(30)), ..request };
     assert!(gets_gap(&mut harness, request.clone()));
+    let id = harness.named("model").id;
+    harness.bus.force_acknowledge(wall(0), id, Seq::new(28), harness.events.view()).unwrap();
     let connection = harness.subscribe(request.filter(Filter::all().source("rare")));
     assert_eq!(harness.receive(connection), events_then(29..=30, Seen::Awaiting(30)));
 }

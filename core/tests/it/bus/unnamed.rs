@@ -118,8 +118,10 @@ fn an_event_of_an_earlier_filter_does_not_count() {
     let (mut harness, first) = connected(0);
     ["a", "b", "a", "b"].iter().for_each(|kind| harness.publish_as("source", kind, 1));
     harness.receive(first);
+    let narrower = request().filter(Filter::all().event_type("b"));
+    harness.subscribe(narrower.clone().after(3));
     for _ in 0..2 {
-        let next = harness.subscribe(request().filter(Filter::all().event_type("b")));
+        let next = harness.subscribe(narrower.clone());
         assert_eq!(harness.receive(next), [Seen::Event(2), Seen::Event(4), Seen::Awaiting(4)]);
         assert!(matches!(acknowledge(&mut harness, 3), Err(AcknowledgeError::NotGiven { .. })));
     }
