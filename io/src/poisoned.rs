@@ -23,4 +23,7 @@ pub enum Poisoned {
     /// threads nor its lock.
     #[error("this process was forked after the journal was opened; open the journal after the fork")]
     Forked,
+    /// The journal belongs to a backup, which cannot be trimmed. It can still be read.
+    #[error("{}", strandline_core::DraftError::Backup)]
+    Backup,
 }

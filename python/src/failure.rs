@@ -123,6 +123,7 @@ impl From<AppendError> for Failure {
             AppendError::Draft(DraftError::LocalWrite) => Kind::Locked.with(
                 "the cluster of this directory runs again, so nothing was appended; connect to its nodes, or stop them and open the directory again",
             ),
+            AppendError::Draft(DraftError::DefaultLimit | DraftError::Backup) => append_failure(error).into(),
             AppendError::Draft(_) => Kind::ValueError.with(format!("events: {error}")),
             AppendError::Conflict { .. } => Kind::Conflict.with(error),
             // The journal has stored nothing, so the caller repeats the append at the next owner.

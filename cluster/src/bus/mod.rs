@@ -234,6 +234,9 @@ impl ReplicatedBus {
         let submit = || {
             let encoded = encode_batch(events, strandline::timestamp())?;
             self.admit(events)?;
+            if condition.is_some() {
+                self.shared.bus.check_condition()?;
+            }
             let len = encoded.iter().map(Bytes::len).sum();
             let condition = condition.cloned().map(Box::new);
             self.submit(len, None, |answer| Request::Batch(encoded, condition, answer))
@@ -386,6 +389,9 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     /// # Errors
     /// Returns a [`ClusterOpenError`] if the bus does not belong to the log.
     pub fn bus(&self, bus: EventBus) -> Result<ReplicatedBus, ClusterOpenError> {
+        if bus.events().is_backup() {
+            return Err(crate::membership::refused(DraftError::Backup.to_string()));
+        }
         let guard = Arc::new(bus.events().attach_node());
         // This node does not know where the subscribers connected before it started.
         for name in bus.subscriptions().into_iter().filter_map(|status| status.name) {

@@ -124,9 +124,7 @@ pub struct Config {
     pub removal_retry_ms: u64,
     /// Whether trimmed segments stay in the directory. Their files are renamed to `{segment}.old`, and never
     /// change again, so you can move or compress them. Default `false`: trimmed segments are deleted. The
-    /// directory remembers the setting for its backups, for the command line, and for `open`. Set it each
-    /// time you pass settings: opening completes an interrupted trim, which would otherwise delete the
-    /// segments.
+    /// directory stores the setting, so once it is `true`, it applies to every later opening.
     pub keeps_old: bool,
     /// Whether to index the events when the journal opens, and to keep the index of each full segment in a side
     /// file. With [`Verify::Tail`], the journal then opens without reading old events. Default `false`: the journal

@@ -333,8 +333,11 @@ fn partial_failure(error: AppendError, sequences: &[u64], accepted: usize, total
         return problem;
     }
     let (what, next) = match error {
-        // A cluster refuses tags only after it has accepted the event, and only until it is upgraded.
-        AppendError::Draft(error) if error != DraftError::TagsUnsupported => (
+        // These refusals concern the server. A cluster refuses tags only until it is upgraded.
+        AppendError::Draft(DraftError::TagsUnsupported | DraftError::DefaultLimit | DraftError::Backup) => {
+            (String::new(), "Send the batch again".to_string())
+        }
+        AppendError::Draft(_) => (
             format!("event {accepted} of the batch, counted from 0, can never be published: "),
             format!("Remove event {accepted} and send the batch again"),
         ),

@@ -41,9 +41,6 @@ pub trait StoreReads: Send + Sync {
     /// Waits for a new durable event, or until a lookup would fail.
     fn wait(&self, wake: Wake) -> BoxFuture<'_, ()>;
 
-    /// Whether the bus drops old events only because that is the default.
-    fn has_default_size(&self) -> bool;
-
     /// Whether the journal has stored tags. A program then probably decides on its events.
     fn has_tags(&self) -> bool {
         false
@@ -102,10 +99,6 @@ impl StoreReads for EventBus {
                 }
             }
         })
-    }
-
-    fn has_default_size(&self) -> bool {
-        Self::has_default_size(self)
     }
 
     fn served_store(&self) -> ServedStore {

@@ -260,11 +260,6 @@ impl<S: Backend> Call<'_, S> {
 
     /// Offers the events. After a conflict, the next lookup finds the other event, which may be an earlier attempt.
     async fn append(&mut self, condition: &Condition) -> Result<(), Failure> {
-        if self.reads.has_default_size() {
-            let message = "this server drops old events by default, and decisions would then fail; start it with `--max-size none` (in a program, `BusSettings::keep_all()`)";
-            return Err(Failure::new(Cause::Refused, message));
-        }
-
         let events = self.request.append.as_ref().map_or(&[][..], |append| append.events());
         let offered = self.service.stamp();
         let stored = self.service.backend.publish_atomic_tagged(events, Some(condition));

@@ -34,13 +34,6 @@ impl EventBus {
         if are_durable { Ok(()) } else { Err(EventBusError::NoSpace) }
     }
 
-    /// Whether the bus drops old events only because that is the default.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_default_size(&self) -> bool {
-        self.inner.limits.size.is_none()
-    }
-
     /// Checks that the bus accepts a condition.
     #[doc(hidden)]
     pub fn check_condition(&self) -> Result<(), AppendError> {

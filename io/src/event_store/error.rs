@@ -178,6 +178,7 @@ pub const fn cause_of_opening(error: &OpenError) -> Cause {
             Cause::Storage
         }
         OpenError::Incomplete(_) => Cause::MissingEvents,
+        OpenError::Backup(_) => Cause::Refused,
         OpenError::Recovery { source: RecoveryError::Refused { refusal, .. }, .. } => {
             Cause::of_refusal(refusal)
         }
@@ -190,7 +191,12 @@ pub const fn cause_of_opening(error: &OpenError) -> Cause {
 pub fn append_failure(error: AppendError) -> Failure {
     let cause = match error {
         AppendError::Unreadable(error) => return error.into(),
-        AppendError::Draft(DraftError::TagsUnsupported | DraftError::LocalWrite)
+        AppendError::Draft(
+            DraftError::TagsUnsupported
+            | DraftError::LocalWrite
+            | DraftError::DefaultLimit
+            | DraftError::Backup,
+        )
         | AppendError::Unsupported => Cause::Refused,
         AppendError::Draft(_) | AppendError::IdInUse { .. } => Cause::Invalid,
         AppendError::Undecidable(Unmet::PastEnd { .. }) => Cause::StalePosition,

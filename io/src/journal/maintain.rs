@@ -33,9 +33,12 @@ impl<F: Framing> Journal<F> {
     /// undo it, and trimmed records reappear if their segment still exists.
     ///
     /// # Errors
-    /// Returns [`Poisoned`] if the journal stopped after a failure.
+    /// Returns [`Poisoned`] if the journal stopped after a failure, or belongs to a backup.
     pub fn trim_to(&self, seq: Seq) -> Result<(), Poisoned> {
         self.shared().process.check()?;
+        if self.is_backup() {
+            return Err(Poisoned::Backup);
+        }
         let allowed = match self.shared().before_trim.get() {
             Some(prepare) => prepare(seq),
             None => seq,

@@ -199,7 +199,7 @@ impl Stage<'_> {
             && source.view.segments().any(|segment| segment.layout().has_tags())
         {
             self.notes.push(format!(
-                "journal `{name}`: this update has dropped {} from the backup, as the original has done; the journal has tags, so queries and decisions may need these events. Keep any older copy as their archive, and serve a store with `--max-size none`",
+                "journal `{name}`: this update has dropped {} from the backup, as the original has done; the journal has tags, so queries and decisions may need these events. Keep any older copy as their archive",
                 describe_records(records)
             ));
         }

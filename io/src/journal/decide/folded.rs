@@ -170,7 +170,7 @@ impl<'a, H: Host> FoldedDecision<'a, H> {
                 if journal.core.is_closing() {
                     return Err(DecideError::Append(AppendError::Closed));
                 }
-                journal.core.check_local_write().map_err(AppendError::from)?;
+                journal.core.check_decision().map_err(AppendError::from)?;
             }
 
             for member in &mut self.members {

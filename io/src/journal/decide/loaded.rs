@@ -90,7 +90,7 @@ pub async fn decide<E: From<AppendError>>(
 async fn sync_matches(turn: &mut CallerTurn<'_, impl LoadingHost>, query: &Query) -> Result<(), AppendError> {
     loop {
         let sync = turn.perform(|journal, caller| {
-            journal.core.check_local_write()?;
+            journal.core.check_decision()?;
             // A caller with a turn also waits for unwritten events, because the previous caller has ended its turn as
             // soon as its events were accepted.
             let unwritten =

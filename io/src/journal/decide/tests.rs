@@ -348,8 +348,11 @@ fn the_turn_after_a_conflict_is_long_enough_for_a_slow_rule() {
 }
 
 #[test]
-fn only_the_first_decision_on_a_bus_with_default_limits_warns() {
-    for (settings, warns) in [(BusSettings::default(), true), (BusSettings::keep_all(), false)] {
+fn only_the_first_decision_on_a_bus_with_a_size_limit_warns() {
+    let retention = crate::bus::Retention { age_ms_max: None, compact_above: 8 << 20, bytes_max: 10 << 20 };
+    for (settings, warns) in
+        [(BusSettings::with_retention(retention), true), (BusSettings::keep_all(), false)]
+    {
         let (bus, _) = EventBus::open_with(&Directory::in_memory(), settings).unwrap();
         let will_warn = || bus.events().shared().has_unreported_limit.load(SeqCst);
         assert_eq!(will_warn(), warns);

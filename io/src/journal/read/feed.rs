@@ -238,7 +238,7 @@ impl Feed {
 /// Fails if a journal that is over was not closed, but has stopped after a failure.
 fn check_closed(state: &JournalState<EventFraming>) -> Result<(), ReadError> {
     match state.poisoned() {
-        None => Ok(()),
+        None | Some(Poisoned::Backup) => Ok(()),
         Some(Poisoned::Disk(poison) | Poisoned::Subscriptions(poison)) => {
             Err(ReadError::Poisoned { failure: Some(poison.failure) })
         }

@@ -60,8 +60,4 @@ impl StoreReads for Inner {
     fn served_store(&self) -> ServedStore {
         ServedStore { identity: self.lock().identity, ..ServedStore::default() }
     }
-
-    fn has_default_size(&self) -> bool {
-        false
-    }
 }
