@@ -29,7 +29,7 @@ const GROUPS: [Group; 7] = [
     Group {
         heading: "Serve and deliver events",
         commands: &[
-            ("serve", "strandline serve ./bus --listen 127.0.0.1:7878 --max-size none"),
+            ("serve", "strandline serve ./bus --listen 127.0.0.1:7878"),
             ("pub", "strandline pub http://127.0.0.1:7878 --type order < orders.jsonl"),
             ("sub", "strandline sub http://127.0.0.1:7878 --durable billing"),
             ("replay", "strandline replay ./bus --after 4782"),

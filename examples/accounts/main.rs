@@ -9,7 +9,7 @@
 //! Instead of a directory, you can name a server or the nodes of a cluster. Several instances can then run at once.
 //!
 //! ```sh
-//! strandline serve ./accounts --max-size none &
+//! strandline serve ./accounts &
 //! cargo run --release -p strandline-examples --bin accounts -- http://127.0.0.1:7878
 //! ```
 
