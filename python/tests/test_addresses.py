@@ -152,7 +152,7 @@ def test_a_server_refuses_a_request_above_its_limit(alone):
 
 
 def test_a_server_that_drops_events_by_default_refuses_appends(tmp_path):
-    with Served(tmp_path, flags=()) as served, pytest.raises(strandline.Refused, match="--max-size none"):
+    with Served(tmp_path, flags=("--retain", "1h")) as served, pytest.raises(strandline.Refused, match="default size"):
         strandline.open(served.address, timeout=600).append(EVENT)
 
 

@@ -134,6 +134,19 @@ def test_a_backup_is_read_unchanged_and_after_its_update(path, tmp_path, command
             assert files(backup) == before
 
 
+def test_a_backup_refuses_appends_and_decisions_until_it_is_restored(path, tmp_path, command):
+    append(path, EVENT)
+    command("backup", path, "--to", tmp_path / "backup")
+    with strandline.open(tmp_path / "backup") as backup:
+        assert backup.read_state(COUNT)[0] == 1
+        with pytest.raises(strandline.Refused, match="is a backup"):
+            backup.append(EVENT)
+        with pytest.raises(strandline.Refused, match="is a backup"):
+            backup.decide_on(COUNT, lambda _: [EVENT])
+    command("restore", tmp_path / "backup", "--to", tmp_path / "restored")
+    append(tmp_path / "restored", EVENT)
+
+
 def test_an_unproven_event_is_reported_and_can_be_replaced(reader, path, tmp_path, patience):
     patience(1)
     append(path, EVENT)

@@ -27,7 +27,8 @@ fn compact_warns_of_failing_decisions_if_it_drops_events_of_a_journal_with_tags(
     assert!(!warns(&place, &["--max-age", "30d"]));
     assert!(warns(&place, &["--through", "1", "--dry-run"]));
     assert!(warns(&place, &["--through", "1", "--json"]));
-    let server = Running::start(program("serve").arg(&place.journal).args(["--listen", "127.0.0.1:0"]));
+    let flags = ["--listen", "127.0.0.1:0", "--max-size", "1GiB"];
+    let server = Running::start(program("serve").arg(&place.journal).args(flags));
     let mut socket = TcpStream::connect(server.line().split_once("http://").unwrap().1).unwrap();
     let_events_age();
     let secret = std::fs::read_to_string(place.path("server.secret")).unwrap();

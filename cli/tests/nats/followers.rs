@@ -17,7 +17,7 @@ fn a_running_node_renews_an_idle_follower_and_a_stopped_one_refuses() {
     let root = TempDir::new().unwrap();
     let directory = root.path().join("a");
     let path = directory.to_str().unwrap();
-    let flags = ["--listen", "127.0.0.1:0", "--max-size", "none"];
+    let flags = ["--listen", "127.0.0.1:0", "--max-size", "1TiB"];
     let (mut node, a) = serve_with(&directory, &servers, "a", &flags);
     let (_other, b) = serve_with(&root.path().join("b"), &servers, "b", &flags);
     let addresses = format!("{},{}", a.address(), b.address());

@@ -97,7 +97,7 @@ fn a_relay_copies_tags_and_stops_at_those_that_no_header_can_hold() {
         longest,
         draft("5").tag("c"),
     ];
-    EventBus::open(root.path()).unwrap().events().append_tagged(None, &events).unwrap();
+    strandline::EventJournal::open(root.path()).unwrap().append_tagged(None, &events).unwrap();
     let copied = relay(root.path(), &servers, "orders");
     for words in ["it refuses event 4: its headers", "a new stream whose first sequence is 5,"] {
         assert!(String::from_utf8_lossy(&copied.stderr).contains(words), "{copied:?}");

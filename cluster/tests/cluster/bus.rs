@@ -9,8 +9,8 @@ mod local_writes;
 mod operating;
 mod tags;
 
-use strandline::bus::{EventBus, SubscribeRequest};
-use strandline::{EventDraft, ReadStep, ReadUpTo, Seq};
+use strandline::bus::{BusSettings, EventBus, SubscribeRequest};
+use strandline::{Directory, EventDraft, ReadStep, ReadUpTo, Seq};
 use strandline_cluster::core::{Condition, SharedLog};
 use strandline_cluster::{Cluster, EventTicket, ReplicatedBus};
 use strandline_http::client::{Client, Received, Subscriber};
@@ -22,6 +22,13 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
 use crate::engine::MemoryNetwork;
+
+/// Opens a bus with about the default limits. A caller has chosen these, so it accepts tags and conditions.
+fn open_bus(path: &std::path::Path) -> EventBus {
+    let mut settings = BusSettings::default();
+    settings.bus.retention.compact_above -= 1;
+    EventBus::open_with(&Directory::open(path).unwrap(), settings).unwrap().0
+}
 
 /// The nodes of a bus.
 struct Nodes {
@@ -43,7 +50,7 @@ impl Nodes {
 
     fn try_open_on(&self, log: impl SharedLog, node: usize) -> Result<ReplicatedBus, String> {
         let cluster = Cluster::new(&format!("node {node}"), log, self.network.clone()).unwrap();
-        let bus = EventBus::open(self.directories[node].path()).unwrap();
+        let bus = open_bus(self.directories[node].path());
         let bus = cluster.bus(bus).map_err(|error| error.to_string())?;
         wait_until("the node has joined", || {
             matches!(bus.health().condition, Condition::Ready | Condition::Stopped)
@@ -61,7 +68,7 @@ impl Nodes {
 
         let settings = NatsSettings { monitors: servers.monitors(), ..NatsSettings::default() };
         let cluster = connect(&servers.addresses(), connect_options(), ("bus", &node.to_string()), settings);
-        cluster.unwrap().bus(EventBus::open(self.directories[node].path()).unwrap()).unwrap()
+        cluster.unwrap().bus(open_bus(self.directories[node].path())).unwrap()
     }
 }
 
@@ -238,7 +245,7 @@ fn events_that_the_log_has_lost_are_appended_again() {
 #[test]
 fn a_bus_with_other_events_is_refused() {
     let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
-    let other = EventBus::open(nodes.directories[1].path()).unwrap();
+    let other = open_bus(nodes.directories[1].path());
     other.publish(EventDraft::new("placed", "/shop", b"other")).unwrap();
     drop(other);
     let a = nodes.open(0);
@@ -249,7 +256,7 @@ fn a_bus_with_other_events_is_refused() {
 
     // A longer journal does not extend the log.
     let nodes = Nodes { directories: vec![TempDir::new().unwrap()], ..nodes };
-    let other = EventBus::open(nodes.directories[0].path()).unwrap();
+    let other = open_bus(nodes.directories[0].path());
     (0..10).for_each(|_| _ = other.publish(EventDraft::new("placed", "/shop", b"other")).unwrap());
     drop(other);
     let refused = nodes.try_open(0).err().unwrap();
@@ -309,7 +316,7 @@ fn a_node_that_ran_alone_shares_its_events_and_subscriptions() {
     (1..=3).for_each(|id| _ = runtime.block_on(publish(&a, &id.to_string())).unwrap());
     assert_eq!(events(&b, 3).len(), 3);
     drop((a, b));
-    let alone = EventBus::open(nodes.directories[0].path()).unwrap();
+    let alone = open_bus(nodes.directories[0].path());
     alone.publish(EventDraft::new("placed", "/shop", event("4").as_bytes())).unwrap();
     drop(alone.subscribe(SubscribeRequest::durable("new").after(0)).unwrap());
     alone.force_acknowledge("new", Seq::new(2)).unwrap();
@@ -326,7 +333,7 @@ fn a_node_that_ran_alone_shares_its_events_and_subscriptions() {
     // Two buses that never shared a log have different events, even if both have the same number of them.
     let nodes = Nodes::new(2);
     for (directory, payload) in nodes.directories.iter().zip(["one", "other"]) {
-        let alone = EventBus::open(directory.path()).unwrap();
+        let alone = open_bus(directory.path());
         alone.publish(EventDraft::new("placed", "/shop", payload.as_bytes())).unwrap();
     }
     let _a = nodes.open(0);

@@ -192,16 +192,14 @@ fn an_answer_has_the_events_that_a_weak_sync_policy_has_acknowledged() {
 
 #[test]
 fn a_server_that_drops_events_by_default_only_reads() {
-    with_server(|server| async move {
+    with_server(|chosen| async move {
+        let server = Running::with_bus(BusSettings::default(), ServerSettings::default()).await;
         let refused = post(&server, &json!({"append": booking(1)})).await;
         refused.refuses(501, "--max-size none");
         assert_eq!(refused.json()["kind"], "refused");
         assert_eq!(answer(&server, &json!({"reads": room(&json!(0))})).await["reads"][0]["more"], false);
 
-        // The same limit is fine if somebody has chosen it.
-        let chosen = BusSettings { may_drop_at_open: true, ..BusSettings::default() };
-        let server = Running::with_bus(chosen, ServerSettings::default()).await;
-        assert_eq!(answer(&server, &json!({"append": booking(1)})).await["stored"], 1);
+        assert_eq!(answer(&chosen, &json!({"append": booking(1)})).await["stored"], 1);
     });
 }
 

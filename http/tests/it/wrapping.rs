@@ -79,7 +79,8 @@ impl Backend for Wrapper {
 fn with_wrapper<T: Future<Output = ()>>(test: impl FnOnce(Client, EventBus) -> T) {
     with_stopped_clock(async {
         let root = tempfile::tempdir().unwrap();
-        let bus = EventBus::open(root.path()).unwrap();
+        let (bus, _) =
+            EventBus::open_with(&Directory::open(root.path()).unwrap(), BusSettings::keep_all()).unwrap();
         let server = Server::on(Wrapper(bus.clone()), ServerSettings::default()).await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = Client::new(&format!("http://{}", listener.local_addr().unwrap())).unwrap();

@@ -244,7 +244,7 @@ fn other_events_with_the_same_numbers_replace_the_list_and_are_reported() {
 #[test]
 fn the_store_gets_the_token() {
     let guard = Guard { token: Some("a token of ours".into()), ..Guard::default() };
-    let running = Running::with(BusSettings::default(), guard);
+    let running = Running::with(BusSettings::keep_all(), guard);
     append(&running, 2);
     with_page(running, |running, page| {
         select(page, "odd");

@@ -71,7 +71,7 @@ fn a_link_holds_all_fields_of_the_filter() {
 #[test]
 fn a_link_works_under_a_path_and_does_not_contain_the_token() {
     let guard = Guard { token: Some("a-token-of-ours-01".into()), ..Guard::default() };
-    let running = Running::with_routes(BusSettings::default(), guard, |server| {
+    let running = Running::with_routes(BusSettings::keep_all(), guard, |server| {
         let other = Router::new().route("/", axum::routing::get(async || "another page"));
         (other.nest("/a/bus", server.router()), server)
     });

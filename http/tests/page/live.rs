@@ -309,7 +309,7 @@ fn a_subscription_is_removed_after_a_confirmation_and_the_secret() {
 #[test]
 fn the_page_asks_for_a_token_and_sends_it_with_every_request() {
     let guard = Guard { token: Some("a token of ours".into()), ..Guard::default() };
-    let running = Running::with(BusSettings::default(), guard);
+    let running = Running::with(BusSettings::keep_all(), guard);
     running.publish("behind.the.token", "1");
     with_page(running, |running, page| {
         page.show_all_events();

@@ -41,7 +41,7 @@ pub(crate) struct Running {
 
 impl Running {
     pub(crate) fn new() -> Self {
-        Self::with(BusSettings::default(), Guard::default())
+        Self::with(chosen_limit(), Guard::default())
     }
 
     pub(crate) fn with(settings: BusSettings, guard: Guard) -> Self {
@@ -155,8 +155,15 @@ impl Ended {
 
     /// Starts another server with the same directory and address.
     pub(crate) fn begin_again(self) -> Running {
-        Running::begin(self.root, self.listener, BusSettings::default(), Guard::default(), |server| {
+        Running::begin(self.root, self.listener, chosen_limit(), Guard::default(), |server| {
             (server.router(), server)
         })
     }
+}
+
+/// Returns about the default limits. A caller has chosen these, so the bus accepts tags and conditions.
+pub(crate) fn chosen_limit() -> BusSettings {
+    let mut settings = BusSettings::default();
+    settings.bus.retention.compact_above -= 1;
+    settings
 }

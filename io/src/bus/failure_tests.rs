@@ -39,8 +39,9 @@ fn a_backup_of_a_bus_includes_its_subscriptions() {
     assert_eq!(copied.events.end, Seq::new(11));
     bus.publish(draft(b"x")).unwrap();
     assert_eq!(bus.backup(root.path()).unwrap().events.end, Seq::new(12));
-    let (copy, _) =
-        EventBus::open_with(&Directory::open(root.path()).unwrap(), BusSettings::default()).unwrap();
+    let restored = tempfile::tempdir().unwrap();
+    crate::restore_directory(root.path(), restored.path(), None).unwrap();
+    let copy = EventBus::open(restored.path()).unwrap();
     let mut billing = copy.subscribe(SubscribeRequest::durable("billing")).unwrap();
     let Received::Events(batch) = billing.recv(Some(Duration::ZERO)).unwrap() else {
         panic!("expected events")

@@ -126,7 +126,7 @@ fn batches_keep_their_boundaries_when_a_node_appends_them_again() {
     assert_eq!(runtime.block_on(publish(&a, "4")), Ok(Seq::new(4)));
     drop(a);
     nodes.log.lose_after(end);
-    let alone = EventBus::open(nodes.directories[0].path()).unwrap();
+    let alone = open_bus(nodes.directories[0].path());
     alone.publish_atomic(&[EventDraft::new("t", "/s", b"alone"); 2]).unwrap();
     drop(alone);
     let a = nodes.open(0);

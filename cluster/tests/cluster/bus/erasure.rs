@@ -47,7 +47,7 @@ impl Nodes {
     }
 
     fn without_cluster(&self, node: usize) -> EventBus {
-        EventBus::open(self.directories[node].path()).unwrap()
+        open_bus(self.directories[node].path())
     }
 
     #[track_caller]

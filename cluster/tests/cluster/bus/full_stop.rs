@@ -31,7 +31,7 @@ async fn a_new_log_waits_for_all_nodes() {
     nodes.log.delete();
     let cluster = nodes.cluster(0);
     let asked = cluster.clone();
-    let local = EventBus::open(nodes.directories[0].path()).unwrap();
+    let local = open_bus(nodes.directories[0].path());
     let waiting = std::thread::spawn(move || cluster.bus(local).unwrap());
     wait_until("the node names the missing one", || {
         asked.waiting_reason().is_some_and(|reason| reason.contains("the missing node `node 1`"))
@@ -47,7 +47,7 @@ async fn a_new_log_waits_for_all_nodes() {
 #[tokio::test]
 async fn a_node_that_has_run_alone_begins_a_new_log_without_the_others() {
     let nodes = Nodes::with_first_behind().await;
-    let local = EventBus::open(nodes.directories[1].path()).unwrap();
+    let local = open_bus(nodes.directories[1].path());
     drop(Cluster::alone().unwrap().bus(local).unwrap());
     nodes.log.delete();
     assert_eq!(publish(&nodes.open(1), "3").await, Ok(Seq::new(3)));

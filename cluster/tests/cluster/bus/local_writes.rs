@@ -41,7 +41,7 @@ async fn assert_refuses(bus: &EventBus) {
 #[tokio::test]
 async fn a_node_refuses_local_writes_until_its_last_handle_is_dropped() {
     let directory = TempDir::new().unwrap();
-    let kept = EventBus::open(directory.path()).unwrap();
+    let kept = open_bus(directory.path());
     let node = Cluster::alone().unwrap().bus(kept.clone()).unwrap();
     assert_refuses(node.local()).await;
     let clone = node.clone();
@@ -58,7 +58,7 @@ async fn a_node_that_has_stopped_still_refuses_local_writes() {
     let nodes = Nodes::new(2);
     let older = nodes.open(0);
     let same_name = Cluster::new("node 0", nodes.log.clone(), nodes.network.clone()).unwrap();
-    let _newer = same_name.bus(EventBus::open(nodes.directories[1].path()).unwrap()).unwrap();
+    let _newer = same_name.bus(open_bus(nodes.directories[1].path())).unwrap();
     wait_until("the older node stops", || older.stopped().is_some());
     assert_refuses(older.local()).await;
 }
@@ -66,7 +66,7 @@ async fn a_node_that_has_stopped_still_refuses_local_writes() {
 #[tokio::test]
 async fn the_log_continues_after_appends_that_were_pending_at_the_start() {
     let directory = TempDir::new().unwrap();
-    let bus = EventBus::open(directory.path()).unwrap();
+    let bus = open_bus(directory.path());
     let cluster = Cluster::alone().unwrap();
     let pending: Vec<_> = (0..1_000).map(|_| bus.publish_nowait(draft()).unwrap()).collect();
     let node = cluster.bus(bus).unwrap();
@@ -79,7 +79,7 @@ async fn a_bus_that_cannot_join_accepts_local_writes_again() {
     let nodes = Nodes::new(2);
     let a = nodes.open(0);
     publish(&a, "1").await.unwrap();
-    let other = EventBus::open(nodes.directories[1].path()).unwrap();
+    let other = open_bus(nodes.directories[1].path());
     other.publish(draft()).unwrap();
     let cluster = Cluster::new("other", nodes.log.clone(), nodes.network.clone()).unwrap();
     assert!(cluster.bus(other.clone()).is_err());

@@ -34,7 +34,7 @@ async fn create(bus: &ReplicatedBus, name: &str, after: u64) {
 
 impl Nodes {
     fn alone(&self, node: usize) -> EventBus {
-        EventBus::open(self.directories[node].path()).unwrap()
+        open_bus(self.directories[node].path())
     }
 
     /// Gives a node the files that another one would leave if it were killed now.
@@ -83,7 +83,7 @@ async fn a_position_past_the_end_stays_refused_when_the_log_is_read_again() {
     ]);
     publish_all(&a, 2..=10).await;
     // Node b has all events, but no subscriptions.
-    a.local().events().backup(nodes.directories[1].path()).unwrap();
+    copy_events(&a, nodes.directories[1].path());
     drop(a);
     for node in [1, 0] {
         let bus = &nodes.open(node);
@@ -247,7 +247,7 @@ async fn a_node_that_lost_its_subscriptions_gets_them_from_the_others() {
     create(&a, "billing", 0).await;
     publish_all(&a, 1..=3).await;
     nodes.log.trim(nodes.log.end());
-    a.local().events().backup(nodes.directories[1].path()).unwrap();
+    copy_events(&a, nodes.directories[1].path());
     let b = nodes.open(1);
     wait_until("node b has the subscription", || b.find("billing").is_some());
     assert_eq!(positions(&b).await, "billing=0");
@@ -481,4 +481,18 @@ async fn a_subscription_with_a_gap_stays_removed_when_a_node_returns() {
     a.remove("billing").await.unwrap();
     publish_all(&a, 1..=1).await;
     assert_eq!([positions(&nodes.open(1)).await, positions(&a).await], [""; 2]);
+}
+
+/// Gives a directory the events of a node, without its subscriptions.
+fn copy_events(node: &ReplicatedBus, to: &std::path::Path) {
+    let backup = TempDir::new().unwrap();
+    node.local().events().backup(backup.path()).unwrap();
+    strandline::restore_directory(backup.path(), to, None).unwrap();
+}
+
+#[test]
+fn a_backup_does_not_become_a_node() {
+    let nodes = Nodes::new(2);
+    nodes.open(0).local().backup(nodes.directories[1].path()).unwrap();
+    assert!(nodes.try_open(1).err().unwrap().contains("is a backup"));
 }

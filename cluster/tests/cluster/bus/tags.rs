@@ -75,7 +75,7 @@ fn writers_at_all_nodes_keep_a_limit_that_a_tag_covers_with_nats() {
 fn events_from_before_the_cluster_from_a_lost_record_and_from_a_run_alone_keep_their_tags() {
     let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
     let append_alone = |tags| {
-        let alone = EventBus::open(nodes.directories[0].path()).unwrap();
+        let alone = open_bus(nodes.directories[0].path());
         alone.events().append_tagged(None, &[draft(tags)]).unwrap();
     };
     append_alone("before");
@@ -103,7 +103,7 @@ fn a_node_whose_event_has_other_tags_is_refused() {
     let event = |tags| [draft(tags).at(strandline::Timestamp::from_millis(1))];
     let a = nodes.open(0);
     runtime.block_on(a.publish_tagged(None, &event("a"))).unwrap();
-    EventBus::open(nodes.directories[1].path()).unwrap().events().append_tagged(None, &event("b")).unwrap();
+    open_bus(nodes.directories[1].path()).events().append_tagged(None, &event("b")).unwrap();
     let error = nodes.try_open(1).err().unwrap();
     assert!(error.starts_with("event 1 in the journal differs"), "{error}");
 }
@@ -191,4 +191,17 @@ fn the_log_keeps_the_tag_of_a_request() {
     assert_eq!(tags(&b, 1), ["a"]);
     let event = b.local().events().events(..).next().unwrap().unwrap();
     assert_eq!(event.stored_tags(), draft(TAGS).tags());
+}
+
+#[test]
+fn a_node_with_the_default_limit_refuses_tags_and_conditions() {
+    let nodes = Nodes::new(1);
+    let cluster = Cluster::new("a", nodes.log.clone(), nodes.network.clone()).unwrap();
+    let node = cluster.bus(EventBus::open(nodes.directories[0].path()).unwrap()).unwrap();
+    let plain = OwnedDraft::new("t", "/s", "1");
+    let condition = Condition::unmatched(Query::tagged("a"), Seq::ZERO);
+    for (condition, event) in [(Some(&condition), plain.clone()), (None, plain.tag("a"))] {
+        let refused = Runtime::new().unwrap().block_on(node.publish_tagged(condition, &[event])).unwrap_err();
+        assert!(refused.to_string().contains("default size limit"), "{refused}");
+    }
 }

@@ -229,7 +229,8 @@ fn no_cache_survives_a_restore_or_an_older_copy_of_the_files() {
 
 #[test]
 fn a_store_sends_its_token_and_leaves_a_dead_node() {
-    with_threads(|unguarded| async move {
+    with_threads(|_| async move {
+        let unguarded = Running::with_bus(BusSettings::default(), ServerSettings::default()).await;
         let guard = Guard { token: Some("0123456789abcdef".into()), ..Guard::default() };
         let settings = ServerSettings { guard, ..ServerSettings::default() };
         let server = Running::with_bus(BusSettings::keep_all(), settings).await;

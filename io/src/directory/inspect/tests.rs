@@ -187,6 +187,12 @@ fn a_backup_is_a_sound_journal_with_all_durable_records() {
     let mixed = other.backup(&copy);
     assert!(matches!(mixed, Err(BackupError::Occupied { .. })), "{mixed:?}");
     assert_eq!(count(&look::<RecordFraming>(&copy), 0), 101);
+    let (reader, _) = RecordJournal::open_with(&Directory::open(&copy).unwrap(), "a", small()).unwrap();
+    assert_eq!(reader.append(b"refused"), Err(strandline_core::DraftError::Backup.into()));
+    assert_eq!(reader.trim_to(Seq::new(50)), Err(crate::Poisoned::Backup));
+    drop(reader);
+    // Without this file, the copy opens for writing, as it did in earlier releases.
+    fs::remove_file(copy.join("backup-source")).unwrap();
     let (copy, report) = RecordJournal::open_with(&Directory::open(&copy).unwrap(), "a", small()).unwrap();
     assert_eq!((report.verdict, copy.append(b"only in the copy")), (Verdict::Sound, Ok(Seq::new(101))));
     copy.close().unwrap();

@@ -226,12 +226,19 @@ fn every_backup_is_restored_whole() {
     }
 }
 
+/// A backup without manifests cannot show whether a writer has continued it.
 #[test]
-fn a_backup_opens_like_its_original() {
+fn a_backup_refuses_writes_unless_its_release_had_no_manifests() {
     for release in WRITERS.into_iter().chain(COMMAND_RELEASES) {
         let place = Place::with_data(release);
         for backup in directories(release) {
+            let has_manifest = files(&place.path(&backup)).iter().any(|file| file.ends_with(".manifest"));
             match &*backup {
+                "bus-backup" | "session-backup" if has_manifest => {
+                    let refused = place.output(&format!("strandline record {backup}"), "1\n");
+                    assert!(String::from_utf8_lossy(&refused.stderr).contains("is a backup"), "{refused:?}");
+                    assert_whole(&place, &backup);
+                }
                 "bus-backup" => assert_bus_continues(&place, &backup, 20),
                 "session-backup" => continue_session(&place, &backup, true),
                 _ => {}

@@ -33,7 +33,7 @@ fn append() -> Value {
 }
 
 pub(super) fn probe(place: &Place, facts: &mut Facts) {
-    let (_server, address) = place.serve("followed --max-size none");
+    let (_server, address) = place.serve("followed --max-size 1TiB");
     Answer::request(&address, ("POST /v1/store", JSON, &append().to_string())).finish();
     note_run(place, "strandline followers URL --json", &address, facts);
     note_run(place, "strandline compact followed --max-age 0s --dry-run --json", &address, facts);

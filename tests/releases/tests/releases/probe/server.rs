@@ -122,7 +122,7 @@ impl Answer {
 }
 
 pub(super) fn probe(place: &Place, facts: &mut Facts) {
-    let (server, address) = place.serve("bus");
+    let (server, address) = place.serve("bus --max-size 50MiB");
     for request in REQUESTS.iter().chain(REFUSED) {
         note_request(&address, *request, "", facts);
     }

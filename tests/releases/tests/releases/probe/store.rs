@@ -19,7 +19,7 @@ const BODIES: &[&str] = &[
 ];
 
 pub(super) fn probe(place: &Place, facts: &mut Facts) {
-    let (_server, address) = place.serve("store --max-size none");
+    let (_server, address) = place.serve("store --max-size 1TiB");
     for sent in BODIES {
         let request = ("POST /v1/store", JSON, *sent);
         let (head, body) = Answer::request(&address, request).finish();
