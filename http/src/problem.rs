@@ -123,7 +123,11 @@ impl From<AppendError> for Problem {
                 StatusCode::PAYLOAD_TOO_LARGE
             }
             AppendError::Draft(
-                DraftError::BatchInVersion1 | DraftError::TagsInVersion1 | DraftError::TagsUnsupported,
+                DraftError::BatchInVersion1
+                | DraftError::TagsInVersion1
+                | DraftError::TagsUnsupported
+                | DraftError::DefaultLimit
+                | DraftError::Backup,
             )
             | AppendError::Unsupported => StatusCode::NOT_IMPLEMENTED,
             AppendError::Conflict { .. } | AppendError::IdInUse { .. } => StatusCode::CONFLICT,

@@ -41,6 +41,13 @@ pub(crate) struct Running {
     served: JoinHandle<Result<(), BusStopped>>,
 }
 
+/// Returns about the default limits. A caller has chosen these, so the bus accepts tags and conditions.
+pub(crate) fn chosen_limit() -> BusSettings {
+    let mut settings = BusSettings::default();
+    settings.bus.retention.compact_above -= 1;
+    settings
+}
+
 /// Runs a test with a server that has default settings, and a [stopped clock](with_stopped_clock).
 pub(crate) fn with_server<T: Future<Output = ()>>(test: impl FnOnce(Running) -> T) {
     with(ServerSettings::default(), ConnectionLimits::default(), test);
@@ -155,7 +162,7 @@ impl Running {
         let directory = Directory::open_through(root.path(), layer).unwrap();
         // Zeros would be written in the background, so the size of the directory could change at any time.
         let events = Config { preallocate_bytes: 0, ..Config::default() };
-        let bus_settings = BusSettings { events, ..BusSettings::default() };
+        let bus_settings = BusSettings { events, ..chosen_limit() };
         let (bus, report) = EventBus::open_with(&directory, bus_settings).unwrap();
         Self::serve(root, bus, ServerSettings { opened: Some(report), ..settings }, limits).await
     }
@@ -191,7 +198,7 @@ impl Running {
     /// Starts a server on a backend of another program.
     pub(crate) async fn on<B: Backend>(wrap: impl FnOnce(EventBus) -> B) -> Self {
         let root = new_root();
-        let bus = EventBus::open(root.path()).unwrap();
+        let (bus, _) = EventBus::open_with(&Directory::open(root.path()).unwrap(), chosen_limit()).unwrap();
         let server = Server::on(wrap(bus.clone()), ServerSettings::default()).await.unwrap();
         Self::run(root, bus, server, ConnectionLimits::default()).await
     }
