@@ -10,6 +10,9 @@
 //!
 //! The causes of an event from before that time were also written before it. So the second reading has them all.
 
+use alloc::format;
+use alloc::string::String;
+
 use crate::{Seq, Timestamp};
 
 /// An event can wait this long for its write. If a new event is older, its time is not from this clock.
@@ -47,13 +50,15 @@ pub struct Cut {
     /// The times of the first and the last added event.
     times: Option<(Timestamp, Timestamp)>,
     is_ordered: bool,
+    /// The last event that is older than the time, but follows the end.
+    last_left_out: Option<Seq>,
 }
 
 impl Cut {
     /// Starts with the events before `end`.
     #[must_use]
     pub const fn new(before: Timestamp, end: Seq) -> Self {
-        Self { before, end, times: None, is_ordered: true }
+        Self { before, end, times: None, is_ordered: true, last_left_out: None }
     }
 
     /// Takes the next event, and returns whether the end is still open.
@@ -63,8 +68,23 @@ impl Cut {
         self.is_ordered = self.is_ordered && last <= time;
         if seq == self.end && time < self.before {
             self.end = seq.next();
+        } else if time < self.before {
+            self.last_left_out = Some(seq);
         }
         self.end > seq
+    }
+
+    /// Checks that the end leaves out no event that is older than the time. Add all later events first.
+    ///
+    /// # Errors
+    /// Returns the refusal. No end would keep exactly the older events, and only a person knows which time is wrong.
+    pub fn check_exact(&self) -> Result<(), String> {
+        let Some(older) = self.last_left_out else { return Ok(()) };
+        Err(format!(
+            "has times that do not ascend: event {} is the first that is not older than this time, but event {older} is older; look at them with `strandline cat`, and choose another time or pass the number of the last event to keep, such as {} or {older}",
+            self.end,
+            self.end.previous()
+        ))
     }
 
     /// The exclusive end.

@@ -34,7 +34,8 @@ pub(super) fn ends_at(
     Ok(ends)
 }
 
-/// Returns the first event of this time or later, or the end of the journal if there is none.
+/// Returns the first event of this time or later, or the end of the journal if there is none. Fails if an older
+/// event follows it.
 fn end_at(
     name: &JournalName,
     source: &Inspection<EventFraming>,
@@ -50,16 +51,19 @@ fn end_at(
 
     let mut reader = source.reader(from, ReadUpTo::Written);
     let mut cut = Cut::new(time, from);
-    'reading: loop {
-        let step = reader.next_batch().map_err(|error| refusal(format!("cannot be read: {error}")))?;
-        let ReadStep::Records(batch) = step else { break };
+    let mut is_open = true;
+    loop {
+        let batch = match reader.next_batch() {
+            Ok(ReadStep::Records(batch)) => batch,
+            Err(error) if is_open => return Err(refusal(format!("cannot be read: {error}"))),
+            // The copy does not need the events after its end.
+            _ => break,
+        };
         for event in batch.records() {
-            let is_before_time = cut.add(event.seq, event.timestamp);
-            if !is_before_time {
-                break 'reading;
-            }
+            is_open = cut.add(event.seq, event.timestamp);
         }
     }
+    cut.check_exact().map_err(refusal)?;
 
     // If no retained event is older, the real end may be among the trimmed events.
     let is_trimmed = first > EventFraming::FIRST_SEQ;
