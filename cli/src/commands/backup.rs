@@ -9,8 +9,9 @@ use strandline::bus::EVENT_JOURNAL;
 use strandline::tools::{
     CopyKind, CopyOutcome, CopyRequest, known_journals, manifest_of, read_membership, served_at, sight_log,
 };
-use strandline::{BackupError, JournalBackup, open_to_read};
+use strandline::{BackupError, JournalBackup, ReadStep, open_to_read};
 use strandline_core::cluster::Membership;
+use strandline_core::directory::copy::Cut;
 use strandline_core::{EventFraming, FramingKind, IoCause, Seq, Timestamp, Verdict};
 
 use crate::input::filter_flags::ZoneFlag;
@@ -56,9 +57,9 @@ pub(crate) struct Flags {
 /// acknowledgement. If a subscriber has acknowledged events that were not restored, the bus reports this to
 /// it as a gap (`past_end`).
 ///
-/// If `--until` is a time, each journal ends before its first event with this time or a later one. If the
-/// end would divide an atomic batch, the copy ends before that batch. If the backup has no event that late,
-/// a warning states where it ends.
+/// If `--until` is a time, each journal ends before its first event with this time or a later one. If an
+/// older event follows that one, the command refuses the time. If the end would divide an atomic batch, the copy
+/// ends before that batch. If the backup has no event that late, a warning states where it ends.
 ///
 /// Prints the same lines as `backup`.
 #[derive(Args)]
@@ -214,7 +215,11 @@ fn restore_one_until(flags: &RestoreFlags, events: &Source, until: &str) -> Resu
     let time = time(flags, until)?;
     let first = events.read::<EventFraming>(None, None)?.next_seq();
     let mut reader = events.read::<EventFraming>(None, Some(time))?;
-    match reader.first_since(time) {
+    let end = reader.first_since(time);
+    if let Some(end) = end {
+        check_exact(events, Cut::new(time, end))?;
+    }
+    match end {
         Some(end) if end <= first => Err(Failure::cannot_run(anyhow::anyhow!(
             "--until {until}: no event is older than {}, because event {end}, the oldest one, is newer; choose a later time",
             rfc3339(time).unwrap_or_else(|| until.to_string())
@@ -226,6 +231,18 @@ fn restore_one_until(flags: &RestoreFlags, events: &Source, until: &str) -> Resu
             Ok(CopyKind::RestoreBefore(time))
         }
     }
+}
+
+/// Refuses an end after which a readable event is older than the requested time.
+fn check_exact(events: &Source, mut cut: Cut) -> Result<(), Failure> {
+    let mut reader = events.read::<EventFraming>(Some(cut.end()), None)?;
+    while let ReadStep::Records(batch) = reader.next_batch() {
+        for event in batch.records() {
+            cut.add(event.seq, event.timestamp);
+        }
+    }
+    cut.check_exact()
+        .map_err(|why| Failure::cannot_run(anyhow::anyhow!("--until: the journal {} {why}", events.name())))
 }
 
 fn failure(error: BackupError) -> Failure {

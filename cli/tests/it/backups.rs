@@ -201,3 +201,26 @@ fn a_program_that_expects_a_missing_store_learns_to_delete_the_empty_one() {
     open().append(&[strandline::OwnedDraft::new("t", "/s", "")]).unwrap();
     assert!(refusal().contains("another store") && !refusal().contains("delete"));
 }
+
+#[test]
+fn a_time_that_would_leave_out_older_events_is_refused() {
+    for journals in [&["orders"][..], &["orders", "invoices"]] {
+        let place = Place::new();
+        let directory = Directory::open(&place.journal).unwrap();
+        for name in journals {
+            let config = strandline::Config::default();
+            let (journal, _) = strandline::EventJournal::open_with(&directory, name, config).unwrap();
+            for second in [1, 2, 50, 4, 5, 9] {
+                let time = strandline::Timestamp::from_millis(second * 1_000);
+                journal.append(strandline::EventDraft::new("t", "/s", b"").at(time)).unwrap();
+            }
+        }
+        drop(directory);
+
+        let new = place.sibling("new");
+        let until = |time| place.run("restore", &["--to", new.to_str().unwrap(), "--until", time]);
+        until("1970-01-01T00:00:08Z")
+            .fails(2, &["event 3 is the first", "event 5 is older", "such as 2 or 5"]);
+        assert_eq!(until("1970-01-01T00:00:03Z").succeeds().json()[0]["last"], 2);
+    }
+}
