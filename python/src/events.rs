@@ -5,7 +5,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use strandline::core::content::content_of;
 use strandline::core::store::{self, InvalidRequest, erase};
-use strandline::core::{CallId, EventDraft};
+use strandline::core::{CallId, DraftError, EventDraft};
 
 /// Returns the data of a CloudEvent, or any other payload without copying it.
 #[pyfunction]
@@ -44,6 +44,12 @@ impl Copies {
     #[classattr]
     const TYPES: [&str; 3] = erase::Copies::TYPES;
 
+    /// Returns the reason why an erased event cannot be appended.
+    #[staticmethod]
+    fn refusal_of_erased() -> String {
+        DraftError::CopyOfErased.to_string()
+    }
+
     #[new]
     fn new() -> Self {
         Self::default()
@@ -52,10 +58,6 @@ impl Copies {
     /// Returns the payload to store instead of this one, if any.
     fn of_copy(&mut self, event_type: &str, source: &str, payload: &[u8]) -> PyResult<Option<String>> {
         self.0.of_copy(EventDraft::new(event_type, source, payload)).map_err(forged)
-    }
-
-    fn note_lost_mark(&mut self) {
-        self.0.note_lost_mark();
     }
 
     fn take_warnings(&mut self) -> Vec<String> {

@@ -235,9 +235,8 @@ def _renumbered(events: list[Event]) -> list[Event]:
     copies = _native.Copies()
     for index, event in enumerate(events):
         if isinstance(event, StoredEvent) and event.is_erased:
-            copies.note_lost_mark()
-            events[index] = Event(event.type, event.source, tags=event.tags)
-        elif event.type not in NUMBERED_TYPES or isinstance(event, _Copy):
+            raise ValueError(f"the copy of event {event.seq}: {copies.refusal_of_erased()}")
+        if event.type not in NUMBERED_TYPES or isinstance(event, _Copy):
             continue
         elif not isinstance(event, StoredEvent):
             _native.check_unforged(event.type, event.source, event.data)

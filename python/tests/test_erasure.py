@@ -415,16 +415,19 @@ def test_a_copied_notice_names_no_events_and_each_lost_meaning_is_logged(path, t
         forge_checkpoint(journal, b"{}")
     command("erase", path, "--yes", "--event=2")
     with strandline.open(path) as journal:
-        live, *others = journal.select(Query() | Query(type=CHECKPOINT))
+        live, erased, *others = journal.select(Query() | Query(type=CHECKPOINT))
 
     with strandline.open(tmp_path / "copy") as target:
         store = target.append if way == "append" else lambda events: target.decide_on(state_of(), lambda _: events)
         caplog.clear()
         store([live])
         assert not caplog.text
+        with pytest.raises(ValueError, match="the copy of event 2: the event is erased"):
+            store([live, erased])
+        assert len(target.select()) == 1
         store(others)
         assert target.select(source="strandline")[0].data == b'{"events":[]}'
-        for words in "now name no events", "`is_erased` is false for the copies", "may be wrong: mailer":
+        for words in "now name no events", "may be wrong: mailer":
             assert words in caplog.text
 
         notice = others[-1]

@@ -79,11 +79,6 @@ impl<'a> EventLine<'a> {
         super::own_lines::OwnLine::refuse_as_payload(self.payload)
     }
 
-    /// Whether the line is a CloudEvent that a server has delivered as erased.
-    pub(crate) fn is_marked_erased(&self) -> bool {
-        self.cloud_event.as_ref().is_some_and(CloudEvent::is_marked_erased)
-    }
-
     /// Whether the line is a CloudEvent with the bookkeeping of a named follower.
     pub(crate) fn is_copied_bookkeeping(&self) -> bool {
         self.cloud_event.as_ref().is_some_and(|event| is_bookkeeping(&event.event_type, &event.source))
@@ -93,9 +88,6 @@ impl<'a> EventLine<'a> {
     pub(crate) fn renumber(&self, copies: &mut Copies) -> Option<String> {
         if !self.is_cloud_event() {
             return None;
-        }
-        if self.is_marked_erased() {
-            copies.note_lost_mark();
         }
         let payload = copies.renumber(self.draft());
         // The input may never end, so the warnings cannot wait for that.
@@ -122,7 +114,12 @@ pub(crate) fn parse_value<'a>(
     is_first: bool,
     defaults: &'a Defaults,
 ) -> Result<Option<EventLine<'a>>, Bad> {
-    parse(text, 1, defaults).map_err(|reason| Bad::of_line(&reason, text, is_first))
+    let line = parse(text, 1, defaults).map_err(|reason| Bad::of_line(&reason, text, is_first))?;
+    let cloud_event = line.as_ref().and_then(|line| line.cloud_event.as_ref());
+    if cloud_event.is_some_and(CloudEvent::is_marked_erased) {
+        return Err(Bad::new(DraftError::CopyOfErased));
+    }
+    Ok(line)
 }
 
 /// Parses the line with this number. Returns `None` if it is blank.

@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use strandline::AppendError;
 use strandline_core::store::check_unforged;
-use strandline_core::{OwnedDraft, PAYLOAD_BYTES_MAX};
+use strandline_core::{DraftError, OwnedDraft, PAYLOAD_BYTES_MAX};
 
 use super::atomic::Atomic;
 use super::validate;
@@ -88,6 +88,9 @@ impl Incoming {
                 "the event is not a CloudEvent; add `specversion` \"1.0\", `id`, `source` and `type`",
             )
         })?;
+        if event.is_marked_erased() {
+            return Err(AppendError::Draft(DraftError::CopyOfErased).into());
+        }
         // The tags come first, because their error explains what to send instead of an array.
         let tags = event.tags().map_err(|error| Problem::bad(error.to_string()))?;
         validate::check(&event).map_err(|error| Problem::bad(error.to_string()))?;

@@ -26,7 +26,7 @@ pub(crate) struct Imported {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     Exported,
-    CloudEvent { is_marked_erased: bool },
+    CloudEvent,
     Plain,
 }
 

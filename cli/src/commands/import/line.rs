@@ -62,7 +62,7 @@ impl Fields {
                     parsed.refuse_if_own()?;
                 }
                 let form = match parsed.is_cloud_event() {
-                    true => Form::CloudEvent { is_marked_erased: parsed.is_marked_erased() },
+                    true => Form::CloudEvent,
                     false => Form::Plain,
                 };
                 Imported {

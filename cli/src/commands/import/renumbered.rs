@@ -44,10 +44,8 @@ impl Renumbered {
         if imported.sequence.is_some() && !self.may_shift {
             return self.copies.note_continued(imported.event.as_draft());
         }
-        match imported.form {
-            Form::Plain => return,
-            Form::CloudEvent { is_marked_erased: true } => self.copies.note_lost_mark(),
-            Form::CloudEvent { .. } | Form::Exported => {}
+        if imported.form == Form::Plain {
+            return;
         }
 
         let (draft, tags) = imported.event.parts();

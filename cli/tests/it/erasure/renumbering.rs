@@ -8,7 +8,7 @@ use crate::http::serve;
 use crate::program::{Place, Ran, feed, program};
 
 const EMPTIED: &str = "now name no events";
-const UNMARKED: &str = "`is_erased` is false for the copies";
+const UNMARKED: &str = "its copy would look like a live event";
 
 fn erased_hotel() -> Place {
     let place = hotel();
@@ -93,10 +93,11 @@ fn every_command_that_takes_delivered_events_empties_notices_and_warns() {
     let place = erased_hotel();
     let (_server, address) = serve(&place, "127.0.0.1:0", &["--max-size", "none"]);
     let mut all = delivered(&address, &[], 6);
+    all.retain(|event| event.get("strandlineerased").is_none());
     let notice =
         json!({"specversion": "1.0", "source": "strandline", "type": "strandline-erasure", "id": "b"});
     all.push(notice.clone());
-    all[6]["data_base64"] = "eyJldmVudHMiOlsxXX0=".into();
+    all[5]["data_base64"] = "eyJldmVudHMiOlsxXX0=".into();
     let checkpoint = ("follower.checkpoint", "/strandline/follower/mailer");
     all.push(
         json!({"specversion": "1.0", "type": checkpoint.0, "source": checkpoint.1, "id": "c", "data": {}}),
@@ -110,7 +111,7 @@ fn every_command_that_takes_delivered_events_empties_notices_and_warns() {
         };
         assert_eq!(ran.code, 0, "{ran:?}");
         let of_checkpoint = if command == "pub" { "followers are left out" } else { "may be wrong: mailer" };
-        for warning in [EMPTIED, UNMARKED, of_checkpoint] {
+        for warning in [EMPTIED, of_checkpoint] {
             assert_eq!(ran.err.matches(warning).count(), 1, "{command}: {ran:?}");
         }
         assert_eq!(named(&events(&copy)), [json!([]), json!([])], "{command}");
@@ -147,8 +148,36 @@ fn an_erased_cloud_event_does_not_get_the_id_of_a_live_one() {
     for filter in ["--type=t", "--tag=a"] {
         let all = delivered(&address, &[filter], 4);
         let ids = Vec::from_iter(all.iter().map(|event| event["id"].as_str().unwrap()));
-        assert_eq!(ids, ["2", &format!("strandline.erased:2:{time}"), "4", "4"]);
-        let receiver = Place::new();
-        assert_eq!(publish(&receiver, &lines_of(&all)).json()[0].get("known"), None);
+        assert_eq!(ids[..3], ["2", &format!("strandline.erased:2:{time}"), "4"]);
+        assert_eq!(ids[3], "4");
+    }
+}
+
+#[test]
+fn the_copy_of_an_erased_event_is_refused_on_every_way_in() {
+    let place = erased_hotel();
+    let erased = events(&place).remove(1);
+    let (_server, address) = serve(&place, "127.0.0.1:0", &["--max-size", "none"]);
+    let line = lines_of(&delivered(&address, &[], 2)[1..]);
+    let copy = Place::new();
+    for ran in
+        [publish(&Place::new(), &line), copy.feed("record", &[], &line), copy.feed("import", &[], &line)]
+    {
+        assert!(ran.code != 0 && ran.err.contains(UNMARKED), "{ran:?}");
+    }
+
+    let client = strandline_http::client::Client::new(&address).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let posted = runtime.block_on(client.publish(str::from_utf8(&line).unwrap()));
+    assert!(posted.unwrap_err().to_string().contains(UNMARKED));
+
+    let draft = EventDraft::new(erased.event_type(), erased.source(), erased.payload());
+    let plain = Place::new();
+    let journal = strandline::EventJournal::open(&plain.journal).unwrap();
+    assert!(journal.append(draft).unwrap_err().to_string().contains(UNMARKED));
+    for store in [EventStore::open(&copy.journal).unwrap(), strandline_http::connect(&address).unwrap()] {
+        let copied = OwnedDraft::from(EventDraft::from(erased.as_event())).tagged(erased.tags());
+        assert!(store.append(&[copied]).unwrap_err().to_string().contains(UNMARKED));
+        store.append(&[OwnedDraft::new(erased.event_type(), erased.source(), "")]).unwrap();
     }
 }

@@ -31,6 +31,17 @@ const DOMAIN_MARK: u8 = 0;
 /// The payload of a mark: salt, offset and start of the journal.
 const MARK_PAYLOAD: usize = 24;
 
+/// Returns the payload of every erased event. It is empty, so only its address tells it from others. That address
+/// is in each draft that a program makes of the event, and an append refuses it.
+pub(super) fn erased_payload() -> &'static [u8] {
+    static AROUND: [u8; 2] = [0; 2];
+    AROUND.get(1..1).unwrap_or_default()
+}
+
+pub(super) fn is_erased_payload(payload: &[u8]) -> bool {
+    core::ptr::eq(payload, erased_payload())
+}
+
 /// The framing of events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EventFraming;
@@ -88,8 +99,8 @@ pub struct Event<'a> {
     pub payload: &'a [u8],
 }
 
-/// Copies the fields of an event. These include neither its tags nor [whether it is erased](Tags::is_erased), which
-/// `strandline export` and `strandline import` keep. A journal or a bus stores the draft as it is, so leave out the
+/// Copies the fields of an event. These do not include its tags. An append refuses the copy of an
+/// [erased](Tags::is_erased) event. `strandline export` and `strandline import` keep both. A journal or a bus stores the draft as it is, so leave out the
 /// notices of erasures and the checkpoints of followers, whose payloads have the old numbers.
 impl<'a> From<Event<'a>> for EventDraft<'a> {
     fn from(event: Event<'a>) -> Self {
@@ -170,6 +181,9 @@ impl Framing for EventFraming {
             && draft != (EventDraft { timestamp: draft.timestamp, ..EventDraft::lost() })
         {
             return Err(DraftError::TypeReserved);
+        }
+        if is_erased_payload(draft.payload) {
+            return Err(DraftError::CopyOfErased);
         }
         if draft.payload.len() > max {
             return Err(DraftError::PayloadTooLong { len: draft.payload.len(), max });
@@ -343,7 +357,7 @@ impl Framing for EventFraming {
             domain,
             event_type,
             source,
-            payload: if is_erased(frame) { &[] } else { payload },
+            payload: if is_erased(frame) { erased_payload() } else { payload },
         })
     }
 

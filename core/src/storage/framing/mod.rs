@@ -463,6 +463,11 @@ pub enum DraftError {
     /// The journal is set to format version 1, which has no erased events.
     #[error("format version 1 cannot store erased events; open the journal with the default version")]
     ErasedInVersion1,
+    /// The event is the copy of an erased one, and would be stored as an event with an empty payload.
+    #[error(
+        "the event is erased, and its copy would look like a live event without data; leave it out, or pipe `strandline export` into `strandline import --renumber`"
+    )]
+    CopyOfErased,
     /// The journal belongs to a bus that drops old events although no caller has chosen a size limit.
     #[error(
         "this bus has the default size limit and drops old events, so it refuses tags, conditions and decisions; to keep all events from now on, open it once with `BusSettings::keep_all()` or `strandline serve --max-size none`"

@@ -8,7 +8,7 @@ use core::hash::{Hash, Hasher};
 use core::iter::Skip;
 use core::str::Split;
 
-use super::event::check_label;
+use super::event::{check_label, erased_payload, is_erased_payload};
 use super::{DraftError, EventDraft, EventFraming, Framing};
 use crate::side::{Identify, Identity};
 use crate::{CallId, PAYLOAD_BYTES_MAX, Timestamp};
@@ -181,6 +181,8 @@ pub struct OwnedDraft {
     payload: Vec<u8>,
     timestamp: Option<Timestamp>,
     remains: Option<Box<[u8]>>,
+    /// Whether it has the payload of an erased event, without being marked as erased.
+    has_lost_mark: bool,
 }
 
 impl OwnedDraft {
@@ -199,6 +201,7 @@ impl OwnedDraft {
             payload: payload.into(),
             timestamp: None,
             remains: None,
+            has_lost_mark: false,
         }
     }
 
@@ -241,13 +244,14 @@ impl OwnedDraft {
     #[must_use]
     pub fn erased(self, identity: Option<Identity>) -> Self {
         let remains = identity.map(Box::from).unwrap_or_default();
-        Self { payload: Vec::new(), remains: Some(remains), ..self }
+        Self { payload: Vec::new(), remains: Some(remains), has_lost_mark: false, ..self }
     }
 
     /// Returns all fields except the tags, borrowed.
     #[must_use]
     pub fn as_draft(&self) -> EventDraft<'_> {
         let Self { domain, event_type, source, payload, timestamp, .. } = self;
+        let payload = if self.has_lost_mark { erased_payload() } else { payload };
         EventDraft { domain: *domain, event_type, source, payload, timestamp: *timestamp }
     }
 
@@ -277,6 +281,11 @@ impl OwnedDraft {
 impl From<EventDraft<'_>> for OwnedDraft {
     fn from(draft: EventDraft<'_>) -> Self {
         let EventDraft { domain, event_type, source, payload, timestamp } = draft;
-        Self { domain, timestamp, ..Self::new(event_type, source, payload) }
+        Self {
+            domain,
+            timestamp,
+            has_lost_mark: is_erased_payload(payload),
+            ..Self::new(event_type, source, payload)
+        }
     }
 }

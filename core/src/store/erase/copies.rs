@@ -1,10 +1,10 @@
-//! The rule for events that are copied under new numbers: they keep their meaning, or the user gets a warning.
+//! The rule for events that are copied under new numbers: they keep their meaning, or the user gets a refusal or a warning.
 //!
 //! | event | its copy |
 //! |---|---|
 //! | a notice | names no events, because the old numbers would make a read model delete other rows |
 //! | a checkpoint | keeps its place, and its follower refuses to run until an operator moves it |
-//! | an erased event | stays marked only as a line of `export`; no append and no route can mark an event |
+//! | an erased event | stays marked only as a line of `export`; any other copy is refused, because it would lose the mark |
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeSet;
@@ -22,7 +22,6 @@ use crate::{Event, EventDraft, OwnedDraft, Seq, Tags, Timestamp};
 const SHOWN_MAX: usize = 10;
 
 const NOTICES: &str = "the copied notices of erasures now name no events, because their numbers may have changed; if you have copied any of those events before their erasure, erase them in the copy too";
-const MARKS: &str = "erased events are copied as ordinary events without data, so `is_erased` is false for the copies, and a receiver can take one for a duplicate of a live CloudEvent; leave them out, or pipe `strandline export` into `strandline import --renumber`";
 const BUILT_NOTICE: &str = "a new event has the type `strandline-erasure`, so read models will delete the rows of the events that it names; if it is a copy from another store, it now names the wrong ones, so leave it out";
 const CONTINUED: &str = "the notice of an erasure may name events that this journal already had; read models will delete their rows, but an import erases nothing, so check those events, and erase them here too";
 
@@ -97,11 +96,6 @@ impl Copies {
         if changed_notice(event).is_some() {
             self.due.insert(CONTINUED);
         }
-    }
-
-    /// Notes an erased event whose copy is not marked.
-    pub fn note_lost_mark(&mut self) {
-        self.due.insert(MARKS);
     }
 
     /// Returns the new warnings. `store` is the target of the copy, as a word of a command.
