@@ -74,12 +74,14 @@ fn a_read_token_never_sees_a_control_that_writes() {
 }
 
 #[test]
-fn a_server_without_tokens_shows_all_controls() {
+fn a_server_without_tokens_shows_all_controls_once_it_has_a_secret() {
     let running = Running::new();
     running.subscribe("ledger");
     with_page(running, |running, page| {
         wait_for_subscriptions(page);
-        assert_eq!(page.evaluate(CONTROLS), OF_ADMIN);
+        assert_eq!(page.evaluate(CONTROLS), OF_WRITE);
+        running.set_admin_secret("0123456789-secret");
+        wait_for_controls(page, OF_ADMIN);
         running
     });
 }

@@ -41,6 +41,9 @@ use security::Security;
 ///
 /// If the disk fails, the server ends with exit code 1. Only a restart recovers the bus, so run the server
 /// under a supervisor that restarts it. Only one process can open a bus at a time.
+///
+/// Without tokens, a request that drops or skips events for others needs the secret in DIR/server.secret. Commands
+/// such as `compact DIR` find it by themselves.
 #[derive(Args)]
 pub(crate) struct Flags {
     /// Directory of the bus; created if it is missing
@@ -323,7 +326,7 @@ async fn with_address<T>(
     let while_listening = Arc::downgrade(&holder);
     let write = |address: &str| {
         let Some(holder) = while_listening.upgrade() else { return Ok(()) };
-        let file = ServerFile::write(disk, &flags.directory, address.into(), flags.security.token_source())?;
+        let file = ServerFile::write(disk, &flags.directory, address.into(), flags.security.credentials())?;
         let _ = holder.set(file);
         Ok(())
     };

@@ -52,11 +52,11 @@ pub(super) struct Security {
 
 impl SecurityFlags {
     /// Returns what the commands of the directory's owner have to send.
-    pub(super) fn token_source(&self) -> Credentials {
-        self.token_file().map_or_else(|| Credentials::Secret(self.secret.clone()), Credentials::Tokens)
+    pub(super) fn credentials(&self) -> Credentials {
+        self.token_source().map_or_else(|| Credentials::Secret(self.secret.clone()), Credentials::Tokens)
     }
 
-    fn token_file(&self) -> Option<TokenSource> {
+    fn token_source(&self) -> Option<TokenSource> {
         TokenSource::of(self.token_file.clone(), self.access_file.clone())
     }
 
@@ -66,7 +66,7 @@ impl SecurityFlags {
         let state = SharedState::default();
         let access = self.load_access(runtime, state.clone())?;
         let certificate = self.load_certificate(runtime, state.clone())?;
-        let credentials = self.token_source();
+        let credentials = self.credentials();
         Ok(Security { access, credentials, certificate, state })
     }
 
@@ -75,7 +75,7 @@ impl SecurityFlags {
         runtime: &Runtime,
         state: SharedState,
     ) -> anyhow::Result<Option<watch::Receiver<Access>>> {
-        let Some(source) = self.token_file() else { return Ok(None) };
+        let Some(source) = self.token_source() else { return Ok(None) };
         let file = source.read()?;
         let (sender, receiver) = watch::channel(source.access(&file)?);
         let apply = move |[file]: &[SecretFile; 1]| {
