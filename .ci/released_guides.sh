@@ -48,13 +48,14 @@ released_guides() {
   from_debian jq restic
   install_module python/tests/requirements.txt
 
-  # A new name only causes a warning. With the profile `dev`, this shares its dependencies with the other parts.
+  # With the profile `dev`, this shares its dependencies with the other parts.
   step cargo test -q --no-fail-fast --profile dev --manifest-path "$folder/Cargo.toml" --target-dir "$target" \
     --package={released-programs,strandline-{examples,guides}} --features=strandline-{examples,guides}/nats
 
   local -x PATH=$work/module/bin:$target/debug/examples:$target/debug:$PATH
-  local tests=$folder/release/python
-  step python_tests --rootdir "$tests" \
-    "$tests"/tests/test_{programs,guide,start,grow,shop_guides,followers_guide,erasure_guide,recipes,read_model,move}.py
-  step python_tests --rootdir "$tests" "$tests/deployments/test_off_site.py" -k 'timers or lost_machine'
+  (
+    cd "$folder/release/python" || exit
+    step python_tests tests/test_{programs,guide,start,grow,shop_guides,followers_guide,erasure_guide,recipes,read_model,move}.py
+    step python_tests deployments/test_off_site.py -k 'timers or lost_machine'
+  )
 }
