@@ -34,6 +34,7 @@ def run(script, *arguments):
 
 
 def sell(data, is_over=lambda: True, size=0):
+    data.parent.mkdir(exist_ok=True)
     journals = [strandline.open(data, name=name) for name in NAMES]
     while [journal.append(Event("t", "/s", os.urandom(size))) for journal in journals] and not is_over():
         time.sleep(0.002)
