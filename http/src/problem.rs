@@ -148,9 +148,10 @@ impl From<EventBusError> for Problem {
             EventBusError::Subscribe(SubscribeError::Full { .. }) | EventBusError::NoSpace => {
                 StatusCode::INSUFFICIENT_STORAGE
             }
-            EventBusError::Subscribe(SubscribeError::OtherFilter { .. }) | EventBusError::FreesNothing(_) => {
-                StatusCode::CONFLICT
-            }
+            EventBusError::Subscribe(SubscribeError::OtherFilter { .. })
+            | EventBusError::FreesNothing(_)
+            | EventBusError::DropsTagged(_) => StatusCode::CONFLICT,
+            EventBusError::Backup => StatusCode::NOT_IMPLEMENTED,
             EventBusError::Subscribe(_) => StatusCode::BAD_REQUEST,
             EventBusError::Acknowledge(
                 AcknowledgeError::TakenOver { .. }

@@ -45,9 +45,10 @@ pub(crate) struct Flags {
     time: TimeFlags,
     #[command(flatten)]
     query: QueryFlags,
-    /// Maximum number of events; more are reported as a gap; has no effect with --until
-    #[arg(long, value_name = "N", default_value_t = BusConfig::default().replay_events_max)]
-    limit: u64,
+    /// Maximum number of events; more are reported as a gap; has no effect with --until. The default is the
+    /// replay limit of the bus
+    #[arg(long, value_name = "N")]
+    limit: Option<u64>,
     /// Output format
     #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t = Format::Jsonl)]
     output: Format,
@@ -75,7 +76,11 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let view = &inspection.view;
     let since = since.unwrap_or(if time.is_some() { view.written_end() } else { Seq::ZERO });
     let last = flags.after.map_or(since.previous(), Seq::new);
-    let limit = if times.until.is_some() { u64::MAX } else { flags.limit };
+    let limit = match flags.limit {
+        _ if times.until.is_some() => u64::MAX,
+        Some(limit) => limit,
+        None => stored_limit(source),
+    };
     if last >= view.written_end() && matches!(inspection.report.verdict, Verdict::Refused(_)) {
         // The given event may follow the corruption. So this reports the corruption, and not a gap with the
         // reason past_end.
@@ -115,6 +120,15 @@ fn report_dropped(source: &Source, view: &View<EventFraming>) -> Result<Outcome,
     let gap = SubscriptionGap { from, to, count: None, reason: GapReason::Expired, resume_after: to };
     print_json(&GapLine { gap: gap.into() })?;
     Ok(Outcome::Problem)
+}
+
+/// Returns the replay limit of the bus. A plain journal would become a bus that keeps all events.
+fn stored_limit(source: &Source) -> u64 {
+    let limits = match source.manifest() {
+        Some(manifest) if manifest.has_subscriptions => manifest.limits,
+        other => other.unwrap_or_default().limits.or_unlimited(),
+    };
+    limits.apply(BusConfig::default()).replay_events_max
 }
 
 /// Decides as a bus does, but only events with the tags count towards the limit.

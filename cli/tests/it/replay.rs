@@ -43,6 +43,9 @@ fn up_to_the_limit_missed_events_are_printed_and_more_are_reported_as_a_gap() {
     assert_eq!(gap(&place.run("replay", &["--after", "499"])), too_many, "the default limit is a thousand");
     assert_eq!(place.run("replay", &["--after", "499", "--limit", "1001"]).succeeds().lines().len(), 1_001);
     assert_eq!(place.run("replay", &["--after", "1500", "--limit", "0"]).succeeds().text(), "");
+
+    crate::http::serve(&place, "127.0.0.1:0", &[]).0.stop();
+    assert_eq!(place.run("replay", &["--after", "1"]).succeeds().lines().len(), 1_499);
 }
 
 #[test]

@@ -6,7 +6,8 @@ use crate::Retention;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BusConfig {
     /// The largest number of missed events that a subscriber still gets when it connects. If it missed more,
-    /// the bus delivers none of them and reports them as a gap. Default 1,000.
+    /// the bus delivers none of them and reports them as a gap. Default 1,000. A bus without a size limit
+    /// takes that value as no limit, unless its directory stores it.
     pub replay_events_max: u64,
     /// The policy that drops old events.
     pub retention: Retention,

@@ -69,11 +69,11 @@ pub(crate) struct Flags {
     max_size: Option<u64>,
     /// Age after which events are dropped even if a subscriber needs them, or `forever`; applies only above
     /// 80% of a size limit. Without a given or stored one, an age sets that limit to 50MiB, and the bus then
-    /// refuses tags and conditions [default: 1h with a size limit]
+    /// refuses tags and conditions [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = MaxAge::parse)]
     retain: Option<MaxAge>,
-    /// Largest number of missed events that a subscriber gets instead of a gap, or `none`
-    /// [default: 1000 with a size limit, otherwise none]
+    /// Largest number of missed events that a subscriber gets instead of a gap, or `none`. The default is 1000
+    /// with a size limit, and `none` without one
     #[arg(long, value_name = "N", value_parser = parse_replay_limit)]
     replay_limit: Option<u64>,
     /// Which events to verify at the start. Readers always verify what they read
