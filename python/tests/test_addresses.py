@@ -151,9 +151,9 @@ def test_a_server_refuses_a_request_above_its_limit(alone):
         assert journal.select()[0].data == b"\xff" * (10 << 20)
 
 
-def test_a_server_that_drops_events_by_default_refuses_appends(tmp_path):
-    with Served(tmp_path, flags=("--retain", "1h")) as served, pytest.raises(strandline.Refused, match="default size"):
-        strandline.open(served.address, timeout=600).append(EVENT)
+def test_a_server_without_flags_accepts_appends(tmp_path):
+    with Served(tmp_path, flags=()) as served, strandline.open(served.address, timeout=600) as journal:
+        assert journal.append(EVENT) == range(1, 2)
 
 
 def test_tls_needs_a_trusted_certificate_with_the_name_of_the_server(alone, tmp_path, monkeypatch):

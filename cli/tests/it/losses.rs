@@ -246,8 +246,10 @@ fn valid_records_that_only_the_manifest_proves_are_not_truncated() {
 fn a_backup_with_swapped_arguments_does_not_change_the_original() {
     let (place, _) = backed_up();
     let before = place.files();
-    trim(&place.sibling("copy"), 401);
-    feed(program("backup").arg(place.sibling("copy")).arg("--to").arg(&place.journal), b"")
+    let restored = place.sibling("restored");
+    strandline::restore_directory(place.sibling("copy"), &restored, None).unwrap();
+    trim(&restored, 401);
+    feed(program("backup").arg(restored).arg("--to").arg(&place.journal), b"")
         .fails(2, &["order of the arguments"]);
     assert_eq!(place.files(), before);
 }
@@ -294,8 +296,13 @@ fn no_command_hides_or_removes_segments_that_only_marks_call_trimmed() {
         for command in ["backup", "restore", "salvage"] {
             let copy = Place::new();
             place.run(command, &["--to", copy.journal.to_str().unwrap()]).succeeds();
-            copy.record("1\n");
-            assert_eq!(count(&copy), 401, "{command}");
+            if command == "backup" {
+                strandline::EventJournal::open(&copy.journal).unwrap().close().unwrap();
+                assert_eq!(count(&copy), 400);
+            } else {
+                copy.record("1\n");
+                assert_eq!(count(&copy), 401, "{command}");
+            }
         }
         place.run("compact", &["--max-age", "1h"]).succeeds();
         assert_eq!(count(&place), 400);

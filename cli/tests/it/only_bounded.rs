@@ -62,10 +62,6 @@ fn a_bus_with_the_default_limit_refuses_tags_conditions_and_decisions() {
         let ran = place.feed(command, &[], TAGGED);
         assert!(ran.code != 0 && ran.err.contains(REFUSAL), "{command}: {}", ran.err);
     }
-
-    let (_server, address) = serve(&place, ANY_PORT, &["--retain", "1h"]);
-    let ran = feed(program("pub").arg(&address), TAGGED);
-    assert!(ran.code != 0 && ran.err.contains(REFUSAL), "{}", ran.err);
     assert_eq!(place.run("cat", &[]).lines().len(), 2);
 }
 
@@ -80,6 +76,19 @@ fn a_server_without_flags_keeps_and_replays_everything_and_stores_that() {
     assert_eq!(replayed.succeeds().lines().len(), 1_002);
     server.stop();
     assert_eq!(EventBus::open(&place.journal).unwrap().drops_above(), None);
+}
+
+#[test]
+fn a_server_refuses_an_age_without_a_size_limit() {
+    let place = Place::new();
+    let refuses =
+        || place.run("serve", &["--listen", ANY_PORT, "--retain", "1d"]).fails(2, &["add --max-size"]);
+    refuses();
+    assert!(!place.journal.exists());
+    serve(&place, ANY_PORT, &["--retain", "forever"]).0.stop();
+    refuses();
+    serve(&place, ANY_PORT, &["--max-size", "1GiB"]).0.stop();
+    serve(&place, ANY_PORT, &["--retain", "1d"]).0.stop();
 }
 
 #[test]

@@ -111,7 +111,7 @@ fn a_command_does_not_change_another_bus_at_the_address_of_a_killed_server() {
 #[test]
 fn a_dry_run_predicts_what_a_running_server_drops() {
     let place = Place::new();
-    let (server, address) = serve_events(&place, &["--listen", "127.0.0.1:0"], &[]);
+    let (server, address) = serve_events(&place, &["--listen", "127.0.0.1:0", "--max-size", "50MiB"], &[]);
     let lines = format!("\"{}\"\n", "x".repeat(100_000)).repeat(80);
     feed(program("pub").arg(&address), lines.as_bytes()).succeeds();
     let flags = ["--max-size", "4MiB", "--json"];

@@ -16,7 +16,7 @@ const SETUP: &str = r#"
     add() { seq -f '{"id":%g}' "$1" | strandline record orders "${@:2}"; }
     large() { printf '"%01000d"\n' $(seq 3000) > large.jsonl; }
     grow() { large && strandline record orders large.jsonl; }
-    serve() { exec 3< <(strandline serve orders --listen $address); read -r <&3; }
+    serve() { exec 3< <(strandline serve orders --listen $address "$@"); read -r <&3; }
     load() { printf '{"at":1700000000,"n":"%01100000d"}\n' "$1" | strandline import --time-field at "${@:2}"; }
     my-producer() {
         echo 1
@@ -43,7 +43,10 @@ const FAULTS: &[(&str, &[&str])] = &[
         ],
     ),
     ("If a program stops with a disk error", &[":"]),
-    ("If a subscriber gets a gap", &["add 1000 && serve", "kill $! && { wait $! || true; }"]),
+    (
+        "If a subscriber gets a gap",
+        &["add 1000 && serve --replay-limit 1000", "kill $! && { wait $! || true; }"],
+    ),
     ("If a manifest is corrupt", &["echo other bytes > orders/event-journal.manifest", ":"]),
     (
         "If an index is wrong",

@@ -113,7 +113,7 @@ pub enum LimitsFrom {
     Settings,
     /// These limits, and otherwise the stored ones.
     Given(BusLimits),
-    /// Like `Given`, but the bus keeps all events unless a limit on their size or age is given or stored.
+    /// Like `Given`, but the bus keeps all events unless a size limit is given or stored.
     Server(BusLimits),
     /// The settings, for this opening only. The stored limits stay, and no loss is accepted.
     Maintenance,
@@ -130,8 +130,6 @@ impl LimitsFrom {
         let given = match self {
             Self::Settings => BusLimits::chosen(config, stored, may_drop),
             Self::Given(limits) => limits,
-            // An age limit applies only together with a size limit, so it keeps the default one.
-            Self::Server(limits) if limits.or(stored).age_ms_max.flatten().is_some() => limits,
             Self::Server(limits) => limits.or(stored).or_unlimited(),
             Self::Maintenance => stored,
         };

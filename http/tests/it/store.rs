@@ -199,6 +199,12 @@ fn a_server_that_drops_events_by_default_only_reads() {
         assert_eq!(refused.json()["kind"], "refused");
         assert_eq!(answer(&server, &json!({"reads": room(&json!(0))})).await["reads"][0]["more"], false);
 
+        for query in ["tag=a", "unchanged_after=0"] {
+            let path = format!("/v1/events?type=t&source=/s&{query}");
+            let refused = server.send("POST", &path, &["Content-Type: application/json"], b"1").await;
+            refused.refuses(501, "default size limit");
+        }
+
         assert_eq!(answer(&chosen, &json!({"append": booking(1)})).await["stored"], 1);
     });
 }

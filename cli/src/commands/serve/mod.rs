@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use clap::Args;
 use strandline::bus::{BusOpenError, BusSettings, EVENT_JOURNAL, EventBus, SUBSCRIPTIONS};
-use strandline::tools::{LimitsFrom, others_if_absent};
+use strandline::tools::{LimitsFrom, manifest_of, others_if_absent};
 use strandline::{Directory, Disk, StdDisk, io_failure, open_to_read};
 use strandline_core::manifest::BusLimits;
 use strandline_core::{IoCause, IoOperation, JournalName};
@@ -68,8 +68,7 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "SIZE", value_parser = parse_size_limit)]
     max_size: Option<u64>,
     /// Age after which events are dropped even if a subscriber needs them, or `forever`; applies only above
-    /// 80% of a size limit. Without a given or stored one, an age sets that limit to 50MiB, and the bus then
-    /// refuses tags and conditions [default: 1h]
+    /// 80% of a size limit, so it needs a given or stored --max-size [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = MaxAge::parse)]
     retain: Option<MaxAge>,
     /// Largest number of missed events that a subscriber gets instead of a gap, or `none`. The default is 1000
@@ -136,6 +135,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
 
     let limits = LimitsFrom::Server(limits(flags)?);
     refuse_other_journals(&flags.directory)?;
+    refuse_age_without_size(flags)?;
     // Listens before it creates the directory, so that a bad address leaves no directory behind. A socket
     // inside a missing directory is the exception: the directory must exist first.
     let listens_later = flags.unix.as_deref().and_then(Path::parent).is_some_and(|parent| !exists(parent));
@@ -196,6 +196,24 @@ fn refuse_other_journals(path: &Path) -> Result<(), Failure> {
          read one with `strandline cat DIR --journal NAME`, or serve another directory",
         path.display(),
         names.join(", ")
+    )))
+}
+
+/// Refuses an age that would have no effect, because the bus keeps all events without a size limit.
+fn refuse_age_without_size(flags: &Flags) -> Result<(), Failure> {
+    let has_age = matches!(flags.retain, Some(MaxAge(Some(_))));
+    if !has_age || flags.max_size.is_some() {
+        return Ok(());
+    }
+    let disk = open_to_read(&flags.directory).ok();
+    let stored = |journal| manifest_of(&**disk.as_ref()?, &JournalName::own(journal));
+    let mut manifests = [EVENT_JOURNAL, SUBSCRIPTIONS].into_iter().filter_map(stored);
+    if manifests.any(|manifest| manifest.limits.has_chosen_size()) {
+        return Ok(());
+    }
+    Err(Failure::cannot_run(anyhow::anyhow!(
+        "--retain: an age applies only above 80% of a size limit, and {} has none; add --max-size, such as --max-size 50MiB, or remove --retain to keep all events",
+        flags.directory.display()
     )))
 }
 

@@ -74,10 +74,9 @@ fn retiring_through_the_directory_of_a_server_ends_a_running_instance() {
 }
 
 #[test]
-fn a_server_with_the_default_size_lists_and_names_the_flag_that_a_move_needs() {
+fn a_move_in_a_bus_with_the_default_size_names_the_flag_that_it_needs() {
     let place = Place::new();
-    let (_server, address) = serve(&place, &["--retain", "1h"]);
-    followers_at(&address, &[]).succeeds();
+    strandline::bus::EventBus::open(&place.journal).unwrap().close().unwrap();
     place.run("followers", &["--move", "late"]).fails(2, &["--max-size none"]);
 }
 

@@ -128,7 +128,7 @@ fn a_server_keeps_and_replays_everything_unless_a_limit_is_given_or_stored() {
         (with(None, None, Some(1_000)), u64::MAX, 1_000),
         (with(Some(u64::MAX), Some(Some(HOUR)), None), u64::MAX, u64::MAX),
         (with(Some(MIB), None, None), MIB, 1_000),
-        (with(None, Some(Some(HOUR)), None), 50 * MIB, 1_000),
+        (with(None, Some(Some(HOUR)), None), u64::MAX, u64::MAX),
     ] {
         for (given, stored) in [(limits, BusLimits::default()), (BusLimits::default(), limits)] {
             let mut manifest = Manifest::default();
