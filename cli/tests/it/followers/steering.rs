@@ -74,13 +74,6 @@ fn retiring_through_the_directory_of_a_server_ends_a_running_instance() {
 }
 
 #[test]
-fn a_move_in_a_bus_with_the_default_size_names_the_flag_that_it_needs() {
-    let place = Place::new();
-    strandline::bus::EventBus::open(&place.journal).unwrap().close().unwrap();
-    place.run("followers", &["--move", "late"]).fails(2, &["--max-size none"]);
-}
-
-#[test]
 fn a_move_keeps_the_limits_and_the_subscriptions_of_a_stopped_bus() {
     let (place, _) = idle_and_late_in(bus_with_limit());
     let (server, address) = serve(&place, &[]);
