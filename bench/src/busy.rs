@@ -184,7 +184,7 @@ fn reloading(path: &Path, load: Load, account: impl Fn() -> String + Sync) -> Re
 
 fn saved_by_hand(path: &Path, load: Load) -> Result<Sample> {
     let journal = load.journal(path)?;
-    let raced = load.race(journal.matching(Query::tagged(BUSY)).position(), |saved| {
+    let raced = load.race(journal.position(journal.durable_end().previous()), |saved| {
         let stored = journal.decide(Query::tagged(BUSY).after(*saved), |later| {
             *saved = later.position();
             Ok(vec![posting("debited", BUSY)])

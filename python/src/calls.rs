@@ -10,7 +10,7 @@ use strandline::{Condition, Directory, EventJournal, OwnedDraft, Position, Query
 use crate::failure::{Failure, Kind};
 use crate::journals::{IfAbsent, Journals, Lookup, Settings};
 use crate::notices::{Notices, Permission, Ticket, WAIT_MS};
-use crate::pages::{parse_position, read, read_absent};
+use crate::pages::{read, read_absent};
 use crate::request::{
     Call, Draft, Item, NEVER_ERASED, OwnerAnswer, Read, Request, Revision, Scope, checked, query_of,
 };
@@ -100,17 +100,21 @@ impl Calls {
         let (opening, end, erasure) = match self.find(request, IfAbsent::Report)? {
             Lookup::Open(open) => {
                 let last = open.journal.durable_end().previous();
-                (open.id, open.journal.position(last), open.erasure)
+                // A decision takes a turn, and returns no position to the program.
+                let is_saved = request.options.ticket.is_none();
+                let end = if is_saved { open.journal.position(last) } else { open.journal.position_in_history(last) };
+                (open.id, end, open.erasure)
             }
             Lookup::Absent(_) => (0, Position::START, NEVER_ERASED),
         };
         if !has_turn {
             return Ok(OwnerAnswer::Begun(None));
         }
+        let position = request.revision.text_of(end);
         if erasure != NEVER_ERASED {
-            return Ok(OwnerAnswer::BegunAfterErasure(opening, end.seq().get(), end.to_string(), erasure));
+            return Ok(OwnerAnswer::BegunAfterErasure(opening, end.seq().get(), position, erasure));
         }
-        Ok(OwnerAnswer::Begun(Some((opening, end.seq().get(), end.to_string()))))
+        Ok(OwnerAnswer::Begun(Some((opening, end.seq().get(), position))))
     }
 
     /// Tries to append. Both success and failure end the turn of the caller.
@@ -168,7 +172,7 @@ impl Calls {
         let Lookup::Open(open) = self.find(request, IfAbsent::Create)? else {
             unreachable!("an append creates its journal");
         };
-        let condition = condition.map(|scope| resolve(&open.journal, scope, request.revision)).transpose()?;
+        let condition = condition.map(|scope| resolve(&open.journal, scope, request)).transpose()?;
 
         if let Some(ticket) = ticket
             && let Some((query, _)) = &condition
@@ -188,12 +192,12 @@ impl Calls {
 }
 
 /// Checks the position of a condition, and returns its query and its number.
-fn resolve(journal: &EventJournal, scope: &Scope, revision: Revision) -> Result<(Query, Seq), Failure> {
-    let (items, after, known) = scope;
-    if let Some(known) = known {
-        journal.resume(parse_position(known)?)?;
+fn resolve(journal: &EventJournal, scope: &Scope, request: &Request) -> Result<(Query, Seq), Failure> {
+    let (items, after, _) = scope;
+    if let Some(known) = request.position_of(scope)? {
+        journal.resume(known)?;
     }
-    Ok((revision.query_of(items), Seq::new(*after)))
+    Ok((request.revision.query_of(items), Seq::new(*after)))
 }
 
 fn ticket_of(request: &Request) -> Option<Ticket> {

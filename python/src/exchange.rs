@@ -15,7 +15,7 @@ use strandline_wire as wire;
 
 use crate::contact::{Contact, patience_of};
 use crate::failure::{Failure, Kind};
-use crate::pages::{batch_ends_of, linked_in, parse_position};
+use crate::pages::{batch_ends_of, linked_in, parse_position, positions_in};
 use crate::request::{Draft, Item, checked, query_of};
 use crate::rows::Rows;
 use crate::standing::{Seen, number_request};
@@ -38,7 +38,7 @@ pub struct RequestFields(Vec<ReadFields>, Option<Vec<Draft>>, Option<Start>, Opt
 
 /// The fields of `Page` in `strandline/_store.py`.
 #[derive(IntoPyObject)]
-pub struct PageFields(Rows, bool, u64, String, Vec<u64>, Vec<u64>, BTreeMap<u64, String>, String, Seen);
+pub struct PageFields(Rows, bool, u64, String, Vec<u64>, Vec<u64>, BTreeMap<u64, String>, Vec<String>, String, Seen);
 
 /// The fields of `Answer` in `strandline/_server/client.py`.
 #[derive(IntoPyObject)]
@@ -97,7 +97,7 @@ impl Exchange {
             Next::End(unanswered) => Err(self.failure_of(unanswered)),
             Next::Pause(ms) => Ok(Step::Pause(ms as f64 / 1000.0)),
             Next::Send { address, expectation, wait_ms, .. } => {
-                self.request.wait_ms = wait_ms;
+                self.state.prepare(&mut self.request, wait_ms);
                 let body = wire::request::encode(&self.request);
                 let expected = expectation.map(|it| format!("{STORE_HEADER}: {it}\r\n")).unwrap_or_default();
                 // All queries of Python hide the bookkeeping.
@@ -235,19 +235,16 @@ fn page_fields(page: &Page, seen: Seen) -> PageFields {
     let ends = batch_ends_of(page);
     let end = page.position.seq().get();
     let position = page.position.to_string();
-    let irregular = irregular_positions(page, &position);
-    PageFields(rows, page.has_more, end, position, linked, ends, irregular, page.cursor.to_string(), seen)
+    let others = positions_of_batches(page);
+    let cursor = page.cursor.to_string();
+    PageFields(rows, page.has_more, end, position, linked, ends, others, positions_in(page), cursor, seen)
 }
 
-/// Returns the positions that differ from that of the page in more than their number.
-fn irregular_positions(page: &Page, usual: &str) -> BTreeMap<u64, String> {
-    let history = usual.trim_start_matches(|c: char| c.is_ascii_digit());
-    let mut irregular = BTreeMap::new();
-    for position in page.positions.iter().flat_map(|event| [event.own, event.batch_end]) {
-        let text = position.to_string();
-        if !text.ends_with(history) {
-            irregular.insert(position.seq().get(), text);
-        }
+/// Returns the positions of the atomic batches that continue after an event.
+fn positions_of_batches(page: &Page) -> BTreeMap<u64, String> {
+    let mut ends = BTreeMap::new();
+    for event in page.positions.iter().filter(|event| event.batch_end != event.own) {
+        ends.entry(event.batch_end.seq().get()).or_insert_with(|| event.batch_end.to_string());
     }
-    irregular
+    ends
 }

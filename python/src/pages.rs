@@ -1,11 +1,16 @@
 //! Translates between the pages of the core and those of Python and of the socket. The core selects the events.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+
 use strandline::core::store::{self, After, LookedUp, Page};
 use strandline::{Filter, Position, Query, ReadError, Seq};
 
 use crate::failure::{Failure, Kind};
 use crate::request::{OwnerAnswer, Read, Request, Revision};
 use crate::rows::Rows;
+
+const POSITION_BYTES_MAX: usize = 57;
 
 /// Performs reads on the durable events of a directory.
 type LookUp<'a> = dyn FnMut(&store::Request) -> Result<LookedUp, store::Failure> + 'a;
@@ -24,14 +29,15 @@ pub fn read(request: &Request, call: &Read, look_up: &mut LookUp) -> Result<Owne
     let links = request.options.links;
     let (items, ..) = &call.scope;
     let query = || request.revision.query_of(items);
-    let pages = pages_of(reads_of(call, query(), links)?, look_up)?;
+    let known = request.position_of(&call.scope)?;
+    let pages = pages_of(reads_of(call, query(), known, links), look_up)?;
     let [.., page, at_end] = &pages[..] else { unreachable!("each read has a page") };
 
     let rows = Rows::Frames(page.frames.clone());
     // The limit is that of one page, so the selection can continue after it.
     let has_more = page.has_more || page.frames.len() == call.limit;
     let end = at_end.position.seq().get();
-    let position = at_end.position.to_string();
+    let position = request.revision.text_of(at_end.position);
     if !links {
         return Ok(OwnerAnswer::Page(rows, has_more, end, position));
     }
@@ -45,24 +51,55 @@ pub fn read(request: &Request, call: &Read, look_up: &mut LookUp) -> Result<Owne
     if request.revision < Revision::BatchEnds {
         return Ok(OwnerAnswer::LinkedPage(rows, has_more, end, position, linked));
     }
-    Ok(OwnerAnswer::BatchedPage(rows, has_more, end, position, linked, batch_ends_of(page)))
+    let ends = batch_ends_of(page);
+    if request.revision < Revision::Digests {
+        return Ok(OwnerAnswer::BatchedPage(rows, has_more, end, position, linked, ends));
+    }
+
+    let mut others = BTreeMap::new();
+    if request.digests.is_follower {
+        others = positions_for_follower(page, call, look_up)?;
+    } else if page.frames.is_empty() {
+        others.insert(page.position.seq().get(), page.position.to_string());
+    }
+    Ok(OwnerAnswer::PositionedPage(rows, has_more, end, position, linked, ends, others, positions_in(page)))
+}
+
+/// Returns the positions at which a follower can stop, apart from those of the page's events.
+fn positions_for_follower(
+    page: &Page,
+    call: &Read,
+    look_up: &mut LookUp,
+) -> Result<BTreeMap<u64, String>, Failure> {
+    let (_, after, known) = &call.scope;
+    let unmatched_ends = page.positions.iter().map(|event| event.batch_end).filter(|end| end.digest().is_none());
+    let mut numbers: BTreeSet<Seq> = unmatched_ends.map(Position::seq).collect();
+    if known.is_none() && *after > 0 {
+        numbers.insert(Seq::new(*after));
+    }
+    if numbers.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+
+    let reads = numbers.into_iter().map(|seq| without_events(After::Number(seq), Some(seq.next())));
+    let pages = pages_of(reads.collect(), look_up)?;
+    Ok(pages.iter().map(|page| (page.position.seq().get(), page.position.to_string())).collect())
+}
+
+/// Returns a read whose only result is the position at the end of its range.
+pub fn without_events(after: After, before: Option<Seq>) -> store::Read {
+    store::Read { before, limit: Some(0), is_backwards: true, ..store::Read::new(Filter::all().into(), after) }
 }
 
 /// Returns the check of the position, if the scope has one, then the read itself, and then one that finds its end.
-fn reads_of(call: &Read, query: Query, has_positions: bool) -> Result<Vec<store::Read>, Failure> {
-    let (_, after, known) = &call.scope;
+fn reads_of(call: &Read, query: Query, known: Option<Position>, has_positions: bool) -> Vec<store::Read> {
+    let (_, after, _) = &call.scope;
     let after = After::Number(Seq::new(*after));
     let before = call.before.map(Seq::new);
-    let without_events = |after, before| store::Read {
-        before,
-        limit: Some(0),
-        is_backwards: true,
-        ..store::Read::new(Filter::all().into(), after)
-    };
 
     let mut reads = Vec::with_capacity(3);
     if let Some(known) = known {
-        reads.push(without_events(After::Position(parse_position(known)?), Some(Seq::ZERO)));
+        reads.push(without_events(After::Position(known), Some(Seq::ZERO)));
     }
     reads.push(store::Read {
         query,
@@ -74,7 +111,7 @@ fn reads_of(call: &Read, query: Query, has_positions: bool) -> Result<Vec<store:
         has_positions,
     });
     reads.push(without_events(after, before));
-    Ok(reads)
+    reads
 }
 
 fn pages_of(reads: Vec<store::Read>, look_up: &mut LookUp) -> Result<Vec<Page>, Failure> {
@@ -100,6 +137,17 @@ fn linked_beyond(page: &Page, call: &Read, query: Query, look_up: &mut LookUp) -
 
 pub fn parse_position(text: &str) -> Result<Position, Failure> {
     text.parse().map_err(|error| Kind::ValueError.with(format!("after: {error}")))
+}
+
+/// Returns the position of each event.
+pub fn positions_in(page: &Page) -> Vec<String> {
+    let text_of = |position: Position| {
+        // A growing string would be copied twice.
+        let mut text = String::with_capacity(POSITION_BYTES_MAX);
+        _ = write!(text, "{position}");
+        text
+    };
+    page.positions.iter().map(|event| text_of(event.own)).collect()
 }
 
 /// Returns the last number of the atomic batch of each event.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use pyo3::prelude::*;
 use strandline::core::directory::Fault;
-use strandline::core::store::{self, Cause, LookedUp};
+use strandline::core::store::{self, After, Cause, LookedUp};
 use strandline::core::{History, Verdict};
 use strandline::tools::{IndexedInspection, faults_after, faults_of, others_if_absent};
 use strandline::{
@@ -14,7 +14,7 @@ use strandline::{
 
 use crate::failure::{Failure, Kind};
 use crate::journals::{check_first, locked, verify_of};
-use crate::pages::{read, read_absent};
+use crate::pages::{read, read_absent, without_events};
 use crate::request::{Call, NEVER_ERASED, OwnerAnswer, Request};
 
 #[pyclass(frozen)]
@@ -56,7 +56,7 @@ impl Reader {
         py.detach(|| {
             let mut scanned = locked(&self.scanned);
             *scanned = self.scan(scanned.take())?;
-            let Some(scanned) = &*scanned else {
+            let Some(scanned) = &mut *scanned else {
                 return Ok(Ends { position: Position::START.to_string(), ..Ends::default() });
             };
             let last = scanned.indexed.inspection.view.durable_end().previous();
@@ -64,7 +64,7 @@ impl Reader {
                 opening: scanned.opening,
                 proven: last.get(),
                 written: scanned.indexed.inspection.view.written_end().previous().get(),
-                position: scanned.history.position(last, last).to_string(),
+                position: scanned.position(last).to_string(),
                 erasure: scanned.erasure(),
             })
         })
@@ -164,6 +164,16 @@ impl Reader {
 impl Scanned {
     fn erasure(&self) -> u64 {
         self.indexed.inspection.view.erasure_id().unwrap_or(NEVER_ERASED)
+    }
+
+    /// Returns the position of the last durable event.
+    fn position(&mut self, last: Seq) -> Position {
+        let request = store::Request::reading(vec![without_events(After::Number(last), None)]);
+        match self.look_up(&request) {
+            Ok(LookedUp::Answer(answer)) => answer.pages[0].position,
+            // The read that needs this position meets the same error.
+            _ => self.history.position(last, last),
+        }
     }
 
     fn look_up(&mut self, request: &store::Request) -> Result<LookedUp, store::Failure> {

@@ -2,15 +2,18 @@
 //!
 //! Processes of different releases share a directory during an upgrade. So add variants and members only at the
 //! end. An owner of 0.3.0 ignores the [`Options`] after a request, and knows only the first two calls. An owner
-//! of 0.4.0 ignores the [`Revision`] after those, and one of 0.5.0 the erasure id after that.
+//! of 0.4.0 ignores the [`Revision`] after those, one of 0.5.0 the erasure id after that, and one of 0.7.0 the
+//! [`Digests`] at the end.
 
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use pyo3::prelude::*;
 use serde::{Deserialize, Serialize};
-use strandline::{Filter, OwnedDraft, Query};
+use strandline::{Filter, OwnedDraft, Position, Query};
 
 use crate::failure::{Failure, Kind};
+use crate::pages::parse_position;
 use crate::rows::Rows;
 
 /// Stands for the erasure id of a journal that was never erased.
@@ -90,16 +93,43 @@ pub enum Revision {
     Erasures,
     /// Also answers without the bookkeeping of followers. An older caller needs it for landmarks and receipts.
     HiddenBookkeeping,
+    /// Also positions of version 2, and [`OwnerAnswer::PositionedPage`].
+    Digests,
 }
 
 impl Revision {
-    const NEWEST: Self = Self::HiddenBookkeeping;
+    const NEWEST: Self = Self::Digests;
+
+    /// Returns a position in a version that a caller of this revision can parse.
+    pub fn text_of(self, position: Position) -> String {
+        let position = if self >= Self::Digests { position } else { position.with_digest(None) };
+        position.to_string()
+    }
 
     /// Returns the query that a caller of this revision means.
     pub fn query_of(self, items: &[Item]) -> Query {
         let alternatives = items.iter().map(alternative_of);
         let query = alternatives.reduce(Query::or).unwrap_or_else(|| Filter::all().into());
         if self >= Self::HiddenBookkeeping { query.hiding_bookkeeping() } else { query }
+    }
+}
+
+/// The parts of a request that concern the digests in positions.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Digests {
+    /// The whole position of the scope. The scope itself has version 1, which every owner can parse.
+    position: Option<String>,
+    /// Whether the caller needs them for the start of a read and for the ends of its atomic batches.
+    pub is_follower: bool,
+}
+
+impl Digests {
+    /// Takes the digest out of the position of a scope.
+    fn take(scope: Option<&mut Scope>) -> Self {
+        let Some((_, _, Some(text))) = scope else { return Self::default() };
+        let Ok(position) = text.parse::<Position>() else { return Self::default() };
+        let whole = std::mem::replace(text, position.with_digest(None).to_string());
+        Self { position: Some(whole), is_follower: false }
     }
 }
 
@@ -115,6 +145,8 @@ pub struct Request {
     /// The erasure id under which the caller has folded its states. `None` if the call depends on no cached state.
     #[serde(skip)]
     erasure: Option<u64>,
+    #[serde(skip)]
+    pub digests: Digests,
 }
 
 #[derive(IntoPyObject, Serialize, Deserialize)]
@@ -137,12 +169,14 @@ pub enum OwnerAnswer {
     BatchedPage(Rows, bool, u64, String, Vec<u64>, Vec<u64>),
     /// The fields of `Begun`, and the id of the newest erasure.
     BegunAfterErasure(u64, u64, String, u64),
+    /// A batched page, some positions by their numbers, and the position of each of its events.
+    PositionedPage(Rows, bool, u64, String, Vec<u64>, Vec<u64>, BTreeMap<u64, String>, Vec<String>),
 }
 
 impl OwnerAnswer {
     fn rows_mut(&mut self) -> Option<&mut Rows> {
         match self {
-            Self::Page(rows, ..) | Self::LinkedPage(rows, ..) | Self::BatchedPage(rows, ..) => Some(rows),
+            Self::Page(rows, ..) | Self::LinkedPage(rows, ..) | Self::BatchedPage(rows, ..) | Self::PositionedPage(rows, ..) => Some(rows),
             _ => None,
         }
     }
@@ -154,7 +188,13 @@ impl Request {
         static SEED: LazyLock<u64> = LazyLock::new(strandline::random_seed);
         let process = *SEED << 32 | u64::from(std::process::id());
         let options = Options { process, ticket, ..Options::default() };
-        Self { journal, call, options, revision: Revision::NEWEST, erasure: None }
+        Self { journal, call, options, revision: Revision::NEWEST, erasure: None, digests: Digests::default() }
+    }
+
+    /// Returns the position that the journal must still have for the scope of this request.
+    pub fn position_of(&self, scope: &Scope) -> Result<Option<Position>, Failure> {
+        let (_, _, known) = scope;
+        self.digests.position.as_deref().or(known.as_deref()).map(parse_position).transpose()
     }
 
     /// Fails if the caller would overlook the newest erasure of the journal.
@@ -183,7 +223,11 @@ impl Request {
             // A later revision includes this one.
             request.revision = postcard::from_bytes(revision).unwrap_or(Revision::NEWEST);
             if request.revision >= Revision::Erasures {
-                request.erasure = postcard::from_bytes(rest)?;
+                let (erasure, rest) = postcard::take_from_bytes(rest)?;
+                request.erasure = erasure;
+                if request.revision >= Revision::Digests {
+                    request.digests = postcard::from_bytes(rest)?;
+                }
             }
         }
         Ok(request)
@@ -204,18 +248,21 @@ impl Request {
     #[allow(clippy::too_many_arguments)]
     fn read(
         journal: String,
-        scope: Scope,
+        mut scope: Scope,
         before: Option<u64>,
         limit: usize,
         backwards: bool,
         links: bool,
         ticket: Option<u64>,
         erasure: Option<u64>,
+        is_follower: bool,
     ) -> Self {
+        let digests = Digests { is_follower, ..Digests::take(Some(&mut scope)) };
         let read = Read { scope, before, limit, backwards, waits: false };
         let mut request = Self::new(journal, Call::Read(read), ticket);
         request.options.links = links;
         request.erasure = erasure;
+        request.digests = digests;
         request
     }
 
@@ -223,11 +270,12 @@ impl Request {
     fn append(
         journal: String,
         events: Vec<Draft>,
-        condition: Option<Scope>,
+        mut condition: Option<Scope>,
         ticket: Option<u64>,
         erasure: Option<u64>,
     ) -> Self {
-        Self { erasure, ..Self::new(journal, Call::Append(events, condition), ticket) }
+        let digests = Digests::take(condition.as_mut());
+        Self { erasure, digests, ..Self::new(journal, Call::Append(events, condition), ticket) }
     }
 
     #[staticmethod]
@@ -266,7 +314,7 @@ impl Request {
     }
 
     fn encode(&self) -> Vec<u8> {
-        frame(&(self, self.options, self.revision, self.erasure))
+        frame(&(self, self.options, self.revision, self.erasure, &self.digests))
     }
 }
 

@@ -144,7 +144,8 @@ def start(after: object) -> tuple[int, str | None]:
     """Returns the number, and the position if `after` is one."""
     if not isinstance(after, str):
         return number("after", after), None
-    found = re.fullmatch(r"([0-9]{1,19})@[0-9a-fA-F]{16}", after)
+    found = re.fullmatch(r"([0-9]{1,19})@(v2\.[0-9a-fA-F]{16}\.)?[0-9a-fA-F]{16}", after)
     if not found:
-        raise ValueError(f"after must be an int, or a whole position such as '42@9f3b5c0d12e4a678', not {after[:50]!r}")
+        example = "42@v2.9f3b5c0d12e4a678.c0de41d7a09b33f2"
+        raise ValueError(f"after must be an int, or a whole position such as {example!r}, not {after[:70]!r}")
     return number("after", int(found[1])), after

@@ -312,7 +312,7 @@ class Journal:
 
     def _append_decided(self, turn: Turn[Any], events: list[Event], history: Selection) -> range | None:
         drafts = drafts_of(events)
-        condition = Scope(history._query._items, *check.start(history.position))
+        condition = Scope(history._query._items, *check.start(history._end))
         return turn.append(self._store, drafts, condition)
 
 

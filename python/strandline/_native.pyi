@@ -27,6 +27,7 @@ class Request:
         links: bool,
         ticket: int | None,
         erasure: int | None,
+        is_follower: bool,
     ) -> Request: ...
     @staticmethod
     def append(

@@ -24,9 +24,6 @@ class Selection(Sequence[StoredEvent]):
     A loop reads them page by page, while the journal is open. `len` and an index load them all.
     """
 
-    position: str
-    """Where the selection ends. Save it with a state that you compute from the events, and pass it as `after`."""
-
     def __init__(
         self, store: Store, query: Query, after: int | str, before: int | None, limit: int | None, backwards: bool
     ) -> None:
@@ -37,13 +34,27 @@ class Selection(Sequence[StoredEvent]):
         self._scope = Scope(query._items, *check.start(after))
         self._first = store.page(self._scope, PAGE if limit is None else limit, before, backwards, links=True)
         self._events: list[StoredEvent] | None = None
-        self.position = self._first.position_of(max(self._first.end, self._scope.after))
+        # The last event of a loop that has not reached the end.
+        self._reached: StoredEvent | None = None
+        self._is_taken = backwards
+        self._end = self._first.position_of(max(self._first.end, self._scope.after))
         if limit is not None and not backwards and len(self) == limit:
-            self.position = self[-1].position if limit else self._first.position_of(self._scope.after)
+            self._end = self[-1].position if limit else self._first.position_of(self._scope.after)
+
+    @property
+    def position(self) -> str:
+        """Where the selection ends. Save it with a state that you compute from the events, and pass it as `after`.
+
+        While a loop over the oldest events has begun and none has reached the end, it is the position of the last event
+        of that loop. So the next selection continues after a `break` or an error.
+        """
+        if self._is_taken or self._reached is None:
+            return self._end
+        return self._reached.position
 
     def unchanged(self) -> Condition:
         """Returns the condition that no matching event came after the selection."""
-        return Condition(self._query, self.position)
+        return Condition(self._query, self._end)
 
     def _load(self) -> list[StoredEvent]:
         if self._events is None:
@@ -52,13 +63,17 @@ class Selection(Sequence[StoredEvent]):
 
     def _extended(self) -> Selection:
         """Returns these events and all later matches, but reads only the later ones."""
-        later = Selection(self._store, self._query, self.position, before=None, limit=None, backwards=False)
+        later = Selection(self._store, self._query, self._end, before=None, limit=None, backwards=False)
         later._events = self._load() + later._load()
         return later
 
     def __iter__(self) -> Iterator[StoredEvent]:
         # As a generator, this sees the events that `list` loads when it asks for the length after the iterator.
-        yield from self._read() if self._events is None else self._events
+        events = self._read() if self._events is None else self._events
+        for event in events:
+            self._reached = event
+            yield event
+        self._is_taken = True
 
     def _read(self) -> Iterator[StoredEvent]:
         if not self._first.has_more:
@@ -81,7 +96,7 @@ class Selection(Sequence[StoredEvent]):
         return self._load()[index]
 
     def __repr__(self) -> str:
-        return f"<strandline.Selection of {self._query!r} up to {self.position}>"
+        return f"<strandline.Selection of {self._query!r} up to {self._end}>"
 
 
 class _Step(NamedTuple):
@@ -117,7 +132,7 @@ class Follower:
         """
         if self._position:
             return self._position
-        page = self._cursor.store.page(self._cursor.scope, 0)
+        page = self._cursor.store.page(self._cursor.scope, 0, links=True)
         return page.position_of(self._after)
 
     def close(self) -> None:
@@ -176,9 +191,10 @@ class Follower:
         ends = page.batch_ends()
         if ends and not page.has_more:
             ends = [*ends[:-1], scope.after]
-        events = stored_events(page)
-        end_positions = map(page.position_of, ends)
-        steps = deque(map(_Step, events, end_positions))
+        steps = deque(
+            _Step(event, event.position if end == event.seq else page.position_of(end))
+            for event, end in zip(stored_events(page), ends)
+        )
 
         self._position = self._position or page.position_of(self._after)
         if not steps:

@@ -6,7 +6,9 @@ import asyncio
 import contextvars
 import threading
 from abc import ABC, abstractmethod
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
+from operator import itemgetter
 from typing import Final, NamedTuple, TypeVar
 
 from ._connection import cancellation
@@ -56,18 +58,28 @@ class Page(NamedTuple):
     linked: list[int] | None = None
     # For each event, the last number of its atomic batch, if the owner has stated them.
     ends: list[int] | None = None
-    # The positions that do not follow from `position`. On a cluster, each one has a digest of its event.
+    # Some positions by their numbers, such as those at the ends of atomic batches.
     irregular: dict[int, str] | None = None
+    # The position of each event, if the owner has stated them.
+    positions: list[str] | None = None
     # The form of `position` that a server checks more strictly.
     cursor: str | None = None
     # On a server, the core's description of a state that has this page.
     seen: Seen | None = None
 
     def position_of(self, seq: int) -> str:
-        """Returns the position of an event of the page, of the end of its batch, or of either end of the selection."""
+        """Returns the position of either end of the selection, or of an event or a batch of a page in ascending order."""
         if self.irregular and seq in self.irregular:
             return self.irregular[seq]
+        if seq == self.end:
+            return self.position
+        index = bisect_left(self.rows, seq, key=itemgetter(SEQ))
+        if self.positions and index < len(self.rows) and self.rows[index][SEQ] == seq:
+            return self.positions[index]
         return position_of(seq, self.position)
+
+    def positions_of_rows(self) -> list[str]:
+        return self.positions or [position_of(row[SEQ], self.position) for row in self.rows]
 
     def links(self) -> set[int]:
         if self.linked is not None:
@@ -117,8 +129,9 @@ def without_stop(call: Callable[[], T]) -> T:
 
 
 def position_of(seq: int, later: str) -> str:
-    """Returns the position of an event in the history of a later position."""
-    return f"{seq}@{later.partition('@')[2]}"
+    """Returns the position of an event in the history of a later position. It has no digest."""
+    history = later.partition("@")[2].removeprefix("v2.").partition(".")[0]
+    return f"{seq}@{history}"
 
 
 def number_of(position: str) -> int:

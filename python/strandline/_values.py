@@ -185,17 +185,15 @@ class _Unfrozen:
 
 def stored_events(page: Page) -> Iterator[StoredEvent]:
     """Creates each event only when it is needed. A whole page of live events would trigger the garbage collector."""
-    history = page.position.partition("@")[2]
     linked = page.links()
-    irregular = page.irregular or {}
-    for seq, type, source, data, tags, milliseconds, is_erased in page.rows:
+    for (seq, type, source, data, tags, milliseconds, is_erased), position in zip(page.rows, page.positions_of_rows()):
         event: Any = _Unfrozen()
         event.type = type
         event.source = source
         event.data = data
         event.tags = tuple(tags)
         event.seq = seq
-        event.position = irregular.get(seq) or f"{seq}@{history}"
+        event.position = position
         event._time = milliseconds
         event._continues = seq in linked
         if is_erased:

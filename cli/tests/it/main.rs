@@ -38,6 +38,7 @@ mod origins; // The flag `serve --allow-origin`.
 mod owners; // The owner of a copy that root makes.
 mod pipes; // Slow input and signals.
 mod places; // Paths: how commands find a journal, and errors of paths and output.
+mod positions;
 mod processes; // A writer and its readers in separate processes.
 mod program; // Helpers that run the binary.
 mod publishing; // The batches of `pub`: each line is stored once, and the advice is true.

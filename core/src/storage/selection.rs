@@ -78,6 +78,9 @@ pub struct SelectionCursor {
     last_seen: Seq,
     /// The last number that the selection covers.
     last: Seq,
+    /// The last number that the caller has left out at the oldest end, or has taken there.
+    passed: Seq,
+    progress: Progress,
     /// The caller's start, until it is compared with the end of the journal.
     unchecked: Option<Seq>,
     /// The numbers that the selection covers, until they are checked for lost files.
@@ -102,6 +105,15 @@ pub struct SelectionCursor {
     ahead: usize,
     /// The error of a read. A trim may explain it.
     failed: Option<(Seq, ReadError)>,
+}
+
+/// The events that the caller has taken from a selection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    Nothing,
+    OnlyNewest,
+    SomeOldest,
+    All,
 }
 
 /// A matching event.
@@ -180,6 +192,8 @@ impl SelectionCursor {
             query: query.into(),
             last_seen: view.durable_end().previous(),
             last: view.durable_end().previous(),
+            passed: view.origin().previous(),
+            progress: Progress::Nothing,
             unchecked: None,
             covered: has_lost_files.then_some(Seq::ZERO..OPEN_END),
             unplanned: view.origin()..view.durable_end(),
@@ -212,12 +226,28 @@ impl SelectionCursor {
     /// Returns the position at which the selection ends. After an error, no journal accepts it.
     #[must_use]
     pub fn position(&self, history: &History) -> Position {
+        self.position_at(self.last, history)
+    }
+
+    /// Returns the position up to which the caller has taken all matches. If it has only read backwards, that is the
+    /// end of the selection, which a condition needs. After an error, no journal accepts the position.
+    #[must_use]
+    pub fn taken_position(&self, history: &History) -> Position {
+        let last = match self.progress {
+            Progress::Nothing | Progress::SomeOldest => self.passed,
+            Progress::OnlyNewest | Progress::All => self.last.max(self.passed),
+        };
+        self.position_at(last.min(self.last_seen), history)
+    }
+
+    fn position_at(&self, last: Seq, history: &History) -> Position {
         let current = if self.has_failed { None } else { history.current() };
-        Position::new(self.last, current)
+        Position::new(last, current)
     }
 
     /// Leaves out the event `seq` and all earlier ones.
     pub fn after(&mut self, seq: Seq) {
+        self.passed = self.passed.max(seq);
         self.unplanned.start = self.unplanned.start.max(seq.next());
         if seq > self.last_seen {
             self.unchecked = self.unchecked.max(Some(seq));
@@ -336,12 +366,27 @@ impl SelectionCursor {
         if own.is_empty() {
             own.extend(other.drain(..).rev());
         }
-        if let Some(frame) = own.front_mut().and_then(Planned::hand_out) {
-            own.pop_front();
-            self.ahead = self.ahead.saturating_add(1);
+        if let Some(frame) = own.front_mut().and_then(Planned::hand_out)
+            && let Some(Planned { seq, .. }) = own.pop_front()
+        {
+            self.note_taken(end, seq);
             return SelectionStep::Event(frame);
         }
-        self.next_read(end).map_or(SelectionStep::End, |(request, _)| SelectionStep::Read(request))
+        let Some((request, _)) = self.next_read(end) else {
+            self.progress = Progress::All;
+            return SelectionStep::End;
+        };
+        SelectionStep::Read(request)
+    }
+
+    fn note_taken(&mut self, end: SelectionEnd, seq: Seq) {
+        self.ahead = self.ahead.saturating_add(1);
+        if end == SelectionEnd::Oldest {
+            self.passed = seq;
+            self.progress = Progress::SomeOldest;
+        } else if self.progress == Progress::Nothing {
+            self.progress = Progress::OnlyNewest;
+        }
     }
 
     /// Returns the read of the next planned events, and their number. It covers at most one event more than

@@ -21,11 +21,11 @@ const PAGES_BYTES: usize = 1 << 20;
 /// The kind of place that has the journal. It determines the positions and cursors of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// The program has the directory open. Positions and cursors have its history, but it accepts digests too.
+    /// The program has the directory open. Cursors have only its history, and positions a digest too.
     Directory,
-    /// Cursors have digests. Positions have the history, so that they stay valid without the server.
+    /// Cursors have only a digest. Positions have the history too, so that no other store accepts them.
     Server,
-    /// Positions have digests too, because other nodes do not know this history.
+    /// Positions have only a digest, because other nodes do not know this history.
     Node,
 }
 
@@ -201,7 +201,7 @@ impl<S: Source> Lookup<'_, S> {
         };
         let cursor = self.cursor_before(end)?;
         let cursor = if read.start.is_some() { self.toggle_changes(cursor) } else { cursor };
-        let position = self.saved_position_before(end)?;
+        let position = self.saved_position_before(end, frame_before(end, read, &frames))?;
         let positions = if read.has_positions { self.positions_of(read, &frames)? } else { Vec::new() };
         let page = Page { frames, position, cursor, has_more, positions };
         self.assert_page(read, &page);
@@ -214,7 +214,7 @@ impl<S: Source> Lookup<'_, S> {
             self.cursors.extend(cursors.map(|cursor| (cursor.seq(), cursor)));
         }
 
-        let mut positions = Vec::with_capacity(frames.len());
+        let mut positions: Vec<EventPositions> = Vec::with_capacity(frames.len());
         // Finding the end of a batch takes time. In ascending order, each is found only once.
         let mut known_end = Seq::ZERO;
         let side = if read.is_backwards { SelectionEnd::Newest } else { SelectionEnd::Oldest };
@@ -228,8 +228,12 @@ impl<S: Source> Lookup<'_, S> {
                 }
                 batch_end = known_end;
             }
-            let own = self.saved_position_before(seq.next())?;
-            let batch_end = self.saved_position_before(batch_end)?;
+            let own = self.saved_position_before(seq.next(), Some(frame))?;
+            let batch_end = match positions.last() {
+                _ if batch_end == seq.next() => own,
+                Some(previous) if previous.batch_end.seq().next() == batch_end => previous.batch_end,
+                _ => self.position_of_batch(batch_end, read, frames)?,
+            };
             positions.push(EventPositions { own, batch_end });
         }
         if read.is_backwards {
@@ -238,9 +242,28 @@ impl<S: Source> Lookup<'_, S> {
         Ok(positions)
     }
 
-    /// Returns the position that a program gets, which is valid in as many places as possible.
-    fn saved_position_before(&mut self, end: Seq) -> Result<Position, Stop> {
-        if self.place == Place::Node { self.cursor_before(end) } else { Ok(self.position_before(end)) }
+    /// Returns the position at the end of an atomic batch. Only a follower saves it, so no other read pays for the
+    /// digest of an event that does not match.
+    fn position_of_batch(&mut self, end: Seq, read: &Read, frames: &[Bytes]) -> Result<Position, Stop> {
+        let frame = frame_before(end, read, frames);
+        let may_follow = read.limit.is_none() && read.start.is_none() && !read.is_backwards;
+        if frame.is_some() || may_follow || self.place == Place::Node {
+            self.saved_position_before(end, frame)
+        } else {
+            Ok(self.position_before(end))
+        }
+    }
+
+    /// Returns the position that a program gets. `frame` is its event, if the caller has that.
+    fn saved_position_before(&mut self, end: Seq, frame: Option<&Bytes>) -> Result<Position, Stop> {
+        if self.place == Place::Node {
+            return self.cursor_before(end);
+        }
+        let position = self.position_before(end);
+        match frame {
+            Some(frame) => Ok(position.with_event(frame)),
+            None => self.source.add_digest(position),
+        }
     }
 
     /// A cached state may contain an event that was lost or erased since, and a new state would not. So the cursor of a
@@ -310,6 +333,7 @@ impl<S: Source> Lookup<'_, S> {
 
     /// Works like [`first_after`](Self::first_after), but accepts only the digest that the event has now.
     fn first_after_exactly(&mut self, position: Position) -> Result<Seq, Stop> {
+        let position = self.source.check_digest(position, self.end.previous())?;
         match self.source.history().first_after(position, self.end.previous()) {
             Err(ReadError::OtherHistory { .. }) if self.has_event_of(position)? => Ok(position.end()),
             checked => Ok(checked?),
@@ -444,6 +468,15 @@ impl<S: Source> Lookup<'_, S> {
         let is_complete = !page.has_more && read.limit.is_none() && read.before.is_none();
         assert!(!is_complete || last == self.end.previous(), "all complete pages end at the same event");
     }
+}
+
+/// Finds the event before `end` in the page of a read.
+fn frame_before<'a>(end: Seq, read: &Read, frames: &'a [Bytes]) -> Option<&'a Bytes> {
+    let index = frames.binary_search_by(|frame| {
+        let order = EventFraming::stated_seq(frame).map(Seq::next).cmp(&Some(end));
+        if read.is_backwards { order.reverse() } else { order }
+    });
+    frames.get(index.ok()?)
 }
 
 /// The number 0 stands for the start, and the first event can have that number.

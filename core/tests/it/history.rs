@@ -26,6 +26,24 @@ fn only_the_whole_text_of_a_position_is_parsed() {
 }
 
 #[test]
+fn a_position_of_version_2_has_a_history_and_a_digest() {
+    let text = "42@v2.00000000000000ab.c0de0123456789ef";
+    let position: Position = text.parse().unwrap();
+    assert_eq!(position.to_string(), text);
+    assert_eq!(position.with_digest(None).to_string(), "42@00000000000000ab");
+    for len in 0..text.len() {
+        assert!(text[..len].parse::<Position>().is_err(), "{len}");
+    }
+    for other in
+        [text.replace("v2", "v3"), format!("{text}.0"), text.replace("c0de0123456789ef", &"0".repeat(16))]
+    {
+        assert!(other.parse::<Position>().is_err(), "{other}");
+    }
+    // The history fits, but nothing has checked the digest.
+    assert_eq!(history(&[(0xab, 0)]).resume(position, Seq::LAST), Err(ReadError::OtherHistory { position }));
+}
+
+#[test]
 fn a_position_resumes_only_if_its_events_are_still_the_same() {
     let (current, last) = (history(&[(1, 0), (2, 7), (3, 5)]), Seq::new(9));
     for (id, seq, is_same) in

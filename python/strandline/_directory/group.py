@@ -39,7 +39,7 @@ class DirectoryGroup(Group[DirectoryStore]):
         if not moment:
             return False
         originals = [slot.entry.original.peek() for slot in self._slots]
-        self._is_only_writer = all(folded and folded.moment == moment for folded in originals)
+        self._is_only_writer = all(folded and _is_same(folded.moment, moment) for folded in originals)
         if self._resume_unchanged(store, originals, moment):
             self._moment = moment
         else:
@@ -106,3 +106,8 @@ class DirectoryGroup(Group[DirectoryStore]):
             if not slot.has_failed and slot not in self._spoiled:
                 slot.keep(later)
         self._handle().link.undisturbed_at = later if self._is_only_writer else None
+
+
+def _is_same(one: Moment, other: Moment) -> bool:
+    """Compares two moments without their positions, which do not always have a digest."""
+    return one.end == other.end and one.opening == other.opening and one.epoch == other.epoch

@@ -8,7 +8,7 @@ from itertools import pairwise
 from .._errors import Corrupt, ErasedMeanwhile, MissingEvents, StalePosition
 from .._loading import Catchup, Caught, Loader, Slot
 from .._native import Matcher
-from .._store import NOTHING, SEQ, Moment, Page, Scope, position_of
+from .._store import NOTHING, SEQ, Moment, Page, Scope
 from .store import LocalStore
 
 
@@ -97,7 +97,7 @@ class _DirectoryLoader(Loader):
             reached = self.moment
             if page.has_more:
                 last = page.rows[-1][SEQ]
-                reached = reached._replace(end=last, position=position_of(last, page.position))
+                reached = reached._replace(end=last, position=page.position_of(last))
             parts = _divide(page, matcher, len(together)) if matcher else [page]
             for catchup, part in zip(together, parts):
                 self._fold(catchup, part, reached)
@@ -114,9 +114,11 @@ def _divide(page: Page, matcher: Matcher, count: int) -> list[Page]:
             indexes[query].append(index)
 
     ends = page.batch_ends()
+    positions = page.positions_of_rows()
     parts = []
     for own in indexes:
         rows = [page.rows[index] for index in own]
         linked = [page.rows[index][SEQ] for index, later in pairwise(own) if page.rows[later][SEQ] <= ends[index]]
-        parts.append(Page(rows, page.has_more, page.end, page.position, linked))
+        own_positions = [positions[index] for index in own]
+        parts.append(Page(rows, page.has_more, page.end, page.position, linked, positions=own_positions))
     return parts

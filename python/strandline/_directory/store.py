@@ -62,27 +62,35 @@ class LocalStore(Store):
         links: bool = False,
         ticket: int | None = None,
         erasure: int | None = None,
+        is_follower: bool = False,
     ) -> Page:
         """With the `erasure` of a moment, raises `ErasedMeanwhile` if there was another one since."""
         # A waiting follower gets the other events later, and a read with a limit of 0 needs no events.
         self._await_events(scope.after, before, may_end_early=ticket is not None or limit == 0)
-        request = Request.read(self.name, scope, before, min(limit, PAGE), backwards, links, ticket, erasure)
+        limit = min(limit, PAGE)
+        request = Request.read(self.name, scope, before, limit, backwards, links, ticket, erasure, is_follower)
         return Page(*self._call(request))
 
     def news(self, scope: Scope, ticket: int | None, since: float) -> tuple[Page, Scope]:
-        page = self.batches(scope, ticket=ticket)
+        page = self.batches(scope, ticket=ticket, is_follower=True)
         return page, scope_after(scope, page)
 
     def batches(
-        self, scope: Scope, before: int | None = None, ticket: int | None = None, erasure: int | None = None
+        self,
+        scope: Scope,
+        before: int | None = None,
+        ticket: int | None = None,
+        erasure: int | None = None,
+        is_follower: bool = False,
     ) -> Page:
         """Returns a page that does not end inside an atomic batch, unless the owner is of 0.3.0."""
-        page = self.page(scope, PAGE, before, links=True, ticket=ticket, erasure=erasure)
+        page = self.page(scope, PAGE, before, links=True, ticket=ticket, erasure=erasure, is_follower=is_follower)
         if not page.linked or page.linked[-1] != page.rows[-1][SEQ]:
             return page
 
-        whole = Page(rows=[], has_more=True, end=page.end, position=page.position, linked=[], ends=[])
+        whole = page._replace(rows=[], has_more=True, linked=[], ends=[], irregular={}, positions=[])
         assert whole.linked is not None and whole.ends is not None
+        assert whole.irregular is not None and whole.positions is not None
         while True:
             linked = page.links()
             # Rows after the last complete batch are left to the next page.
@@ -94,10 +102,12 @@ class LocalStore(Store):
             whole.rows.extend(page.rows[:taken])
             whole.ends.extend(page.batch_ends()[:taken])
             whole.linked.extend(linked)
+            whole.positions.extend(page.positions_of_rows()[:taken])
+            whole.irregular.update(page.irregular or {})
             if count or not page.rows:
                 return whole._replace(has_more=page.has_more or count < len(page.rows))
             rest = Scope(scope.query, page.rows[-1][SEQ], whole.position)
-            page = self.page(rest, PAGE, whole.end + 1, links=True, erasure=erasure)
+            page = self.page(rest, PAGE, whole.end + 1, links=True, erasure=erasure, is_follower=is_follower)
 
     def last(self) -> int:
         """Returns the number of the last event."""
@@ -204,7 +214,7 @@ class DirectoryStore(LocalStore):
 
 def scope_after(scope: Scope, page: Page) -> Scope:
     after = page.rows[-1][SEQ] if page.has_more else max(page.end, scope.after)
-    return Scope(scope.query, after, position_of(after, page.position))
+    return Scope(scope.query, after, page.position_of(after))
 
 
 class DirectoryTurn(Turn[DirectoryStore]):

@@ -120,7 +120,9 @@ class ServerStore(Store):
 
         irregular = {**(page.irregular or {}), scope.after: at_start.position, page.end: page.position}
         has_more = page.has_more or len(page.rows) == limit
-        whole = Page(page.rows, has_more, at_end.end, at_end.position, page.linked, page.ends, irregular, at_end.cursor)
+        whole = page._replace(
+            has_more=has_more, end=at_end.end, position=at_end.position, irregular=irregular, cursor=at_end.cursor
+        )
         may_cut_batch = before is not None or (has_more and not backwards)
         if links and may_cut_batch:
             self._link_newest(scope, whole, backwards)

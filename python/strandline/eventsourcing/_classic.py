@@ -258,7 +258,8 @@ class AggregateRecorder(_Versioned, es.AggregateRecorder):
         if disorder is None:
             known = self._remembered.get(key)
             # It must cover the newest event, and be from the same history.
-            if known and known.end >= seq and known.position == position_of(known.end, newest.position):
+            history = position_of(0, newest.position)
+            if known and known.end >= seq and known.position and position_of(0, known.position) == history:
                 _, disorder = known.highest[key]
         if disorder is None:
             disorder = disorder_of(self._store, scope, newest)

@@ -1,8 +1,8 @@
-//! Parses short texts from users and other programs: sizes, durations, names and scripts.
+//! Parses short texts from users and other programs: sizes, durations, names, positions and scripts.
 
 use strandline::core::names::FileName;
 use strandline::core::{FileKind, JournalName, SegmentId};
-use strandline::{Disk as _, files_of};
+use strandline::{Disk as _, Position, files_of};
 use strandline_cli::input::units::{parse_duration, parse_size};
 use strandline_http::Origin;
 use strandline_http::client::Client;
@@ -20,6 +20,18 @@ pub(super) fn run(bytes: &[u8]) {
     files(&text);
     scripts(&text);
     event_numbers(&text);
+    position(&text);
+}
+
+/// Checks that an accepted position loses no part of its text, and has a digest exactly in version 2.
+fn position(text: &str) {
+    let Ok(position) = text.parse::<Position>() else { return };
+    let (number, ids) = text.split_once('@').expect("a position has a number");
+    assert_eq!(position.to_string(), format!("{}@{}", position.seq(), ids.to_ascii_lowercase()));
+    assert_eq!(number.parse(), Ok(position.seq().get()));
+    assert_eq!(position.digest().is_some(), ids.starts_with("v2."), "{text:?}");
+    let plain = position.with_digest(None);
+    assert_eq!(plain.to_string().parse(), Ok(plain));
 }
 
 /// Checks that an accepted list is its numbers, and is not one number with separators.

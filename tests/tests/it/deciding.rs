@@ -177,8 +177,11 @@ fn a_position_covers_only_events_that_were_read_and_are_durable() {
     for position in unsynced {
         assert_eq!(journal.resume(position), Err(ReadError::OtherHistory { position }));
     }
-    assert_eq!(journal.resume(journal.select(Filter::all()).position()), Ok(last));
-    assert_eq!(journal.resume(journal.select(Filter::all()).before(last).position()), Ok(last.previous()));
+    for (before, covered) in [(last.next(), last), (last, last.previous())] {
+        let mut selection = journal.select(Filter::all()).before(before);
+        assert!(selection.by_ref().all(|event| event.is_ok()));
+        assert_eq!(journal.resume(selection.position()), Ok(covered));
+    }
 }
 
 #[test]

@@ -167,7 +167,7 @@ impl<F: Framing> Follow<F> {
         }
     }
 
-    /// Starts again after a saved position. The next poll checks its history.
+    /// Starts again after a saved position. The next poll checks its history, and the caller its digest.
     pub fn resume(&mut self, position: crate::Position) {
         let from = if position == crate::Position::START { F::FIRST_SEQ } else { position.seq().next() };
         let history = if from > F::FIRST_SEQ { Some(position.history()) } else { None };
@@ -180,10 +180,15 @@ impl<F: Framing> Follow<F> {
     /// durable.
     #[must_use]
     pub fn position(&self, seq: Seq) -> crate::Position {
-        let unproven = self.returned.filter(|returned| !returned.is_proven);
-        let proven_end = unproven.map_or(self.next, |returned| returned.first);
-        let history = if seq < proven_end { self.history } else { None };
+        let history = if self.has_proven(seq) { self.history } else { None };
         crate::Position::new(seq, history)
+    }
+
+    /// Whether the follower has passed a record that is proven durable.
+    #[must_use]
+    pub fn has_proven(&self, seq: Seq) -> bool {
+        let unproven = self.returned.filter(|returned| !returned.is_proven);
+        seq < unproven.map_or(self.next, |returned| returned.first)
     }
 
     /// Continues over lost files, because the caller reports them itself.

@@ -44,6 +44,19 @@ fn a_refusal_that_may_differ_behind_a_balancer_is_tried_16_times() {
 }
 
 #[test]
+fn a_server_that_cannot_parse_a_digest_gets_the_position_in_version_1() {
+    let saved = "5@v2.0000000000000001.c0de000000000001";
+    let mut handle = Handle::new(&[READY]);
+    let mut call = handle.call(resuming(saved));
+    for expected in [saved, "5@0000000000000001"] {
+        call.exchange.prepare(&mut call.request, 0);
+        assert_eq!(call.request, resuming(expected));
+        handle.fail(&mut call, Invalid).unwrap();
+    }
+    assert_eq!(handle.send(&mut call).unwrap_err().certain_cause(), Some(Invalid));
+}
+
+#[test]
 fn the_refusal_of_a_single_server_stands_at_once() {
     for (host, attempts) in [(StoreHost::Single, 1), (StoreHost::Alone(4), 1), (StoreHost::Node(4), 16)] {
         let mut handle = Handle { stated: Some(identity(host)), ..Handle::new(&[READY]) };

@@ -14,11 +14,10 @@ fn each_place_names_an_event_by_its_history_or_by_the_digest_of_the_format() {
     let append = Append::new(CallId(1), vec![event]).unwrap();
     let history = "1@0000000000000001";
     let digest = "1@c0de557a989d897a";
-    for (place, position, cursor) in [
-        (Place::Directory, history, history),
-        (Place::Server, history, digest),
-        (Place::Node, digest, digest),
-    ] {
+    let both = "1@v2.0000000000000001.c0de557a989d897a";
+    for (place, position, cursor) in
+        [(Place::Directory, both, history), (Place::Server, both, digest), (Place::Node, digest, digest)]
+    {
         let mut server = Server::new(place, "");
         server.write(append.events());
         let page = server.page(after(0)).unwrap();
@@ -40,7 +39,40 @@ fn a_cursor_fits_every_place_that_has_its_event() {
 
     let mut directory = Server::new(Place::Directory, "a a");
     let page = directory.page(resuming(cursor)).unwrap();
-    assert_eq!([page.position, page.cursor], [directory.store.position(2); 2]);
+    assert_eq!([page.position.with_digest(None), page.cursor], [directory.store.position(2); 2]);
+}
+
+/// Returns the position that a directory with these events gives out for the second one.
+fn saved_second(events: &str) -> Position {
+    Server::new(Place::Directory, events).page(Read { limit: Some(0), ..after(2) }).unwrap().position
+}
+
+#[test]
+fn both_the_history_and_the_digest_of_a_position_must_fit() {
+    let saved = saved_second("a a a");
+    let of_other_history: Position = saved.to_string().replace("0001.", "0002.").parse().unwrap();
+    for place in [Place::Directory, Place::Server, Place::Node] {
+        let mut server = Server::new(place, "a a a");
+        assert_eq!(numbers(&server.page(resuming(saved)).unwrap().frames), [3]);
+        assert_eq!(server.page(resuming(of_other_history)), Err(stale(of_other_history)));
+
+        let mut copy = Server::new(place, "a b a");
+        assert_eq!(copy.page(resuming(saved)), Err(stale(saved)));
+        assert_eq!(copy.page(state(2, saved)), Err(stale(saved)));
+        assert!(copy.page(resuming(saved.with_digest(None))).is_ok(), "version 1 stays valid");
+    }
+}
+
+#[test]
+fn the_history_is_enough_if_the_event_of_a_position_is_trimmed_lost_or_erased() {
+    let saved = saved_second("a a a");
+    let mut trimmed = Server::new(Place::Server, "a a a");
+    trimmed.trim_to(3);
+    let mut erased = Server::new(Place::Server, "a");
+    erased.write(&[OwnedDraft::new("t", "a", "").erased(None), OwnedDraft::new("t", "a", "")]);
+    for mut server in [trimmed, erased, Server::new(Place::Server, "a ? a")] {
+        assert_eq!(numbers(&server.page(resuming(saved)).unwrap().frames), [3]);
+    }
 }
 
 #[test]

@@ -2,15 +2,15 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use strandline_core::directory::follow::{Files, Follow, FollowStep, Obstacle};
 use strandline_core::manifest::Manifest;
 use strandline_core::{
-    Framing, InvalidName, IoFailure, JournalName, Listing, Position, ReadRequest, ReadUpTo, Refusal, Seq,
-    TornTail,
+    Batch, EventFraming, Framing, InvalidName, IoFailure, JournalName, Listing, Position, ReadRequest,
+    ReadUpTo, Refusal, Seq, TornTail,
 };
 
 use crate::directory::files::listing::ListingError;
@@ -59,6 +59,10 @@ pub struct Follower<F: Framing> {
     core: Follow<F>,
     files: FollowedFiles,
     pause: Duration,
+    /// The saved position, until its digest is checked.
+    unchecked: Option<Position>,
+    /// The records of the last result, from the newest one whose position was requested.
+    returned: Mutex<Option<Batch<F>>>,
 }
 
 /// The error of a [`Follower`].
@@ -108,10 +112,10 @@ impl<F: Framing> Follower<F> {
     /// # Errors
     /// Returns a [`FollowError`] if the target does not exist or cannot be listed.
     pub fn on(disk: Arc<dyn Disk>, target: Target, from: Seq, until: ReadUpTo) -> Result<Self, FollowError> {
-        let reader = SegmentReader::new(Arc::clone(&disk), target.clone());
-        let mut files = FollowedFiles { disk, target, reader, unlisted: None };
+        let mut files = FollowedFiles::new(disk, target);
         files.try_list()?;
-        Ok(Self { core: Follow::new(from, until, files.manifest().as_ref()), files, pause: PAUSE_MIN })
+        let core = Follow::new(from, until, files.manifest().as_ref());
+        Ok(Self { core, files, pause: PAUSE_MIN, unchecked: None, returned: Mutex::new(None) })
     }
 
     /// Continues after a saved position, in place of the record `from`. If the records up to the position are not
@@ -120,14 +124,22 @@ impl<F: Framing> Follower<F> {
     #[must_use]
     pub fn resume(mut self, position: Position) -> Self {
         self.core.resume(position);
+        self.unchecked = position.digest().map(|_| position);
         self
     }
 
     /// Returns the position of a record that this follower has returned. Save it instead of the number, because a
     /// restore reuses numbers. If the record is not proven durable, [`resume`](Self::resume) will refuse the position.
+    ///
+    /// The position of an event has its digest. For an event before the last result, the call reads the files again.
     #[must_use]
     pub fn position(&self, seq: Seq) -> Position {
-        self.core.position(seq)
+        let position = self.core.position(seq);
+        if F::MAGIC != EventFraming::MAGIC || !self.core.has_proven(seq) {
+            return position;
+        }
+        let frame = self.returned_frame(seq).or_else(|| self.stored_frame(seq));
+        frame.map_or(position, |frame| position.with_event(&frame))
     }
 
     /// Returns the next records. If there are none, checks the files until there are new ones or `timeout` has
@@ -142,13 +154,18 @@ impl<F: Framing> Follower<F> {
     /// keeps its position.
     pub fn next_batch(&mut self, timeout: Option<Duration>) -> Result<ReadStep<F>, FollowError> {
         let started = Instant::now();
+        // The next read can then reuse the buffer.
+        self.returned = Mutex::new(None);
         loop {
             let polled = self.core.poll(&mut self.files);
             // An open file would keep a removed segment on disk.
             self.files.reader.release();
-            match polled.map_err(|obstacle| self.explain(obstacle))? {
+            let step = polled.map_err(|obstacle| self.explain(obstacle))?;
+            self.check_digest(&step)?;
+            match step {
                 FollowStep::Records(batch) => {
                     self.pause = PAUSE_MIN;
+                    self.returned = Mutex::new(Some(batch.clone()));
                     return Ok(ReadStep::Records(batch));
                 }
                 FollowStep::Trimmed(first) => return Ok(ReadStep::Trimmed { first }),
@@ -191,6 +208,40 @@ impl<F: Framing> Follower<F> {
         self.core.torn_tail()
     }
 
+    /// Compares the saved position with its event. This comes after the poll, so that the event cannot appear in between.
+    fn check_digest(&mut self, step: &FollowStep<F>) -> Result<(), FollowError> {
+        let Some(position) = self.unchecked else { return Ok(()) };
+        let frame = self.stored_frame(position.seq());
+        if frame.as_ref().is_some_and(|frame| position.contradicts(frame)) {
+            self.core.resume(position);
+            return Err(self.explain(Obstacle::Replaced(None)));
+        }
+        if frame.is_some() || matches!(step, FollowStep::Records(_) | FollowStep::Trimmed(_)) {
+            self.unchecked = None;
+        }
+        Ok(())
+    }
+
+    /// Returns a frame of the last result. Ascending calls pass each record only once.
+    fn returned_frame(&self, seq: Seq) -> Option<Bytes> {
+        let mut returned = self.returned.lock().unwrap_or_else(PoisonError::into_inner);
+        let batch = returned.as_mut().filter(|batch| (batch.first()..batch.end()).contains(&seq))?;
+        while batch.first() < seq {
+            batch.pop_frame()?;
+        }
+        batch.clone().pop_frame()
+    }
+
+    /// Reads one frame from the files. `None` if its record is absent or unreadable.
+    fn stored_frame(&self, seq: Seq) -> Option<Bytes> {
+        let mut files = FollowedFiles::new(Arc::clone(&self.files.disk), self.files.target.clone());
+        let mut follow = Follow::<F>::new(seq, ReadUpTo::Written, files.manifest().as_ref());
+        match follow.poll(&mut files) {
+            Ok(FollowStep::Records(mut batch)) if batch.first() == seq => batch.pop_frame(),
+            _ => None,
+        }
+    }
+
     fn explain(&mut self, obstacle: Obstacle) -> FollowError {
         match obstacle {
             Obstacle::Unlisted => self.files.unlisted.take().expect("a failed listing has an error").into(),
@@ -217,6 +268,11 @@ struct FollowedFiles {
 }
 
 impl FollowedFiles {
+    fn new(disk: Arc<dyn Disk>, target: Target) -> Self {
+        let reader = SegmentReader::new(Arc::clone(&disk), target.clone());
+        Self { disk, target, reader, unlisted: None }
+    }
+
     fn try_list(&mut self) -> Result<Listing, InspectError> {
         let mut disk = Arc::clone(&self.disk);
         let (listing, _) = match list(&*disk, &self.target) {

@@ -56,7 +56,8 @@ pub async fn read_state<S: Clone + Send + Sync + 'static>(
         if decision.confirm(Until::Acknowledged).await?.is_some()
             && let Some(position) = decision.confirm(Until::Durable).await?
         {
-            return Ok((value?, position));
+            let value = value?;
+            return Ok((value, host.saved_position(position).await));
         }
     }
 }

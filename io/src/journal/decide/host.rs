@@ -43,10 +43,15 @@ pub trait Host {
     /// Returns the frames of the first events of a selection, and whether these are all. Builds a missing index.
     fn read(&self, cursor: SelectionCursor) -> impl Future<Output = Result<(Vec<Bytes>, bool), ReadError>>;
 
-    /// Checks a position with a digest, and returns it with the journal's history. Returns any other position
+    /// Checks a position with a digest, and returns it with only a history. Returns any other position
     /// unchecked. The default reads no event, so the journal will refuse a digest.
     fn own_position(&self, position: Position) -> impl Future<Output = Result<Position, ReadError>> {
         std::future::ready(Ok(position))
+    }
+
+    /// Adds the digest of its event to a position that the caller gets. The default reads no event, and adds none.
+    fn saved_position(&self, position: Position) -> impl Future<Output = Position> {
+        std::future::ready(position)
     }
 }
 

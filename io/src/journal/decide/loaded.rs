@@ -71,6 +71,7 @@ pub async fn decide<E: From<AppendError>>(
     loop {
         sync_matches(&mut turn, &query).await?;
         load(host, query.clone(), &mut loaded).await?;
+        loaded.position = host.saved_position(loaded.position).await;
         let new = rule(&loaded)?;
         let last_seen = loaded.position.seq();
         if new.is_empty() {
@@ -114,7 +115,8 @@ async fn load(host: &impl LoadingHost, query: Query, loaded: &mut Loaded) -> Res
     let (selected, _) = host.lock(|journal| {
         let view = journal.core.view();
         let mut cursor = SelectionCursor::new(query, view);
-        start_after(&mut cursor, loaded.position, journal.history)?;
+        // This call has already checked the digest, or has added it.
+        start_after(&mut cursor, loaded.position.with_digest(None), journal.history)?;
         loaded.position = cursor.position(journal.history);
         Ok::<_, ReadError>((cursor, view.is_indexed()))
     })?;

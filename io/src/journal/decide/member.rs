@@ -174,7 +174,8 @@ impl<S: Clone + Send + Sync + 'static> AnyState for TypedState<S> {
 
     fn unchecked_start(&self) -> Option<Position> {
         let position = self.slot.start.position;
-        (is_cursor(position) && self.slot.own_start.get().is_none()).then_some(position)
+        let may_have_digest = position.digest().is_some() || is_cursor(position);
+        (may_have_digest && self.slot.own_start.get().is_none()).then_some(position)
     }
 
     fn set_start(&self, own: Position) {

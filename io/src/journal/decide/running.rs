@@ -196,6 +196,13 @@ impl Host for Running<'_> {
             Waits::AsTask => self.journal.shared().own_position_async(position).await,
         }
     }
+
+    async fn saved_position(&self, position: Position) -> Position {
+        match self.waits {
+            Waits::AsThread => self.journal.shared().saved_position(position),
+            Waits::AsTask => self.journal.shared().saved_position_async(position).await,
+        }
+    }
 }
 
 impl LoadingHost for Running<'_> {

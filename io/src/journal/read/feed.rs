@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -50,6 +50,8 @@ pub struct Feed {
     check: Option<Job<Result<Position, ReadError>>>,
     /// The part that a worker reads. It waits here, so that a cancelled task loses no work.
     job: Option<Job<Result<Part, ReadError>>>,
+    /// The next batch, while a worker reads the digest for its position. It also outlasts a cancelled task.
+    ready: Option<(Loaded, Job<Position>)>,
 }
 
 #[allow(clippy::large_enum_variant, reason = "the value is not stored")]
@@ -79,9 +81,11 @@ impl EventJournal {
         let shared = Arc::clone(self.shared());
         let (query, after) = query.into().into_parts();
         let after = after.unwrap_or(Position::START);
-        let unchecked = shared.needs_event(after).then(|| (query.clone(), after));
-        let id = add(&shared, query, after);
-        Feed { shared, id, unchecked, check: None, job: None }
+        let (id, unchecked) = match shared.try_own_position(after) {
+            Some(Ok(checked)) => (add(&shared, query, checked), None),
+            _ => (Err(ReadError::OtherHistory { position: after }), Some((query, after))),
+        };
+        Feed { shared, id, unchecked, check: None, job: None, ready: None }
     }
 }
 
@@ -105,6 +109,14 @@ impl Feed {
             self.start_after(self.shared.own_position(position)?);
         }
         let id = self.id()?;
+        let batch = match self.ready.take() {
+            Some((batch, _)) => Some(batch),
+            None => self.wait_for_batch(id, timeout)?,
+        };
+        Ok(batch.map(|batch| Loaded { position: self.shared.saved_position(batch.position), ..batch }))
+    }
+
+    fn wait_for_batch(&mut self, id: FeedId, timeout: Option<Duration>) -> Result<Option<Loaded>, ReadError> {
         let signal = Arc::new(Signal::default());
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         self.job = None;
@@ -132,7 +144,25 @@ impl Feed {
     /// Returns the errors of [`next_batch`](Self::next_batch).
     pub async fn next_batch_async(&mut self) -> Result<Option<Loaded>, ReadError> {
         poll_fn(|context| self.poll_start(context)).await?;
-        poll_fn(|context| self.poll_batch(context)).await
+        if self.ready.is_some() {
+            self.id()?;
+        } else {
+            let Some(batch) = poll_fn(|context| self.poll_batch(context)).await? else { return Ok(None) };
+            let Loaded { position, .. } = batch;
+            if let Some(position) = self.shared.try_saved_position(position) {
+                return Ok(Some(Loaded { position, ..batch }));
+            }
+            let shared = Arc::clone(&self.shared);
+            self.ready = Some((batch, self.shared.workers.run(move || shared.saved_position(position))));
+        }
+        Ok(poll_fn(|context| self.poll_ready(context)).await)
+    }
+
+    /// Returns the batch that waits for its digest.
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Option<Loaded>> {
+        let Some((_, job)) = &mut self.ready else { return Poll::Ready(None) };
+        let position = ready!(Pin::new(job).poll(context));
+        Poll::Ready(self.ready.take().map(|(batch, _)| Loaded { position, ..batch }))
     }
 
     /// Checks the digest in the position of a new feed.

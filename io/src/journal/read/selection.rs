@@ -40,6 +40,8 @@ pub struct Selection {
     is_indexed: bool,
     /// Why the selection could not be made.
     failed: Option<ReadError>,
+    /// The position after which the selection was asked to start.
+    start: Position,
 }
 
 impl Journal<EventFraming> {
@@ -79,10 +81,11 @@ impl Journal<EventFraming> {
     pub fn matching(&self, query: impl Into<Scope>) -> Selection {
         let shared = Arc::clone(self.shared());
         let (query, after) = query.into().into_parts();
+        let start = after.unwrap_or(Position::START);
         if shared.is_forked() {
             let cursor = SelectionCursor::new(query, &empty_view());
             let failed = Some(forked(Seq::ZERO));
-            return Selection { shared, cursor, file: None, is_indexed: true, failed };
+            return Selection { shared, cursor, file: None, is_indexed: true, failed, start };
         }
 
         let state = shared.lock();
@@ -91,24 +94,34 @@ impl Journal<EventFraming> {
         drop(state);
 
         let failed = after.and_then(|position| start_after(&mut cursor, position, &shared.history).err());
-        Selection { shared, cursor, file: None, is_indexed, failed }
+        Selection { shared, cursor, file: None, is_indexed, failed, start }
     }
 
     /// Returns the position of an event that you have read from this open journal. Save it instead of the number,
     /// because a restore reuses numbers. If the event is not durable yet, [`resume`](Self::resume) will refuse the
     /// position, because a power loss reuses numbers too.
+    ///
+    /// The position has a digest of the event. So the call blocks for one read, unless the event is still in memory.
     #[must_use]
     pub fn position(&self, seq: Seq) -> Position {
+        let position = self.position_in_history(seq);
+        if self.shared().is_forked() { position } else { self.shared().saved_position(position) }
+    }
+
+    /// Returns a position without a digest, which is enough while the journal stays open. This reads nothing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn position_in_history(&self, seq: Seq) -> Position {
         self.shared().history.position(seq, self.durable_end().previous())
     }
 
     /// Checks a saved position, and returns its number. A [`reader`](Self::reader) continues with the next one.
-    /// For a position from a cluster, the call reads one event like a [selection](Self::select), and can block.
+    /// The call reads the event at the position to check its digest, and can block.
     ///
     /// # Errors
     /// Returns [`ReadError::OtherHistory`] or [`ReadError::PastEnd`] if the events up to the position are not those
     /// that were read. Keep what was computed from them until it is rebuilt, which trimmed events can prevent.
-    /// For a position from a cluster, it also returns the error of that read.
+    /// It also returns the error of that read.
     pub fn resume(&self, position: Position) -> Result<Seq, ReadError> {
         let position = self.shared().own_position(position)?;
         self.shared().history.resume(position, self.durable_end().previous())
@@ -163,16 +176,24 @@ impl Selection {
         self.cursor.last_seen()
     }
 
-    /// Returns the position at which the selection ends. Save it with a state that has all events of the
-    /// selection, and pass it to [`Query::after`](crate::Query::after). After an error, it will be refused.
+    /// Returns the position up to which the iterator has returned all matches, so call this *after* you have taken
+    /// them. Save it with the state that you have computed, and pass it to [`Query::after`](crate::Query::after) to get
+    /// the rest. After an error, it will be refused. Like [`Journal::position`], the call can block for one read.
+    ///
+    /// If you have taken events only from the newest end, this is the position of that end.
     #[must_use]
     pub fn position(&self) -> Position {
-        self.cursor.position(&self.shared.history)
+        if self.failed.is_some() {
+            // The start is not checked yet, and nothing was taken.
+            return self.start;
+        }
+        let position = self.cursor.taken_position(&self.shared.history);
+        if self.shared.is_forked() { position } else { self.shared.saved_position(position) }
     }
 
     /// Runs a cursor on a journal that has an index.
     pub(crate) const fn indexed(shared: Arc<Shared<EventFraming>>, cursor: SelectionCursor) -> Self {
-        Self { shared, cursor, file: None, is_indexed: true, failed: None }
+        Self { shared, cursor, file: None, is_indexed: true, failed: None, start: Position::START }
     }
 
     /// Returns whether any event may be left. This reads no file.
