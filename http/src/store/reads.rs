@@ -90,7 +90,7 @@ impl StoreReads for EventBus {
     }
 
     fn wait(&self, Wake { after, query, on_progress }: Wake) -> BoxFuture<'_, ()> {
-        let position = self.events().position(after);
+        let position = self.events().position_in_history(after);
         let mut feed = self.events().follow(query.after(position));
         Box::pin(async move {
             while let Ok(Some(batch)) = feed.next_batch_async().await {
