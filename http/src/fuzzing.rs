@@ -4,6 +4,7 @@ use axum::http::StatusCode;
 pub use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use strandline::bus::{EventQuery, Found, SubscribeRequest};
+use strandline_core::store::EventIds;
 use strandline_core::{Condition, Event, OwnedDraft, Query, Seq, Tags, Timestamp};
 
 use crate::access::{Role, Tokens};
@@ -87,9 +88,9 @@ pub fn read_refusal(body: &[u8]) -> ClientError {
 
 /// Encodes an event as an SSE message and as a page.
 pub fn deliver(event: Event<'_>, tags: Tags<'_>) -> (Bytes, Vec<u8>) {
-    let mut page = Batch::new(1, usize::MAX);
+    let mut page = Batch::new(1, usize::MAX, EventIds::default());
     let _ = page.add(Found::Event(event), tags);
-    (follow::message::encode_event(&event, tags), page.finish())
+    (follow::message::encode_event(&event, tags, EventIds::default()), page.finish())
 }
 
 /// Parses a stream that arrives in these pieces. Returns `None` if it is invalid.

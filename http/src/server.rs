@@ -145,7 +145,10 @@ impl<S: Backend> ServerState<S> {
         let threads =
             tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
         let streams = Streams {
-            messages: MessageCache::new(settings.messages_bytes_max.max(MESSAGES_BYTES_MIN)),
+            messages: MessageCache::new(
+                settings.messages_bytes_max.max(MESSAGES_BYTES_MIN),
+                store::event_ids(&backend),
+            ),
             metrics: Arc::new(Metrics::new(&settings)),
             pace: Arc::new(Pace::new(threads, tokio::time::Instant::now())),
             shutdown: Arc::new(Shutdown::default()),

@@ -349,3 +349,43 @@ fn the_cache_of_a_client_does_not_outlive_a_salvage() {
     // A saved value may contain the lost event.
     assert_eq!(client.read_state(all.start_from(count, position)).unwrap().0, 3);
 }
+
+/// Returns the ids of the first two events, which a stream and a feed must agree on.
+fn generated_ids(place: &Place) -> Vec<String> {
+    let (server, address) = serve(place, "127.0.0.1:0", &["--max-size", "none"]);
+    let [streamed, followed] = ["--type=t", "--tag=a"].map(|filter| {
+        let lines = feed(program("sub").args([&address, filter, "--after=0", "--limit=2"]), b"").json();
+        Vec::from_iter(lines.iter().map(|line| line["event"]["id"].as_str().unwrap().to_owned()))
+    });
+    server.stop();
+    assert_eq!(streamed, followed);
+    streamed
+}
+
+#[test]
+fn generated_ids_differ_between_stores_and_stay_the_same_in_copies() {
+    let [one, other, backup, restored, separate, twice] = [(); 6].map(|()| Place::new());
+    let append = |place: &Place, time| {
+        let event = OwnedDraft::new("t", "/s", "1").tag("a").at(strandline::Timestamp::from_millis(time));
+        EventStore::open(&place.journal).unwrap().append(&[event]).unwrap();
+    };
+    for place in [&one, &other, &one, &other] {
+        append(place, 5);
+    }
+    let ids = generated_ids(&one);
+    assert!(ids[0] != ids[1] && generated_ids(&other).iter().all(|id| !ids.contains(id)));
+
+    let copy = |command, from: &Place, to: &Place, flags: &[&str]| {
+        from.run(command, &[&["--to", to.journal.to_str().unwrap()], flags].concat()).succeeds();
+    };
+    copy("backup", &one, &backup, &[]);
+    copy("restore", &backup, &separate, &["--separate"]);
+    copy("restore", &separate, &twice, &["--separate"]);
+    assert_eq!(generated_ids(&separate), ids);
+    assert_eq!(generated_ids(&twice), ids);
+
+    copy("restore", &backup, &restored, &["--until", "1"]);
+    append(&restored, 6);
+    let continued = generated_ids(&restored);
+    assert!(continued[0] == ids[0] && continued[1] != ids[1], "{continued:?}");
+}

@@ -9,7 +9,7 @@ use super::bus::settle_limits;
 use super::{Admits, EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, STATE, SUBSCRIPTIONS, Survey, judge};
 use crate::base::config::tag_of;
 use crate::storage::manifest::{BusLimits, Manifest, ManifestError};
-use crate::{Config, Framing, JournalName, Recovery, RecoveryStep, Report, SegmentId, Seq, View};
+use crate::{Config, Framing, HistoryId, JournalName, Recovery, RecoveryStep, Report, SegmentId, Seq, View};
 
 /// The most losses that a manifest lists. They all need only one acceptance.
 const UNACCEPTED_MAX: usize = 16;
@@ -293,7 +293,9 @@ impl Opening {
             };
             manifest.tag = tag_of(salt);
             manifest.tagged_from = newest.map(|(id, _)| id.0);
-            manifest.history.branch(random(), Seq::ZERO);
+            // Events that are older than their manifest keep their ids.
+            let id = if manifest.is_original { HistoryId::of_new_store(random()).0 } else { random() };
+            manifest.history.branch(id, Seq::ZERO);
         }
 
         // Only one journal chooses the number, because a full disk can delay its manifest.

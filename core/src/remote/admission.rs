@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::vec;
 
 use super::{Expectation, Statement, StoreIdentity};
-use crate::store::{After, Cause, Failure, LookedUp, Place, Read, Request, StoreId};
+use crate::store::{After, Cause, EventIds, Failure, LookedUp, Place, Read, Request, StoreId};
 use crate::{Filter, HistoryId, Position};
 
 /// What a server knows about its store.
@@ -18,6 +18,8 @@ pub struct ServedStore {
     pub first_history: Option<HistoryId>,
     /// Whether the directory has ever belonged to a node, or is a copy of one.
     pub was_node: bool,
+    /// The ids of its events that are not CloudEvents.
+    pub event_ids: EventIds,
     /// Whether the directory is a backup.
     pub is_backup: bool,
 }

@@ -12,6 +12,22 @@ use crate::{Framing, ReadError, Seq};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HistoryId(pub(crate) u64);
 
+impl HistoryId {
+    /// The highest 24 bits of the id of a store whose events get [long ids](crate::store::EventIds). Every release
+    /// keeps the id of a store and passes it to its cluster, whereas an earlier one would drop a new field.
+    const LONG_IDS: u64 = 0x51_d002;
+    const RANDOM_BITS: u32 = 40;
+
+    /// Returns the first history of a new journal.
+    pub(crate) const fn of_new_store(random: u64) -> Self {
+        Self((Self::LONG_IDS << Self::RANDOM_BITS) | (random >> (u64::BITS - Self::RANDOM_BITS)))
+    }
+
+    pub(crate) const fn has_long_ids(self) -> bool {
+        self.0 >> Self::RANDOM_BITS == Self::LONG_IDS
+    }
+}
+
 /// A text that is not the name of a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a history has 16 hexadecimal digits; use the value that the bus has reported")]
@@ -161,6 +177,29 @@ impl History {
         if let Some((_, at)) = self.branches.first_mut() {
             *at = Seq::ZERO;
             self.branches.insert(0, (HistoryId(random.max(1)), Seq::ZERO));
+        }
+    }
+
+    /// Works like [`separate`](Self::separate) for a copy of the store with this id. The copy remembers its
+    /// [original](Self::original_of), because the ids of its events depend on that.
+    pub fn separate_from(&mut self, store: Option<HistoryId>, random: u64) {
+        let original = store.map(|store| self.original_of(store));
+        self.separate(random);
+        if let Some(original) = original
+            && let Some(&(second, _)) = self.branches.get(1)
+            && second != original
+            && (original.has_long_ids() || second.has_long_ids())
+            && self.branches.len() + 1 < Self::LEN_MAX
+        {
+            self.branches.insert(1, (original, Seq::ZERO));
+        }
+    }
+
+    /// Takes the id of this journal's store. Returns the store from which it was separated, or else the same id.
+    pub(crate) fn original_of(&self, store: HistoryId) -> HistoryId {
+        match *self.branches {
+            [(first, _), (second, Seq::ZERO), ..] if first == store => second,
+            _ => store,
         }
     }
 

@@ -60,7 +60,7 @@ mod source;
 pub use cursor::{KnownCursors, is_cursor};
 pub use failure::{Cause, Failure, Sender};
 pub use forgery::check_unforged;
-pub use id::StoreId;
+pub use id::{EventIds, StoreId};
 pub use look_up::{LookedUp, Place, look_up};
 pub use message::{
     After, Append, EventPositions, InvalidRequest, Page, Read, Request, StoreAnswer, check_own_tags,

@@ -5,6 +5,7 @@ use axum::http::{Method, StatusCode};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use strandline_core::store::EventIds;
 
 use super::error::ClientError;
 use super::refusal::foreign;
@@ -62,12 +63,29 @@ impl Client {
         struct Journal {
             first: u64,
         }
+        Ok(self.journal_as::<Journal>().await?.first)
+    }
+
+    /// Returns the ids that the server gives the events that are not CloudEvents.
+    ///
+    /// # Errors
+    /// Returns a [`ClientError`] if the server refuses the request or does not answer.
+    #[doc(hidden)]
+    pub async fn event_ids(&self) -> Result<EventIds, ClientError> {
+        #[derive(Deserialize)]
+        struct Journal {
+            id_prefix: Option<String>,
+        }
+        let prefix = self.journal_as::<Journal>().await?.id_prefix;
+        Ok(EventIds { prefix: prefix.map(|prefix| prefix.parse()).transpose().map_err(foreign)? })
+    }
+
+    async fn journal_as<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
         let attempt = |node| async move {
             let answer = self.long_answer(node, self.request(node, Method::GET, "/v1/journal")).await?;
             serde_json::from_slice(answer.body()).map_err(foreign)
         };
-        let journal: Journal = self.ask(attempt).await.map_err(|failed| failed.last)?;
-        Ok(journal.first)
+        self.ask(attempt).await.map_err(|failed| failed.last)
     }
 
     /// Drops old events, and returns which subscriptions lose some. Each node drops its own events, so

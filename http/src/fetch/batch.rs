@@ -3,6 +3,7 @@
 use std::ops::{ControlFlow, RangeInclusive};
 
 use strandline::bus::{Found, GapReason, SubscriptionGap};
+use strandline_core::store::EventIds;
 use strandline_core::{Seq, Tags};
 
 use crate::cloud_event::{CloudEvent, Envelope, with_member};
@@ -26,11 +27,14 @@ pub(super) struct PageItem {
 }
 
 impl PageItem {
-    pub(super) fn new(found: Found<'_>, tags: Tags<'_>) -> Self {
+    pub(super) fn new(found: Found<'_>, tags: Tags<'_>, ids: EventIds) -> Self {
         match found {
             Found::Event(event) => {
                 let tags = tags.without_call();
-                Self { json: with_sequence(&to_json(&event, tags), event.seq), covers: event.seq..=event.seq }
+                Self {
+                    json: with_sequence(&to_json(&event, tags, ids), event.seq),
+                    covers: event.seq..=event.seq,
+                }
             }
             Found::Missing(gap) => {
                 let id = format!("{}-{}", gap.from, gap.to);
@@ -51,6 +55,7 @@ pub(super) fn affects_load(found: Found<'_>) -> bool {
 #[derive(Debug)]
 pub(crate) struct Batch {
     json: String,
+    pub(super) ids: EventIds,
     /// The number of events and gaps that can be added.
     left: usize,
     /// The length of the array with all reserved items, without its closing bracket.
@@ -63,13 +68,21 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    pub(crate) fn new(events_max: usize, bytes_max: usize) -> Self {
-        Self { json: "[".to_string(), left: events_max, bytes: 0, bytes_max, covers: None, is_full: false }
+    pub(crate) fn new(events_max: usize, bytes_max: usize, ids: EventIds) -> Self {
+        Self {
+            json: "[".to_string(),
+            ids,
+            left: events_max,
+            bytes: 0,
+            bytes_max,
+            covers: None,
+            is_full: false,
+        }
     }
 
     /// Adds an event or a gap. Returns `Break` if the page has no room for it.
     pub(crate) fn add(&mut self, found: Found<'_>, tags: Tags<'_>) -> ControlFlow<()> {
-        let item = PageItem::new(found, tags);
+        let item = PageItem::new(found, tags, self.ids);
         if !self.reserve(&item) {
             return ControlFlow::Break(());
         }
@@ -86,7 +99,7 @@ impl Batch {
     /// that a client which continues after it neither skips nor repeats an event.
     pub(super) fn end_with_loss(&mut self, from: Seq, resume_after: Seq) {
         let gap = SubscriptionGap { from, to: from, count: None, reason: GapReason::PastEnd, resume_after };
-        self.write(&PageItem::new(Found::Missing(gap), Tags::NONE));
+        self.write(&PageItem::new(Found::Missing(gap), Tags::NONE, self.ids));
     }
 
     /// Takes the room for an item. Returns whether there was enough.
@@ -191,12 +204,12 @@ mod tests {
     #[test]
     fn a_page_has_at_least_one_event_and_then_respects_its_limits() {
         let long = format!("\"{}\"", "x".repeat(2_000));
-        let mut batch = Batch::new(10, 1_000);
+        let mut batch = Batch::new(10, 1_000, EventIds::default());
         assert!(add(&mut batch, 1, &long));
         assert_eq!(batch.next_after(), None, "all events have fitted so far");
         assert!(!add(&mut batch, 2, "0"));
         assert_eq!(batch.next_after(), Some(Seq::new(1)));
-        let mut batch = Batch::new(2, 1_000);
+        let mut batch = Batch::new(2, 1_000, EventIds::default());
         assert!(add(&mut batch, 5, "0") && add(&mut batch, 8, "0") && !add(&mut batch, 9, "0"));
         assert_eq!(batch.next_after(), Some(Seq::new(8)));
         let page: Vec<serde_json::Value> = serde_json::from_slice(&batch.finish()).unwrap();
@@ -204,6 +217,6 @@ mod tests {
             page.iter().map(|event| event[SEQUENCE].as_str()).collect::<Vec<_>>(),
             [Some("5"), Some("8")]
         );
-        assert_eq!(Batch::new(1, 1).finish(), b"[]");
+        assert_eq!(Batch::new(1, 1, EventIds::default()).finish(), b"[]");
     }
 }

@@ -29,6 +29,7 @@ use crate::backend::Backend;
 use crate::history;
 use crate::parameters::Parameters;
 use crate::problem::Problem;
+use crate::store::event_ids;
 
 /// The media type of a page.
 pub(crate) const BATCH: &str = "application/cloudevents-batch+json";
@@ -135,7 +136,7 @@ pub(crate) async fn answer<S: Backend>(
         let detail = "the server is sending too many pages of events; try again in a moment";
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     };
-    let batch = Batch::new(request.limit, BYTES_MAX);
+    let batch = Batch::new(request.limit, BYTES_MAX, event_ids(backend));
     let mut batch = if request.is_backwards && query.after <= Some(last) {
         newest::read(backend, &query, &request.by, batch).await?
     } else {

@@ -7,6 +7,7 @@
 use std::ops::ControlFlow;
 
 use strandline::bus::{EventQuery, Found};
+use strandline_core::store::EventIds;
 use strandline_core::{Query, Seq, Tags};
 
 use super::batch::{Batch, PageItem, affects_load};
@@ -16,6 +17,7 @@ use crate::problem::Problem;
 /// The events and gaps in a range of numbers, unless they are too many.
 struct RangeMatches {
     items: Vec<PageItem>,
+    ids: EventIds,
     bytes: usize,
     /// The range has too many matches if it exceeds one of these limits.
     items_max: usize,
@@ -27,7 +29,7 @@ impl RangeMatches {
         if !affects_load(found) {
             return ControlFlow::Continue(());
         }
-        let item = PageItem::new(found, tags);
+        let item = PageItem::new(found, tags, self.ids);
         self.bytes += item.json.len();
         self.items.push(item);
         if self.has_too_many() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -61,6 +63,7 @@ pub(super) async fn read<S: Backend>(
         let range = EventQuery { after: Some(start.previous()), before: Some(end), ..query.clone() };
         let matches = RangeMatches {
             items: Vec::new(),
+            ids: page.ids,
             bytes: 0,
             items_max: 2 * (page.items_left() + 1),
             bytes_max: page.bytes_left(),

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use strandline_core::store::EventIds;
 use strandline_core::{Event, Seq, Tags};
 use tokio::time::Instant;
 
@@ -24,6 +25,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct MessageCache {
     bytes_max: usize,
+    ids: EventIds,
     state: Mutex<CacheContents>,
 }
 
@@ -71,8 +73,8 @@ pub(crate) struct Queue {
 }
 
 impl MessageCache {
-    pub(crate) fn new(bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { bytes_max, state: Mutex::default() })
+    pub(crate) fn new(bytes_max: usize, ids: EventIds) -> Arc<Self> {
+        Arc::new(Self { bytes_max, ids, state: Mutex::default() })
     }
 
     /// Creates an empty queue for a new stream.
@@ -100,7 +102,7 @@ impl Queue {
         drop(state);
 
         let encoded: Vec<_> =
-            new.iter().map(|(event, tags)| (event.seq, encode_event(event, *tags))).collect();
+            new.iter().map(|(event, tags)| (event.seq, encode_event(event, *tags, self.cache.ids))).collect();
         let mut encoded = encoded.into_iter().peekable();
 
         let mut state = self.cache.lock();
@@ -110,7 +112,8 @@ impl Queue {
             if !state.messages.contains_key(&event.seq) {
                 // `found` is `None` if the message still existed at the first check, but was dropped since.
                 // Encode the event now.
-                let bytes = found.map_or_else(|| encode_event(&event, tags), |(_, bytes)| bytes);
+                let bytes =
+                    found.map_or_else(|| encode_event(&event, tags, self.cache.ids), |(_, bytes)| bytes);
                 if !state.make_room(bytes.len(), self.cache.bytes_max) {
                     return Err(NoRoom);
                 }
@@ -286,7 +289,7 @@ mod tests {
 
     #[test]
     fn streams_share_a_message_and_get_it_in_pieces() {
-        let cache = MessageCache::new(1 << 20);
+        let cache = MessageCache::new(1 << 20, EventIds::default());
         let (mut one, mut other) = (cache.queue(), cache.queue());
         push(&mut one, 1, 90_000).unwrap();
         push(&mut one, 2, 10).unwrap();
@@ -304,7 +307,7 @@ mod tests {
 
     #[test]
     fn messages_that_no_stream_needs_are_dropped() {
-        let cache = MessageCache::new(64 << 20);
+        let cache = MessageCache::new(64 << 20, EventIds::default());
         let mut queue = cache.queue();
         for seq in 1..=10 {
             push(&mut queue, seq, 1 << 20).unwrap();
@@ -318,7 +321,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_reads_nothing_is_evicted_if_others_need_the_memory() {
-        let cache = MessageCache::new(100_000);
+        let cache = MessageCache::new(100_000, EventIds::default());
         let (mut stalled, mut slow, mut other) = (cache.queue(), cache.queue(), cache.queue());
         push(&mut stalled, 1, 30_000).unwrap();
         push(&mut slow, 2, 30_000).unwrap();

@@ -50,6 +50,8 @@ struct JournalDocument {
 #[derive(Serialize)]
 struct StoreDocument {
     store_id: Option<String>,
+    /// The beginning of the generated ids of events. `None` if they are the sequence numbers.
+    id_prefix: Option<String>,
     /// The size at which retention begins to drop events. `None` if all events are kept.
     drops_above: Option<u64>,
 }
@@ -63,6 +65,7 @@ pub(crate) async fn journal<S: Backend>(
     let shortage = shared.shortage.last().map(|error| error.to_string());
     let store = shared.backend.store_reads().map(|StoreHandle(reads)| StoreDocument {
         store_id: reads.served_store().identity.map(|identity| identity.store.to_string()),
+        id_prefix: reads.served_store().event_ids.prefix.map(|prefix| prefix.to_string()),
         drops_above: reads.drops_above(),
     });
     Ok(Json(JournalDocument { status: shared.backend.journal(), role, has_secret, shortage, store })

@@ -17,6 +17,7 @@ export class EntitySource {
   #query;
   #start;
   #list;
+  #idPrefix = null; // of the ids that the server generates
   #cursor = null; // a cursor of the server, or a number; null before the first answer
 
   retryMs = 1_000;
@@ -41,6 +42,7 @@ export class EntitySource {
 
   /** Follows the query until a request fails. */
   async read(signal, { onOpen, onData }) {
+    this.#idPrefix = (await json('v1/journal')).id_prefix;
     // The first request does not wait, so that the page knows at once that it is connected.
     for (let waitMs = 0; ; waitMs = WAIT_MS) {
       try {
@@ -87,7 +89,7 @@ export class EntitySource {
   async #readNext(waitMs, signal) {
     const read = { query: this.#query, after: this.#cursor };
     const [result] = (await exchange({ reads: [read], wait_ms: waitMs }, signal)).reads;
-    for (const event of result.events) this.#list.add(toMessage(event));
+    for (const event of result.events) this.#list.add(toMessage(event, this.#idPrefix));
     this.#cursor = result.cursor;
   }
 
@@ -124,7 +126,7 @@ export class EntitySource {
         continue;
       }
       for (const event of result.events) {
-        const message = toMessage(event);
+        const message = toMessage(event, this.#idPrefix);
         newestFirst.push(message);
         characters += message.data.length;
         read.before = event.sequence;
@@ -159,8 +161,8 @@ const sequenceOf = (cursor) => Number.parseInt(cursor, 10);
 const toPage = (newestFirst, hasOlder) => ({ messages: newestFirst.toReversed(), hasOlder });
 const incomplete = (text) => ({ id: null, type: 'strandline.incomplete', data: text });
 
-function toMessage(event) {
-  return { id: String(event.sequence), type: 'message', data: toCloudEvent(event), storedMs: event.time };
+function toMessage(event, idPrefix) {
+  return { id: String(event.sequence), type: 'message', data: toCloudEvent(event, idPrefix), storedMs: event.time };
 }
 
 function expired(from, to) {

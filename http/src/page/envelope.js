@@ -8,11 +8,11 @@ export const ERASED = 'strandlineerased';
 const encodeTag = (tag) => tag.replaceAll('~', '~7E').replaceAll(' ', '~20').replaceAll('%', '~25');
 export const decodeTag = (tag) => tag.replaceAll('~20', ' ').replaceAll('~25', '%').replaceAll('~7E', '~');
 
-/** Returns the CloudEvent in JSON. Numbers in the payload keep their digits. */
-export function toCloudEvent(event) {
+/** Returns the CloudEvent in JSON. Numbers in the payload keep their digits. `idPrefix` is from `v1/journal`. */
+export function toCloudEvent(event, idPrefix) {
   const json = isJson(event.text) ? event.text : null;
   const published = members(json ?? '');
-  const all = isCloudEvent(published) ? published : wrapped(event, json);
+  const all = isCloudEvent(published) ? published : wrapped(event, json, idPrefix);
   if (event.erased) all.set(ERASED, 'true');
   else all.delete(ERASED);
   // A payload can name other tags than the stored ones, by which queries find the event.
@@ -37,11 +37,12 @@ function isCloudEvent(found) {
 }
 
 /** Returns the members of a CloudEvent around a plain payload. `json` is null if the payload is not JSON. */
-function wrapped(event, json) {
+function wrapped(event, json, idPrefix) {
   const all = new Map();
   const setString = (name, text) => all.set(name, JSON.stringify(text));
   setString('specversion', '1.0');
-  setString('id', event.erased_id ?? String(event.sequence));
+  const id = idPrefix ? `${idPrefix}:${event.sequence}:${event.time}` : String(event.sequence);
+  setString('id', event.erased_id ?? id);
   setString('source', event.source);
   setString('type', event.type);
   const time = new Date(event.time);

@@ -11,7 +11,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use strandline_core::remote::{Expectation, Reply, STORE_HEADER, Statement};
-use strandline_core::store::{Cause, Failure, Request, StoreAnswer};
+use strandline_core::store::{Cause, EventIds, Failure, Request, StoreAnswer};
 use strandline_wire as wire;
 
 use crate::access::{Caller, Role};
@@ -173,6 +173,11 @@ fn report<S: Backend>(server: &ServerState<S>, request: &Request, outcome: &Outc
         (None, Ok(_)) => StoreOutcome::Conflict,
         (None, Err(_)) => StoreOutcome::Failed,
     }
+}
+
+/// Returns the ids that a backend gives its events. Without a store, they are the sequence numbers.
+pub(crate) fn event_ids(backend: &impl Backend) -> EventIds {
+    backend.store_reads().map(|store| store.0.served_store().event_ids).unwrap_or_default()
 }
 
 /// Adds the identity of the store to the response of another route.

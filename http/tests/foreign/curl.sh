@@ -93,6 +93,7 @@ id: 5
 event: note"
 same 'a stream' "$(messages 4; for _ in 1 2; do read -r line <&3; echo "$line"; done)" "$wanted"
 IFS= read -r line <&3
+line=${line/\"id\":\"*:5:*\",\"source/\"id\":\"5\",\"source}
 same 'plain JSON' "${line//\"time\":\"*Z\",/}" 'data: {"specversion":"1.0","id":"5","source":"/desk","type":"note","datacontenttype":"application/json","data":[1, 2.50]}'
 hang_up
 listen "$events?last_sequence=0" -H 'Last-Event-ID: 4'

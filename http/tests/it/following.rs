@@ -311,7 +311,8 @@ fn payloads_with_line_breaks_cannot_break_a_message() {
         for id in 1..=4 {
             let (found, kind, wrapped) = stream.event().await;
             assert_eq!((found, &*kind), (Some(id), "t"));
-            assert_eq!((&wrapped["id"], &wrapped["source"]), (&json!(id.to_string()), &json!("s")));
+            assert_eq!(wrapped["id"].as_str().unwrap().split(':').nth(1), Some(&*id.to_string()));
+            assert_eq!(wrapped["source"], "s");
             data.push((wrapped["data"].clone(), wrapped["data_base64"].clone()));
         }
         let null = serde_json::Value::Null;

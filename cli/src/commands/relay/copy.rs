@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use async_nats::HeaderMap;
 use bytes::Bytes;
+use strandline::bus::EVENT_JOURNAL;
 use strandline::session::{EVENTS, INPUT};
-use strandline::tools::faults_after;
+use strandline::tools::{faults_after, read_membership};
 use strandline::{Batch, FollowError, InspectError, ReadStep, Refusal};
 use strandline_cluster::nats::{Relay, RelayedEvent};
-use strandline_core::store::erase::erased_id;
+use strandline_core::store::EventIds;
 use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, RecordFraming, Seq};
 use strandline_http::cloud_event::{CloudEvent, encode_tags, to_json};
 use tokio::runtime::Runtime;
@@ -59,6 +60,7 @@ pub(super) struct Copier<'a, F: Printable> {
     /// The history that the stream names.
     named: Option<HistoryId>,
     headers: fn(F::Record<'_>) -> HeaderMap,
+    ids: EventIds,
     /// Whether the journal has a loss, which its copy then has too.
     outcome: Outcome,
 }
@@ -83,6 +85,10 @@ impl<'a, F: Printable> Copier<'a, F> {
 
         let histories = source.manifest().unwrap_or_default().history;
         let history = histories.current();
+        let membership =
+            read_membership(source.disk()).map_err(|why| Failure::problem(anyhow::anyhow!(why)))?;
+        let lineage = membership.filter(|_| source.name() == EVENT_JOURNAL).map(|found| found.lineage);
+        let ids = EventIds::of_store(&histories, lineage.unwrap_or_default().store(&histories));
         let found = source.inspect_end::<F>()?;
         let end = found.report.end;
         let outcome = Outcome::lacking(None, faults_after(&found));
@@ -94,7 +100,7 @@ impl<'a, F: Printable> Copier<'a, F> {
         let next = relay.next();
         let stream = &*flags.stream;
         let named = relay.history();
-        let mut copier = Self { source, runtime, relay, stream, history, named, headers, outcome };
+        let mut copier = Self { source, runtime, relay, stream, history, named, headers, ids, outcome };
 
         let problem = if next < first {
             "some events were removed before they were copied; copy to a new stream".to_owned()
@@ -199,8 +205,9 @@ impl<'a, F: Printable> Copier<'a, F> {
         if tags.is_erased() {
             headers.insert(ERASED, "true");
         }
-        if let Some(id) = F::as_event(&record).and_then(|event| erased_id(event, tags)) {
-            headers.insert("ce-id", id);
+        let is_structured = headers.get("Content-Type").is_some();
+        if let Some(event) = F::as_event(&record).filter(|_| !is_structured) {
+            headers.insert("ce-id", self.ids.id(event, tags));
         }
         if let Some(history) = self.history {
             headers.insert(HISTORY, history.to_string());
@@ -208,9 +215,7 @@ impl<'a, F: Printable> Copier<'a, F> {
 
         // In the structured mode, an SDK reads only the payload.
         let json = match F::as_event(&record) {
-            Some(event) if !tags.is_empty() && headers.get("Content-Type").is_some() => {
-                Some(to_json(event, tags))
-            }
+            Some(event) if !tags.is_empty() && is_structured => Some(to_json(event, tags, self.ids)),
             _ => None,
         };
         let payload = Bytes::copy_from_slice(json.as_deref().map_or(F::payload(record), str::as_bytes));
@@ -244,7 +249,6 @@ fn headers_of(event: Event<'_>) -> HeaderMap {
         return headers;
     }
     headers.insert("ce-specversion", "1.0");
-    headers.insert("ce-id", event.seq.to_string());
     headers.insert("ce-type", encode(event.event_type));
     headers.insert("ce-source", encode(event.source));
     if let Some(time) = rfc3339(event.timestamp) {

@@ -58,7 +58,7 @@ struct TagFollower<'a> {
 /// The reason why a feed has ended early.
 enum Interruption {
     Store(StoreError),
-    Output(Failure),
+    Other(Failure),
 }
 
 impl From<StoreError> for Interruption {
@@ -73,7 +73,7 @@ impl TagFollower<'_> {
         loop {
             let gap = match self.print_events().await {
                 Ok(()) => return Ok(()),
-                Err(Interruption::Output(failure)) => return Err(failure),
+                Err(Interruption::Other(failure)) => return Err(failure),
                 Err(Interruption::Store(StoreError::StalePosition { .. })) => self.past_end_gap().await?,
                 Err(Interruption::Store(error @ StoreError::MissingEvents { .. })) => {
                     self.expired_gap().await?.ok_or_else(|| self.failure(error))?
@@ -96,11 +96,13 @@ impl TagFollower<'_> {
         };
         self.after = Some(start.seq());
 
+        let ids = self.client.event_ids().await;
+        let ids = ids.map_err(|error| Interruption::Other(self.flags.server.failure(error)))?;
         let mut feed = self.store.follow(self.flags.query.query().after(start));
         while let Some(batch) = feed.next_batch_async().await? {
             for event in &batch {
-                let data = to_json(&event.as_event(), event.tags());
-                print_event(event.seq().get(), &data).map_err(Interruption::Output)?;
+                let data = to_json(&event.as_event(), event.tags(), ids);
+                print_event(event.seq().get(), &data).map_err(Interruption::Other)?;
                 self.left -= 1;
                 if self.left == 0 {
                     return Ok(());

@@ -149,7 +149,7 @@ fn an_erased_cloud_event_does_not_get_the_id_of_a_live_one() {
         let all = delivered(&address, &[filter], 4);
         let ids = Vec::from_iter(all.iter().map(|event| event["id"].as_str().unwrap()));
         assert_eq!(ids[..3], ["2", &format!("strandline.erased:2:{time}"), "4"]);
-        assert_eq!(ids[3], "4");
+        assert_eq!(ids[3].split(':').nth(1), Some("4"));
     }
 }
 
