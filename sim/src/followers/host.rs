@@ -1,12 +1,14 @@
 //! The connection, the clock and the handler of one process, with their faults.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
 use strandline_core::store::erase::NOTICE_TYPE;
-use strandline_core::store::named::{Deadline, Handled, Handler, Host, Last, Matches, Notice, Search, Store};
+use strandline_core::store::named::{
+    Deadline, Handled, Handler, Host, Last, LockId, Matches, Notice, Search, Store,
+};
 use strandline_core::store::{Cause, Failure};
 use strandline_core::{
     Condition, Event, EventFraming, Framing as _, Monotonic, OwnedDraft, Position, Query, ReadError, Seq,
@@ -27,6 +29,8 @@ pub(super) struct Process {
     pub(super) follower: usize,
     /// The holder in the checkpoints of its current run.
     pub(super) holder: RefCell<String>,
+    /// Whether it has locked the directory itself. The others are guests or clients, which outlive a lock.
+    pub(super) has_lock: bool,
     pub(super) is_killed: Cell<bool>,
     pub(super) closed_at: Cell<Option<u64>>,
     pub(super) stalled_until: Cell<u64>,
@@ -65,6 +69,12 @@ pub(super) struct Experience {
     page_read_at: Cell<(u64, usize)>,
     /// Whether the store has refused a group of returned events since the last call of the handler.
     is_dividing_group: Cell<bool>,
+    /// For each event that the handler has completed, the numbers of the replacements and of the entries at that call.
+    completed: RefCell<BTreeMap<Seq, (u64, usize)>>,
+    /// The appends that the store has refused for their size, and that no repeated call has answered yet.
+    refusals: Cell<u64>,
+    /// Whether the handler has returned an event that its own query matches.
+    pub(super) has_fed_itself: Cell<bool>,
 }
 
 pub(super) struct SimHost {
@@ -123,7 +133,10 @@ impl SimHost {
 
     /// Performs a search or an append, and notes whether the store has answered.
     async fn ask<T>(&self, call: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        let answer = self.in_time(call).await?;
+        let answer = self.in_time(call).await.inspect_err(|failure| {
+            let refusals = &self.experience.refusals;
+            refusals.set(refusals.get() + u64::from(failure.cause == Cause::TooLong));
+        })?;
         self.experience.has_reached_store.set(true);
         if self.experience.wrong_since.take().is_some() {
             self.world.count("outlasted wrong servers");
@@ -169,10 +182,22 @@ impl SimHost {
         problems.extend(problem.filter(|problem| !problems.contains(problem)));
     }
 
+    /// Returns a query as the store understands it.
+    fn as_served(&self, query: &Query) -> Query {
+        if self.world.scenario.hides_bookkeeping {
+            return query.clone();
+        }
+        let items = query
+            .items()
+            .map(|(filter, tags)| tags.iter().fold(Query::of(filter.clone()), |item, tag| item.tag(tag)));
+        items.reduce(Query::or).expect("a query has an item")
+    }
+
     async fn read(&self, search: &Search) -> Result<Matches, Failure> {
         self.connect().await?;
         self.world.outlast(&self.world.frozen_until).await;
         self.note_problem();
+        let search = &Search { query: self.as_served(&search.query), ..search.clone() };
         let answer = self.world.log.borrow_mut().read(&search.request());
         if !search.is_backwards {
             let log = self.world.log.borrow();
@@ -281,6 +306,7 @@ impl SimHost {
 
     async fn wait_for_match(&self, query: &Query, after: Position, deadline: u64) -> Result<(), Failure> {
         let world = &self.world;
+        let query = &self.as_served(query);
         self.connect().await?;
         world.log.borrow_mut().has_match(query, after)?;
         let replacements = world.log.borrow().replacements;
@@ -310,6 +336,22 @@ impl SimHost {
         assert!(!since_notice.any(is_own), "W18: {holder} handles a page from before an erasure");
     }
 
+    /// Checks that the run may call its handler with an event.
+    fn check_call(&self, seq: Seq) {
+        let Experience { completed, refusals, has_fed_itself, .. } = &self.experience;
+        let holder = self.process.holder.borrow();
+        assert!(!has_fed_itself.get(), "W20: {holder} continues after it has returned a match of its query");
+        let Some((replacements, len)) = completed.borrow_mut().remove(&seq) else { return };
+        let log = self.world.log.borrow();
+        if replacements == log.replacements && log.is_held_since(&self.follower().name, &holder, len) {
+            assert!(
+                refusals.get() > 0,
+                "W19: {holder} repeats event {seq}, for which its handler has succeeded"
+            );
+            refusals.set(refusals.get() - 1);
+        }
+    }
+
     async fn call_handler(&self, event: &Event<'_>) -> Last {
         let world = &self.world;
         let follower = self.follower();
@@ -320,6 +362,9 @@ impl SimHost {
             event.seq
         );
         world.say(format_args!("{} handles {}", self.process.holder.borrow(), event.seq));
+        self.check_call(event.seq);
+        let (replacements, _) = self.experience.page_read_at.get();
+        let len = world.log.borrow().entries.len();
         let job = Job::of(event.source);
         if job.duration_ms > PATIENCE_MS {
             world.count("slow calls");
@@ -337,7 +382,10 @@ impl SimHost {
         world.count("handled events");
         let key =
             (follower.name.clone(), event.timestamp.as_millis().cast_unsigned(), event.source.to_owned());
-        world.handled.borrow_mut().insert(key);
+        let is_new = world.handled.borrow_mut().insert(key);
+        let may_repeat = world.failure_period.get().is_none();
+        assert!(is_new || may_repeat, "W15: a failure makes {} repeat event {}", follower.name, event.seq);
+        self.experience.completed.borrow_mut().insert(event.seq, (replacements, len));
         Last::Returned(job.returned(follower))
     }
 
@@ -347,6 +395,10 @@ impl SimHost {
         };
         let (situation, last) = match self.world.below(5) {
             0 => ("invalid events", returning(&"x".repeat(1 << 16), 0)),
+            1 if self.follower().follows_all() => {
+                self.experience.has_fed_itself.set(true);
+                ("self-matching events", returning("out", 0))
+            }
             1 => ("oversized events", returning("out", PAYLOAD_BYTES_MAX + 1)),
             2 => {
                 self.process.close(self.world.now());
@@ -442,6 +494,10 @@ impl Host for SimHost {
 
     fn set_deadline(&mut self, deadline: Deadline) {
         self.deadline.set(deadline);
+    }
+
+    fn lock(&self) -> Option<LockId> {
+        self.process.has_lock.then(|| self.world.lock.get())
     }
 
     fn log(&mut self, notice: Notice, message: &str) {

@@ -7,7 +7,7 @@ use strandline_core::store::{
     After, Cause, Failure, LookedUp, Place, Read, Request, Stop, StoreAnswer, look_up,
 };
 use strandline_core::{
-    Condition, Config, EventFraming, History, OwnedDraft, Position, Query, Seq, SyncPolicy, Timestamp,
+    Condition, Config, EventFraming, History, OwnedDraft, Position, Query, Seq, SyncPolicy, Timestamp, Unmet,
 };
 
 use super::world::Follower;
@@ -197,6 +197,23 @@ impl Log {
 
     pub(super) fn is_batch_end(&self, count: usize) -> bool {
         count == 0 || self.entries[count - 1].ends_batch
+    }
+
+    /// Whether the rest of an atomic batch is a checkpoint, after so many events.
+    pub(super) fn precedes_checkpoint(&self, count: usize) -> bool {
+        !self.is_batch_end(count) && self.entries[count].checkpoint.is_some()
+    }
+
+    /// Whether all checkpoints of a name have had one holder since the log had so many events.
+    pub(super) fn is_held_since(&self, name: &Name, holder: &str, count: usize) -> bool {
+        let current = self.entries[..count].iter().rposition(|entry| entry.is_checkpoint_of(name));
+        let checkpoints =
+            self.entries[current.unwrap_or(0)..].iter().filter_map(|entry| entry.checkpoint.as_ref());
+        checkpoints.filter(|(owner, _)| owner == name).all(|(_, it)| it.holder.as_deref() == Some(holder))
+    }
+
+    pub(super) fn check(&self, condition: &Condition) -> Result<(), Unmet> {
+        condition.check(self.driven.journal.view())
     }
 
     /// Returns the newest checkpoint of a name with its index, even if it is trimmed.

@@ -6,27 +6,32 @@
 //! |---|---|
 //! | W1 | a checkpoint passes only handled matches, and only an operator moves it back |
 //! | W2 | a checkpoint comes with exactly the events that the handler returns for the matches that it passes |
-//! | W3 | only an instance with `checkpoint_every`, or an operator of its name, splits an atomic batch; exactly the checkpoints inside one have version 2 |
+//! | W3 | only an instance with `checkpoint_every`, or an operator of its name, splits an atomic batch; the checkpoints before a visible event of the same batch have version 2 |
 //! | W4 | the handler gets no event of a follower |
 //! | W5 | idle followers append nothing |
 //! | W6 | without faults, each name catches up, even if its handler is slower than the patience |
 //! | W7 | an instance fails only if its name needs an operator, and then with the right cause |
-//! | W8 | a takeover waits for the patience, and the time of a frozen store does not count |
+//! | W8 | a takeover waits for the patience, unless a lock shows that the holder is dead, and the time of a frozen store does not count |
 //! | W9 | after a clean close, another instance works at once |
 //! | W10 | a trim strands only the names that its plan has reported |
 //! | W11 | only an operator continues a retired or renumbered name, and no name starts as a new one twice |
 //! | W12 | `wait_caught_up` never succeeds early |
 //! | W13 | the list has every name, except in [two cases after a raw trim](log::Log::has_lost_its_list) |
 //! | W14 | with `checkpoint_every`, a checkpoint passes at most that many matches, and a failed event is the first pending one |
-//! | W15 | if all instances have `checkpoint_every`, each name catches up, even if every few calls of its handler fail |
+//! | W15 | each name catches up, even if every few calls of its handler fail; no instance then repeats a successful call |
 //! | W16 | an instance that has reached its store outlasts a wrong server for 15 minutes; any other one ends at once |
 //! | W17 | a closed instance ends within `CLOSING_MS` of its close or its last call of the handler, unless it is stalled |
 //! | W18 | after its next checkpoint, a holder handles no page that it has read before the notice of an erasure |
+//! | W19 | while it holds its name, an instance repeats a successful call only if the store has refused returned events |
+//! | W20 | a run ends with an error if a returned event matches its query, unless that names the type |
+//! | W21 | the next process that locks a directory takes over at once from a holder that had locked it |
+//! | W22 | selections and conditions match bookkeeping only by its type, and the last visible event ends its batch |
 
 mod host;
 mod log;
 mod oracle;
 mod programs;
+mod readers;
 mod script;
 mod world;
 
@@ -85,7 +90,8 @@ mod tests {
         handovers, stranded runs, renumbered runs, retired runs, successful waits, expired waits, lists, \
         split batches, inherited splits, kept splits, moves into a batch, failures with the option, refused groups, \
         divided groups, renewals in divided groups, periodic failures, wrong servers, outlasted wrong servers, \
-        refused starts, lasting wrong servers, silences, abandoned calls, expired closes, erasures";
+        refused starts, lasting wrong servers, silences, abandoned calls, expired closes, erasures, \
+        self-matching runs, lost locks, immediate takeovers, readers";
 
     #[test]
     fn followers_keep_their_promises_under_every_fault() {

@@ -34,7 +34,8 @@ impl Job {
 
     pub(super) fn returned(&self, follower: &Follower) -> Vec<OwnedDraft> {
         let result = |index| OwnedDraft::new("out", format!("/{}/{}/{index}", follower.name, self.id), "");
-        (0..self.results).map(result).collect()
+        let count = if follower.follows_all() { 0 } else { self.results };
+        (0..count).map(result).collect()
     }
 }
 
@@ -104,7 +105,10 @@ impl World {
             let is_takeover = previous.holder.is_some()
                 && checkpoint.holder.is_some()
                 && previous.holder != checkpoint.holder;
-            if is_takeover {
+            let is_dead =
+                previous.holder.as_ref().is_some_and(|holder| !self.running.borrow().contains(holder));
+            let has_other_lock = previous.lock.zip(checkpoint.lock).is_some_and(|(old, new)| old != new);
+            if is_takeover && !(is_dead && has_other_lock) {
                 self.check_takeover(log, follower, index, previous.patience_ms);
             }
         }
@@ -135,7 +139,12 @@ impl World {
         let name = &follower.name;
         let author = entry.author;
         let splitting = entry.splitting();
-        let is_inside_batch = !log.is_batch_end(through);
+        // The reader of a page cannot always tell whether a hidden checkpoint follows the last event.
+        let is_inside_batch = if log.precedes_checkpoint(through) {
+            splitting.is_inside_batch
+        } else {
+            !log.is_batch_end(through)
+        };
         assert!(
             splitting.is_inside_batch == is_inside_batch,
             "W3: {name} stops at event {through}, and wrongly states {splitting:?}"

@@ -37,10 +37,14 @@ pub(super) async fn run_instance(world: &Rc<World>, process: &Rc<Process>, deadl
         settings = settings.checkpoint_every(matches).expect("the option is valid");
     }
     let mut host = SimHost::new(world, process.clone(), Author::Instance { checkpoint_every });
+    world.running.borrow_mut().insert(holder.clone());
     let killed = world.until(deadline, || process.is_killed.get());
     let result = unless(killed, named::run(&mut host, &settings, holder.clone())).await;
     world.say(format_args!("{holder} ends with {result:?}"));
+    world.running.borrow_mut().remove(&holder);
     check_closing_time(world, process, &host.experience);
+    let hides_error = host.experience.has_fed_itself.get() && result == Some(Ok(()));
+    assert!(!hides_error, "W20: {holder} has returned a match of its query, but ends without an error");
 
     let failure = result?.err()?;
     world.count(explain(world, process, &host.experience, &failure));
@@ -68,6 +72,7 @@ fn explain(world: &World, process: &Process, experience: &Experience, failure: &
         Cause::MissingEvents if has_problem => "stranded runs",
         Cause::StalePosition if has_problem => "renumbered runs",
         Cause::Refused if has_problem => "retired runs",
+        Cause::Refused if experience.has_fed_itself.get() => "self-matching runs",
         Cause::Temporary | Cause::Foreign | Cause::Untrusted if process.is_closing() => "failed releases",
         _ if is_wrong_server && !experience.has_reached_store.get() => "refused starts",
         _ if is_wrong_server && wrong_ms >= WRONG_SERVER_MS => "lasting wrong servers",

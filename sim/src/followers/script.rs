@@ -2,15 +2,16 @@
 
 use std::rc::Rc;
 
-use strandline_core::store::Cause;
 use strandline_core::store::erase::NOTICE_TYPE;
-use strandline_core::store::named::{CLOSING_MS, Names, State};
+use strandline_core::store::named::{CLOSING_MS, LockId, Names, State};
+use strandline_core::store::{Cause, Place};
 use strandline_core::{OwnedDraft, Seq};
 
 use super::host::Process;
 use super::log::Author;
 use super::oracle::Job;
 use super::programs::{self, WRONG_SERVER_MS, run_instance, trim_point};
+use super::readers::check_invisibility;
 use super::world::{Follower, PATIENCE_MS, TICK_MS, World};
 
 /// Every fault, late append and call of a handler ends within this time.
@@ -25,8 +26,10 @@ struct Script {
 
 pub(super) async fn play(world: Rc<World>, steps: usize) {
     let followers = (0..world.scenario.names).flat_map(|follower| vec![follower; world.scenario.instances]);
-    let processes =
-        Vec::from_iter(followers.map(|follower| Rc::new(Process { follower, ..Process::default() })));
+    let processes = Vec::from_iter(followers.map(|follower| {
+        let has_lock = world.scenario.place == Place::Directory && world.below(3) > 0;
+        Rc::new(Process { follower, has_lock, ..Process::default() })
+    }));
     for process in &processes {
         world.spawn(programs::supervise(world.clone(), process.clone()));
     }
@@ -36,6 +39,7 @@ pub(super) async fn play(world: Rc<World>, steps: usize) {
         world.sleep(world.below(2 * PATIENCE_MS) >> world.below(7)).await;
         world.outlast(&world.frozen_until).await;
         script.step();
+        check_invisibility(&world);
         world.notify();
     }
 
@@ -57,12 +61,12 @@ pub(super) async fn play(world: Rc<World>, steps: usize) {
     assert!(programs::list(&world, &mut Names::default()).await, "W13: the list fails without a fault");
     script.hand_over().await;
     script.catch_up("W6").await;
+    script.replace_locking_holder().await;
+    script.catch_up("W6").await;
     if world.below(16) == 0 {
         script.keep_wrong_server().await;
     }
-    if world.scenario.checkpoint_every.iter().all(Option::is_some) {
-        script.keep_failing().await;
-    }
+    script.keep_failing().await;
 }
 
 impl Script {
@@ -72,7 +76,8 @@ impl Script {
         match world.below(100) {
             0..38 => self.write(),
             38..41 => self.announce_erasure(),
-            41..60 => self.disturb_process(),
+            41..58 => self.disturb_process(),
+            58..60 => self.lose_lock(),
             60..64 => self.freeze(),
             64..66 => world.full_until.set(world.now() + world.below(3 * PATIENCE_MS)),
             66..73 => self.restore(),
@@ -136,6 +141,17 @@ impl Script {
         }
         world.say(format_args!("{fault}: {}", process.holder.borrow()));
         world.count(fault);
+    }
+
+    /// Kills the process that has locked the directory, with all its instances.
+    fn lose_lock(&self) {
+        let world = &self.world;
+        for process in self.processes.iter().filter(|process| process.has_lock) {
+            process.is_killed.set(true);
+            world.count("lost locks");
+        }
+        world.lock.set(LockId(world.new_id()));
+        world.say(format_args!("the directory gets the lock {}", world.lock.get()));
     }
 
     fn misroute(&self, process: &Process, end: u64) {
@@ -283,6 +299,21 @@ impl Script {
         world.count("handovers");
     }
 
+    /// Kills a holder that has locked the directory, and lets another process lock it.
+    async fn replace_locking_holder(&self) {
+        let world = &self.world;
+        let Some(old) = self.holder_of(0).filter(|process| process.has_lock) else { return };
+        let holder = old.holder.borrow().clone();
+        self.lose_lock();
+        self.write_for_all("/after-crash");
+        let new = Rc::new(Process { has_lock: true, ..Process::default() });
+        run_instance(world, &new, world.now() + PATIENCE_MS / 2).await;
+        let log = world.log.borrow();
+        let (_, newest) = log.newest(&world.followers[0].name).expect("the name has had a holder");
+        assert!(newest.holder != Some(holder), "W21: the name still waits for its dead holder");
+        world.count("immediate takeovers");
+    }
+
     /// Checks that a holder does not wait for a wrong server for ever.
     async fn keep_wrong_server(&self) {
         let world = &self.world;
@@ -297,7 +328,7 @@ impl Script {
         process.wrong_server.set(None);
     }
 
-    /// Lets the handlers fail regularly from now on, and writes a batch that no attempt can complete.
+    /// Lets the handlers fail regularly from now on, and writes a batch that no single attempt can complete.
     async fn keep_failing(&self) {
         let world = &self.world;
         let period = 2 + world.below(4);
@@ -307,7 +338,7 @@ impl Script {
             let job = Job { id: world.new_id(), duration_ms: 0, results: world.pick(&[0, 0, 1]) };
             OwnedDraft::new(world.pick(&["a", "b"]), job.source(), "").tag("rare")
         };
-        world.store(Author::Writer, &Vec::from_iter((0..6 * period).map(draft)), None);
+        world.store(Author::Writer, &Vec::from_iter((0..4 * period).map(draft)), None);
         self.catch_up("W15").await;
     }
 }

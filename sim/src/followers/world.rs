@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::store::named::{Name, Settings};
+use strandline_core::store::named::{LockId, Name, Settings};
 use strandline_core::store::{After, Place};
 use strandline_core::{Filter, Query, Seq};
 
@@ -34,6 +34,8 @@ const CHECKPOINT_EVERY: [&[Option<u64>]; 5] = [
 #[derive(Debug)]
 pub(super) struct Scenario {
     pub(super) place: Place,
+    /// Whether the store hides bookkeeping from followers. A server of 0.7.0 does not.
+    pub(super) hides_bookkeeping: bool,
     pub(super) names: usize,
     /// The instances of each name.
     pub(super) instances: usize,
@@ -63,6 +65,10 @@ pub(super) struct World {
     pub(super) log: RefCell<Log>,
     /// The name, the time and the source of each event for which a handler has succeeded.
     pub(super) handled: RefCell<BTreeSet<(Name, u64, String)>>,
+    /// The holders whose processes are alive.
+    pub(super) running: RefCell<BTreeSet<String>>,
+    /// The current lock of the directory.
+    pub(super) lock: Cell<LockId>,
     pub(super) has_faults: Cell<bool>,
     /// Of so many calls of the handler of a name, the last one fails, even after the faults have ended.
     pub(super) failure_period: Cell<Option<u64>>,
@@ -92,6 +98,7 @@ impl World {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let scenario = Scenario {
             place: pick(&mut random, &[Place::Directory, Place::Server]),
+            hides_bookkeeping: pick(&mut random, &[true, true, false]),
             names: random.random_range(1..=3),
             instances: random.random_range(2..=3),
             page_events_max: pick(&mut random, &[1, 3, 8, 1000]),
@@ -111,6 +118,8 @@ impl World {
             log: RefCell::new(Log::new(scenario.place)),
             scenario,
             handled: RefCell::default(),
+            running: RefCell::default(),
+            lock: Cell::new(LockId(0)),
             has_faults: Cell::new(true),
             failure_period: Cell::new(None),
             is_compacting: Cell::new(false),
@@ -224,6 +233,11 @@ impl World {
 }
 
 impl Follower {
+    /// Whether any event that its handler returns would match its query.
+    pub(super) fn follows_all(&self) -> bool {
+        self.query == Filter::all().into()
+    }
+
     fn new((index, query): (usize, Query)) -> Self {
         let name = format!("f{index}");
         let settings = Settings::new(&name, query.clone(), After::Number(Seq::ZERO), PATIENCE_MS);
