@@ -38,8 +38,10 @@ class NamedFollower:
         """Calls `handler` with each match while this instance holds the name, until `close`.
 
         The handler returns `None`, or the events to store with its progress. If it raises an exception, that is logged,
-        and an instance tries the same event again after the patience. The call also outlasts a server that is down.
+        and only that event is tried again, after the patience. The call also outlasts a server that is down.
         Once it has reached its store, it outlasts a wrong store or a failed check of a certificate for 15 minutes.
+
+        Raises `Refused` if a returned event matches the follower's query, unless the query names its type.
         """
         try:
             with self._new_run(handler, InThread()) as driver:

@@ -16,6 +16,8 @@ use crate::server::{
 };
 use crate::wrapping::StoreWrapper;
 
+const JSON: &str = "Content-Type: application/json";
+
 fn append(bus: &EventBus, event: OwnedDraft) -> u64 {
     bus.events().append_tagged(None, &[event]).unwrap().start.get()
 }
@@ -190,5 +192,37 @@ fn any_other_failure_of_the_renewal_drops_nothing() {
     with_failing_renewal(BROKEN_DISK, |running| async move {
         drop_all(&running).await.refuses(503, "nothing was dropped");
         assert_eq!(running.bus.events().first().get(), 1);
+    });
+}
+
+#[test]
+fn the_route_of_the_store_hides_bookkeeping_only_on_request() {
+    with_server(|running| async move {
+        append(&running.bus, OwnedDraft::new("sold", "/s", "1"));
+        start(&running.bus, "idle", &held("idle"));
+        let body = br#"{"reads":[{"query":[{}]}]}"#;
+        for (headers, count) in [(&[JSON][..], 3), (&[JSON, "Strandline-Hide: bookkeeping"], 1)] {
+            let answer = running.send("POST", "/v1/store", headers, body).await.json();
+            assert_eq!(answer["reads"][0]["events"].as_array().unwrap().len(), count);
+        }
+        let answer = running.send("POST", "/v1/store", &[JSON, "Strandline-Hide: all"], body).await;
+        answer.refuses(400, "send `bookkeeping`");
+    });
+}
+
+#[test]
+fn no_route_stores_a_forged_notice_and_no_publisher_a_checkpoint() {
+    with_server(|running| async move {
+        let notice = r#"{"events":[1]}"#;
+        for event_type in [CHECKPOINT_TYPE, "follower.names", "strandline-erasure"] {
+            let path = format!("/v1/events?type={event_type}&source=/strandline/follower/mailer");
+            running.send("POST", &path, &[JSON], notice.as_bytes()).await.refuses(400, "reserved");
+            let event = json!({"specversion": "1.0", "id": "1", "source": "s", "type": event_type, "data": {"events": [1]}});
+            running.publish(&event.to_string()).await.refuses(400, "reserved");
+        }
+        let event = json!({"type": "strandline-erasure", "source": "strandline", "text": notice});
+        let request = json!({"append": {"id": "0".repeat(32), "events": [event]}}).to_string();
+        running.send("POST", "/v1/store", &[JSON], request.as_bytes()).await.refuses(400, "reserved");
+        assert_eq!(running.bus.events().next_seq(), Seq::new(1));
     });
 }

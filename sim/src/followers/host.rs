@@ -69,7 +69,9 @@ pub(super) struct Experience {
     page_read_at: Cell<(u64, usize)>,
     /// Whether the store has refused a group of returned events since the last call of the handler.
     is_dividing_group: Cell<bool>,
-    /// For each event that the handler has completed, the numbers of the replacements and of the entries at that call.
+    /// The number of the replacements before the last append that has succeeded. The run may not know of later ones.
+    stored_at: Cell<u64>,
+    /// For each event that the handler has completed, that number and the number of the entries at the call.
     completed: RefCell<BTreeMap<Seq, (u64, usize)>>,
     /// The appends that the store has refused for their size, and that no repeated call has answered yet.
     refusals: Cell<u64>,
@@ -270,6 +272,7 @@ impl SimHost {
             );
             return Err(Failure::uncertain("the request has timed out"));
         }
+        let replacements = world.log.borrow().replacements;
         let outcome = self.send(1, unmatched.clone(), after, previous, events.to_vec());
         world.until(NEVER, || outcome.borrow().is_some()).await;
         self.travel().await?;
@@ -278,6 +281,9 @@ impl SimHost {
             return Err(Failure::uncertain("the answer is lost"));
         }
         let result = outcome.take().expect("the append has ended");
+        if result == Ok(true) {
+            self.experience.stored_at.set(replacements);
+        }
         if result == Ok(false) && self.experience.is_dividing_group.get() && self.is_renewed() {
             world.count("renewals in divided groups");
         }
@@ -363,7 +369,7 @@ impl SimHost {
         );
         world.say(format_args!("{} handles {}", self.process.holder.borrow(), event.seq));
         self.check_call(event.seq);
-        let (replacements, _) = self.experience.page_read_at.get();
+        let replacements = self.experience.stored_at.get();
         let len = world.log.borrow().entries.len();
         let job = Job::of(event.source);
         if job.duration_ms > PATIENCE_MS {

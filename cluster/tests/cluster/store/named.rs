@@ -8,7 +8,8 @@ use std::time::Duration;
 use strandline::core::store::named::{self, CHECKPOINT_TYPE, Checkpoint, Name, State, TrimPlan};
 use strandline::tools::StoreCalls;
 use strandline::{
-    EventStore, Filter, NamedFollower, OwnedDraft, OwnedEvent, Query, Seq, States, StoreError, StoreSelection,
+    Config, EventStore, Filter, NamedFollower, OwnedDraft, OwnedEvent, Query, Seq, States, StoreError,
+    StoreSelection, Verify,
 };
 use strandline_testkit::{PATIENCE, wait_until};
 
@@ -497,4 +498,44 @@ fn a_follower_notices_each_shift_of_the_numbers() {
         assert!(matches!(error, StoreError::StalePosition { .. }), "{error}");
         assert!(error.to_string().contains("an import has renumbered them"), "{error}");
     }
+}
+
+#[test]
+fn index_files_and_unwritten_events_hide_bookkeeping_too() {
+    let directory = strandline::Directory::in_memory();
+    let config = Config { segment_bytes: 1 << 16, verify: Verify::Quick, ..Config::default() };
+    let answered =
+        [invoice(1), OwnedDraft::new(CHECKPOINT_TYPE, "/strandline/follower/mailer", vec![0; 1_000])];
+    let store = EventStore::open_with(&directory, config.clone()).unwrap();
+    for _ in 0..300 {
+        store.journal().unwrap().append_tagged(None, &answered).unwrap();
+    }
+    store.select(of_type("invoice")).load().unwrap();
+    store.close().unwrap();
+
+    let store = EventStore::open_with(&directory, config).unwrap();
+    store.journal().unwrap().set_index_cache_bytes(0);
+    let describe =
+        |event: Result<OwnedEvent, _>| event.map(|it| (it.seq().get(), it.continues_batch())).unwrap();
+    let expected = Vec::from_iter((0..300).map(|index| (2 * index + 1, false)));
+    for query in [Filter::all().into(), of_type("invoice")] {
+        assert!(store.select(&query).map(describe).eq(expected.clone()));
+        assert!(store.select(&query).backwards().map(describe).eq(expected.iter().copied().rev()));
+    }
+
+    let batch_ends = States::new(1, 0, |count, event| {
+        *count += u32::from(!event.continues_batch());
+        Ok(())
+    });
+    store.read_state(batch_ends.of(Filter::all())).unwrap();
+    let _ticket = store
+        .journal()
+        .unwrap()
+        .append_atomic_nowait(&answered.each_ref().map(OwnedDraft::as_draft))
+        .unwrap();
+    let decided = store.decide_on(batch_ends.of(Filter::all()), |count| {
+        assert_eq!(*count, 301);
+        Ok::<_, StoreError>(vec![other()])
+    });
+    decided.unwrap();
 }

@@ -95,8 +95,8 @@ impl NamedFollower {
         Self { patience_ms: millis(patience), ..self }
     }
 
-    /// Lets a checkpoint cover at most this many matches, whatever their atomic batches are. After a failure, work then
-    /// continues at the failed event. By default, a checkpoint covers only whole batches, and a failure repeats its batch.
+    /// Lets a checkpoint cover at most this many matches, whatever their atomic batches are. By default, a checkpoint
+    /// covers only whole batches, so a crash repeats the effects for a whole batch.
     ///
     /// Choose 1 for effects such as mail. A higher number is faster, because the returned events of several matches share
     /// one append. But the handler then does not yet see its latest returned events in the store.
@@ -106,14 +106,14 @@ impl NamedFollower {
 
     /// Calls `handler` with each match while this instance holds the name, until [`close`](Self::close).
     ///
-    /// An error of the handler is logged through `tracing`, with the number of its event. Nothing is skipped: an instance
-    /// tries again after the patience. The call also outlasts a server that is down, and a full disk. Once it has
-    /// reached its store, it outlasts a wrong store or a failed check of a certificate for 15 minutes.
+    /// An error of the handler is logged through `tracing`, with the number of its event. Nothing is skipped, and only
+    /// that event is tried again, after the patience. The call also outlasts a server that is down, and a full disk. Once
+    /// it has reached its store, it outlasts a wrong store or a failed check of a certificate for 15 minutes.
     ///
     /// # Errors
     /// Fails if the follower needs an operator, for example because [its events were trimmed](StoreError::MissingEvents),
-    /// or because the name [has another query](StoreError::Refused). Also fails if the store is closed first. Each such
-    /// end is logged too.
+    /// or because the name [has another query](StoreError::Refused). Also fails if the handler returns an event that
+    /// matches a query which does not name its type, and if the store is closed first. Each such end is logged too.
     pub fn run(&self, mut handler: impl FnMut(&OwnedEvent) -> Reaction) -> Result<(), StoreError> {
         block_on(self.run_with(|event| ready(handler(&event)), Waits::AsThread))
     }
