@@ -231,10 +231,9 @@ class Journal:
         `after` applies only to a new name. `patience` is the number of seconds for which an event may be pending before
         another instance takes over, or tries a failed event again. Choose more than the longest run of the handler.
 
-        By default, a checkpoint covers only whole atomic batches, and a failure repeats its batch. With
-        `checkpoint_every`, it covers at most that many matches, and work continues at the failed event. Choose 1 for
-        effects such as mail. A higher number is faster, but the handler then does not yet see its latest returned events
-        in the journal.
+        By default, a checkpoint covers only whole atomic batches, so a crash repeats the effects for a whole batch. With
+        `checkpoint_every`, it covers at most that many matches. Choose 1 for effects such as mail. A higher number is
+        faster, but the handler then does not yet see its latest returned events in the journal.
         """
         self._store.check_open()
         self._store.warn_if_absent()
