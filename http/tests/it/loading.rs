@@ -44,7 +44,7 @@ fn a_trimmed_entity_does_not_look_like_a_new_one() {
     with_server(|running| async move {
         publish(&running, 2);
         running.bus.trim_to(Seq::new(2)).unwrap();
-        assert_eq!(page(&running, "?source=/a&after=0").await.body, "[]");
+        assert_eq!(page(&running, "?source=/a&after=0").await.json()[0]["data"]["reason"], "expired");
         assert_eq!(page(&running, "?source=/a&last=1000").await.json()[0]["data"]["reason"], "expired");
         assert_eq!(missing(&running, &Unchanged::new(&["/a"], 0, None)).await, "expired");
         let (events, unchanged) = running.client().load(&Unchanged::new(&["/a"], 1, None)).await.unwrap();

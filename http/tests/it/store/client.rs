@@ -298,7 +298,7 @@ fn a_close_ends_the_calls_that_wait_for_a_dead_server() {
             async { tokio::join!(feed.next_batch_async(), store.append_async(&events), store.close_async()) };
         let (followed, appended, closed) = while_time_passes(calls).await;
         closed.unwrap();
-        assert!(matches!(followed, Err(StoreError::Unavailable { .. })), "{followed:?}");
+        assert!(matches!(followed, Err(StoreError::Closed)), "{followed:?}");
         assert!(matches!(appended, Err(StoreError::Unavailable { .. })), "{appended:?}");
     });
 }
