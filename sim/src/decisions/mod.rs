@@ -14,9 +14,11 @@
 //! | F7 | a journal that opens with index files has the start, the end and the batches that a full scan finds |
 //! | F8 | every search ends, a close stores an index, and no sound index file or summary is rebuilt |
 //! | F9 | the rule of `decide` sees only durable events |
+//! | F10 | a position covers exactly what its reader has taken, and fits a copy of the files only if that has its event |
 
 mod answers;
 mod callers;
+mod copied_back;
 mod index_files;
 mod machine;
 mod receipts;
@@ -71,6 +73,7 @@ pub(crate) fn explore_decisions(
     // The simulation of the journal crashes recoveries.
     let explored = guarded(|| {
         receipts::check_receipts(seed, &scenario.config);
+        copied_back::check_positions(seed, &scenario.config);
         let empty = SimDisk::like_ext4(64).state();
         let decided = explore_application_on(&scenario, empty, Options { deeper_every: 0, ..options });
         Ok(decided.and_then(|mut statistics| {

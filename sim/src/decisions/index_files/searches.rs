@@ -60,13 +60,18 @@ impl Writer {
             cursor.skip_trimmed();
         }
         let ends = pick(&mut self.random, &[[Oldest, Oldest], [Newest, Newest], [Oldest, Newest]]);
+        let whole = left.clone();
+        self.check_position(&cursor, after);
         loop {
             let end = pick(&mut self.random, &ends);
             let next = self.next_event(&mut cursor, end);
             let start = if skips_trimmed { left.start.max(self.view().first()) } else { left.start };
             let seq = match next {
                 Ok(Some(seq)) => seq,
-                Ok(None) => return expected.check_passed(start..left.end),
+                Ok(None) => {
+                    self.check_position(&cursor, whole.end.previous());
+                    return expected.check_passed(start..left.end);
+                }
                 Err(error) => return self.check_error(&error, &expected, &(start..left.end)),
             };
             expected.check_match(seq, &left);
@@ -77,7 +82,14 @@ impl Writer {
                 expected.check_passed(seq.next().max(start)..left.end);
                 left.end = seq;
             }
+            let is_backwards = left.start == whole.start;
+            self.check_position(&cursor, if is_backwards { whole.end } else { left.start }.previous());
         }
+    }
+
+    fn check_position(&self, cursor: &SelectionCursor, taken: Seq) {
+        let covered = cursor.taken_position(&self.opened.history).seq();
+        assert!(covered == taken, "F10: a reader has taken the events up to {taken}, but is at {covered}");
     }
 
     fn next_event(
