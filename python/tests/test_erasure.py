@@ -145,7 +145,9 @@ def test_a_rule_gets_erased_events_and_can_append_only_plain_ones(site):
 
     state = state_of()
     erased = journal.select()[0]
-    journal.decide_on(state, lambda _: erased)
+    with pytest.raises(ValueError, match="the event is erased"):
+        journal.decide_on(state, lambda _: erased)
+    journal.decide_on(state, lambda _: Event(erased.type, erased.source, erased.data, erased.tags))
     assert value_of(journal, state) == names_in(journal.select(NAMES)) == [None, "Bob", ""]
 
 
