@@ -182,7 +182,7 @@ async function readPages(url) {
 // While the client is disconnected, more events are published than a replay delivers.
 async function getsGapAfterLongAbsence() {
   published = 0
-  const server = await serve('late')
+  const server = await serve('late', '--replay-limit', '1000')
   const proxy = await Proxy.to(server.port)
   await publish(server, 3)
   const received = new Recorder(`${proxy.events}?last_sequence=0`)

@@ -430,7 +430,7 @@ async fn a_node_with_a_placeholder_stores_no_new_cloud_event_until_the_loss_is_a
     assert!(node.stopped().unwrap().starts_with("event 1 is lost here"));
     drop(node);
 
-    let directory = strandline::Directory::open(nodes.directories[0].path()).unwrap();
+    let directory = Directory::open(nodes.directories[0].path()).unwrap();
     let name = strandline::JournalName::parse("event-journal").unwrap();
     strandline::tools::accept_lost_events(directory.disk(), &name, &strandline::Config::default()).unwrap();
     drop(directory);
@@ -444,7 +444,7 @@ async fn a_node_that_is_too_small_for_an_event_names_its_limit() {
     let nodes = Nodes::new(2);
     nodes.open(0).publish(EventDraft::new("t", "s", &vec![1; 880_000])).unwrap().await.unwrap();
     let retention = Retention { compact_above: 1 << 20, bytes_max: 1 << 20, ..Retention::default() };
-    let directory = strandline::Directory::open(nodes.directories[1].path()).unwrap();
+    let directory = Directory::open(nodes.directories[1].path()).unwrap();
     let (small, _) = EventBus::open_with(&directory, BusSettings::with_retention(retention)).unwrap();
     let b = Cluster::new("b", nodes.log.clone(), nodes.network.clone()).unwrap().bus(small).unwrap();
     wait_until("node b stops", || b.stopped().is_some());
