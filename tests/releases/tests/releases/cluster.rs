@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::fs;
 
 use serde_json::{Value, json};
-use strandline::bus::{EventBus, Filter};
+use strandline::bus::{BusSettings, EventBus, Filter};
 use strandline::session::SessionSettings;
 use strandline::{Directory, Engine, EventDraft, Events, OwnedDraft, Query};
 use strandline_cluster::core::RecordId;
@@ -40,6 +40,16 @@ pub(crate) fn fill(log: &ModelLog, place: &Place, stream: &str) {
     };
     let text = fs::read_to_string(place.path(stream)).unwrap();
     assert!(log.try_append(RecordId::default(), text.lines().map(bytes).collect()));
+}
+
+/// Opens the bus of a node. A new one keeps all events, because the default limit would refuse the tags of the log.
+fn open_bus(place: &Place, name: &str) -> EventBus {
+    let path = place.path(name);
+    if path.exists() {
+        return EventBus::open(path).unwrap();
+    }
+    let directory = Directory::open(path).unwrap();
+    EventBus::open_with(&directory, BusSettings::keep_all()).unwrap().0
 }
 
 pub(crate) fn join(place: &Place, node: &str, stream: &str) -> Cluster<ModelLog, NoNetwork> {
@@ -87,8 +97,7 @@ async fn a_replicated_bus_continues_with_its_events_and_subscriptions() {
     ] {
         let place = Place::with_data(release);
         let expected = place.run("strandline cat node-bus");
-        let bus =
-            join(&place, node, "node-bus.log").bus(EventBus::open(place.path(directory)).unwrap()).unwrap();
+        let bus = join(&place, node, "node-bus.log").bus(open_bus(&place, directory)).unwrap();
         let published = bus.publish(EventDraft::new("t0", "/shop", b"7")).unwrap();
         let sequence = tokio::time::timeout(PATIENCE, published).await.unwrap().unwrap();
         assert_eq!(sequence.get(), 7);
@@ -104,11 +113,13 @@ async fn a_replicated_bus_continues_with_its_events_and_subscriptions() {
 async fn a_new_node_stores_the_batch_of_the_log_as_a_batch_and_recognises_it() {
     for release in ["648618e7", "fcdb7779"] {
         let place = Place::with_data(release);
-        let bus = join(&place, "b", "node-bus.log").bus(EventBus::open(place.path("new")).unwrap()).unwrap();
-        let stored = place.run("strandline cat node-bus --after 3 -o payload");
-        let batch =
-            Vec::from_iter(stored.lines().map(|event| EventDraft::new("t", "/shop", event.as_bytes())));
-        assert_eq!(bus.publish_atomic(&batch).await.unwrap(), 4.into()..7.into());
+        let bus = join(&place, "b", "node-bus.log").bus(open_bus(&place, "new")).unwrap();
+        let original = open_bus(&place, "node-bus");
+        let stored = original.events().select(Filter::all()).skip(3).map(Result::unwrap);
+        let batch = Vec::from_iter(stored.map(|event| {
+            OwnedDraft::new(event.event_type(), "/shop", event.payload().to_vec()).tagged(event.tags().iter())
+        }));
+        assert_eq!(bus.publish_atomic_tagged(&batch, None).await.unwrap(), 4.into()..7.into());
         let exported = json_lines(&place.run("strandline export new"));
         assert_eq!(
             Value::from_iter(exported.iter().map(|it| it["batch"].clone())),
@@ -121,8 +132,7 @@ async fn a_new_node_stores_the_batch_of_the_log_as_a_batch_and_recognises_it() {
 async fn an_old_node_and_a_new_one_select_by_the_tags_of_the_log() {
     for (node, directory) in [("a", "node-bus"), ("b", "new")] {
         let place = Place::with_data("fcdb7779");
-        let bus =
-            join(&place, node, "node-bus.log").bus(EventBus::open(place.path(directory)).unwrap()).unwrap();
+        let bus = join(&place, node, "node-bus.log").bus(open_bus(&place, directory)).unwrap();
         let published = bus.publish_tagged(None, &[OwnedDraft::new("t1", "/shop", "7").tag("odd")]);
         tokio::time::timeout(PATIENCE, published).await.unwrap().unwrap();
         for (tag, expected) in [("odd", &[1, 3, 5, 7][..]), ("room:Main Hall", &[1, 3, 5])] {

@@ -67,11 +67,15 @@ fn stored_erasures_keep_their_identities_and_their_unreached_files() {
 }
 
 fn assert_erasures_stay(place: &Place) {
-    for directory in ["version-5", "version-6-bus"] {
+    for (directory, tags) in [("version-5", None), ("version-6-bus", Some("odd room:Main~20Hall"))] {
         let (server, address) = place.serve(&format!("{directory} --max-size none"));
         let before = events(place, directory);
-        let repeated = r#"{"specversion":"1.0","id":"3","source":"/shop","type":"t1","data":{"n":3}}"#;
-        place.feed(&format!("strandline pub {address}"), repeated);
+        let mut repeated =
+            json!({"specversion": "1.0", "id": "3", "source": "/shop", "type": "t1", "data": {"n": 3}});
+        if let Some(tags) = tags {
+            repeated["strandlinetags"] = tags.into();
+        }
+        place.feed(&format!("strandline pub {address}"), &repeated.to_string());
         server.terminate();
         assert_eq!(before[2]["erased"], true);
         assert_eq!(events(place, directory), before);

@@ -3,11 +3,13 @@
 use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
+use serde_json::Value;
 use strandline::bus::{BusSettings, EventBus};
 use strandline::{Directory, EventStore, Filter, Query, Verify};
 use strandline_testkit::wait_until;
 
 use crate::place::{Place, files, json_lines};
+use crate::probe::Answer;
 use crate::stored::{STORE_RELEASES, WRITER_OF_BLOCKS, WRITER_OF_TAGS};
 
 const SEGMENT: &str = "indexed-bus/event-journal-00000000000000000001.seg";
@@ -18,12 +20,34 @@ fn side_file(place: &Place, suffix: &str) -> File {
     File::options().write(true).open(place.path(&format!("{SEGMENT}.{suffix}"))).unwrap()
 }
 
-/// Serves the bus with its stored size limit, and returns the numbers that the server gives to these events.
-fn publish(place: &Place, verify: &str, events: &str) -> Vec<u64> {
+/// Publishes all stored events again, each in its domain, and then a new one. Returns their numbers, sorted.
+fn publish_again(place: &Place, verify: &str) -> Vec<u64> {
     let (server, address) = place.serve(&format!("indexed-bus --verify {verify}"));
-    let printed = json_lines(&place.feed(&format!("strandline pub {address} --ack"), events));
+    let all = json_lines(&place.run("strandline cat indexed-bus --journal event-journal"));
+    let payloads = json_lines(&place.run("strandline cat indexed-bus --journal event-journal -o payload"));
+    let mut numbers = Vec::new();
+    for domain in 1..=3 {
+        let of_domain = all.iter().zip(&payloads).filter(|(event, _)| event["domain"] == domain);
+        let batch = Value::from_iter(of_domain.map(|(_, payload)| payload.clone())).to_string();
+        let line = format!("POST /v1/events?domain={domain}");
+        let request = (&*line, "Content-Type: application/cloudevents-batch+json", &*batch);
+        let answer: Value = serde_json::from_str(&Answer::request(&address, request).finish().1).unwrap();
+        numbers.extend(answer["sequences"].as_array().unwrap().iter().filter_map(Value::as_u64));
+    }
+    let published = json_lines(&place.feed(&format!("strandline pub {address} --ack"), "\"new\"\n"));
+    numbers.extend(published[0].as_u64());
     server.terminate();
-    printed.iter().filter_map(serde_json::Value::as_u64).collect()
+    numbers.sort_unstable();
+    numbers
+}
+
+/// Serves the bus with its stored size limit, and returns the body of its answer to an event.
+fn answer_to(place: &Place, event: &str) -> Value {
+    let (server, address) = place.serve("indexed-bus --verify tail");
+    let request = ("POST /v1/events", "Content-Type: application/cloudevents+json", event);
+    let (_, body) = Answer::request(&address, request).finish();
+    server.terminate();
+    serde_json::from_str(&body).unwrap()
 }
 
 /// Returns event 100, and changes its data in the sealed segment.
@@ -79,9 +103,7 @@ fn a_server_recognises_every_event_and_writes_no_side_file_again() {
         for place in [with_new_index(), with_replaced_index("fcdb7779", b"SLIX\x02")] {
             let files = || ["index", "ids"].map(|suffix| side_file(&place, suffix));
             files().iter().for_each(|file| file.set_modified(long_ago).unwrap());
-            let events =
-                place.run("strandline cat indexed-bus --journal event-journal -o payload") + "\"new\"\n";
-            assert_eq!(publish(&place, verify, &events), Vec::from_iter(1..=EVENTS + 1));
+            assert_eq!(publish_again(&place, verify), Vec::from_iter(1..=EVENTS + 1));
             assert_eq!(
                 files().map(|file| file.metadata().unwrap().modified().unwrap()),
                 [long_ago; 2],
@@ -104,7 +126,7 @@ fn assert_selects_as_a_scan(place: &Place) {
     for (member, value, filter) in [
         ("source", "/accounts/3".into(), Filter::all().source("/accounts/3")),
         ("type", "t1".into(), Filter::all().event_type("t1")),
-        ("domain", serde_json::Value::from(2), Filter::all().domain(2)),
+        ("domain", Value::from(2), Filter::all().domain(2)),
     ] {
         let scanned = all.iter().filter(|event| event[member] == value);
         let scanned = Vec::from_iter(scanned.map(|event| event["sequence"].as_u64().unwrap()));
@@ -127,9 +149,10 @@ fn only_the_stored_index_lets_a_bus_open_without_reading_its_segment() {
 fn only_the_stored_ids_identify_an_event_that_cannot_be_read() {
     for place in with_usable_indexes() {
         let event = corrupt_event(&place);
-        assert_eq!(publish(&place, "tail", &event), [100]);
+        let refusal = answer_to(&place, &event);
+        assert!(refusal.to_string().contains("event 100 has the same source and id"), "{refusal}");
         side_file(&place, "ids").set_len(0).unwrap();
-        assert_eq!(publish(&place, "tail", &event), [EVENTS + 1]);
+        assert_eq!(answer_to(&place, &event)["sequence"], EVENTS + 1);
     }
 }
 

@@ -25,6 +25,7 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("HEAD /v1/events?last_sequence=1&history=00000000000000ff", "", ""),
     ("HEAD /v1/events?lastEventId=1", "", ""),
     ("POST /v1/events?domain=2", "Content-Type: application/cloudevents+json", EVENT),
+    ("POST /v1/events?domain=2", "Content-Type: application/cloudevents+json", EVENT),
     ("POST /v1/events", "Content-Type: application/cloudevents+json", EVENT),
     (
         "POST /v1/events",
@@ -67,6 +68,7 @@ const OF_OWNER: &[(&str, &str, &str)] = &[
 const REFUSED: &[(&str, &str, &str)] = &[
     ("GET /v1/events?unknown=1", "", ""),
     ("GET /v1/events", "Last-Event-ID: x", ""),
+    ("GET /v1/events?subscription=late&type=t0", "", ""),
     ("GET /unknown", "", ""),
     ("PUT /v1/events", "", ""),
     ("POST /v1/events", "Content-Type: text/plain", "x"),
@@ -75,7 +77,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
 /// The query of each stream, and the start of the message that shows that it has begun.
 const STREAMS: [(&str, &str); 5] = [
     ("subscription=billing", "event: strandline.awaiting"),
-    ("subscription=late&type=t0&source=/shop&domain=1", "event: strandline.awaiting"),
+    ("subscription=narrow&last_sequence=2&type=t0&source=/shop&domain=1", "event: strandline.awaiting"),
     ("type=t", "event: strandline.live"),
     ("last_sequence=999", "event: strandline.gap"),
     ("last_sequence=2", "event: strandline.gap"),
@@ -134,7 +136,7 @@ pub(super) fn probe(place: &Place, facts: &mut Facts) {
     }
     let gap = place.start(&format!("strandline sub {address} --after 2")).line().unwrap();
     note_json("strandline sub", &gap, facts);
-    // Dropped events have a count only for the old filter, which one of the streams replaces.
+    // Dropped events have a count only for a subscription that existed when they were dropped.
     let late = Answer::request(&address, ("GET /v1/events?subscription=late", "", ""));
     let late = late.read_until("event: strandline.awaiting").text;
     let gap = late.split("\n\n").find(|message| message.contains("event: strandline.gap")).unwrap();
