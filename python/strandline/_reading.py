@@ -34,19 +34,19 @@ class Selection(Sequence[StoredEvent]):
         self._scope = Scope(query._items, *check.start(after))
         self._first = store.page(self._scope, PAGE if limit is None else limit, before, backwards, links=True)
         self._events: list[StoredEvent] | None = None
-        # The last event of a loop that has not reached the end.
+        # The furthest event of the loops so far.
         self._reached: StoredEvent | None = None
         self._is_taken = backwards
         self._end = self._first.position_of(max(self._first.end, self._scope.after))
-        if limit is not None and not backwards and len(self) == limit:
-            self._end = self[-1].position if limit else self._first.position_of(self._scope.after)
+        if limit is not None and not backwards and len(self._load()) == limit:
+            self._end = self._load()[-1].position if limit else self._first.position_of(self._scope.after)
 
     @property
     def position(self) -> str:
         """Where the selection ends. Save it with a state that you compute from the events, and pass it as `after`.
 
-        While a loop over the oldest events has begun and none has reached the end, it is the position of the last event
-        of that loop. So the next selection continues after a `break` or an error.
+        If only unfinished loops have read the oldest events, it is the position of the furthest event that they got. So
+        the next selection continues after a `break` or an error. `len` and an index take all events.
         """
         if self._is_taken or self._reached is None:
             return self._end
@@ -61,6 +61,11 @@ class Selection(Sequence[StoredEvent]):
             self._events = list(self._read())
         return self._events
 
+    def _take_all(self) -> list[StoredEvent]:
+        events = self._load()
+        self._is_taken = True
+        return events
+
     def _extended(self) -> Selection:
         """Returns these events and all later matches, but reads only the later ones."""
         later = Selection(self._store, self._query, self._end, before=None, limit=None, backwards=False)
@@ -71,7 +76,8 @@ class Selection(Sequence[StoredEvent]):
         # As a generator, this sees the events that `list` loads when it asks for the length after the iterator.
         events = self._read() if self._events is None else self._events
         for event in events:
-            self._reached = event
+            if self._reached is None or event.seq > self._reached.seq:
+                self._reached = event
             yield event
         self._is_taken = True
 
@@ -86,14 +92,14 @@ class Selection(Sequence[StoredEvent]):
         return bool(self._events or self._first.rows)
 
     def __len__(self) -> int:
-        return len(self._load())
+        return len(self._take_all())
 
     @overload
     def __getitem__(self, index: int) -> StoredEvent: ...
     @overload
     def __getitem__(self, index: slice) -> list[StoredEvent]: ...
     def __getitem__(self, index: int | slice) -> StoredEvent | list[StoredEvent]:
-        return self._load()[index]
+        return self._take_all()[index]
 
     def __repr__(self) -> str:
         return f"<strandline.Selection of {self._query!r} up to {self._end}>"

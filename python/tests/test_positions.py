@@ -32,6 +32,23 @@ def test_a_selection_continues_after_the_last_event_of_an_unfinished_loop(journa
     assert journal.append(sell(4), Condition(SEAT, newest.position)) == range(6, 7)
 
 
+def test_the_position_of_a_selection_never_moves_back_over_events_that_were_taken(journal):
+    journal.append([sell(1), sell(2), sell(3), OTHER])
+    whole = journal.select(SEAT).position
+    for take_all in [len, lambda events: events[:], lambda events: list(reversed(events))]:
+        events = journal.select(SEAT)
+        assert any(event.seq == 2 for event in events)
+        assert any(event.seq == 1 for event in events)
+        assert events.position.startswith("2@")
+        take_all(events)
+        assert any(events)
+        assert events.position == whole
+
+    page = journal.select(SEAT, limit=2)
+    assert any(page)
+    assert page.position.startswith("1@")
+
+
 def test_every_position_has_the_digest_of_its_event(journal):
     journal.append([sell(1), OTHER])
     journal.append([sell(3), OTHER])
