@@ -54,8 +54,8 @@ fn the_example_of_the_reference_gets_its_answer_and_is_stored_once() {
         let mut expected: Value = serde_json::from_str(between("```json", "```")).unwrap();
         let server = keeping_all().await;
         let first = answer(&server, &request).await;
-        for varying in ["/cursor", "/store", "/reads/0/cursor", "/reads/0/position", "/reads/0/events/0/time"]
-        {
+        let of_read = ["/reads/0/cursor", "/reads/0/position", "/reads/0/digest", "/reads/0/events/0/time"];
+        for varying in ["/cursor", "/store"].into_iter().chain(of_read) {
             *expected.pointer_mut(varying).unwrap() = first.pointer(varying).unwrap().clone();
         }
         assert_eq!(first, expected);

@@ -108,7 +108,8 @@ fn each_event_has_its_position_and_that_of_the_end_of_its_batch() {
         let page = server.page(Read { has_positions: true, ..after(0) }).unwrap();
         let found = Vec::from_iter(page.positions.iter().map(|event| [event.own, event.batch_end]));
         let expected = [[1, 3], [2, 3], [4, 4], [5, 6], [6, 6], [7, 8], [8, 8]];
-        assert_eq!(found, expected.map(|pair| pair.map(|seq| server.cursor(seq))));
+        let mut position = |seq| server.page(Read { limit: Some(0), ..after(seq) }).unwrap().position;
+        assert_eq!(found, expected.map(|pair| pair.map(&mut position)));
         assert_eq!(server.page(after(0)).unwrap().positions, []);
     }
 }
