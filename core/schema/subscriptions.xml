@@ -2,7 +2,7 @@
 <!-- The records of the journal `subscriptions`. Message ids, enum values and the order of fields never change; new
      fields go to the end of a message's fields, with a higher version. -->
 <sbe:messageSchema xmlns:sbe="http://fixprotocol.io/2016/sbe" package="strandline.subscriptions"
-                   id="7301" version="2" semanticVersion="1.2" byteOrder="littleEndian">
+                   id="7301" version="3" semanticVersion="1.3" byteOrder="littleEndian">
   <types>
     <composite name="messageHeader">
       <type name="blockLength" primitiveType="uint16"/>
@@ -41,9 +41,10 @@
   </sbe:message>
   <!-- The full state of a subscription. acknowledged: the last event that the subscriber processed. resume_from:
        every event before it is acknowledged or does not match the filter. gapEnd: exclusive. gapCount: null if
-       unknown. history: the history of the events in which a subscriber last connected. A message without a history
-       is written in version 0. -->
-  <sbe:message name="Subscription" id="2" blockLength="66">
+       unknown. history: the history of the events in which a subscriber last connected. droppedEnd: the subscriber has
+       asked for all events, and has not acknowledged that those before this number were dropped. A message is written
+       in the lowest version that has its values. -->
+  <sbe:message name="Subscription" id="2" blockLength="74">
     <field name="id" id="1" type="uint64" offset="0"/>
     <field name="acknowledged" id="2" type="uint64" offset="8"/>
     <field name="resume_from" id="3" type="uint64" offset="16"/>
@@ -54,6 +55,7 @@
     <field name="gapEnd" id="8" type="uint64" offset="42"/>
     <field name="gapCount" id="9" type="uint64" offset="50" presence="optional"/>
     <field name="history" id="16" type="uint64" offset="58" presence="optional" sinceVersion="1"/>
+    <field name="droppedEnd" id="17" type="uint64" offset="66" presence="optional" sinceVersion="3"/>
     <group name="sources" id="10" dimensionType="groupSizeEncoding" blockLength="0">
       <data name="source" id="11" type="varString"/>
     </group>

@@ -112,12 +112,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 /// Prints the gap for the events before the oldest retained one, if there were any.
 fn report_dropped(source: &Source, view: &View<EventFraming>) -> Result<Outcome, Failure> {
     let origin = source.manifest().map_or(Seq::ZERO, |manifest| manifest.origin);
-    let from = origin.max(EventFraming::FIRST_SEQ);
-    if from >= view.first() {
-        return Ok(Outcome::Sound);
-    }
-    let to = view.first().previous();
-    let gap = SubscriptionGap { from, to, count: None, reason: GapReason::Expired, resume_after: to };
+    let Some(gap) = SubscriptionGap::of_dropped(origin, view.first()) else { return Ok(Outcome::Sound) };
     print_json(&GapLine { gap: gap.into() })?;
     Ok(Outcome::Problem)
 }

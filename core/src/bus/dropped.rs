@@ -3,8 +3,7 @@
 //! Any other expired gap ends at the newest event. This one covers only the dropped events, and delivery continues
 //! with the retained ones at once. So it is kept apart from the recorded gap, at which delivery stops.
 
-use super::gap::{GapReason, RecordedGap, SubscriptionGap};
-use super::record::{Presence, Recorded};
+use super::gap::{GapReason, SubscriptionGap};
 use super::subscription::Unrecorded;
 use super::{SubscribeRequest, Subscription};
 use crate::{EventFraming, Framing as _, Seq, View};
@@ -25,7 +24,7 @@ impl Subscription {
         let due = if self.has_past_end_gap() {
             None
         } else if request.starts_over() {
-            Some(first).filter(|first| *first > first_number(events))
+            SubscriptionGap::of_dropped(events.origin(), first).map(|_| first)
         } else {
             let is_received = |end: Seq| request.received.is_some_and(|last| last.next() >= end);
             self.dropped_end.filter(|end| request.last_sequence.is_none() && !is_received(*end))
@@ -43,7 +42,7 @@ impl Subscription {
     /// Returns the gap, if it is the next delivery of the connection.
     pub(super) fn report_dropped(&mut self, events: &View<EventFraming>) -> Option<SubscriptionGap> {
         let end = self.connection.as_mut()?.dropped_end.take()?;
-        let gap = dropped_gap(end, events);
+        let gap = SubscriptionGap::of_dropped(events.origin(), end)?;
         self.delivered = self.delivered.max(gap.to);
         self.given.note_gap(&gap);
         Some(gap)
@@ -56,43 +55,15 @@ impl Subscription {
             self.touch(Unrecorded::Everything);
         }
     }
-
-    /// Returns the gap for a record, which has room for only one. It covers both if there are two.
-    pub(super) fn gap_to_record(&self) -> Option<RecordedGap> {
-        let Some(end) = self.dropped_end else { return self.gap };
-        let reason = if self.has_past_end_gap() { GapReason::PastEnd } else { GapReason::Expired };
-        let end = self.gap.map_or(end, |gap| gap.end);
-        Some(RecordedGap { from: EventFraming::FIRST_SEQ, end, count: None, reason })
-    }
 }
 
-impl Recorded {
-    /// Takes the gap out of the record, and returns its end, if it covers only dropped events before the position.
-    pub(super) fn take_dropped_end(&mut self) -> Option<Seq> {
-        let is_dropped_start = |gap: &mut RecordedGap| {
-            let begins_at_start = gap.reason == GapReason::Expired && gap.from == EventFraming::FIRST_SEQ;
-            begins_at_start && gap.count.is_none() && gap.end <= self.resume_from
-        };
-        if self.presence == Presence::Expired {
-            return None;
-        }
-        self.gap.take_if(is_dropped_start).map(|gap| gap.end)
+impl SubscriptionGap {
+    /// Returns the gap for the events before `end` in a journal that began with `origin`. `None` if it had none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_dropped(origin: Seq, end: Seq) -> Option<Self> {
+        let from = origin.max(EventFraming::FIRST_SEQ);
+        let to = end.previous();
+        (from < end).then_some(Self { from, to, count: None, reason: GapReason::Expired, resume_after: to })
     }
-}
-
-/// Returns the report of the events before `end`.
-pub(super) fn dropped_gap(end: Seq, events: &View<EventFraming>) -> SubscriptionGap {
-    let to = end.previous();
-    SubscriptionGap {
-        from: first_number(events),
-        to,
-        count: None,
-        reason: GapReason::Expired,
-        resume_after: to,
-    }
-}
-
-/// Returns the number of the first event that the bus has ever had.
-fn first_number(events: &View<EventFraming>) -> Seq {
-    events.origin().max(EventFraming::FIRST_SEQ)
 }

@@ -17,12 +17,15 @@ pub(crate) const SCHEMA: Schema = Schema { id: 7301, version: 0 };
 const SCHEMA_1: Schema = Schema { version: 1, ..SCHEMA };
 /// The version that added the records of a node of a cluster. Only these have this version.
 const SCHEMA_2: Schema = Schema { version: 2, ..SCHEMA };
+/// The version that added the end of the dropped events. Only records with such an end have this version.
+const SCHEMA_3: Schema = Schema { version: 3, ..SCHEMA };
 /// The value of an optional unsigned field that is absent.
 const NULL: u64 = u64::MAX;
 
 pub(crate) const NEXT_ID: Template = Template { id: 1, block_len: 8 };
 pub(crate) const SUBSCRIPTION: Template = Template { id: 2, block_len: 58 };
 const SUBSCRIPTION_1: Template = Template { block_len: 66, ..SUBSCRIPTION };
+const SUBSCRIPTION_3: Template = Template { block_len: 74, ..SUBSCRIPTION };
 pub(crate) const POSITION: Template = Template { id: 3, block_len: 24 };
 pub(crate) const REMOVED: Template = Template { id: 4, block_len: 8 };
 pub(crate) const EVENTS_END: Template = Template { id: 5, block_len: 8 };
@@ -64,6 +67,8 @@ pub(crate) struct Recorded {
     pub(crate) gap: Option<RecordedGap>,
     /// The history in which a subscriber last connected. `None` if it is unknown.
     pub(crate) history: Option<HistoryId>,
+    /// The exclusive end of the events that were dropped before the subscriber asked for all, until it acknowledges them.
+    pub(crate) dropped_end: Option<Seq>,
 }
 
 /// A record of the journal `subscriptions`.
@@ -175,9 +180,10 @@ impl Record {
 
 impl Recorded {
     fn encode(&self, out: &mut BytesMut) {
-        match self.history {
-            None => SCHEMA.put_header(SUBSCRIPTION, out),
-            Some(_) => SCHEMA_1.put_header(SUBSCRIPTION_1, out),
+        match (self.history, self.dropped_end) {
+            (None, None) => SCHEMA.put_header(SUBSCRIPTION, out),
+            (Some(_), None) => SCHEMA_1.put_header(SUBSCRIPTION_1, out),
+            (_, Some(_)) => SCHEMA_3.put_header(SUBSCRIPTION_3, out),
         }
         out.put_u64_le(self.id.get());
         out.put_u64_le(self.acknowledged.get());
@@ -188,8 +194,11 @@ impl Recorded {
         out.put_u64_le(self.gap.map_or(0, |gap| gap.from.get()));
         out.put_u64_le(self.gap.map_or(0, |gap| gap.end.get()));
         out.put_u64_le(self.gap.and_then(|gap| gap.count).unwrap_or(NULL));
-        if let Some(history) = self.history {
-            out.put_u64_le(history.0);
+        if self.history.is_some() || self.dropped_end.is_some() {
+            out.put_u64_le(self.history.map_or(NULL, |history| history.0));
+        }
+        if let Some(end) = self.dropped_end {
+            out.put_u64_le(end.get());
         }
         put_filter(&self.filter, &self.name, out);
     }
@@ -208,8 +217,9 @@ impl Recorded {
         let gap = reason.map(|reason| RecordedGap { from, end, count, reason });
 
         let history = block.u64("history").ok().and_then(non_null).map(HistoryId);
+        let dropped_end = block.u64("droppedEnd").ok().and_then(non_null).map(Seq::new);
         let (name, filter) = get_filter(rest)?;
-        Ok(Self { id, name, filter, acknowledged, resume_from, presence, since, gap, history })
+        Ok(Self { id, name, filter, acknowledged, resume_from, presence, since, gap, history, dropped_end })
     }
 }
 

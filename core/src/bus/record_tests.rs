@@ -34,12 +34,14 @@ fn recorded() -> Recorded {
             reason: GapReason::TooMany,
         }),
         history: None,
+        dropped_end: None,
     }
 }
 
 fn records() -> Vec<Record> {
     let (id, acknowledged, resume_from) = (SubscriptionId::new(3), Seq::new(1), Seq::new(2));
-    let recorded = || Recorded { history: Some(HistoryId(0xfeed)), ..recorded() };
+    let recorded =
+        || Recorded { history: Some(HistoryId(0xfeed)), dropped_end: Some(Seq::new(9)), ..recorded() };
     let plain = Recorded { filter: Filter::all(), gap: None, presence: Presence::Connected, ..recorded() };
     vec![
         Record::NextId(7),
@@ -109,6 +111,7 @@ fn fields(record: &Record) -> (&'static str, BTreeMap<&'static str, Vec<u8>>) {
                 ("gapEnd", le(gap.map_or(0, |gap| gap.end.get()))),
                 ("gapCount", le(gap.and_then(|gap| gap.count).unwrap_or(u64::MAX))),
                 ("history", le(of.history.unwrap().0)),
+                ("droppedEnd", le(of.dropped_end.unwrap().get())),
             ];
             ("Subscription", BTreeMap::from(fields))
         }
@@ -135,7 +138,7 @@ fn offsets_ids_and_lengths_match_the_schema() {
     let root = document.root_element();
     assert_eq!(
         (attribute::<u16>(root, "id"), attribute::<u16>(root, "version")),
-        (SCHEMA_2.id, SCHEMA_2.version)
+        (SCHEMA_3.id, SCHEMA_3.version)
     );
     let message = |name: &str| {
         let named =
@@ -237,7 +240,11 @@ fn encoded_records_match_the_golden_bytes() {
 
 #[test]
 fn only_complete_records_are_decoded() {
-    for record in records().into_iter().chain([Record::Subscription(recorded())]) {
+    let with_history = Recorded { history: Some(HistoryId(7)), ..recorded() };
+    let with_dropped_end = Recorded { dropped_end: Some(Seq::new(7)), ..recorded() };
+    for record in
+        records().into_iter().chain([recorded(), with_history, with_dropped_end].map(Record::Subscription))
+    {
         let bytes = record.encode();
         assert_eq!(Record::decode(&bytes), Ok(record));
         for len in 0..bytes.len() {

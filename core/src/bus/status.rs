@@ -4,7 +4,6 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::EventBus;
-use super::dropped::dropped_gap;
 use super::gap::SubscriptionGap;
 use super::lifecycle::SubscriptionState;
 use super::subscription::{ConnectionId, DeliveryPhase, Subscription, SubscriptionId};
@@ -102,7 +101,10 @@ impl Subscription {
             lag_events: events.possible_matches(&self.filter, from, end).at_most(),
             lag_bytes: first.map_or(0, |place| events.bytes_from(&place)),
             pins: self.pins(events),
-            gap: self.gap.map(report).or(self.dropped_end.map(|end| dropped_gap(end, events))),
+            gap: self
+                .gap
+                .map(report)
+                .or_else(|| SubscriptionGap::of_dropped(events.origin(), self.dropped_end?)),
             connection: ConnectionId { subscription: self.id, number: self.latest_connection },
         }
     }

@@ -169,10 +169,19 @@ impl Subscription {
         }
     }
 
-    pub(super) fn restored(mut recorded: Recorded) -> Self {
-        let dropped_end = recorded.take_dropped_end();
-        let Recorded { id, name, filter, acknowledged, resume_from, presence, since, gap, history } =
-            recorded;
+    pub(super) fn restored(recorded: Recorded) -> Self {
+        let Recorded {
+            id,
+            name,
+            filter,
+            acknowledged,
+            resume_from,
+            presence,
+            since,
+            gap,
+            history,
+            dropped_end,
+        } = recorded;
         let state = match presence {
             Presence::Expired => SubscriptionState::Expired,
             // Connected subscribers lost their connections when the earlier process ended.
@@ -207,8 +216,9 @@ impl Subscription {
                     SubscriptionState::Expired => Presence::Expired,
                 },
                 since: self.since,
-                gap: self.gap_to_record(),
+                gap: self.gap,
                 history: self.history,
+                dropped_end: self.dropped_end,
             })),
         }
     }

@@ -72,9 +72,9 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// let client = Client::new("http://127.0.0.1:7878")?;
 /// client.publish(r#"{"specversion":"1.0","id":"1","source":"/shop","type":"order.placed"}"#).await?;
 ///
-/// // `after(0)` repeats the retained events in each run, or gets a gap if there are more than 1,000.
-/// // It reports no dropped events. Without it, a known subscription continues after its last
-/// // acknowledgement, and a new one starts with the next published event.
+/// // `after(0)` repeats the retained events in each run, after a gap for any dropped ones.
+/// // Without it, a known subscription continues after its last acknowledgement,
+/// // and a new one starts with the next published event.
 /// let mut events = client.subscribe(SubscribeRequest::durable("billing").after(0));
 /// loop {
 ///     match events.recv().await? {

@@ -25,14 +25,12 @@ pub(super) fn check(
     let first = machine.first();
     let connection = machine.subscribe(SubscribeRequest::durable(NAME).after(0))?;
     machine.run()?;
-    // A pending trim, or a second gap for too many events, makes the gap longer.
-    let is_plain = machine.is_recorded(connection)
-        && machine.first() == first
-        && machine.status(NAME).and_then(|status| status.gap).is_none_or(|gap| gap.to.get() < first);
-    if !is_plain {
+    // A pending trim makes the gap longer.
+    if !machine.is_recorded(connection) || machine.first() != first {
         return Ok(());
     }
     expect_dropped(&machine.next(connection)?, first)?;
+    let next = machine.next(connection)?.into_iter().next();
 
     drop(machine);
     let mut machine = restart()?;
@@ -42,7 +40,12 @@ pub(super) fn check(
         return Err(Stopped("B12: another filter has given up a waiting event".into()));
     }
     let connection = machine.subscribe(SubscribeRequest::durable(NAME))?;
-    expect_dropped(&machine.next(connection)?, first)
+    expect_dropped(&machine.next(connection)?, first)?;
+    let repeated = machine.next(connection)?.into_iter().next();
+    if repeated != next {
+        return Err(Stopped(format!("B12: a crash has replaced {next:?} after the gap with {repeated:?}")));
+    }
+    Ok(())
 }
 
 fn expect_dropped(given: &[Given], first: u64) -> Result<(), Stopped> {

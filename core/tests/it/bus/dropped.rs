@@ -71,9 +71,12 @@ fn starting_over_after_later_acknowledgements_affects_only_one_connection() {
 }
 
 #[test]
-fn too_many_retained_events_are_a_second_gap_and_a_crash_hides_neither() {
+fn too_many_retained_events_are_a_second_gap_and_a_crash_changes_neither() {
     let mut harness = trimmed(6);
     let connection = harness.subscribe(durable().after(0));
-    assert_eq!(harness.receive(connection), [dropped(), gap(4, 9, Some(6), TooMany), Seen::Awaiting(9)]);
-    assert_eq!(harness.restart().first_seen(durable()), gap(1, 9, None, Expired));
+    let both = [dropped(), gap(4, 9, Some(6), TooMany), Seen::Awaiting(9)];
+    assert_eq!(harness.receive(connection), both);
+    let mut harness = harness.restart();
+    let connection = harness.subscribe(durable());
+    assert_eq!(harness.receive(connection), both);
 }
