@@ -79,6 +79,14 @@ fn a_server_without_flags_keeps_and_replays_everything_and_stores_that() {
 }
 
 #[test]
+fn permission_to_drop_does_not_bring_the_default_limit_back() {
+    let place = Place::new();
+    drop(open(&place, BusSettings::keep_all()));
+    let bus = open(&place, BusSettings { may_drop_at_open: true, ..BusSettings::default() });
+    assert_eq!(bus.drops_above(), None);
+}
+
+#[test]
 fn a_server_refuses_an_age_without_a_size_limit() {
     let place = Place::new();
     let refuses =

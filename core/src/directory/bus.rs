@@ -31,7 +31,8 @@ impl BusLimits {
     }
 
     /// Returns the limits that the caller has chosen in `config`. A default value may be a choice or not. So
-    /// it only replaces a stored limit, and only if it retains more or the caller `may_drop` events.
+    /// it only replaces a stored limit, and only if it retains more or the caller `may_drop` events. It never
+    /// replaces the stored absence of a limit.
     #[must_use]
     pub fn chosen(config: &BusConfig, stored: Self, may_drop: bool) -> Self {
         fn pick<T: Copy + Eq>(
@@ -48,14 +49,15 @@ impl BusLimits {
         let given = Self::of(config);
         let default = Self::of(&BusConfig::default());
         let size = pick(given.size, default.size, stored.size, |(new_soft, new_max), (old_soft, old_max)| {
-            may_drop || (new_soft >= old_soft && new_max >= old_max)
+            let may_lower = may_drop && (old_soft, old_max) != UNLIMITED;
+            may_lower || (new_soft >= old_soft && new_max >= old_max)
         });
         let age_ms_max = pick(given.age_ms_max, default.age_ms_max, stored.age_ms_max, |new, old| {
-            may_drop || new.unwrap_or(u64::MAX) >= old.unwrap_or(u64::MAX)
+            (may_drop && old.is_some()) || new.unwrap_or(u64::MAX) >= old.unwrap_or(u64::MAX)
         });
         let replay_events_max =
             pick(given.replay_events_max, default.replay_events_max, stored.replay_events_max, |new, old| {
-                may_drop || new >= old
+                (may_drop && old < u64::MAX) || new >= old
             });
         Self { size, age_ms_max, replay_events_max }
     }
@@ -125,8 +127,7 @@ impl LimitsFrom {
     /// them.
     #[must_use]
     pub fn resolve(self, config: &BusConfig, may_drop: bool, manifests: &[Manifest]) -> (BusLimits, Intent) {
-        let stored =
-            manifests.iter().fold(BusLimits::default(), |limits, manifest| limits.or(manifest.limits));
+        let stored = stored_limits(manifests.iter());
         let given = match self {
             Self::Settings => BusLimits::chosen(config, stored, may_drop),
             Self::Given(limits) => limits,
@@ -173,16 +174,8 @@ pub fn keeps_all(
     let is_plain =
         subscriptions.files.is_empty() && subscriptions.manifest.is_none() && !own.has_subscriptions();
     let is_converted = is_plain && !may_drop && events.first() < events.written_end();
-    // `may_drop` lets the default size replace a stored one, which is not a choice to drop tagged events.
-    let is_lowered = may_drop
-        && stored_limits(own, Some(subscriptions)).size == Some(UNLIMITED)
-        && limits.size == BusLimits::of(&BusConfig::default()).size;
-
-    let is_protected = match limits.size {
-        None => is_converted || outgrows_default(own, Some(subscriptions)),
-        Some(_) => is_lowered && has_tags(events),
-    };
-    is_protected.then_some(BusLimits { size: Some(UNLIMITED), ..limits })
+    let is_protected = limits.size.is_none() && (is_converted || outgrows_default(own, Some(subscriptions)));
+    is_protected.then_some(limits.or_unlimited())
 }
 
 /// Returns the limits that the manifest of an opening journal stores, and the appends that they allow. This applies
@@ -190,7 +183,8 @@ pub fn keeps_all(
 pub(super) fn settle_limits(own: &Survey, others: &[&Survey], intent: Intent) -> (BusLimits, Admits) {
     let is_events = own.name.as_str() == EVENT_JOURNAL;
     let partner = Survey::find(others, if is_events { SUBSCRIPTIONS } else { EVENT_JOURNAL });
-    let limits = intent.limits.or(stored_limits(own, partner));
+    let manifests = [Some(own), partner].into_iter().flatten().filter_map(Survey::manifest);
+    let limits = intent.limits.or(stored_limits(manifests));
 
     let has_records = |survey: &Survey| {
         !survey.files.is_empty() && !survey.manifest().is_some_and(|manifest| manifest.has_events)
@@ -206,8 +200,8 @@ pub(super) fn settle_limits(own: &Survey, others: &[&Survey], intent: Intent) ->
     }
 }
 
-fn stored_limits(own: &Survey, partner: Option<&Survey>) -> BusLimits {
-    let manifests = [Some(own), partner].into_iter().flatten().filter_map(Survey::manifest);
+/// Returns each limit from the first manifest that has it.
+fn stored_limits<'a>(manifests: impl Iterator<Item = &'a Manifest>) -> BusLimits {
     manifests.fold(BusLimits::default(), |limits, manifest| limits.or(manifest.limits))
 }
 

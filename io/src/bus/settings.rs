@@ -9,7 +9,8 @@ use super::BusOpenError;
 /// The settings of a bus.
 ///
 /// The directory stores the limits on size, age and replays. A stored limit applies until other settings
-/// replace it. A default value replaces it only if it retains more, or if `may_drop_at_open` is set.
+/// replace it. A default value replaces it only if it retains more, or if `may_drop_at_open` is set. A default
+/// value never limits a bus that keeps all events.
 ///
 /// While only the default size limit applies, the bus refuses tags, conditions and decisions.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
