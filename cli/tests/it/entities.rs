@@ -364,7 +364,7 @@ fn generated_ids(place: &Place) -> Vec<String> {
 
 #[test]
 fn generated_ids_differ_between_stores_and_stay_the_same_in_copies() {
-    let [one, other, backup, restored, separate, twice] = [(); 6].map(|()| Place::new());
+    let [one, other, backup, restored, separate, salvaged] = [(); 6].map(|()| Place::new());
     let append = |place: &Place, time| {
         let event = OwnedDraft::new("t", "/s", "1").tag("a").at(strandline::Timestamp::from_millis(time));
         EventStore::open(&place.journal).unwrap().append(&[event]).unwrap();
@@ -380,12 +380,15 @@ fn generated_ids_differ_between_stores_and_stay_the_same_in_copies() {
     };
     copy("backup", &one, &backup, &[]);
     copy("restore", &backup, &separate, &["--separate"]);
-    copy("restore", &separate, &twice, &["--separate"]);
-    assert_eq!(generated_ids(&separate), ids);
-    assert_eq!(generated_ids(&twice), ids);
+    assert!(generated_ids(&separate).iter().all(|id| id.contains(':') && !ids.contains(id)));
 
     copy("restore", &backup, &restored, &["--until", "1"]);
     append(&restored, 6);
     let continued = generated_ids(&restored);
     assert!(continued[0] == ids[0] && continued[1] != ids[1], "{continued:?}");
+
+    // Only the manifest shows that the store is not one of an earlier release.
+    fs::write(other.journal.join("event-journal.manifest"), "corrupt").unwrap();
+    other.run("salvage", &["--to", salvaged.journal.to_str().unwrap()]);
+    assert_eq!(generated_ids(&salvaged), ["1", "2"]);
 }

@@ -59,9 +59,8 @@ impl Repeats {
 async fn compare(bus: &EventBus, first: Seq, encoded: &[Bytes]) -> Result<Seq, AppendError> {
     let decoded = encoded.iter().filter_map(|event| decode_tagged(event).ok());
     let mut events = Vec::from_iter(decoded.map(|(event, tags)| OwnedDraft::from(event).tagged(tags)));
-    let repeats =
-        (0..events.len()).map(|index| Repeat { index, original: Seq::new(first.get() + index as u64) });
-    match first_different(bus, &mut events, &Vec::from_iter(repeats)).await {
+    let repeats = Repeat::of_batch(first, events.len());
+    match first_different(bus, &mut events, &repeats).await {
         Ok(None) => Ok(first),
         Ok(Some(Repeat { original, .. })) => Err(AppendError::IdInUse { seq: original }),
         // Another node may be able to read the original.

@@ -18,9 +18,9 @@ impl HistoryId {
     const LONG_IDS: u64 = 0x51_d002;
     const RANDOM_BITS: u32 = 40;
 
-    /// Returns the first history of a new journal.
+    /// Returns the first history of a new journal, or of a separate copy.
     pub(crate) const fn of_new_store(random: u64) -> Self {
-        Self((Self::LONG_IDS << Self::RANDOM_BITS) | (random >> (u64::BITS - Self::RANDOM_BITS)))
+        Self((Self::LONG_IDS << Self::RANDOM_BITS) | (random & ((1 << Self::RANDOM_BITS) - 1)))
     }
 
     pub(crate) const fn has_long_ids(self) -> bool {
@@ -176,31 +176,16 @@ impl History {
         // A journal without a history gets its first one when it opens.
         if let Some((_, at)) = self.branches.first_mut() {
             *at = Seq::ZERO;
-            self.branches.insert(0, (HistoryId(random.max(1)), Seq::ZERO));
+            self.branches.insert(0, (HistoryId::of_new_store(random), Seq::ZERO));
         }
     }
 
-    /// Works like [`separate`](Self::separate) for a copy of the store with this id. The copy remembers its
-    /// [original](Self::original_of), because the ids of its events depend on that.
-    pub fn separate_from(&mut self, store: Option<HistoryId>, random: u64) {
-        let original = store.map(|store| self.original_of(store));
-        self.separate(random);
-        if let Some(original) = original
-            && let Some(&(second, _)) = self.branches.get(1)
-            && second != original
-            && (original.has_long_ids() || second.has_long_ids())
-            && self.branches.len() + 1 < Self::LEN_MAX
-        {
-            self.branches.insert(1, (original, Seq::ZERO));
+    /// Makes the history of a new journal that of one whose events are older, and so keep their numbers as ids.
+    pub(crate) fn without_long_ids(mut self) -> Self {
+        for (id, _) in self.branches.iter_mut().filter(|(id, _)| id.has_long_ids()) {
+            id.0 = !id.0;
         }
-    }
-
-    /// Takes the id of this journal's store. Returns the store from which it was separated, or else the same id.
-    pub(crate) fn original_of(&self, store: HistoryId) -> HistoryId {
-        match *self.branches {
-            [(first, _), (second, Seq::ZERO), ..] if first == store => second,
-            _ => store,
-        }
+        self
     }
 
     /// Whether a journal of events was [separated](Self::separate) from its original.

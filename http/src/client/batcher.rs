@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use super::publish::Confirmed;
 use super::route::{Failed, Route};
 use super::{Client, ClientError};
-use crate::publish::NONE_PUBLISHED;
+use crate::publish::REST_NOT_PUBLISHED;
 
 /// Publishes events in order and each one once. It serves the command line, and is not a part of the stable
 /// API.
@@ -123,14 +123,13 @@ impl Batcher {
         };
 
         let status = failed.last.status();
-        if !is_unanswered(&failed) {
+        let may_have_stored_rest = matches!(
+            &failed.last,
+            ClientError::Refused { status: StatusCode::CONFLICT, detail } if !detail.contains(REST_NOT_PUBLISHED)
+        );
+        if !is_unanswered(&failed) && !may_have_stored_rest {
             self.unanswered = before;
-            let has_stored_part = matches!(
-                &failed.last,
-                ClientError::Refused { status: StatusCode::CONFLICT, detail } if !detail.ends_with(NONE_PUBLISHED)
-            );
-            if refuses_event(&failed.last) || has_stored_part || status == Some(StatusCode::TOO_MANY_REQUESTS)
-            {
+            if refuses_event(&failed.last) || status == Some(StatusCode::TOO_MANY_REQUESTS) {
                 self.refused = self.refused.max(events.len());
             }
         }
@@ -169,8 +168,8 @@ fn is_unanswered(failed: &Failed) -> bool {
         || failed.last.status().is_some_and(is_unclear)
 }
 
-/// Returns whether an event is invalid, is too long, is not supported or has no space. A stored event gets none
-/// of these answers.
+/// Returns whether an event is invalid, reuses an id, is too long, is not supported or has no space. A stored
+/// event gets none of these answers.
 fn refuses_event(error: &ClientError) -> bool {
-    error.status().is_some_and(|status| matches!(status.as_u16(), 400 | 413 | 501 | 507))
+    error.status().is_some_and(|status| matches!(status.as_u16(), 400 | 409 | 413 | 501 | 507))
 }

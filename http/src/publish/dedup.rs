@@ -209,9 +209,8 @@ impl Published {
         sought: &Sought,
         progress: &mut Progress<S>,
     ) -> Option<BoxFuture<'static, ()>> {
-        let remaining = events.get(progress.receipts.len()..)?;
-        for chunk in remaining.chunks(CHUNK_EVENTS_MAX) {
-            let blocked = self.publish_chunk(backend, chunk, sought, progress);
+        while progress.receipts.len() < events.len() {
+            let blocked = self.publish_chunk(backend, events, sought, progress);
             if blocked.is_some() || progress.refused.is_some() {
                 return blocked;
             }
@@ -227,12 +226,12 @@ impl Published {
         progress: &mut Progress<S>,
     ) -> Option<BoxFuture<'static, ()>> {
         let is_ordered = sought.identities.len() > 1;
-        let identities = sought.identities.iter().skip(progress.receipts.len()).copied();
+        let remaining = events.iter().zip(sought.identities.iter().copied()).skip(progress.receipts.len());
         let Some((mut known, first)) = self.lock_for(backend, sought) else {
             return Some(Box::pin(async {}));
         };
 
-        for (event, identity) in events.iter().zip(identities) {
+        for (event, identity) in remaining.take(CHUNK_EVENTS_MAX) {
             let receipt = if let Some(identity) = &identity
                 && let Some(seq) = known.number(identity, sought, first)
             {
@@ -241,8 +240,10 @@ impl Published {
                 }
                 EventState::Done { stored: Ok(seq), is_new: false }
             } else if let Some(pending) = identity.and_then(|identity| known.pending.get_mut(&identity)) {
-                // The event of another request can be compared only when it is durable.
-                if !pending.index.is_some_and(|index| progress.has_published(index, identity)) {
+                // Any other event than an exact copy from the same request is compared when it is durable.
+                let is_copy =
+                    |index| progress.has_published(index, identity) && events.get(index) == Some(event);
+                if !pending.index.is_some_and(is_copy) {
                     return Some(pending.settled());
                 }
                 EventState::Repeated(pending.outcome())

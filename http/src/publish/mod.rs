@@ -61,8 +61,8 @@ struct Request<S: Backend> {
 /// The header with the number of events that the server already had. It is absent if there was none.
 pub(crate) const KNOWN: &str = "strandline-known";
 
-/// The end of the refusal of a batch that has changed nothing.
-pub(crate) const NONE_PUBLISHED: &str = "; no event was published";
+/// A part of the refusal of a batch. A node that has met the other event only in the log cannot promise that.
+pub(crate) const REST_NOT_PUBLISHED: &str = "; no later event was published";
 
 /// The sequence numbers of the published events: `sequence` for a single event, or `sequences` for a batch.
 /// They have the order of the events in the batch.
@@ -121,14 +121,6 @@ impl<S: Backend> Request<S> {
         let progress = Progress::new(&server.published);
         let mut events: Vec<_> = events.into_iter().map(|event| event.draft).collect();
         events.shrink_to_fit();
-        if atomic.is_none()
-            && let Some(index) = sought.first_ambiguous(&events)
-        {
-            let detail = format!(
-                "event {index} of the batch, counted from 0, has the source and id of an earlier one, but differs from it; give each event its own id{NONE_PUBLISHED}"
-            );
-            return Err(Problem::new(StatusCode::CONFLICT, detail));
-        }
 
         let memory = events.iter().map(OwnedDraft::parts).map(|(event, tags)| {
             // A condition can have a copy of the source, and the tags have grown by doubling.
@@ -187,19 +179,14 @@ impl<S: Backend> Request<S> {
         if !self.is_batch {
             return Err(error.into());
         }
-        let end = if self.progress.receipts.is_empty() { NONE_PUBLISHED } else { "" };
-        Err(Problem::new(
-            StatusCode::CONFLICT,
-            format!("event {index} of the batch, counted from 0: {error}{end}"),
-        ))
+        let detail = format!("event {index} of the batch, counted from 0: {error}{REST_NOT_PUBLISHED}");
+        Err(Problem::new(StatusCode::CONFLICT, detail))
     }
 
     /// Answers an atomic batch whose ids the events with these numbers have.
     async fn answer_repeated(mut self: Box<Self>, numbers: Range<Seq>) -> Result<Response, Problem> {
         let sequences = Vec::from_iter(numbers.start.get()..numbers.end.get());
-        let repeats =
-            sequences.iter().enumerate().map(|(index, seq)| Repeat { index, original: Seq::new(*seq) });
-        self.compare(&Vec::from_iter(repeats)).await?;
+        self.compare(&Repeat::of_batch(numbers.start, sequences.len())).await?;
         self.server.count(None, 0, sequences.len() as u64);
         Ok(self.answer(&sequences, 0))
     }
@@ -207,8 +194,8 @@ impl<S: Backend> Request<S> {
     /// Publishes one event after the other.
     async fn publish_each(mut self: Box<Self>) -> Result<Response, Problem> {
         let total = self.events.len();
-        // A batch is compared before its first event is published. A single event needs no such search.
-        let mut may_repeat = total > 1;
+        // New events pass without a wait, and so without the search for repeats.
+        let mut may_repeat = false;
         let looked_up = loop {
             if let Err(error) = self.server.published.look_up(&self.server.backend, &mut self.sought).await {
                 break Err(unreadable(error));

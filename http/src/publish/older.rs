@@ -1,6 +1,5 @@
 //! Reads the identities that a server or a node does not have in memory.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,8 +8,8 @@ use std::time::Duration;
 
 use strandline::bus::EventBus;
 use strandline::tools::{Identities, NewIdentities, SharedJournal};
-use strandline_core::side::{Identity, repeats_cloud_event};
-use strandline_core::{OwnedDraft, ReadError, Seq};
+use strandline_core::side::Identity;
+use strandline_core::{ReadError, Seq};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::dedup::{event_identity, identity_of};
@@ -193,20 +192,6 @@ impl Sought {
     pub(super) fn new(events: &[Incoming]) -> Self {
         let identities = events.iter().map(identity_of).collect();
         Self { identities, generation: 0, found: Vec::new(), originals: Vec::new() }
-    }
-
-    /// Returns the position of the first event that has the identity of an earlier one, but is not its duplicate.
-    pub(super) fn first_ambiguous(&self, events: &[OwnedDraft]) -> Option<usize> {
-        if events.len() < 2 {
-            return None;
-        }
-        let mut earlier = HashMap::with_capacity(events.len());
-        self.identities.iter().zip(events).position(|(identity, event)| {
-            let original = identity.as_ref().map(|identity| *earlier.entry(identity).or_insert(event));
-            original.is_some_and(|original| {
-                !std::ptr::eq(original, event) && !repeats_cloud_event(event.parts(), original.parts())
-            })
-        })
     }
 
     pub(super) fn is_duplicate(&self, Repeat { index, original }: Repeat) -> bool {

@@ -5,10 +5,9 @@ use std::ops::ControlFlow;
 use axum::http::StatusCode;
 use strandline::bus::{EventQuery, Found, GapReason};
 use strandline_core::side::repeats_cloud_event;
-use strandline_core::{Filter, OwnedDraft, Query, Seq, Tags};
+use strandline_core::{Filter, OwnedDraft, Seq, Tags};
 
 use crate::backend::Backend;
-use crate::fetch::unreadable;
 use crate::problem::Problem;
 
 /// An event that has the source and the id of a durable one.
@@ -18,6 +17,14 @@ pub struct Repeat {
     pub index: usize,
     /// The number of the durable event.
     pub original: Seq,
+}
+
+impl Repeat {
+    /// Returns the repeats of an atomic batch whose originals are adjacent.
+    #[must_use]
+    pub fn of_batch(first: Seq, count: usize) -> Vec<Self> {
+        (0..count).zip(first.get()..).map(|(index, seq)| Self { index, original: Seq::new(seq) }).collect()
+    }
 }
 
 /// The comparison of events whose originals are adjacent.
@@ -31,13 +38,11 @@ struct Comparison {
 }
 
 impl Comparison {
-    /// `tags` is `None` if the backend reports none.
-    fn add(&mut self, found: Found<'_>, tags: Option<Tags<'_>>) -> ControlFlow<()> {
+    fn add(&mut self, found: Found<'_>, tags: Tags<'_>) -> ControlFlow<()> {
         match (found, self.left.last()) {
             (Found::Event(original), Some(repeat)) if original.seq == repeat.original => {
-                let (event, own_tags) = self.events[repeat.index].parts();
                 self.differs =
-                    !repeats_cloud_event((event, own_tags), (original.into(), tags.unwrap_or(own_tags)));
+                    !repeats_cloud_event(self.events[repeat.index].parts(), (original.into(), tags));
                 if !self.differs {
                     self.left.pop();
                     return ControlFlow::Continue(());
@@ -78,7 +83,8 @@ pub async fn first_different(
         let left = run.iter().rev().copied().collect();
         let comparison =
             Comparison { events: std::mem::take(events), left, differs: false, is_corrupt: false };
-        let comparison = read(backend, query, comparison).await?;
+        let comparison =
+            backend.query_tagged(query, Filter::all().into(), comparison, Comparison::add).await?;
 
         let different = comparison.left.last().copied();
         if let Some(repeat) = different.filter(|_| !comparison.differs) {
@@ -90,27 +96,4 @@ pub async fn first_different(
         }
     }
     Ok(None)
-}
-
-async fn read(
-    backend: &impl Backend,
-    query: EventQuery,
-    comparison: Comparison,
-) -> Result<Comparison, Problem> {
-    let has_tags = |repeat: &Repeat| !comparison.events[repeat.index].tags().is_empty();
-    // A backend may store tags although it implements no query with them.
-    if comparison.left.iter().any(has_tags) && !reports_tags(backend).await {
-        let read = backend.query(query, comparison, |comparison, found| comparison.add(found, None));
-        return read.await.map_err(unreadable);
-    }
-    let add =
-        |comparison: &mut Comparison, found: Found<'_>, tags: Tags<'_>| comparison.add(found, Some(tags));
-    backend.query_tagged(query, Filter::all().into(), comparison, add).await
-}
-
-/// Whether a backend accepts a query for a tag in an empty range.
-async fn reports_tags(backend: &impl Backend) -> bool {
-    let nothing = EventQuery { before: Some(Seq::ZERO), ..EventQuery::default() };
-    let read = backend.query_tagged(nothing, Query::tagged("any"), (), |(), _, _| ControlFlow::Break(()));
-    !read.await.is_err_and(|problem| problem.status == StatusCode::NOT_IMPLEMENTED)
 }

@@ -84,7 +84,7 @@ pub(super) fn served_store(events: &EventJournal, core: &Core) -> ServedStore {
     ServedStore {
         identity: lineage.of_server(&shared.history, random_seed()),
         refusal: None,
-        event_ids: EventIds::of_store(&shared.history, lineage.store(&shared.history)),
+        event_ids: EventIds::of_store(lineage.store(&shared.history)),
         first_history: shared.history.first(),
         was_node: core.log_place().is_some() && !is_separate,
         is_backup: events.is_backup(),
@@ -101,6 +101,6 @@ pub fn history_of(bus: &EventBus) -> &History {
 pub fn state_identity(bus: &EventBus, identity: Option<StoreIdentity>) {
     let mut served = bus.inner.served.locked();
     served.identity = identity;
-    served.event_ids = EventIds::of_store(history_of(bus), identity.map(|identity| identity.store));
+    served.event_ids = EventIds::of_store(identity.map(|identity| identity.store));
     served.was_node = true;
 }

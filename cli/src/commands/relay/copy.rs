@@ -88,7 +88,7 @@ impl<'a, F: Printable> Copier<'a, F> {
         let membership =
             read_membership(source.disk()).map_err(|why| Failure::problem(anyhow::anyhow!(why)))?;
         let lineage = membership.filter(|_| source.name() == EVENT_JOURNAL).map(|found| found.lineage);
-        let ids = EventIds::of_store(&histories, lineage.unwrap_or_default().store(&histories));
+        let ids = EventIds::of_store(lineage.unwrap_or_default().store(&histories));
         let found = source.inspect_end::<F>()?;
         let end = found.report.end;
         let outcome = Outcome::lacking(None, faults_after(&found));

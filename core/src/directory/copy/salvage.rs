@@ -316,7 +316,11 @@ impl Salvage {
             lost.sort_by_key(|lost| lost.start);
         }
 
-        let mut history = if old.history.current().is_some() { old.history } else { written.history.clone() };
+        let mut history = if old.history.current().is_some() {
+            old.history
+        } else {
+            written.history.clone().without_long_ids()
+        };
         // Without a placeholder at the end, nothing else shows subscribers that the newest files were lost.
         let has_placeholder = summary.lost.last().is_some_and(|lost| lost.end == summary.range.end);
         history.has_new_loss |= old.has_events && self.newest < old.newest && !has_placeholder;

@@ -62,13 +62,24 @@ fn a_known_id_is_a_duplicate_only_for_an_equal_event_in_any_mode() {
 }
 
 #[test]
-fn a_batch_with_a_reused_id_is_refused_before_any_of_its_events_is_published() {
+fn a_batch_ends_before_an_event_that_reuses_an_id() {
     with_server(|running| async move {
-        let [one, two, other_two] = [event("1"), event("2"), order("2", r#""data":7"#)];
-        post(&running, "", &[&one, &two, &other_two]).await.refuses(409, "event 2 of the batch");
-        assert_eq!(post(&running, "", &[&two, &two]).await.json(), json!({"sequences": [1, 1]}));
-        post(&running, "", &[&one, &other_two, &event("3")]).await.refuses(409, "no event was published");
+        let [one, other_one, two] = [event("1"), order("1", r#""data":7"#), event("2")];
+        let refused = post(&running, "", &[&one, &other_one, &two]).await;
+        refused.refuses(409, "event 1 of the batch");
+        refused
+            .refuses(409, "no later event was published; the first 1 events of the batch are durable: [1]");
         assert_eq!(count(&running), 1);
+
+        let late_two = order("2", r#""time":"2026-01-01T00:00:00Z""#);
+        assert_eq!(
+            post(&running, "", &[&two, &two, &late_two]).await.json(),
+            json!({"sequences": [2, 2, 2]})
+        );
+        post(&running, "", &[&event("3"), &other_one, &event("4")])
+            .await
+            .refuses(409, "event 1 of the batch");
+        assert_eq!(count(&running), 3);
     });
 }
 

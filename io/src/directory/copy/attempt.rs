@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use strandline_core::cluster::Membership;
 use strandline_core::directory::copy::{CopyPlan, Switch, blocking_fault, source_faults};
 use strandline_core::directory::{EVENT_JOURNAL, Survey, judge_parts, tie};
 use strandline_core::{JournalName, names};
@@ -22,7 +21,6 @@ use crate::directory::copy::read_back::{self, Written};
 use crate::directory::copy::scan::{Original, OriginalScanner};
 use crate::directory::copy::stage::Stage;
 use crate::directory::files::listing::{ListingError, entries, listed_once};
-use crate::directory::files::membership::read_membership;
 use crate::directory::inspect::Skipped;
 use crate::directory::inspect::as_opened::as_opened;
 use crate::directory::inspect::survey::{Scanned, is_backup, known_journals, manifests};
@@ -170,12 +168,7 @@ impl CopyAttempt<'_> {
         for ((source, scan), plan) in surveys.into_iter().zip(&mut scans).zip(plans) {
             let Some(mut plan) = plan else { continue };
             if let Some(id) = self.request.separate_as {
-                let membership = read_membership(&*stage.from).unwrap_or_default();
-                let lineage =
-                    membership.filter(|_| Membership::covers(&source.name)).map(|found| found.lineage);
-                let history = &mut plan.manifest.history;
-                let store = lineage.unwrap_or_default().store(history);
-                history.separate_from(store, id.wrapping_add(written.len() as u64));
+                plan.manifest.history.separate(id.wrapping_add(written.len() as u64));
             }
             let added = match scan {
                 Some(Scanned::Records(scan)) => stage.add(&source, scan, &mut plan)?,
