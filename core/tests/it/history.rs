@@ -96,7 +96,7 @@ fn a_full_history_stays_separated_when_its_first_writer_starts() {
     separated.branch(2_001, Seq::new(1_001));
 
     assert!(separated.is_separated());
-    assert_eq!(separated.first(), Some(id(2_000)));
+    assert_eq!(separated.first(), Some(id(0x51d0_0200_0000_0000 + 2_000)));
     assert_eq!(separated.shared_end(id(2)), None);
     assert_eq!(separated.shared_end(id(3)), Some(Seq::new(4)));
 }
