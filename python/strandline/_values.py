@@ -224,23 +224,18 @@ def listed(name: str, events: Any) -> list[Event]:
     return _renumbered(found) if may_have_copies else found
 
 
-class _Copy(Event):
-    """The copy of a notice or of a follower's bookkeeping, to which the rule for copies was applied."""
-
-
 def _renumbered(events: list[Event]) -> list[Event]:
     """Applies the core's rules for copies, and for forged events."""
     copies = _native.Copies()
     for index, event in enumerate(events):
         if isinstance(event, StoredEvent) and event.is_erased:
             raise ValueError(f"the copy of event {event.seq}: {copies.refusal_of_erased()}")
-        if event.type not in NUMBERED_TYPES or isinstance(event, _Copy):
+        if event.type not in NUMBERED_TYPES:
             continue
-        elif not isinstance(event, StoredEvent):
+        if not isinstance(event, StoredEvent):
             _native.check_unforged(event.type, event.source, event.data)
-        else:
-            changed = copies.of_copy(event.type, event.source, event.data)
-            events[index] = _Copy(event.type, event.source, changed or event.data, event.tags)
+        elif changed := copies.of_copy(event.type, event.source, event.data):
+            events[index] = Event(event.type, event.source, changed, event.tags)
     for warning in copies.take_warnings():
         logging.getLogger("strandline").warning("%s", warning)
     return events

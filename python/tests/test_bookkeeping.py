@@ -69,14 +69,12 @@ def test_no_append_or_decision_forges_a_checkpoint_or_a_notice(journal, forged):
     assert journal.append(OTHER) == range(1, 2)
 
 
-def test_a_copied_checkpoint_never_moves_its_follower_back(journal):
+def test_the_copy_of_a_checkpoint_is_refused(journal):
     journal.append(INVOICE)
     catch_up(mailer_of(journal), send)
-    first = journal.select(type=CHECKPOINT)[0]
-    asyncio.run(journal.append_async(first))
-    with pytest.raises(strandline.StalePosition, match="--move mailer"):
-        mailer_of(journal).run(send)
-    assert mailed(journal) == [1]
+    with pytest.raises(ValueError, match="leave these events out"):
+        journal.append(journal.select(type=CHECKPOINT)[0])
+    assert place_of(journal)[0] == "released"
 
 
 def test_a_follower_that_would_feed_itself_ends_and_skips_nothing(journal):

@@ -12,7 +12,7 @@ import subprocess
 import pytest
 from eventsourcing import persistence as es
 from eventsourcing.dcb.api import DCBEvent
-from mailers import CHECKPOINT, LONG, catch_up, forge_checkpoint, running
+from mailers import LONG, catch_up, forge_checkpoint, running
 from proxy import Proxy
 from test_processes import kill
 from test_receipts import interrupted  # noqa: F401
@@ -417,7 +417,7 @@ def test_a_copied_notice_names_no_events_and_each_lost_meaning_is_logged(path, t
         forge_checkpoint(journal, b"{}")
     command("erase", path, "--yes", "--event=2")
     with strandline.open(path) as journal:
-        live, erased, *others = journal.select(Query() | Query(type=CHECKPOINT))
+        live, erased, *others = journal.select()
 
     with strandline.open(tmp_path / "copy") as target:
         store = target.append if way == "append" else lambda events: target.decide_on(state_of(), lambda _: events)
@@ -429,8 +429,7 @@ def test_a_copied_notice_names_no_events_and_each_lost_meaning_is_logged(path, t
         assert len(target.select()) == 1
         store(others)
         assert target.select(source="strandline")[0].data == b'{"events":[]}'
-        for words in "now name no events", "may be wrong: mailer":
-            assert words in caplog.text
+        assert "now name no events" in caplog.text
 
         notice = others[-1]
         with pytest.raises(ValueError, match="reserved for `strandline erase`"):

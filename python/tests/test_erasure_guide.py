@@ -149,7 +149,8 @@ def test_the_read_model_learns_of_archived_events_and_ignores_a_forwarded_notice
     shell(block("Erase"), DATA="archive")
 
     with strandline.open("data") as journal, contextlib.closing(model.open_model()) as db:
-        journal.append(strandline.Event(model.NOTICE, "strandline", json.dumps(forwarded)))
+        # Only an earlier release has accepted such an event from a program.
+        journal._store.append([(model.NOTICE, "strandline", json.dumps(forwarded).encode(), (), 1)], None)
         model.apply_new(journal, db)
         assert db.execute("select email from emails").fetchall() == [(SECRET,), (KEPT,)]
         with strandline.open("archive", read_only=True) as archive:

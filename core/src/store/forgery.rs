@@ -3,7 +3,7 @@
 //! | way in | a checkpoint or a list of names | a notice that names events |
 //! |---|---|---|
 //! | a new event of a handle, the result of a handler, `/v1/events` | refused | refused |
-//! | a [copy](super::erase::Copies) that a handle appends | stored so that no follower relies on it | emptied |
+//! | a [copy](super::erase::Copies) that a handle appends | refused | emptied |
 //! | `/v1/store`, on which followers depend | stored | refused |
 
 use super::InvalidRequest;

@@ -120,7 +120,7 @@ pub enum InvalidRequest {
     ReservedTag,
     /// An event of a program has the type of a follower's bookkeeping.
     #[error(
-        "the types `follower.checkpoint` and `follower.names` are reserved for named followers; use another type, or set the place of a follower with `strandline followers --move`"
+        "the types `follower.checkpoint` and `follower.names` are reserved for named followers; use another type. If you copy a store, leave these events out, and set the place of each follower with `strandline followers --move`"
     )]
     ForgedBookkeeping,
     /// An event of a program looks like the notice of an erasure.

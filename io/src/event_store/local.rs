@@ -77,7 +77,7 @@ impl Local {
         static OF_PROCESS: LazyLock<u64> = LazyLock::new(random_seed);
         // The children of one process share its seed.
         let process = *OF_PROCESS ^ u64::from(std::process::id()) << 32;
-        LockId(process.wrapping_add(self.journal.shared().id))
+        LockId::exclusive(process.wrapping_add(self.journal.shared().id))
     }
 
     /// Returns the journal, unless a cluster decides on its events.

@@ -134,8 +134,8 @@ impl EventStore {
 
     /// Stores all events or none, and returns their numbers once they survive a power loss.
     ///
-    /// The notice of an erasure and the checkpoint of a follower are invalid as new events. If you copy one with its time,
-    /// the notice names no events, and the follower waits for an operator, because the numbers differ here.
+    /// The notice of an erasure and the checkpoint of a follower are invalid as new events. You can copy a notice with
+    /// its time, but the copy names no events, because their numbers differ here.
     ///
     /// # Errors
     /// Fails if an event is [invalid](StoreError::Invalid), or cannot be stored.

@@ -99,7 +99,7 @@ impl FollowerTask {
     /// Returns the next step, or raises the error of the call. A step without a reply counts as interrupted.
     fn next_step(&self, is_closing: bool, lock: Option<u64>) -> Result<Step, Failure> {
         locked(&self.mailbox).is_closing = is_closing;
-        locked(&self.mailbox).lock = lock.map(LockId);
+        locked(&self.mailbox).lock = lock.map(LockId::shareable);
         let mut work = locked(&self.work);
         let Some(future) = work.as_mut() else { return Ok(Step::end(false)) };
         match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {

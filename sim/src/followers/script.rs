@@ -150,7 +150,7 @@ impl Script {
             process.is_killed.set(true);
             world.count("lost locks");
         }
-        world.lock.set(LockId(world.new_id()));
+        world.lock.set(LockId::exclusive(world.new_id()));
         world.say(format_args!("the directory gets the lock {}", world.lock.get()));
     }
 

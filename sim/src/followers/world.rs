@@ -119,7 +119,7 @@ impl World {
             scenario,
             handled: RefCell::default(),
             running: RefCell::default(),
-            lock: Cell::new(LockId(0)),
+            lock: Cell::new(LockId::exclusive(0)),
             has_faults: Cell::new(true),
             failure_period: Cell::new(None),
             is_compacting: Cell::new(false),

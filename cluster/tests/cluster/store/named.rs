@@ -388,8 +388,15 @@ pub(super) fn a_malformed_checkpoint_stops_the_name_until_it_is_moved(place: &Pl
     catch_up(&mailer(&store, ENDLESS), mail);
     let bad =
         OwnedDraft::new(CHECKPOINT_TYPE, "/strandline/follower/mailer", r#"{"version":1,"state":"held"}"#);
-    assert!(matches!(store.append(std::slice::from_ref(&bad)), Err(StoreError::Invalid { .. })));
-    let seq = store.append(&[bad.at(strandline::timestamp())]).unwrap().start;
+    for forged in [bad.clone(), bad.clone().at(strandline::timestamp())] {
+        assert!(matches!(store.append(&[forged]), Err(StoreError::Invalid { .. })));
+    }
+    let end = store.position(last(&store)).unwrap();
+    let calls = &mut StoreCalls::new(&store);
+    assert!(
+        place.runtime().block_on(named::Store::append_if(calls, &of_type("other"), end, &[bad])).unwrap()
+    );
+    let seq = last(&store);
     store.append(&[invoice(2)]).unwrap();
 
     let error = mailer(&store, ENDLESS).run(mail).unwrap_err().to_string();

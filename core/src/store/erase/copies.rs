@@ -3,7 +3,7 @@
 //! | event | its copy |
 //! |---|---|
 //! | a notice | names no events, because the old numbers would make a read model delete other rows |
-//! | a checkpoint | keeps its place, and its follower refuses to run until an operator moves it |
+//! | a checkpoint | is refused in an append; after an import, its follower refuses to run until an operator moves it |
 //! | an erased event | stays marked only as a line of `export`; any other copy is refused, because it would lose the mark |
 
 use alloc::borrow::Cow;
@@ -14,8 +14,8 @@ use alloc::vec::Vec;
 
 use super::notice::{NOTICE_TYPE, SOURCE, emptied_notice, with_payload};
 use crate::store::InvalidRequest;
-use crate::store::forgery::{check_no_notice, check_unforged};
-use crate::store::named::{CHECKPOINT_TYPE, Checkpoint, Landmark, NAMES_TYPE, Name, NameList};
+use crate::store::forgery::check_unforged;
+use crate::store::named::{CHECKPOINT_TYPE, NAMES_TYPE, Name};
 use crate::{Event, EventDraft, OwnedDraft, Seq, Tags, Timestamp};
 
 /// A warning has at most this many names.
@@ -57,15 +57,14 @@ impl Copies {
         Some(emptied)
     }
 
-    /// Works like [`renumber`](Self::renumber) for the append of a program. That could be to the store of the original,
-    /// so no follower may rely on the copy of its bookkeeping.
+    /// Works like [`renumber`](Self::renumber) for the append of a program, which can give any event a time.
     ///
     /// # Errors
-    /// Fails if the copy would have the type of a notice, and could still name events.
+    /// Fails if the copy would count as forged.
     pub fn of_copy(&mut self, event: EventDraft<'_>) -> Result<Option<String>, InvalidRequest> {
-        let changed = self.renumber(event).or_else(|| disarmed(event));
+        let changed = self.renumber(event);
         let payload = changed.as_ref().map_or(event.payload, String::as_bytes);
-        check_no_notice(EventDraft { payload, ..event })?;
+        check_unforged(EventDraft { payload, ..event })?;
         Ok(changed)
     }
 
@@ -125,23 +124,6 @@ impl Copies {
 fn follower_of(EventDraft { domain, event_type, source, payload, .. }: EventDraft<'_>) -> Option<Name> {
     let timestamp = Timestamp::default();
     Name::of_checkpoint(&Event { seq: Seq::ZERO, timestamp, domain, event_type, source, payload })
-}
-
-/// Returns the payload of a checkpoint that its follower refuses, or of a list that replaces no other.
-fn disarmed(event: EventDraft<'_>) -> Option<String> {
-    match event.event_type {
-        CHECKPOINT_TYPE => {
-            let (mut checkpoint, splitting) = Checkpoint::parse_with_splitting(event.payload).ok()?;
-            // A landmark that is not before its checkpoint shows that the events were renumbered.
-            checkpoint.landmarks = Vec::from([Landmark { seq: Seq::LAST, checksum: 0 }]);
-            Some(checkpoint.encode_with(splitting))
-        }
-        NAMES_TYPE => {
-            let list = NameList::parse(event.payload).filter(|list| list.is_complete)?;
-            Some(NameList { is_complete: false, ..list }.encode())
-        }
-        _ => None,
-    }
 }
 
 fn changed_notice(event: EventDraft<'_>) -> Option<String> {

@@ -5,7 +5,7 @@
 
 use alloc::collections::BTreeSet;
 use alloc::format;
-use alloc::string::{String, ToString as _};
+use alloc::string::ToString as _;
 use alloc::vec::Vec;
 
 use super::checkpoint::Name;
@@ -46,12 +46,9 @@ impl NameList {
     /// Returns the event.
     #[must_use]
     pub fn draft(&self) -> OwnedDraft {
-        OwnedDraft::new(NAMES_TYPE, SOURCE, self.encode())
-    }
-
-    pub(crate) fn encode(&self) -> String {
         let names = list(self.names.iter().map(|name| quoted(&name.to_string())));
-        format!("{{\"version\":1,\"names\":{names},\"complete\":{}}}", self.is_complete)
+        let payload = format!("{{\"version\":1,\"names\":{names},\"complete\":{}}}", self.is_complete);
+        OwnedDraft::new(NAMES_TYPE, SOURCE, payload)
     }
 
     /// Parses a payload. `None` if it is malformed, or has another version.

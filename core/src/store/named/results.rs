@@ -3,10 +3,12 @@
 //! They count only while the instance holds the name, and the store has the same events. After a move or a restore, the
 //! handler must get all events again, in their order.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use super::look::last_of;
 use super::store::{Search, Store};
+use crate::store::erase::{notices, numbers_in_notice};
 use crate::store::{Cause, Failure};
 use crate::{OwnedDraft, Position, Seq};
 
@@ -18,6 +20,8 @@ pub(super) struct Results {
     through: Seq,
     /// The end of the store when that checkpoint was read.
     end: Option<Position>,
+    /// The results reflect all notices of erasures up to this number.
+    erasures_known: Seq,
 }
 
 /// A range of numbers in which the handler has succeeded for all matches.
@@ -32,7 +36,7 @@ impl Results {
         self.runs.insert(last, Run { first, returned });
     }
 
-    /// Takes back the result of an event, because the store has refused the returned events.
+    /// Takes back the result of an event, so that the handler gets it again.
     pub(super) fn reject(&mut self, cause: Seq) {
         if let Some(Run { first, .. }) = self.runs.remove(&cause)
             && first < cause
@@ -64,6 +68,23 @@ impl Results {
         Ok(())
     }
 
+    /// Takes back the returned events whose cause was erased since, because they may have a copy of its payload.
+    pub(super) async fn drop_erased(&mut self, store: &mut impl Store, end: Position) -> Result<(), Failure> {
+        let causes = self.runs.iter().filter(|(_, run)| !run.returned.is_empty());
+        let causes = Vec::from_iter(causes.map(|(cause, _)| *cause));
+        if !causes.is_empty() {
+            let erased = match erased_between(store, self.erasures_known, end).await {
+                Err(Failure { cause: Cause::MissingEvents, .. }) => BTreeSet::from_iter(causes.clone()),
+                erased => erased?,
+            };
+            for cause in causes.into_iter().filter(|cause| erased.contains(cause)) {
+                self.reject(cause);
+            }
+        }
+        self.erasures_known = end.seq();
+        Ok(())
+    }
+
     /// Returns the first run that reaches a number or comes after it, and the last number of that run.
     pub(super) fn run_from(&self, seq: Seq) -> Option<(Seq, &Run)> {
         self.runs.range(seq..).next().map(|(last, run)| (*last, run))
@@ -71,5 +92,20 @@ impl Results {
 
     pub(super) fn has_any_after(&self, through: Seq) -> bool {
         self.run_from(through.next()).is_some()
+    }
+}
+
+/// Returns the events that the notices after a number name.
+async fn erased_between(store: &mut impl Store, after: Seq, end: Position) -> Result<BTreeSet<Seq>, Failure> {
+    // Python passes payloads only for a search that goes backwards.
+    let mut search = Search { is_backwards: true, ..Search::between(notices(), after, end) };
+    let mut erased = BTreeSet::new();
+    loop {
+        let page = store.search(&search).await?;
+        erased.extend(page.events().filter_map(|notice| numbers_in_notice(&notice)).flatten());
+        if !page.has_more {
+            return Ok(erased);
+        }
+        search.before = Some(last_of(&page)?);
     }
 }

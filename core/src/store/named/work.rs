@@ -43,6 +43,7 @@ pub(super) async fn work(
     stored: &Stored,
     results: &mut Results,
 ) -> Result<bool, Failure> {
+    results.drop_erased(store, sight.end).await?;
     let through = stored.checkpoint.through;
     let limit = store.settings.splits_batches().then_some(PAGE_EVENTS);
     let search = Search { limit, ..Search::between(store.settings.query.clone(), through, sight.end) };

@@ -253,11 +253,19 @@ fn a_trim_of_events_that_a_name_has_not_passed_ends_its_instances() {
 
 #[test]
 fn only_the_holder_of_an_earlier_lock_is_replaced_at_once() {
-    let [old, new] = [1, 2].map(|id| Some(LockId(id)));
+    let [old, new] = [1, 2].map(|id| Some(LockId::exclusive(id)));
+    let [old_shared, new_shared] = [1, 2].map(|id| Some(LockId::shareable(id)));
+    let cases = [
+        (old, new, 0),
+        (old, new_shared, 0),
+        (old_shared, new_shared, 0),
+        (old_shared, new, 1_000),
+        (new, new, 1_000),
+        (old, None, 1_000),
+        (None, new, 1_000),
+    ];
     for state in [State::Held, State::Failed] {
-        for (stated, own, waited_ms) in
-            [(old, new, 0), (new, new, 1_000), (old, None, 1_000), (None, new, 1_000)]
-        {
+        for (stated, own, waited_ms) in cases {
             let mut world = World::new("a");
             world.register("mailer", &Checkpoint { lock: stated, ..checkpoint(state, 0) });
             world.lock = own;

@@ -2,6 +2,7 @@
 
 use strandline_core::OwnedDraft;
 use strandline_core::store::Cause;
+use strandline_core::store::erase::NOTICE_TYPE;
 use strandline_core::store::named::{Last, State};
 
 use super::{World, checkpoint, failure};
@@ -95,4 +96,21 @@ fn the_results_outlast_a_trim_of_the_previous_checkpoint() {
     world.run().unwrap();
     assert_eq!(world.handled, [1]);
     assert_eq!(world.written(), "name+held 0, r+held 3, released 3");
+}
+
+#[test]
+fn an_erasure_takes_back_only_the_returned_events_of_its_own_events_and_only_once() {
+    let mut world = failing("aaa", 3);
+    world.is_replying = true;
+    world.page_max = 1;
+    world.results.insert(1, Last::Returned(vec![OwnedDraft::new("t", "personal", "")]));
+    world.before("sleep", |world| {
+        for payload in [r#"{"events":[1]}"#, r#"{"events":[]}"#] {
+            world.append(vec![OwnedDraft::new(NOTICE_TYPE, "strandline", payload)]);
+        }
+        fail_on(world, 3);
+    });
+    world.run().unwrap();
+    assert_eq!(world.handled, [1, 2, 3, 1, 3, 3]);
+    assert!(world.written().contains(", r+r+r+held "));
 }
