@@ -85,7 +85,7 @@ impl ServerFile {
         match credentials {
             Credentials::Tokens(TokenSource::TokenFile(path)) => contents.token_file = Some(absolute(path)?),
             Credentials::Tokens(TokenSource::AccessFile(path)) => {
-                contents.access_file = Some(absolute(path)?)
+                contents.access_file = Some(absolute(path)?);
             }
             Credentials::Secret(secret) => {
                 write_all(&**disk, &disk.create(SECRET_FILE)?, format!("{secret}\n").as_bytes())?;

@@ -156,7 +156,7 @@ fn an_event_with_tags_differs_from_its_copy_without_them() {
     let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), TempDir::new().unwrap());
     record(&root, "plain", "A");
     let tagged = [OwnedDraft::new("t", "s", "A").tag("g")];
-    strandline::EventJournal::open(root.path().join("tagged")).unwrap().append_tagged(None, &tagged).unwrap();
+    EventJournal::open(root.path().join("tagged")).unwrap().append_tagged(None, &tagged).unwrap();
     relay(&servers, &root, ("plain", "s"), 0, "from event 1 on");
     relay(&servers, &root, ("tagged", "s"), 1, "its event 1 differs");
 }

@@ -38,7 +38,7 @@ impl fmt::Display for HistoryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // A selection in Python prints two ids for each event, and `{:016x}` takes several times as long.
         let digits: [u8; 16] = core::array::from_fn(|index| {
-            let value = (self.0 >> (60 - 4 * index)) as u8 & 0xf;
+            let value = ((self.0 >> (60 - 4 * index)) & 0xf) as u8;
             if value < 10 { b'0' + value } else { b'a' + value - 10 }
         });
         f.write_str(str::from_utf8(&digits).map_err(|_| fmt::Error)?)

@@ -30,13 +30,13 @@ pub struct StoreFeed {
 }
 
 enum FeedSource {
-    Local(Feed),
+    Local(Box<Feed>),
     Remote(Box<Following>),
 }
 
 impl StoreFeed {
-    pub(super) const fn local(feed: Feed) -> Self {
-        Self { source: FeedSource::Local(feed) }
+    pub(super) fn local(feed: Feed) -> Self {
+        Self { source: FeedSource::Local(Box::new(feed)) }
     }
 
     pub(super) fn remote(remote: Arc<Remote>, scope: Scope) -> Self {

@@ -147,14 +147,32 @@ async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Resu
         && let Some(name) = &flags.durable
         && let Some(last) = last
     {
-        let accepts = async |sequence| match connection {
-            Some(connection) => client.acknowledge(name, connection, sequence).await.is_ok(),
+        let fetched = Fetched { name, connection, last, has_expired };
+        fetched.confirm(&client, request).await;
+    }
+    Ok(outcome)
+}
+
+/// The end of a durable run with `--fetch-missed`.
+struct Fetched<'a> {
+    name: &'a str,
+    connection: Option<u64>,
+    /// The last event that was printed.
+    last: u64,
+    has_expired: bool,
+}
+
+impl Fetched<'_> {
+    /// Stores the position after the last event, which may be inside a gap.
+    async fn confirm(&self, client: &Client, request: SubscribeRequest) {
+        let accepts = async |sequence| match self.connection {
+            Some(connection) => client.acknowledge(self.name, connection, sequence).await.is_ok(),
             None => false,
         };
-        let mut is_stored = !has_expired && accepts(last).await;
+        let mut is_stored = !self.has_expired && accepts(self.last).await;
         // The server refuses a 0 only if another subscriber has taken over, which must stay connected.
         if !is_stored && accepts(0).await {
-            is_stored = store_in_gap(&client, request, last).await;
+            is_stored = store_in_gap(client, request, self.last).await;
         }
         if !is_stored {
             warn(format_args!(
@@ -162,7 +180,6 @@ async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Resu
             ));
         }
     }
-    Ok(outcome)
 }
 
 /// Prints the line of an event, whose `data` is a CloudEvent in JSON.
