@@ -109,7 +109,7 @@ impl<H: Handler> Instance<'_, H> {
         self.set_may_hold(holder == Some(&self.holder));
         match &sight.newest {
             Some(stored) if self.may_hold => {
-                self.results.note_checkpoint(stored.checkpoint.through, sight.end)
+                self.results.note_checkpoint(stored.checkpoint.through, sight.end);
             }
             _ => self.results = Results::default(),
         }

@@ -183,7 +183,7 @@ impl<H: Handler> Work<'_, '_, H> {
         match &outcome {
             Outcome::Succeeded { events, .. } if is_new => self.results.add(first, seq, events.clone()),
             _ if is_new && first < seq => {
-                self.results.add(first, self.seq_at(indexes.start + count - 2), Vec::new())
+                self.results.add(first, self.seq_at(indexes.start + count - 2), Vec::new());
             }
             _ => {}
         }
