@@ -80,7 +80,7 @@ fn stepped<E>(mut next: impl FnMut() -> Result<ReadStep<EventFraming>, E>) -> &'
 }
 
 fn history_of(position: Position) -> String {
-    position.to_string().split_once('@').unwrap().1.into()
+    position.to_string().split('.').nth(1).unwrap().into()
 }
 
 fn library(place: &Place, saved: Position) -> Vec<Cell> {

@@ -5,8 +5,8 @@ mod older;
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, Uri};
-use strandline::AppendError;
-use strandline::bus::EventBus;
+use strandline::bus::{BusSettings, EventBus};
+use strandline::{AppendError, Directory};
 use strandline_core::{EventDraft, Filter};
 use tempfile::TempDir;
 
@@ -43,7 +43,8 @@ struct Bus(Arc<Published>, EventBus, #[expect(dead_code, reason = "deleted last"
 impl Bus {
     fn new() -> Self {
         let root = TempDir::new().unwrap();
-        let bus = EventBus::open(root.path()).unwrap();
+        let directory = Directory::open(root.path()).unwrap();
+        let (bus, _) = EventBus::open_with(&directory, BusSettings::keep_all()).unwrap();
         bus.publish(EventDraft::new("t", "/a", b"0")).unwrap();
         Self(Arc::default(), bus, root)
     }

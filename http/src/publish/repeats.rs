@@ -87,7 +87,9 @@ pub async fn first_different(
             backend.query_tagged(query, Filter::all().into(), comparison, Comparison::add).await?;
 
         let different = comparison.left.last().copied();
-        if let Some(repeat) = different.filter(|_| !comparison.differs) {
+        if !comparison.differs
+            && let Some(repeat) = different
+        {
             return Err(comparison.unreadable(repeat.original));
         }
         *events = comparison.events;

@@ -12,7 +12,7 @@ use std::thread::{self, Thread};
 use strandline_core::{Condition, Config, EventFraming, IoCause, ReadError, ReadUpTo};
 
 use super::lifecycle::SubscriptionState;
-use super::tests::{draft, open};
+use super::tests::{draft, open, open_with};
 use super::*;
 use crate::disk::test_disk::{EMFILE, ENOSPC, Fault, TestDisk};
 use crate::{AppendError, Directory, Journal, ReadStep};
@@ -253,7 +253,7 @@ fn a_worker_builds_a_missing_index_and_collects_a_selection() {
 #[test]
 fn appends_that_wait_for_the_index_leave_workers_for_other_calls() {
     let disk = TestDisk::new();
-    drop(with_old_events(&disk));
+    open_with(&disk, BusSettings::keep_all()).publish_all([draft(b"old"); 3]).unwrap();
     let directory = Directory::on(disk.clone());
     let (journal, _) =
         Journal::<EventFraming>::open_with(&directory, EVENT_JOURNAL, Config::default()).unwrap();
@@ -272,7 +272,7 @@ fn appends_that_wait_for_the_index_leave_workers_for_other_calls() {
 #[test]
 fn a_task_with_borrowed_events_can_move_between_threads() {
     let disk = TestDisk::new();
-    let bus = open(&disk);
+    let bus = open_with(&disk, BusSettings::keep_all());
     let task = async move {
         let payload = vec![1];
         let (events, unchanged) = ([draft(&payload); 2], Condition::unchanged(Filter::all(), Seq::new(3)));

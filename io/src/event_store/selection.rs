@@ -160,7 +160,10 @@ impl StoreSelection {
 
     /// Gives back the events that were read but not returned, so that a position covers none that are left out later.
     fn unread(&mut self) {
-        let Some(next) = self.events.front().filter(|_| !self.read.is_backwards) else { return };
+        if self.read.is_backwards {
+            return;
+        }
+        let Some(next) = self.events.front() else { return };
         self.anchor = self.position;
         self.read.after = After::Number(next.seq().previous());
         self.read.limit = self.read.limit.map(|limit| limit + self.events.len());

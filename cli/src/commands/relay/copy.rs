@@ -9,6 +9,7 @@ use strandline::session::{EVENTS, INPUT};
 use strandline::tools::{faults_after, read_membership};
 use strandline::{Batch, FollowError, InspectError, ReadStep, Refusal};
 use strandline_cluster::nats::{Relay, RelayedEvent};
+use strandline_core::cluster::Lineage;
 use strandline_core::store::EventIds;
 use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, RecordFraming, Seq};
 use strandline_http::cloud_event::{CloudEvent, encode_tags, to_json};
@@ -87,8 +88,11 @@ impl<'a, F: Printable> Copier<'a, F> {
         let history = histories.current();
         let membership =
             read_membership(source.disk()).map_err(|why| Failure::problem(anyhow::anyhow!(why)))?;
-        let lineage = membership.filter(|_| source.name() == EVENT_JOURNAL).map(|found| found.lineage);
-        let ids = EventIds::of_store(lineage.unwrap_or_default().store(&histories));
+        let lineage = match membership {
+            Some(membership) if source.name() == EVENT_JOURNAL => membership.lineage,
+            _ => Lineage::default(),
+        };
+        let ids = EventIds::of_store(lineage.store(&histories));
         let found = source.inspect_end::<F>()?;
         let end = found.report.end;
         let outcome = Outcome::lacking(None, faults_after(&found));
@@ -206,7 +210,7 @@ impl<'a, F: Printable> Copier<'a, F> {
             headers.insert(ERASED, "true");
         }
         let is_structured = headers.get("Content-Type").is_some();
-        if let Some(event) = F::as_event(&record).filter(|_| !is_structured) {
+        if !is_structured && let Some(event) = F::as_event(&record) {
             headers.insert("ce-id", self.ids.id(event, tags));
         }
         if let Some(history) = self.history {

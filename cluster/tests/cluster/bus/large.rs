@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, mpsc};
 
 use strandline::bus::{BusSettings, Retention};
 use strandline::{AppendError, Directory, Disk, DiskFile, DiskLayer, OwnedDraft, Query, StdDisk, Verify};
+use strandline_http::BatchError;
 use strandline_http::client::Unchanged;
 
 use super::*;
@@ -28,12 +29,16 @@ fn files(nodes: &Nodes, suffix: &str) -> Vec<std::path::PathBuf> {
     paths.filter(|path| path.extension().is_some_and(|found| found == suffix)).collect()
 }
 
+async fn place(node: &ReplicatedBus, id: u64) -> Result<Seq, BatchError> {
+    let payload = event(&id.to_string()) + &" ".repeat(100_000);
+    let draft = OwnedDraft::new("placed", "/shop", payload).tag(&format!("order:{id}"));
+    Ok(node.publish_tagged(None, &[draft]).await?.start)
+}
+
 async fn filled(nodes: &Nodes) -> ReplicatedBus {
     let node = open(nodes);
     for id in 1..=EVENTS {
-        let payload = event(&id.to_string()) + &" ".repeat(100_000);
-        let draft = OwnedDraft::new("placed", "/shop", payload).tag(&format!("order:{id}"));
-        node.publish_tagged(None, &[draft]).await.unwrap();
+        place(&node, id).await.unwrap();
     }
     wait_until("the identities are in files", || files(nodes, "ids").len() == 3);
     node
@@ -41,7 +46,7 @@ async fn filled(nodes: &Nodes) -> ReplicatedBus {
 
 async fn assert_all_known(node: ReplicatedBus) {
     for id in 1..=EVENTS {
-        assert_eq!(publish(&node, &id.to_string()).await, Ok(Seq::new(id)));
+        assert_eq!(place(&node, id).await, Ok(Seq::new(id)));
     }
 }
 
@@ -91,8 +96,8 @@ async fn a_node_that_cannot_read_an_id_stops_instead_of_storing_its_event_twice(
     }
 
     let node = open(&nodes);
-    assert_eq!(publish(&node, "3").await, Ok(Seq::new(3)));
-    assert_eq!(publish(&node, "2").await, Err(AppendError::Closed));
+    assert_eq!(place(&node, 3).await, Ok(Seq::new(3)));
+    assert_eq!(place(&node, 2).await, Err(AppendError::Closed.into()));
     assert!(node.stopped().unwrap().starts_with("event 2 in segment"));
     assert_eq!(node.local().events().durable_end(), Seq::new(EVENTS + 1));
 }

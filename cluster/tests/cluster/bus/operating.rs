@@ -97,9 +97,11 @@ async fn each_change_without_the_cluster_is_shared_once() {
     let nodes = Nodes::new(3);
     let [a, b] = [0, 1].map(|node| nodes.open(node));
     publish_all(&a, 1..=9).await;
-    for name in ["acked", "filtered", "kept", "removed", "reset"] {
+    for name in ["acked", "kept", "removed", "reset"] {
         create(&a, name, 5).await;
     }
+    // A filter can change only while no event waits.
+    create(&a, "filtered", 9).await;
     drop(a);
     let alone = nodes.alone(0);
     alone.force_acknowledge("acked", Seq::new(7)).unwrap();
@@ -125,7 +127,7 @@ async fn each_change_without_the_cluster_is_shared_once() {
     }
     let a = nodes.open(0);
     for bus in [&a, &b] {
-        assert_eq!(positions(bus).await, "acked=7 filtered=5 kept=8 new=3 reset=2");
+        assert_eq!(positions(bus).await, "acked=7 filtered=9 kept=8 new=3 reset=2");
         assert_eq!(
             *bus.local().subscription(bus.find("filtered").unwrap()).unwrap().filter,
             Filter::all().source("/x")
@@ -135,7 +137,7 @@ async fn each_change_without_the_cluster_is_shared_once() {
     create(&b, "removed", 1).await;
     b.force_acknowledge("new", Seq::new(9)).await.unwrap();
     for bus in [&nodes.open(0), &nodes.open(2), &b] {
-        assert_eq!(positions(bus).await, "acked=7 filtered=5 kept=8 new=9 removed=1 reset=2");
+        assert_eq!(positions(bus).await, "acked=7 filtered=9 kept=8 new=9 removed=1 reset=2");
     }
 }
 

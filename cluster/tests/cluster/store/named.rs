@@ -143,13 +143,13 @@ pub(super) fn a_failing_handler_skips_nothing_and_splits_no_batch(place: &Place)
         calls.push(id_of(event));
         match calls.len() {
             3 => Err("the mail server is down".into()),
-            5 => Ok(vec![OwnedDraft::new("", "/mailer", "")]),
+            4 => Ok(vec![OwnedDraft::new("", "/mailer", "")]),
             _ => mail(event),
         }
     };
     catch_up(&mailer(&store, SHORT), failing);
 
-    assert_eq!(calls, [1, 2, 3, 2, 3, 2, 3]);
+    assert_eq!(calls, [1, 2, 3, 3, 3]);
     assert_eq!(mails(&store, Seq::ZERO), [1, 2, 3]);
     let all = checkpoints(&store);
     let failures = all.iter().filter(|checkpoint| checkpoint.state == State::Failed);

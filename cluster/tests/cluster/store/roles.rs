@@ -52,8 +52,8 @@ const TABLE: &[(Role, &str, &str, &str, &str)] = &[
     (Write, "POST", "/v1/subscriptions/{name}/ack", "", r#"{"sequence":1}"#),
     (Admin, "POST", "/v1/subscriptions/{name}/ack", "", r#"{"sequence":2,"force":true}"#),
     (Admin, "DELETE", "/v1/subscriptions/{name}", "", ""),
-    (Admin, "POST", "/v1/compact", "", r#"{"max_age_ms":0,"dry_run":true}"#),
-    (Admin, "POST", "/v1/compact", "", r#"{"max_age_ms":0}"#),
+    (Admin, "POST", "/v1/compact", "", r#"{"max_age_ms":86400000,"dry_run":true}"#),
+    (Admin, "POST", "/v1/compact", "", r#"{"max_age_ms":86400000}"#),
 ];
 
 fn token_of(role: Role) -> String {
