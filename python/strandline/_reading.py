@@ -34,7 +34,7 @@ class Selection(Sequence[StoredEvent]):
         self._scope = Scope(query._items, *check.start(after))
         self._first = store.page(self._scope, PAGE if limit is None else limit, before, backwards, links=True)
         self._events: list[StoredEvent] | None = None
-        # The furthest event of the loops so far.
+        # The furthest event that was taken.
         self._reached: StoredEvent | None = None
         self._is_taken = backwards
         self._end = self._first.position_of(max(self._first.end, self._scope.after))
@@ -45,8 +45,8 @@ class Selection(Sequence[StoredEvent]):
     def position(self) -> str:
         """Where the selection ends. Save it with a state that you compute from the events, and pass it as `after`.
 
-        If only unfinished loops have read the oldest events, it is the position of the furthest event that they got. So
-        the next selection continues after a `break` or an error. `len` and an index take all events.
+        If you have taken only the oldest events, with a loop, an index or a slice, it is the position of the furthest
+        one. So the next selection continues after a `break` or an error. `len` takes all events.
         """
         if self._is_taken or self._reached is None:
             return self._end
@@ -61,10 +61,9 @@ class Selection(Sequence[StoredEvent]):
             self._events = list(self._read())
         return self._events
 
-    def _take_all(self) -> list[StoredEvent]:
-        events = self._load()
-        self._is_taken = True
-        return events
+    def _reach(self, event: StoredEvent) -> None:
+        if self._reached is None or event.seq > self._reached.seq:
+            self._reached = event
 
     def _extended(self) -> Selection:
         """Returns these events and all later matches, but reads only the later ones."""
@@ -76,8 +75,7 @@ class Selection(Sequence[StoredEvent]):
         # As a generator, this sees the events that `list` loads when it asks for the length after the iterator.
         events = self._read() if self._events is None else self._events
         for event in events:
-            if self._reached is None or event.seq > self._reached.seq:
-                self._reached = event
+            self._reach(event)
             yield event
         self._is_taken = True
 
@@ -92,14 +90,21 @@ class Selection(Sequence[StoredEvent]):
         return bool(self._events or self._first.rows)
 
     def __len__(self) -> int:
-        return len(self._take_all())
+        count = len(self._load())
+        self._is_taken = True
+        return count
 
     @overload
     def __getitem__(self, index: int) -> StoredEvent: ...
     @overload
     def __getitem__(self, index: slice) -> list[StoredEvent]: ...
     def __getitem__(self, index: int | slice) -> StoredEvent | list[StoredEvent]:
-        return self._take_all()[index]
+        events = self._load()
+        found = events[index]
+        for event in found if isinstance(found, list) else [found]:
+            self._reach(event)
+            self._is_taken |= event is events[-1]
+        return found
 
     def __repr__(self) -> str:
         return f"<strandline.Selection of {self._query!r} up to {self._end}>"

@@ -49,6 +49,14 @@ def test_the_position_of_a_selection_never_moves_back_over_events_that_were_take
     assert page.position.startswith("1@")
 
 
+def test_a_slice_or_an_index_takes_only_the_events_up_to_its_own(journal):
+    journal.append([OTHER] * 5)
+    for index, rest in [(slice(2), [3, 4, 5]), (0, [2, 3, 4, 5]), (-1, [])]:
+        events = journal.select()
+        events[index]
+        assert [event.seq for event in journal.select(after=events.position)] == rest
+
+
 def test_every_position_has_the_digest_of_its_event(journal):
     journal.append([sell(1), OTHER])
     journal.append([sell(3), OTHER])
