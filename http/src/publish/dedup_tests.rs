@@ -5,7 +5,7 @@ mod older;
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, Uri};
-use strandline::bus::{BusSettings, EventBus};
+use strandline::bus::{BusSettings, EventBus, Retention};
 use strandline::{AppendError, Directory};
 use strandline_core::{EventDraft, Filter};
 use tempfile::TempDir;
@@ -44,7 +44,9 @@ impl Bus {
     fn new() -> Self {
         let root = TempDir::new().unwrap();
         let directory = Directory::open(root.path()).unwrap();
-        let (bus, _) = EventBus::open_with(&directory, BusSettings::keep_all()).unwrap();
+        // Conditions need a chosen limit. With a small one, all ids are in memory.
+        let retention = Retention { age_ms_max: None, compact_above: 20 << 20, bytes_max: 20 << 20 };
+        let (bus, _) = EventBus::open_with(&directory, BusSettings::with_retention(retention)).unwrap();
         bus.publish(EventDraft::new("t", "/a", b"0")).unwrap();
         Self(Arc::default(), bus, root)
     }
