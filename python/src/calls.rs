@@ -102,7 +102,11 @@ impl Calls {
                 let last = open.journal.durable_end().previous();
                 // A decision takes a turn, and returns no position to the program.
                 let is_saved = request.options.ticket.is_none();
-                let end = if is_saved { open.journal.position(last) } else { open.journal.position_in_history(last) };
+                let end = if is_saved {
+                    open.journal.position(last)
+                } else {
+                    open.journal.position_in_history(last)
+                };
                 (open.id, end, open.erasure)
             }
             Lookup::Absent(_) => (0, Position::START, NEVER_ERASED),

@@ -38,7 +38,18 @@ pub struct RequestFields(Vec<ReadFields>, Option<Vec<Draft>>, Option<Start>, Opt
 
 /// The fields of `Page` in `strandline/_store.py`.
 #[derive(IntoPyObject)]
-pub struct PageFields(Rows, bool, u64, String, Vec<u64>, Vec<u64>, BTreeMap<u64, String>, Vec<String>, String, Seen);
+pub struct PageFields(
+    Rows,
+    bool,
+    u64,
+    String,
+    Vec<u64>,
+    Vec<u64>,
+    BTreeMap<u64, String>,
+    Vec<String>,
+    String,
+    Seen,
+);
 
 /// The fields of `Answer` in `strandline/_server/client.py`.
 #[derive(IntoPyObject)]

@@ -72,7 +72,8 @@ fn positions_for_follower(
     look_up: &mut LookUp,
 ) -> Result<BTreeMap<u64, String>, Failure> {
     let (_, after, known) = &call.scope;
-    let unmatched_ends = page.positions.iter().map(|event| event.batch_end).filter(|end| end.digest().is_none());
+    let unmatched_ends =
+        page.positions.iter().map(|event| event.batch_end).filter(|end| end.digest().is_none());
     let mut numbers: BTreeSet<Seq> = unmatched_ends.map(Position::seq).collect();
     if known.is_none() && *after > 0 {
         numbers.insert(Seq::new(*after));
@@ -88,7 +89,12 @@ fn positions_for_follower(
 
 /// Returns a read whose only result is the position at the end of its range.
 pub fn without_events(after: After, before: Option<Seq>) -> store::Read {
-    store::Read { before, limit: Some(0), is_backwards: true, ..store::Read::new(Filter::all().into(), after) }
+    store::Read {
+        before,
+        limit: Some(0),
+        is_backwards: true,
+        ..store::Read::new(Filter::all().into(), after)
+    }
 }
 
 /// Returns the check of the position, if the scope has one, then the read itself, and then one that finds its end.

@@ -176,7 +176,10 @@ pub enum OwnerAnswer {
 impl OwnerAnswer {
     fn rows_mut(&mut self) -> Option<&mut Rows> {
         match self {
-            Self::Page(rows, ..) | Self::LinkedPage(rows, ..) | Self::BatchedPage(rows, ..) | Self::PositionedPage(rows, ..) => Some(rows),
+            Self::Page(rows, ..)
+            | Self::LinkedPage(rows, ..)
+            | Self::BatchedPage(rows, ..)
+            | Self::PositionedPage(rows, ..) => Some(rows),
             _ => None,
         }
     }
@@ -188,7 +191,14 @@ impl Request {
         static SEED: LazyLock<u64> = LazyLock::new(strandline::random_seed);
         let process = *SEED << 32 | u64::from(std::process::id());
         let options = Options { process, ticket, ..Options::default() };
-        Self { journal, call, options, revision: Revision::NEWEST, erasure: None, digests: Digests::default() }
+        Self {
+            journal,
+            call,
+            options,
+            revision: Revision::NEWEST,
+            erasure: None,
+            digests: Digests::default(),
+        }
     }
 
     /// Returns the position that the journal must still have for the scope of this request.
