@@ -75,6 +75,7 @@ class Served(Processes):
     def __init__(self, folder, nats=None, flags=("--max-size", "none"), program="strandline"):
         super().__init__()
         self.program = program
+        folder.mkdir(parents=True, exist_ok=True)
         self.directories = [folder / f"node-{n}" for n in range(3 if nats else 1)]
         self.flags = list(flags)
         if nats:
