@@ -18,7 +18,7 @@ from ._native import FollowerTask
 from ._reading import Follower
 from ._store import PAGE, Cursor, Draft, Item, Page, Scope, Store
 from ._values import NUMBERED_TYPES, Event, StoredEvent, drafts_of, listed, stored_events
-from ._waits import Waits
+from ._waits import Waits, WrongHandler
 
 T = TypeVar("T")
 # The fields of a `Scope`.
@@ -89,6 +89,8 @@ class Driver:
                 await self.drive()
             except Error as late_error:
                 self._log_end(late_error, is_expected=True)
+            if isinstance(error, WrongHandler):
+                raise TypeError(str(error)) from None
             raise
 
     def _check_run(self) -> None:
@@ -274,20 +276,26 @@ def _drafts_in(result: object) -> list[Draft]:
     if type(result) is Event and result.data.__class__ is bytes and result.type not in NUMBERED_TYPES:
         return drafts_of([result])
     if inspect.isawaitable(result):
-        raise TypeError(f"the handler has returned a {type(result).__name__} without waiting for it; add `await`")
+        raise WrongHandler(f"the handler has returned a {type(result).__name__} without waiting for it; add `await`")
     # These are iterable too, so an empty one would otherwise count as no events.
     is_plain_value = isinstance(result, (str, bytes, bytearray, Mapping))
     if is_plain_value or not isinstance(result, (Event, Iterable)):
-        raise TypeError(
+        raise WrongHandler(
             f"the handler must return None, an Event or a list of them, not {type(result).__name__}; "
             "if that is the result of another call, let that call finish, and do not return it"
         )
-    return drafts_of(listed("the result of handler", result))
+    try:
+        return drafts_of(listed("the result of handler", result))
+    except TypeError as error:
+        # A generator is a part of the handler, so its errors are ordinary failures.
+        if inspect.isgenerator(result):
+            raise
+        raise WrongHandler(str(error)) from None
 
 
 def _describe(error: BaseException) -> str:
     """Returns valid Unicode for any exception."""
-    name = type(error).__name__
+    name = "TypeError" if isinstance(error, WrongHandler) else type(error).__name__
     try:
         text = str(error)
     except Exception:  # noqa: BLE001

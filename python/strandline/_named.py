@@ -14,7 +14,7 @@ from ._driver import Driver
 from ._native import CLOSING_MS, FollowerSettings
 from ._store import Scope, Store
 from ._values import Event, StoredEvent
-from ._waits import NEEDS_LOOP, InTask, InThread, NeedsLoop, Waits, finish
+from ._waits import InTask, InThread, Waits, finish
 
 Reaction = Event | Iterable[Event] | None
 
@@ -41,13 +41,11 @@ class NamedFollower:
         and only that event is tried again, after the patience. The call also outlasts a server that is down.
         Once it has reached its store, it outlasts a wrong store or a failed check of a certificate for 15 minutes.
 
-        Raises `Refused` if a returned event matches the follower's query, unless the query names its type.
+        Raises `Refused` if a returned event matches the follower's query, unless the query names its type. Raises
+        `TypeError` if the handler returns something else than events.
         """
-        try:
-            with self._new_run(handler, InThread()) as driver:
-                finish(driver.run())
-        except NeedsLoop:
-            raise TypeError(NEEDS_LOOP) from None
+        with self._new_run(handler, InThread()) as driver:
+            finish(driver.run())
 
     async def run_async(self, handler: Callable[[StoredEvent], Reaction | Awaitable[Reaction]]) -> None:
         """Works like `run` without blocking the loop. The handler runs in one task of the loop, and can be `async`.

@@ -30,8 +30,8 @@ IDLE_SLICE = 1
 NEEDS_LOOP = "handler is async, so run cannot call it; use `await follower.run_async(handler)`"
 
 
-class NeedsLoop(BaseException):
-    """The handler of a blocking run is async. Another attempt is useless, so this ends the run like an interrupt."""
+class WrongHandler(BaseException):
+    """The handler's result has a wrong type. Retries would repeat its effects, so the run ends as by an interrupt."""
 
 
 class InThread:
@@ -66,7 +66,7 @@ class InThread:
     async def result_of(self, pending: Awaitable[object]) -> object:
         if inspect.iscoroutine(pending):
             pending.close()
-        raise NeedsLoop(NEEDS_LOOP)
+        raise WrongHandler(NEEDS_LOOP)
 
 
 class InTask:

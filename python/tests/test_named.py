@@ -169,16 +169,24 @@ def test_with_the_option_the_events_of_a_batch_need_not_fit_together(journal):
     assert sum(1 for _ in journal.select(type="page")) == 24
 
 
-def test_any_other_result_is_a_failure(journal, caplog):
+def test_a_result_that_is_no_event_ends_the_run_instead_of_repeating_the_handler(journal):
+    results = [(True, "not bool"), ("", "not str"), ({}, "not dict"), ([OTHER, "id"], r"\[1\] must be Event, not str")]
+    journal.append(INVOICE)
+    for result, message in results:
+        calls = []
+        with pytest.raises(TypeError, match=message):
+            mailer_of(journal).run(lambda event, calls=calls, result=result: calls.append(event.seq) or result)
+        assert calls == [1]
+        assert place_of(journal) == ("released", 0)
+    assert not journal.select(Query(type="other"))
+
+
+def test_events_that_cannot_be_stored_are_a_failure(journal, caplog):
     def generate():
         yield OTHER
         raise KeyError("late")
 
     results = [
-        (True, "not bool"),
-        ("", "not str"),
-        ({}, "not dict"),
-        ([OTHER, "id"], "handler[1] must be Event, not str"),
         (generate(), "KeyError: 'late'"),
         (Event("", "/python"), "an invalid event"),
         ([Event("t", "/python", bytes(1_000_000))] * 17, "has refused the events"),

@@ -231,15 +231,15 @@ def test_a_scope_of_anyio_and_the_end_of_the_loop_release_the_name(journal, capl
     assert not logged(caplog, logging.ERROR, "")
 
 
-def test_a_forgotten_await_is_a_failure_that_names_it(journal, caplog):
+def test_a_forgotten_await_ends_the_run_with_an_error_that_names_it(journal, caplog):
     mailer = mailer_of(journal)
 
     async def handler(_):
-        mailer.close()
         return asyncio.get_running_loop().create_future()
 
     journal.append(INVOICE)
-    asyncio.run(mailer.run_async(handler))
+    with pytest.raises(TypeError, match="add `await`"):
+        asyncio.run(mailer.run_async(handler))
     assert logged(caplog, logging.ERROR, "returned a Future without waiting for it; add `await`")
     assert place_of(journal) == ("released", 0)
 
