@@ -112,11 +112,7 @@ fn an_equal_payload_with_another_type_source_or_tag_is_another_event() {
         ("tag", ["t", "s", "x"], 1, "its event 1 differs"),
         ("equal", ["t", "s", "g"], 0, "from event 2 on"),
     ] {
-        EventBus::open(root.path().join(name))
-            .unwrap()
-            .events()
-            .append_tagged(None, &[event(words)])
-            .unwrap();
+        EventJournal::open(root.path().join(name)).unwrap().append_tagged(None, &[event(words)]).unwrap();
         relay(&servers, &root, (name, "s"), code, part);
     }
 }

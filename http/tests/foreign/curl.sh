@@ -141,7 +141,7 @@ answers ' 204' "$address/v1/subscriptions/billing" -X DELETE --oauth2-bearer "$s
 same 'the end of a removed subscription' "$(messages 1)" 'event: strandline.ended
 data: {"reason":"taken_over_or_removed"}'
 hang_up
-refuses 404 billing "$address/v1/subscriptions/billing" -X DELETE
+refuses 404 billing "$address/v1/subscriptions/billing" -X DELETE --oauth2-bearer "$secret"
 
 # Send invalid requests.
 refuses 400 'not the expected JSON' "$events" -H "$structured" -d '{"specversion":"1.0"'
