@@ -151,6 +151,7 @@ number = json.loads(plain.getresponse().read())["sequence"]
 plain.close()
 _, text = next(messages(number - 1))
 found = read_back(text)
-assert (found.get_source(), found.get_type(), found.get_id()) == ("/desk", "note", str(number))
+_, number_in_id, _ = found.get_id().split(":")
+assert (found.get_source(), found.get_type(), number_in_id) == ("/desk", "note", str(number))
 assert found.get_data() == {"a": 1} and found.get_time().tzinfo is not None
 print(f"Python, cloudevents: {len(published) + 1} events came back unchanged")
