@@ -35,6 +35,7 @@ mod only_bounded; // Only a chosen limit drops the events of a store.
 #[cfg(unix)]
 mod operations_guide; // The commands of `docs/operations.md`.
 mod origins; // The flag `serve --allow-origin`.
+#[cfg(unix)]
 mod owners; // The owner of a copy that root makes.
 mod pipes; // Slow input and signals.
 mod places; // Paths: how commands find a journal, and errors of paths and output.
