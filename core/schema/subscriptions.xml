@@ -42,7 +42,7 @@
   <!-- The full state of a subscription. acknowledged: the last event that the subscriber processed. resume_from:
        every event before it is acknowledged or does not match the filter. gapEnd: exclusive. gapCount: null if
        unknown. history: the history of the events in which a subscriber last connected. droppedEnd: the subscriber has
-       asked for all events, and has not acknowledged that those before this number were dropped. A message is written
+       requested all events, and has not acknowledged that those before this number were dropped. A message is written
        in the lowest version that has its values. -->
   <sbe:message name="Subscription" id="2" blockLength="74">
     <field name="id" id="1" type="uint64" offset="0"/>

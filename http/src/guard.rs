@@ -24,7 +24,7 @@ use crate::problem::Problem;
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Guard {
     /// The token that clients have to send as `Authorization: Bearer TOKEN`. It has all rights. With a placeholder such
-    /// as `${TOKEN}`, which anybody could guess, the server refuses every client.
+    /// as `${TOKEN}`, which is easy to guess, the server refuses every client.
     /// [`Server::set_access`](crate::Server::set_access) replaces it.
     ///
     /// `None` accepts only requests to `localhost` or a loopback address. The role `admin` then needs

@@ -207,7 +207,7 @@ impl Server {
         self.tokens.replace(access);
     }
 
-    /// Gives the role `admin` to the clients that send this secret as their token, while the server has no tokens.
+    /// Grants the role `admin` to the clients that send this secret as their token, while the server has no tokens.
     /// All other clients of such a server have the role `write`, so they cannot drop events, remove subscriptions or
     /// force acknowledgements.
     ///

@@ -256,7 +256,7 @@ class Query:
     """Matches the events that have one of the sources, one of the types, and all of the tags.
 
     `Query()` matches every event, and `a | b` those that match either query. An empty list raises `ValueError`, so
-    that a computed list never selects the events of everybody.
+    that a computed list never selects all events.
     """
 
     def __init__(self, *, source: Texts | None = None, type: Texts | None = None, tags: Texts = ANY_TAGS) -> None:

@@ -285,7 +285,7 @@ fn parse_item(json: &RawValue, budget: &mut QueryBudget) -> Result<Query, String
 /// Checks an item of a query, and the JSON from which it was parsed.
 ///
 /// # Errors
-/// Refuses an item that has only empty lists. A client that computes a list would get the events of everybody.
+/// Refuses an item that has only empty lists. A client that computes a list would get all events.
 pub fn check_not_emptied(item: &Query, json: &RawValue) -> Result<(), String> {
     if item.as_filter().is_some_and(Filter::is_all) && json.get().contains('[') {
         return Err("all its lists are empty; name a value, or send {} to match every event".into());

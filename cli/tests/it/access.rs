@@ -87,7 +87,7 @@ fn a_bad_access_file_is_refused_before_the_directory_is_created() {
 
 #[test]
 #[cfg(unix)]
-fn a_file_that_everybody_can_change_is_refused() {
+fn a_file_that_every_user_can_change_is_refused() {
     let place = Place::new();
     let path = place.sibling("tokens");
     for (flag, contents) in [("--access-file", &*format!("a read {OLD}\n")), ("--token-file", OLD)] {

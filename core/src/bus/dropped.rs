@@ -1,7 +1,7 @@
 //! The gap of a subscriber that asks for all events after the oldest ones were dropped.
 //!
 //! Any other expired gap ends at the newest event. This one covers only the dropped events, and delivery continues
-//! with the retained ones at once. So it is kept apart from the recorded gap, at which delivery stops.
+//! with the retained ones at once. So it is separate from the recorded gap, at which delivery stops.
 
 use super::gap::{GapReason, SubscriptionGap};
 use super::subscription::Unrecorded;

@@ -67,7 +67,7 @@ pub(crate) struct Recorded {
     pub(crate) gap: Option<RecordedGap>,
     /// The history in which a subscriber last connected. `None` if it is unknown.
     pub(crate) history: Option<HistoryId>,
-    /// The exclusive end of the events that were dropped before the subscriber asked for all, until it acknowledges them.
+    /// The exclusive end of the events that were dropped before the subscriber requested all, until it acknowledges them.
     pub(crate) dropped_end: Option<Seq>,
 }
 

@@ -84,7 +84,7 @@ pub(super) struct Subscription {
     pub(super) given: Given,
     /// The dropped events at the end of the gap that did not match the filter.
     pub(super) unmatched: Range<Seq>,
-    /// The exclusive end of the events that were dropped before the subscriber asked for all, until it acknowledges
+    /// The exclusive end of the events that were dropped before the subscriber requested all, until it acknowledges
     /// their gap.
     pub(super) dropped_end: Option<Seq>,
     /// The history in which a subscriber last connected. `None` if it is unknown.

@@ -137,7 +137,10 @@ impl FromStr for Position {
         if seq > Seq::LAST {
             return Err(InvalidPosition);
         }
-        let Some(ids) = ids.strip_prefix("v2.") else { return Ok(Self::new(seq, Some(parse_id(ids)?))) };
+        let Some(ids) = ids.strip_prefix("v2.") else {
+            let id = parse_id(ids)?;
+            return Ok(Self::new(seq, Some(id)));
+        };
 
         let (history, digest) = ids.split_once('.').ok_or(InvalidPosition)?;
         let digest = NonZeroU64::new(parse_id(digest)?.0).ok_or(InvalidPosition)?;

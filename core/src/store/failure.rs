@@ -95,7 +95,7 @@ impl Failure {
         Self { cause, message: message.to_string(), may_take_effect: false }
     }
 
-    /// Returns the refusal of an append whose id another one has, to which the event `seq` belongs.
+    /// Returns the refusal of an append that reuses the id of the append with the event `seq`.
     pub(crate) fn id_in_use(seq: Seq) -> Self {
         let message = format_args!(
             "{ID_IN_USE} (see event {seq}), so nothing was stored; give each append a new random `id`"
@@ -103,7 +103,7 @@ impl Failure {
         Self::new(Cause::Invalid, message)
     }
 
-    /// Whether an append was refused because another one has its id.
+    /// Whether an append was refused because a different append has its id.
     #[must_use]
     pub fn is_id_in_use(&self) -> bool {
         self.message.starts_with(ID_IN_USE)

@@ -207,7 +207,7 @@ impl Request {
         Ok(())
     }
 
-    /// Whether a read hides the bookkeeping of followers. A server is asked for that once, for all reads.
+    /// Whether a read hides the bookkeeping of followers. A request to a server states that once, for all reads.
     #[must_use]
     pub fn hides_bookkeeping(&self) -> bool {
         self.reads.iter().any(|read| read.query.hides_bookkeeping())

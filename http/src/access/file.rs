@@ -59,7 +59,7 @@ enum LineFault {
     #[error("the third word is not a valid token; use at least {TOKEN_BYTES_MIN} visible ASCII characters")]
     Token,
     #[error(
-        "the third word looks like a placeholder or a quotation; write the token itself, or generate another one"
+        "the third word looks like a placeholder or a quotation; write the token itself, or generate a new one"
     )]
     Placeholder,
     #[error("line {0} has the same token; give each line its own")]
@@ -104,7 +104,7 @@ impl Access {
         text.len() >= TOKEN_BYTES_MIN && text.bytes().all(|byte| byte.is_ascii_graphic())
     }
 
-    /// Returns whether a token looks like the placeholder of a template, which anybody could guess.
+    /// Returns whether a token looks like the placeholder of a template, which is easy to guess.
     #[doc(hidden)]
     #[must_use]
     pub fn is_placeholder(token: &str) -> bool {

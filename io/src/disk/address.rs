@@ -7,8 +7,9 @@ use std::path::Path;
 use strandline_core::remote::hide_secrets;
 
 /// The end of each error about an address.
-pub(crate) const NEXT_STEP: &str = "to reach a server, use `strandline pub` and `strandline sub`, or \
-    `strandline_http::connect` in Rust; for a directory with this name, put `./` before it";
+pub(crate) const NEXT_STEP: &str = "pass the directory of that server; to reach a server by its address, use \
+    `strandline pub` and `strandline sub`, or `strandline_http::connect` in Rust; for a directory with this name, put \
+    `./` before it";
 
 /// The default port of a server, and the usual ones of a proxy. They make an address of any name.
 const KNOWN_PORTS: [u16; 3] = [7878, 8080, 8443];

@@ -1,5 +1,5 @@
 //! Decides whether a missing directory may be created. A store that a mistake has created is empty, so it would sell
-//! every seat again, and acknowledge events that nobody finds later.
+//! every seat again, and acknowledge events that the real store never gets.
 
 use std::io::ErrorKind;
 use std::net::IpAddr;

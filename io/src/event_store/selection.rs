@@ -158,7 +158,7 @@ impl StoreSelection {
         }
     }
 
-    /// Gives back the events that were read but not returned, so that a position covers none that are left out later.
+    /// Puts back the events that were read but not returned, so that a position covers none that are left out later.
     fn unread(&mut self) {
         if self.read.is_backwards {
             return;

@@ -46,7 +46,7 @@ pub fn hand_over<E: Engine>(
     boundary: Boundary,
     on_doubt: OnDoubt,
 ) -> Result<HandoverPlan, SessionOpenError<E::Error>> {
-    // A refusal must not open the journals for writing, because a copy then starts a history of its own.
+    // A refusal must not open the journals for writing, because a copy then starts its own history.
     let settings = SessionSettings::default();
     let inspected = SessionJournals::<Inspected>::open(directory, &settings)?;
     let decided = inspected.decide_handover::<E>(boundary, on_doubt)?;

@@ -199,12 +199,12 @@ impl Log {
         count == 0 || self.entries[count - 1].ends_batch
     }
 
-    /// Whether the rest of an atomic batch is a checkpoint, after so many events.
+    /// Whether the rest of an atomic batch is a checkpoint, after this number of events.
     pub(super) fn precedes_checkpoint(&self, count: usize) -> bool {
         !self.is_batch_end(count) && self.entries[count].checkpoint.is_some()
     }
 
-    /// Whether all checkpoints of a name have had one holder since the log had so many events.
+    /// Whether all checkpoints of a name have had one holder since the log had this number of events.
     pub(super) fn is_held_since(&self, name: &Name, holder: &str, count: usize) -> bool {
         let current = self.entries[..count].iter().rposition(|entry| entry.is_checkpoint_of(name));
         let checkpoints =

@@ -33,7 +33,7 @@ enum Step {
     Restore,
 }
 
-/// What an append relies on.
+/// The feature on which an append relies.
 #[derive(Clone, Copy)]
 enum Append {
     Plain,

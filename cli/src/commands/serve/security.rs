@@ -117,7 +117,7 @@ impl Security {
         self.access.is_some()
     }
 
-    /// Gives a server its tokens or its secret at once. The result passes each change on.
+    /// Sets the tokens or the secret of a server at once. The result passes each change on.
     pub(super) fn protect<'a>(&self, server: &'a Server) -> impl Future<Output = Infallible> + use<'a> {
         if let Credentials::Secret(secret) = &self.credentials {
             server.set_admin_secret(secret).expect("32 hexadecimal digits are a valid secret");

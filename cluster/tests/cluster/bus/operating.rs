@@ -485,7 +485,7 @@ async fn a_subscription_with_a_gap_stays_removed_when_a_node_returns() {
     assert_eq!([positions(&nodes.open(1)).await, positions(&a).await], [""; 2]);
 }
 
-/// Gives a directory the events of a node, without its subscriptions.
+/// Fills a directory with the events of a node, without its subscriptions.
 fn copy_events(node: &ReplicatedBus, to: &std::path::Path) {
     let backup = TempDir::new().unwrap();
     node.local().events().backup(backup.path()).unwrap();

@@ -95,7 +95,7 @@ fn check_returned(events: &[OwnedDraft]) -> Result<usize, InvalidRequest> {
     Ok(bytes)
 }
 
-/// Returns the type of a returned event that the handler would get, although its query has not asked for that type.
+/// Returns the type of a returned event that the handler would get, although its query does not name that type.
 fn unintended_match<'a>(query: &Query, events: &'a [OwnedDraft]) -> Option<&'a str> {
     events.iter().map(OwnedDraft::parts).find_map(|(event, tags)| {
         let is_match = query.selects(event.domain, event.source, event.event_type, tags);

@@ -347,7 +347,7 @@ impl<H: Handler> Work<'_, '_, H> {
         Ok(Flow::Stop)
     }
 
-    /// Works like [`fail`](Self::fail) for a handler that would feed itself for ever, but lets the run end.
+    /// Works like [`fail`](Self::fail) for a handler that would feed itself endlessly, but lets the run end.
     async fn end_run(&mut self, seq: Seq, event_type: &str) -> Result<Flow, Failure> {
         let message = format!(
             "for event {seq}, the handler has returned an event of the type {event_type:?}, which matches the follower's own query; that event is not stored, and event {seq} is not passed. Return an event that does not match, or name the types to handle in the query, and run `{}`",

@@ -58,7 +58,7 @@ pub enum BackupError {
     /// The destination contains another journal of this name, or a newer state of this one. The backup would
     /// mix the records of both.
     #[error(
-        "{path} contains a different history of the journal {journal}, as after `strandline salvage`, `restore --until`, or a crash or disk error that removed unacknowledged events; keep this backup, and choose a new directory for the next one"
+        "{path} contains a different history of the journal {journal}: it is the backup of another store, or this one has had a `strandline salvage`, a `restore --until`, or a crash or disk error that removed unacknowledged events; keep this backup, and choose a new directory for the next one"
     )]
     Occupied {
         /// The directory.

@@ -190,7 +190,7 @@ pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(DIRECTORY_MODE))
 }
 
-/// Gives a directory that root has created to the owner of `original`.
+/// Transfers a directory that root has created to the owner of `original`.
 pub(crate) fn copy_owner(original: &Path, directory: &Path) {
     // Another user may have put a link in the place of the directory.
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -199,7 +199,7 @@ pub(crate) fn copy_owner(original: &Path, directory: &Path) {
     }
 }
 
-/// Gives a private file that root has created to the owner of another one, who could otherwise not open it. A failure
+/// Transfers a private file that root has created to the owner of another file, so that this user can open it. A failure
 /// is not an error, because some file systems have no owners.
 fn hand_over(file: &File, other: impl FnOnce() -> io::Result<fs::Metadata>) {
     if rustix::process::geteuid().is_root()
