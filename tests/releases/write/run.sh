@@ -9,8 +9,9 @@
 #                                                   from 328475e2 on, also erasures, a summary and followers;
 #                                                   from d448f9c3 on, also handovers and a takeover
 #   tests/releases/write/run.sh COMMIT --erased     only erased directories
+#   tests/releases/write/run.sh COMMIT --dropped    only a trimmed bus with its ids, its positions and a pending gap
 #
-# With the last three, BUILT can name a folder that has the release's programs in bin/, and its module in python/.
+# With the last four, BUILT can name a folder that has the release's programs in bin/, and its module in python/.
 set -euo pipefail
 release=$1
 program=${2:-}
@@ -316,6 +317,24 @@ since_rosters() {
   events 61 62 | strandline record backup-continued
 }
 
+# Writes a bus whose subscriber `late` has not acknowledged the gap after 0. Saves its generated ids and its positions.
+dropped() {
+  start strandline serve dropped-bus --max-size 1MiB
+  stop -TERM
+  seq 6 | strandline record dropped-bus
+  strandline compact dropped-bus --through 3
+  start strandline serve dropped-bus
+  curl -fs --max-time 2 "$address/v1/events?subscription=late&last_sequence=0" || [ $? = 28 ]
+  curl -fsS "$address/v1/events" -H 'Accept: application/cloudevents-batch+json' >dropped-bus.page
+  stop -TERM
+  PYTHONPATH=${BUILT:+$BUILT/python} python3 -B >dropped-bus.positions <<END
+import strandline
+with strandline.open("dropped-bus") as journal:
+    for event in journal.select(after=3):
+        print(event.position)
+END
+}
+
 # Removes the end of the last record of both journals.
 tear() {
   for journal in event-journal records; do
@@ -328,6 +347,7 @@ mkdir "$work/data"
 cd "$work/data"
 case $program in
   --erased) erased >/dev/null ;;
+  --dropped) dropped >/dev/null ;;
   --*) with_commands >/dev/null ;;
   *) write-release ;;
 esac

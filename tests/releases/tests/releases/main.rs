@@ -4,7 +4,7 @@
 mod batches; // The stored atomic batches.
 mod clients; // The released `pub` and `sub` with this server.
 mod cluster; // The stored records of clusters.
-mod defaults; // Directories that only the defaults of a release allowed.
+mod defaults; // Directories that the defaults have produced.
 mod erasure; // Erasures in the data of releases.
 mod followers; // The stored checkpoints.
 mod handovers; // The stored handovers of sessions.

@@ -5,7 +5,7 @@ use std::fs;
 use strandline::{EventDraft, EventJournal, Filter, Position, Query, ReadError};
 
 use crate::place::Place;
-use crate::stored::RELEASES;
+use crate::stored::{RELEASES, WRITER_OF_IDS};
 
 /// Returns the positions that the release has printed for a directory.
 fn saved(place: &Place, directory: &str) -> Vec<Position> {
@@ -49,4 +49,16 @@ fn rust_continues_after_a_position_that_python_saved() {
         let later = journal.matching(Query::tagged("tea").after(after_milk));
         assert_eq!(Vec::from_iter(later.map(|event| event.unwrap().seq().get())), [3], "{release}");
     }
+}
+
+#[test]
+fn a_position_of_version_2_resumes_only_with_its_own_digest() {
+    let place = Place::with_data(WRITER_OF_IDS);
+    let journal = EventJournal::open(place.path("dropped-bus")).unwrap();
+    let saved = saved(&place, "dropped-bus");
+    let resumed = saved.iter().map(|position| journal.resume(*position).unwrap().get());
+    assert_eq!(Vec::from_iter(resumed), [4, 5, 6]);
+
+    let moved: Position = saved[0].to_string().replacen("4@", "5@", 1).parse().unwrap();
+    assert!(journal.resume(moved).is_err());
 }
