@@ -35,7 +35,7 @@ def test_a_selection_continues_after_the_last_event_of_an_unfinished_loop(journa
 def test_the_position_of_a_selection_never_moves_back_over_events_that_were_taken(journal):
     journal.append([sell(1), sell(2), sell(3), OTHER])
     whole = journal.select(SEAT).position
-    for take_all in [len, lambda events: events[:], lambda events: list(reversed(events))]:
+    for take_all in [list, lambda events: events[:], lambda events: list(reversed(events))]:
         events = journal.select(SEAT)
         assert any(event.seq == 2 for event in events)
         assert any(event.seq == 1 for event in events)
@@ -49,9 +49,18 @@ def test_the_position_of_a_selection_never_moves_back_over_events_that_were_take
     assert page.position.startswith("1@")
 
 
+def test_counting_the_events_of_a_selection_takes_none_of_them(journal):
+    journal.append([OTHER] * 5)
+    events = journal.select()
+    assert len(events) == 5
+    assert any(event.seq == 2 for event in events)
+    assert len(events) == 5
+    assert [event.seq for event in journal.select(after=events.position)] == [3, 4, 5]
+
+
 def test_a_slice_or_an_index_takes_only_the_events_up_to_its_own(journal):
     journal.append([OTHER] * 5)
-    for index, rest in [(slice(2), [3, 4, 5]), (0, [2, 3, 4, 5]), (-1, [])]:
+    for index, rest in [(slice(2), [3, 4, 5]), (0, [2, 3, 4, 5]), (-1, []), (slice(0), [1, 2, 3, 4, 5])]:
         events = journal.select()
         events[index]
         assert [event.seq for event in journal.select(after=events.position)] == rest
