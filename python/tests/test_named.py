@@ -171,6 +171,7 @@ def test_with_the_option_the_events_of_a_batch_need_not_fit_together(journal):
 
 def test_a_result_that_is_no_event_ends_the_run_instead_of_repeating_the_handler(journal):
     results = [(True, "not bool"), ("", "not str"), ({}, "not dict"), ([OTHER, "id"], r"\[1\] must be Event, not str")]
+    results.append(((sent for sent in [OTHER, True]), "must be Event, not bool"))
     journal.append(INVOICE)
     for result, message in results:
         calls = []
@@ -188,6 +189,7 @@ def test_events_that_cannot_be_stored_are_a_failure(journal, caplog):
 
     results = [
         (generate(), "KeyError: 'late'"),
+        ((len(number) for number in [1]), "TypeError: object of type 'int'"),
         (Event("", "/python"), "an invalid event"),
         ([Event("t", "/python", bytes(1_000_000))] * 17, "has refused the events"),
     ]
