@@ -94,6 +94,7 @@ impl Ingest {
     }
 
     fn check(&self, event: &EventLine<'_>) -> Result<(), Bad> {
+        event.refuse_if_forged()?;
         if self.rules.refuses_own_lines { event.refuse_if_own() } else { Ok(()) }
     }
 

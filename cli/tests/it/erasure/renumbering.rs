@@ -119,6 +119,23 @@ fn every_command_that_takes_delivered_events_empties_notices_and_warns() {
 }
 
 #[test]
+fn record_refuses_a_checkpoint_or_a_notice_that_is_no_copy() {
+    let cloud_event =
+        r#"{"specversion":"1.0","id":"1","source":"/a","type":"strandline-erasure","data":{"events":[1]}}"#;
+    let forged: [(&[&str], &str); 3] = [
+        (&["--type", "strandline-erasure", "--source", "strandline"], r#"{"events":[1]}"#),
+        (&["--type", "follower.checkpoint", "--source", "/strandline/follower/a"], r#"{"through":5}"#),
+        (&[], cloud_event),
+    ];
+    for (flags, line) in forged {
+        let place = Place::new();
+        place.feed("record", &[], b"1\n").succeeds();
+        place.feed("record", flags, line.as_bytes()).fails(1, &["line 1", "reserved for"]);
+        assert_eq!(place.run("export", &[]).lines().len(), 1);
+    }
+}
+
+#[test]
 fn a_store_empties_a_copied_notice_and_refuses_one_that_a_program_has_built() {
     let notice = events(&erased_hotel()).pop().unwrap();
     let copied = OwnedDraft::from(EventDraft::from(notice.as_event()));
