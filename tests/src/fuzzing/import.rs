@@ -68,8 +68,11 @@ fn check_line(line: &[u8], type_member: Option<&str>, time_member: Option<&str>)
     match imported {
         Ok(event) => assert_eq!(event.is_none(), line.trim_ascii().is_empty()),
         Err(reason) => {
-            let is_plain = |value: Value| value.get("specversion").or(value.get("sequence")).is_none();
-            assert!(type_member.is_some() || !value.is_some_and(is_plain), "JSON was refused: {reason}");
+            let has = |name| value.as_ref().is_some_and(|value| value.get(name).is_some());
+            let is_plain = value.is_some() && !has("specversion") && !has("sequence");
+            let may_be_edited = has("domain") && has("type") && has("source") || has("tags") || has("event");
+            let is_own = may_be_edited && reason.contains("looks like a line of");
+            assert!(type_member.is_some() || !is_plain || is_own, "JSON was refused: {reason}");
         }
     }
 }

@@ -34,8 +34,9 @@ const FIRST_MESSAGE_WAIT: Duration = Duration::from_secs(3);
 /// all missed events that are retained, as with --fetch-missed.
 ///
 /// In `sub --durable NAME | worker`, the pipe holds one line at a time, and an event is acknowledged only after
-/// the worker has read its line. So the next run begins with the first line that the worker has not read. To
-/// acknowledge an event only after you have processed it, use a client or HTTP.
+/// the worker has read its line. So the next run begins with the first line that the worker has not read. A file
+/// or a socket does not show that, so there a line counts as read once it is written. To acknowledge an event
+/// only after you have processed it, use a client or HTTP.
 #[derive(Args)]
 pub(crate) struct Flags {
     #[command(flatten)]
