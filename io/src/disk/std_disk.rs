@@ -205,6 +205,8 @@ fn create_missing(path: &Path) -> io::Result<bool> {
         // Another process has created the directory meanwhile.
         Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(true),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(ErrorKind::NotADirectory.into()),
+        // Windows reports that the path was not found.
+        Err(_) if path.parent().is_some_and(Path::is_file) => Err(ErrorKind::NotADirectory.into()),
         Err(error) => Err(error),
     }
 }
