@@ -87,7 +87,7 @@ pub fn run(flags: &Flags) -> ExitCode {
 #[command(about = None, long_about = None)]
 pub struct Workloads {
     /// Play the operator of a journal, a bus or a session: backups, restores, salvages, limits and accidents
-    #[arg(long, alias = "copy", conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster"])]
+    #[arg(long, conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster"])]
     #[cfg_attr(feature = "network", arg(conflicts_with = "network"))]
     operator: bool,
     /// Simulate callers that decide on events and on folded states, together with a plain appender

@@ -48,7 +48,7 @@ fn a_companion_gets_all_arguments_and_decides_the_exit_code() {
     for (arguments, expected) in [
         (&["sim", "--seed", "7"][..], "path/strandline-sim|--seed|7|"),
         (&["sim", "--help"], "path/strandline-sim|--help|"),
-        (&["exchange", "run", "a b", "--in-turn"], "strandline-exchange|run|a b|--in-turn|"),
+        (&["exchange", "run", "a b", "--deterministic"], "strandline-exchange|run|a b|--deterministic|"),
         (&["replay-check", "--", "-dir"], "strandline-exchange|replay-check|--|-dir|"),
         (&["decode"], "strandline-exchange|decode|"),
     ] {

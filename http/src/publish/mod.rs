@@ -7,7 +7,7 @@ pub(crate) mod parse;
 mod progress;
 mod repeats;
 mod retained;
-pub(crate) mod validate;
+mod validate;
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use crate::cloud_event::{CloudEvent, text};
 
 /// The reason why an attribute of a CloudEvent is not valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadAttribute {
+pub(super) enum BadAttribute {
     /// A name contains half a surrogate pair.
     #[error("the name of an attribute is not valid text")]
     NoText,
@@ -93,7 +93,7 @@ fn is_rfc_3339(text: &str) -> bool {
 }
 
 /// Checks that the specification allows all names and values of the attributes. Returns the first error.
-pub(crate) fn check(event: &CloudEvent<'_>) -> Result<(), BadAttribute> {
+pub(super) fn check(event: &CloudEvent<'_>) -> Result<(), BadAttribute> {
     /// These need no check here. Each `CloudEvent` has the first four as non-empty strings.
     const USUAL: [&str; 6] = ["specversion", "id", "source", "type", "data", "data_base64"];
     let mut usual = [None; USUAL.len()];

@@ -1,15 +1,11 @@
 //! Reads valid and invalid JSON Lines as `record --skip-bad` does. The result for each line must be an event with
-//! the line as its payload, a blank line, or an error with the line's number. The deprecated readers must agree.
-#![allow(deprecated)]
-
-use std::io::BufReader;
+//! the line as its payload, a blank line, or an error with the line's number.
 
 use bytes::BytesMut;
 use serde_json::Value;
 use strandline::core::{EventFraming, Framing, LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX, Seq, Timestamp};
 use strandline_cli::fuzzing::{Parsed, read, record};
-use strandline_cli::input::event_lines::{Content, Defaults, EventLines, Reason};
-use strandline_cli::input::lines::{Line, Lines};
+use strandline_cli::input::event_lines::Defaults;
 
 const TYPE: &str = "event";
 const SOURCE: &str = "stdin";
@@ -21,10 +17,8 @@ pub(super) fn run(bytes: &[u8]) {
     // test lines that span several reads.
     let bytes_max = if *limit < 128 { usize::from(*limit) } else { PAYLOAD_BYTES_MAX };
     let buffer_bytes = 1 + usize::from(*buffer);
-    let wanted = plain_lines(input);
     values(input, bytes_max.max(8), buffer_bytes);
-    split(input, &wanted, bytes_max, buffer_bytes);
-    events(input, &wanted, bytes_max, buffer_bytes);
+    plain_lines(input).into_iter().for_each(event);
 }
 
 /// A simple second implementation that splits the input into lines.
@@ -57,56 +51,13 @@ fn values(input: &[u8], bytes_max: usize, piece_bytes: usize) {
     assert_eq!(read(&text, piece_bytes, bytes_max, [false, false]), wanted);
 }
 
-fn split(input: &[u8], wanted: &[&[u8]], bytes_max: usize, buffer_bytes: usize) {
-    let mut lines = Lines::new(BufReader::with_capacity(buffer_bytes, input), bytes_max);
-    for (index, wanted) in wanted.iter().enumerate() {
-        match lines.next_line().expect("memory can be read") {
-            Some(Line::Whole(line)) => {
-                assert_eq!(line, *wanted);
-                assert!(line.len() <= bytes_max, "the line exceeds the limit");
-            }
-            Some(Line::TooLong) => {
-                assert!(wanted.len() > bytes_max, "a line of {} bytes is within the limit", wanted.len());
-            }
-            None => panic!("line {} is missing", index + 1),
-        }
-        assert_eq!(lines.number(), index as u64 + 1);
-    }
-    assert_eq!(lines.next_line().expect("memory can be read"), None);
-}
-
-fn events(input: &[u8], wanted: &[&[u8]], bytes_max: usize, buffer_bytes: usize) {
+fn event(line: &[u8]) {
     let defaults = Defaults { domain: 7, event_type: TYPE.to_owned(), source: SOURCE.to_owned() };
-    let lines = Lines::new(BufReader::with_capacity(buffer_bytes, input), bytes_max);
-    let mut lines = EventLines::new(lines, defaults.clone());
-    for (index, line) in wanted.iter().enumerate() {
-        let number = index as u64 + 1;
-        let Some(content) = lines.next_line().expect("memory can be read") else {
-            panic!("line {number} is missing");
-        };
-        let recorded = record(line, &defaults);
-        match content {
-            Ok(Content::Blank) => {
-                assert!(line.iter().all(u8::is_ascii_whitespace), "a line with text was ignored");
-                assert!(matches!(recorded, Ok(None)), "{recorded:?}");
-            }
-            Ok(Content::Event(event)) => {
-                assert_eq!(event.line(), number);
-                check_accepted(line, event.draft());
-                check_accepted(line, recorded.expect("the line is valid").expect("it has text").draft());
-            }
-            Err(bad) => {
-                assert_eq!(bad.line, number);
-                assert!(bad.to_string().starts_with(&format!("line {number}: ")), "{bad}");
-                check_refused(line, &bad.reason, bytes_max);
-                if !matches!(bad.reason, Reason::TooLong) {
-                    let message = recorded.expect_err("the line is invalid");
-                    assert!(message.starts_with(&bad.reason.to_string()), "{message}");
-                }
-            }
-        }
+    match record(line, &defaults) {
+        Ok(None) => assert!(line.iter().all(u8::is_ascii_whitespace), "a line with text was ignored"),
+        Ok(Some(event)) => check_accepted(line, event.draft()),
+        Err(message) => check_refused(line, &message),
     }
-    assert!(lines.next_line().expect("memory can be read").is_none(), "unexpected additional line");
 }
 
 /// Checks that the event contains the unchanged line, even after it was encoded and decoded.
@@ -141,29 +92,13 @@ fn labels(value: &Value) -> Option<(String, String)> {
     Some((text("type")?, text("source")?))
 }
 
-/// Checks that the reported reason is correct.
-fn check_refused(line: &[u8], reason: &Reason, bytes_max: usize) {
-    let text = std::str::from_utf8(line);
-    let value = text.ok().map(serde_json::from_str::<Value>);
-    match reason {
-        Reason::TooLong => assert!(line.len() > bytes_max),
-        Reason::Nul(column) => assert_eq!(line.iter().position(|byte| *byte == 0), Some(column - 1)),
-        Reason::Encoding(column) => {
-            assert_eq!(text.expect_err("the line is valid UTF-8").valid_up_to(), column - 1);
-        }
-        Reason::ByteOrderMark => assert!(line.starts_with(BYTE_ORDER_MARK)),
-        Reason::Json(message) => {
-            assert!(matches!(value, Some(Err(_))), "{message}: {line:?} is JSON");
-            assert!(message.contains(" at column "), "{message}");
-        }
-        Reason::CloudEvent(_) => {
-            let value = value.and_then(Result::ok);
-            assert!(value.is_none_or(|value| labels(&value).is_none()), "the CloudEvent has all attributes");
-        }
-        Reason::Draft(_) => {
-            let labels = value.and_then(Result::ok).and_then(|value| labels(&value));
-            let wrong = |label: &str| label.len() > LABEL_BYTES_MAX || label.chars().any(char::is_control);
-            assert!(labels.is_none_or(|(event_type, source)| wrong(&event_type) || wrong(&source)));
-        }
-    }
+/// Checks that a refused line has a fault.
+fn check_refused(line: &[u8], message: &str) {
+    assert!(!line.trim_ascii().is_empty(), "a blank line was refused: {message}");
+    let Ok(value) = serde_json::from_slice::<Value>(line) else { return };
+    let Some((event_type, source)) = labels(&value) else { return };
+    let is_wrong = |label: &str| label.len() > LABEL_BYTES_MAX || label.chars().any(char::is_control);
+    let is_marked = value.get("strandlineerased").is_some();
+    let is_too_long = line.len() > PAYLOAD_BYTES_MAX;
+    assert!(is_wrong(&event_type) || is_wrong(&source) || is_marked || is_too_long, "{message}");
 }

@@ -133,9 +133,7 @@ fn upward_paths(file: &Path, code: &str) -> Vec<String> {
         layer == own || row(layer).is_some_and(|row_of_layer| Some(row_of_layer) < row(own))
     };
 
-    // A layer may export its old names.
-    let code = code.replace("pub use crate::deprecated::", "");
-    let mut paths = paths_in_core(file, &code);
+    let mut paths = paths_in_core(file, code);
     paths.retain(|path| !path.first().is_some_and(|name| is_allowed(name)));
     paths.iter().map(|path| path.join("::")).collect()
 }
@@ -144,7 +142,7 @@ fn upward_paths(file: &Path, code: &str) -> Vec<String> {
 fn the_core_has_only_its_layers() {
     let entries = fs::read_dir(repository().join("core/src")).unwrap();
     let mut found = Vec::from_iter(entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()));
-    let mut expected = [&CORE_LAYERS.concat()[..], &["deprecated.rs", "lib.rs"]].concat();
+    let mut expected = [&CORE_LAYERS.concat()[..], &["lib.rs"]].concat();
     found.sort();
     expected.sort_unstable();
     assert_eq!(found, expected);
@@ -181,7 +179,7 @@ fn every_way_to_import_a_higher_layer_of_the_core_is_noticed() {
     assert_eq!(upward("use crate::{Seq as S, remote::{self, Limits},\n};"), ["remote", "remote::Limits"]);
     assert_eq!(upward("let id = crate::Engine::ID;"), ["Engine::ID"]);
     assert_eq!(upward("use super::super::session::Setup;"), ["session::Setup"]);
-    assert_eq!(upward("use crate::named::Name; use crate::deprecated::Side;").len(), 2);
+    assert_eq!(upward("use crate::named::Name; use crate::session::Setup;").len(), 2);
     assert_eq!(upward("use crate::*;").len(), 1);
     assert_eq!(upward("use super::Record; use crate::{Journal, Retention, storage::index};"), [""; 0]);
 }

@@ -321,17 +321,6 @@ fn a_lost_event_counts_once_and_is_a_certain_match_only_without_a_filter() {
 }
 
 #[test]
-#[allow(deprecated, reason = "released programs call it")]
-fn only_a_gap_that_is_not_durable_awaits_its_record() {
-    for missed in [5, 6] {
-        let (mut harness, _) = connected(0, missed);
-        harness.records_flow = false;
-        let id = harness.subscribe(request()).subscription;
-        assert_eq!(harness.bus.awaits_record(id), missed == 6);
-    }
-}
-
-#[test]
 fn the_reasons_of_gaps_have_their_documented_labels() {
     for (reason, label) in
         [(TooMany, "too_many"), (Expired, "expired"), (PastEnd, "past_end"), (Corrupt, "corrupt")]

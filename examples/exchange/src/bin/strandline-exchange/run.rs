@@ -35,7 +35,7 @@ pub(crate) struct Flags {
     ///
     /// The same seed and number of commands then produce the same session, byte for byte, with any number of
     /// producers. To continue an interrupted session, run the same command again.
-    #[arg(long, alias = "in-turn")]
+    #[arg(long)]
     deterministic: bool,
     /// Number of commands between two snapshots of the exchange, so that the session opens quickly
     #[arg(long, value_name = "N")]
