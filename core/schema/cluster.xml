@@ -169,7 +169,7 @@
     <data name="source" id="4" type="varString"/>
     <data name="payload" id="5" type="varBytes"/>
   </sbe:message>
-  <!-- Follows Health in the same message between nodes. Nothing stores it. A node that omits it has no features. -->
+  <!-- Follows Health in the same message between nodes. Nothing stores it. Every node sets both bits, which 0.7.0 checks. -->
   <sbe:message name="Features" id="15" blockLength="8">
     <!-- Bit 0: the node reads ContinuedEvent. Bit 1: it reads TaggedEvent. Ignore unknown bits. -->
     <field name="features" id="1" type="uint64" offset="0"/>

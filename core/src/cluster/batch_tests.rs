@@ -31,10 +31,6 @@ fn batch(events: &str) -> Vec<Bytes> {
     encode_batch(&drafts.iter().map(OwnedDraft::parts).collect::<Vec<_>>(), WALL).unwrap()
 }
 
-fn older(lacks: Features) -> Result<Seq, BatchRefused> {
-    Err(BatchRefused::OlderNode("b".into(), lacks))
-}
-
 fn conflict(seq: u64) -> Result<Seq, BatchRefused> {
     Err(BatchRefused::Unmet(Unmet::Conflict { seq: Seq::new(seq) }))
 }
@@ -52,8 +48,8 @@ impl Node {
         self.member.publish_batch(batch(names), Some(condition))
     }
 
-    fn publish(&mut self, event: &str, run: Option<Token>) -> Token {
-        self.member.publish(batch(event).remove(0), run)
+    fn publish(&mut self, event: &str) -> Token {
+        self.member.publish(batch(event).remove(0))
     }
 
     /// Returns the events of the record that the node appends, with a bar between batches.
@@ -102,19 +98,6 @@ impl Node {
         core::mem::take(&mut self.answers)
     }
 
-    fn hear(&mut self, instance: u64, reads: Features) {
-        let status = Status { node: "b".into(), instance, ..self.member.replica.status() };
-        self.member.handle_features(self.now, &status, reads);
-    }
-
-    /// Returns whether the node refuses a batch because of node b.
-    fn refuses(&mut self) -> bool {
-        let token = self.publish_if("z1 z2", 0);
-        let refuses = self.poll().is_none();
-        let expected = refuses.then(|| (token, older(Features::BATCHES)));
-        assert_eq!(self.answers.pop(), expected);
-        refuses
-    }
 }
 
 #[test]
@@ -175,34 +158,7 @@ fn a_batch_with_a_known_or_repeated_event_is_refused() {
 }
 
 #[test]
-fn an_older_node_blocks_batches_until_it_is_upgraded_gone_or_stopped_anyway() {
-    let blocked = || {
-        let mut node = Node::new();
-        node.hear(1, Features::NONE);
-        assert!(node.refuses());
-        node
-    };
-    let mut upgraded = blocked();
-    upgraded.hear(2, Features::BATCHES);
-    upgraded.hear(1, Features::NONE);
-    assert!(!upgraded.refuses());
-
-    let mut gone = blocked();
-    gone.now = gone.now.after(29_000);
-    gone.member.replica.handle_unavailable(gone.now);
-    gone.now = gone.now.after(29_000);
-    assert!(gone.refuses());
-    gone.now = gone.now.after(1_000);
-    assert!(!gone.refuses());
-
-    let mut stopped = blocked();
-    stopped.read_other(batch("a1 a2")).unwrap();
-    stopped.hear(2, Features::NONE);
-    assert!(!stopped.refuses());
-}
-
-#[test]
-fn a_node_that_joins_listens_before_its_first_batch_or_tag() {
+fn a_node_that_has_joined_appends_its_first_batch_or_tag_at_once() {
     for (events, expected) in [("a1 a2", "a1 a2"), ("a1#x", "a1")] {
         let mut node = Node::new();
         let mut bus = Restore::new().start(BusConfig::default(), node.now, WALL, &View::empty(FIRST));
@@ -217,47 +173,9 @@ fn a_node_that_joins_listens_before_its_first_batch_or_tag() {
             is_unproven: false,
         };
         node.member.join(node.now, joining, &mut bus, FIRST);
-        _ = if events.contains(' ') { node.publish_if(events, 0) } else { node.publish(events, None) };
-        assert_eq!(node.poll().unwrap(), "");
-        node.wins();
-        assert_eq!(node.poll(), None);
-        node.now = node.now.after(1_000);
+        _ = if events.contains(' ') { node.publish_if(events, 0) } else { node.publish(events) };
         assert_eq!(node.poll().unwrap(), expected);
     }
-}
-
-#[test]
-fn a_node_without_tags_blocks_only_tagged_events_and_the_rest_of_their_run() {
-    let mut node = Node::new();
-    node.hear(1, Features::BATCHES);
-    let tagged = node.publish("a1#x", None);
-    node.publish("b1", None);
-    let later = node.publish("a2", Some(tagged));
-    let in_batch = node.member.publish_batch(batch("c1 c2#x"), None);
-    node.member.publish_batch(batch("d1 d2"), Some(Condition::unmatched(Query::tagged("x"), Seq::ZERO)));
-    assert_eq!(node.poll().unwrap(), "b1|d1 d2");
-    node.answers.sort_by_key(|(token, _)| *token);
-    assert_eq!(
-        core::mem::take(&mut node.answers),
-        [tagged, later, in_batch].map(|it| (it, older(Features::TAGS)))
-    );
-
-    // A batch in the log does not stop node b. A tagged event does.
-    node.wins();
-    let tagged = node.publish("a1#x", None);
-    assert_eq!((node.poll(), node.answers.pop()), (None, Some((tagged, older(Features::TAGS)))));
-    node.read_other(batch("e1#x")).unwrap();
-    node.member.publish_batch(batch("c1 c2#x"), None);
-    assert_eq!(node.poll().unwrap(), "c1 c2");
-}
-
-#[test]
-fn a_node_that_a_batch_has_stopped_does_not_block_tags() {
-    let mut node = Node::new();
-    node.read_other(batch("a1 a2")).unwrap();
-    node.hear(1, Features::NONE);
-    node.publish("b1#x", None);
-    assert_eq!(node.poll().unwrap(), "b1");
 }
 
 #[test]
@@ -298,7 +216,6 @@ fn a_tagged_event_has_its_own_id_and_only_one_encoding() {
     };
     assert_eq!(events, [with(17..18, &[1]), with(17..18, &[0])]);
     assert!(decode_tagged(golden).unwrap().1.iter().eq(["y", "x"]));
-    // An earlier release has only this decoder.
     assert_eq!(decode_event(golden), Err(SbeError::Template { template: 16, version: 0, known: 0 }));
     let read = |events: &[Bytes]| Node::new().read_other(events.to_vec());
     assert!(matches!(read(&events[..1]), Err(ReplicaError::Invalid { .. })));
@@ -309,15 +226,11 @@ fn a_tagged_event_has_its_own_id_and_only_one_encoding() {
 }
 
 #[test]
-fn only_a_report_of_this_release_states_all_features() {
+fn a_report_states_that_its_node_reads_batches_and_tags() {
     let status = Node::new().member.replica.status();
     let message = Health::new(super::super::Condition::Ready, "").encode_after(&status);
-    let (earlier, features) = message.split_at(message.len() - 16);
+    let features = &message[message.len() - 16..];
     assert_eq!(features, b"\x08\0\x0f\0\x87\x1c\0\0\x03\0\0\0\0\0\0\0");
-    assert_eq!(
-        [&message, earlier, &status.encode()].map(Health::features),
-        [Features::ALL, Features::NONE, Features::NONE]
-    );
 }
 
 #[test]
@@ -449,10 +362,10 @@ fn a_node_yields_only_while_another_one_waits() {
     let mut node = Node::new();
     node.hear_role("b", Role::WaitingPeer);
     node.hear_role("c", Role::WaitingPeer);
-    node.publish("a1", None);
+    node.publish("a1");
     node.poll();
     node.wins();
-    node.publish("a2", None);
+    node.publish("a2");
     assert_eq!(node.poll(), None);
     node.hear_role("b", Role::Peer);
     assert_eq!(node.poll(), None);
@@ -502,7 +415,7 @@ fn the_events_of_a_store_are_never_duplicates() {
     // Other publishers get the oldest copy, until it is dropped.
     for (first, copy) in [(1, 1), (2, 3), (4, 5)] {
         node.member.replica.handle_recorded(Seq::new(first), Seq::new(10));
-        let token = node.publish("a1", None);
+        let token = node.publish("a1");
         assert_eq!(node.poll(), None);
         assert_eq!(node.answers.pop(), Some((token, Ok(Seq::new(copy)))));
     }
@@ -574,7 +487,7 @@ fn batches_keep_their_order_while_their_conditions_are_searched() {
 fn an_event_is_recognised_if_its_identity_moves_to_the_files_during_its_lookup() {
     let mut node = Node::new();
     node.member.handle_older(Seq::ZERO..FIRST);
-    let token = node.publish("a1", None);
+    let token = node.publish("a1");
     let found_nothing = node.member.poll_lookup().unwrap();
 
     node.read_other(batch("a1")).unwrap();
@@ -584,7 +497,7 @@ fn an_event_is_recognised_if_its_identity_moves_to_the_files_during_its_lookup()
     assert_eq!(node.answers, [(token, Ok(FIRST))]);
 
     // Only the files have it now, and the lookups of this test find nothing there.
-    node.publish("a1", None);
+    node.publish("a1");
     assert_eq!(node.poll().unwrap(), "a1");
 }
 
@@ -593,7 +506,7 @@ fn a_call_passes_a_search_and_returns_to_its_place_after_a_lost_append() {
     let mut node = Node::new();
     node.publish_if("a1", 0);
     let slow = node.member.poll_lookup().unwrap();
-    node.publish("b1", None);
+    node.publish("b1");
     node.publish_call("c1", 1);
     assert_eq!(node.poll().unwrap(), "c1");
 

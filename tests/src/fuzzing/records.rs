@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use strandline::core::cluster::{
-    Features, Health, Label, LogRecord, Membership, Numbered, NumberedCommand, Report, Status,
+    Health, Label, LogRecord, Membership, Numbered, NumberedCommand, Report, Status,
     SubscriptionChange, continues, decode_event, decode_tagged, encode_in_batch,
 };
 use strandline::core::directory::copy::Switch;
@@ -58,11 +58,7 @@ pub(super) fn run(mut bytes: &[u8]) {
     check_register(records[0]);
     if let (Ok(status), Ok(health)) = (Status::decode(records[0]), Health::decode_after_status(records[0])) {
         assert_eq!(Health::decode_after_status(&health.encode_after(&status)), Ok(health.clone()));
-        assert_eq!(Health::features(&health.encode_after(&status)), Features::ALL);
     }
-    assert!(
-        Health::features(records[0]) == Features::NONE || Health::decode_after_status(records[0]).is_ok()
-    );
 }
 
 /// Decodes a report and a label. The label also gets the bytes as hexadecimal digits.

@@ -4,8 +4,6 @@ use std::ops::Range;
 
 use strandline::bus::Filter;
 use strandline::{AppendError, Condition, DraftError};
-use strandline_cluster::Network as _;
-use strandline_cluster::core::Status;
 use strandline_core::Unmet;
 use strandline_http::client::{ClientError, Unchanged};
 use strandline_http::{Backend, BatchError};
@@ -132,26 +130,6 @@ fn batches_keep_their_boundaries_when_a_node_appends_them_again() {
     let a = nodes.open(0);
     assert_eq!(runtime.block_on(batch(&a, "7 8", Some(4))), Ok(7..9));
     assert_eq!(batch_starts(&nodes.open(1), 8), [1, 1, 1, 4, 5, 5, 7, 7]);
-}
-
-#[test]
-fn batches_are_refused_while_an_older_node_reports() {
-    let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
-    let a = nodes.open(0);
-    runtime.block_on(async {
-        // An earlier release sends no features.
-        let older = Status { node: "node 1".into(), instance: 1, ..a.status().unwrap() };
-        nodes.network.send(older.encode()).await;
-        // A node counts as missing only after it was heard.
-        wait_until("the older node is missing", || !a.health().missing.is_empty());
-        let error = serve(&a).await.publish_atomic(&["1", "2"].map(event)).await.unwrap_err();
-        assert!(matches!(error, ClientError::Refused { status, .. } if status == 501), "{error}");
-        assert_eq!(batch(&a, "1", Some(0)).await, Err(AppendError::Unsupported.into()));
-        assert_eq!(publish(&a, "1").await, Ok(Seq::new(1)));
-    });
-    let b = nodes.open(1);
-    wait_until("batches are accepted", || runtime.block_on(batch(&a, "2 3", Some(1))) == Ok(2..4));
-    assert_eq!(batch_starts(&b, 3), [1, 2, 2]);
 }
 
 #[test]

@@ -4,8 +4,7 @@ use std::ops::ControlFlow;
 
 use strandline::bus::EventQuery;
 use strandline::{AppendError, Condition, DraftError, OwnedDraft, Query};
-use strandline_cluster::core::{Health, Status};
-use strandline_cluster::{COMMAND_BYTES_MAX, Network as _};
+use strandline_cluster::COMMAND_BYTES_MAX;
 use strandline_http::{Backend, BatchError};
 
 use super::*;
@@ -124,35 +123,6 @@ fn tags_count_towards_the_limit_of_an_event() {
         Err(BatchError::Append(AppendError::Draft(DraftError::LabelControl { .. })))
     ));
     assert_eq!(publish("a"), Ok(Seq::new(1)..Seq::new(2)));
-}
-
-#[test]
-fn tags_and_the_events_after_them_are_refused_while_an_older_node_reports() {
-    let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
-    let (a, unsupported) = (nodes.open(0), AppendError::from(DraftError::TagsUnsupported));
-    runtime.block_on(async {
-        let older = Status { node: "node 1".into(), instance: 1, ..a.status().unwrap() };
-        let report = Health::new(strandline_cluster::core::Condition::Ready, "").encode_after(&older);
-        // The release before tags states only bit 0.
-        nodes.network.send([&report[..report.len() - 8], &1_u64.to_le_bytes()].concat().into()).await;
-        wait_until("the older node is missing", || !a.health().missing.is_empty());
-        assert_eq!(a.publish_atomic_tagged(&["", "a"].map(draft), None).await, Err(unsupported.into()));
-
-        let publish =
-            |tags, previous: Option<&_>| Backend::publish_tagged(&a, &draft(tags), previous).unwrap();
-        let first = publish("", None);
-        let tagged = publish("a", Some(&first));
-        let waiting = publish("", Some(&tagged));
-        assert_eq!([first.await, tagged.await], [Ok(Seq::new(1)), Err(unsupported)]);
-        let late = Backend::publish(&a, draft("").as_draft(), Some(&waiting)).unwrap();
-        assert_eq!([waiting.await, late.await], [Err(unsupported), Err(unsupported)]);
-
-        let absent = Condition::unmatched(Query::tagged("a"), Seq::ZERO);
-        a.publish_tagged(Some(&absent), &["", ""].map(draft)).await.unwrap();
-    });
-    let b = nodes.open(1);
-    wait_until("tags are accepted", || runtime.block_on(a.publish_tagged(None, &[draft("a")])).is_ok());
-    assert_eq!(tags(&b, 4), ["", "", "", "a"]);
 }
 
 #[tokio::test]
