@@ -9,9 +9,10 @@ use std::time::Instant;
 use bytes::Bytes;
 use strandline::{Engine, Events, Seq};
 use strandline_cluster::core::{
-    AppendFailure, Health, LogRecord, LogUnavailable, RecordId, SharedLog, Status,
+    AppendFailure, Health, LogRecord, LogUnavailable, RecordId, Registrar, SharedLog, Standing, Status,
 };
 use strandline_cluster::{Network, Receiver};
+use strandline_core::Monotonic;
 use strandline_sim::cluster::ModelLog;
 use strandline_testkit::PATIENCE;
 use tokio::sync::broadcast;
@@ -46,7 +47,9 @@ impl MemoryNetwork {
     /// Returns the network for a node that gets this report of another one as soon as it starts. A node
     /// listens only briefly before it begins an empty log, and the other one may not run during that time.
     pub(crate) fn with_report(&self, status: &Status, health: &Health) -> Self {
-        Self { delayed: Some(health.encode_after(status)), ..self.clone() }
+        let registrar = Registrar::new(&status.node, Standing::default(), 0, 1);
+        let report = registrar.report(Monotonic::default(), status, &mut health.clone());
+        Self { delayed: Some(report), ..self.clone() }
     }
 }
 

@@ -97,7 +97,6 @@ impl Node {
         self.answers.sort_by_key(|(token, _)| *token);
         core::mem::take(&mut self.answers)
     }
-
 }
 
 #[test]

@@ -5,8 +5,8 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use strandline::core::cluster::{
-    Health, Label, LogRecord, Membership, Numbered, NumberedCommand, Report, Status,
-    SubscriptionChange, continues, decode_event, decode_tagged, encode_in_batch,
+    Health, Label, LogRecord, Membership, Numbered, NumberedCommand, Report, Status, SubscriptionChange,
+    continues, decode_event, decode_tagged, encode_in_batch,
 };
 use strandline::core::directory::copy::Switch;
 use strandline::core::manifest::ManifestFile;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use serde::Serialize;
-use strandline_cluster::core::{Label, Register, Report, Role, Seat};
+use strandline_cluster::core::{Label, Register, Role};
 use strandline_cluster::nats::{ClusterReport, NodeReport};
 
 use crate::output::terminal::{print_table, printable};
@@ -51,32 +51,25 @@ struct Roster {
     nodes: BTreeSet<String>,
     /// Whether all of them remember that after a full stop.
     protected: bool,
-    /// The nodes whose release remembers nothing.
-    earlier_releases: BTreeSet<String>,
 }
 
 impl Roster {
     fn new(view: &ClusterReport) -> Self {
         let reports = view.nodes.iter().filter_map(|node| node.report.as_ref());
-        let register = Register::merged(view.label.as_ref(), reports.clone());
-        let mut earlier_releases =
-            BTreeSet::from_iter(reports.filter_map(Report::of_earlier_release).map(String::from));
-        earlier_releases.extend(register.seats().filter(Seat::is_provisional).map(|seat| seat.name.into()));
-
-        let mut nodes = earlier_releases.clone();
-        nodes.extend(register.seats().map(|seat| seat.name.into()));
-        Self { protected: !nodes.is_empty() && earlier_releases.is_empty(), nodes, earlier_releases }
+        let register = Register::merged(view.label.as_ref(), reports);
+        let nodes: BTreeSet<String> = register.seats().map(|seat| seat.name.into()).collect();
+        let has_provisional_seat = register.seats().any(|seat| seat.is_provisional());
+        Self { protected: !nodes.is_empty() && !has_provisional_seat, nodes }
     }
 
     fn print(&self, out: &mut impl Write) -> io::Result<()> {
-        let list = |names: &BTreeSet<String>| printable(&Vec::from_iter(names.iter().cloned()).join(", "));
+        let nodes = printable(&Vec::from_iter(self.nodes.iter().cloned()).join(", "));
         if self.protected {
-            writeln!(out, "roster: {}; protected", list(&self.nodes))
+            writeln!(out, "roster: {nodes}; protected")
         } else if self.nodes.is_empty() {
             writeln!(out, "roster: unknown")
         } else {
-            let earlier = list(&self.earlier_releases);
-            writeln!(out, "roster: {}; not protected until you upgrade {earlier}", list(&self.nodes))
+            writeln!(out, "roster: {nodes}; not protected until all these nodes have run together")
         }
     }
 }

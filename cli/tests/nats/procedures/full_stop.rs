@@ -20,7 +20,7 @@ fn a_new_stream_waits_for_all_nodes_and_says_so() {
     let status = site.run(&format!("cluster status bus --json --servers {}", site.servers.addresses()), "");
     assert_eq!(
         status.unwrap().parse::<Value>().unwrap()["roster"],
-        json!({ "nodes": ["a", "b", "c"], "protected": true, "earlier_releases": [] })
+        json!({ "nodes": ["a", "b", "c"], "protected": true })
     );
     for (count, node) in (1..).zip([a, b, c]) {
         site.publish(&node, &count.to_string());

@@ -201,9 +201,7 @@ impl Registrar {
     }
 
     fn learn_seats(&mut self, report: &Report) {
-        if report.is_earlier {
-            self.own.register.roster.keep_listed(Seat::provisional(&report.status.node));
-        } else if self.shares_log(report) {
+        if self.shares_log(report) {
             self.own.register.roster.merge(&report.standing.register.roster);
         }
         // One of the two directories is a raw copy of the other.
@@ -241,7 +239,7 @@ impl Registrar {
     fn roll_call<'a>(&'a self, now: Monotonic, own: &'a Report, empty: EmptyLog) -> RollCall<'a> {
         let answer = |heard: &'a Heard| {
             let is_running = heard.is_running(now);
-            let waits = heard.report.is_earlier || heard.report.waits_for == Some(empty.created);
+            let waits = heard.report.waits_for == Some(empty.created);
             Answer { report: &heard.report, is_running, is_waiting: is_running && waits }
         };
         RollCall { own, answers: self.heard.values().map(answer).collect() }
@@ -308,8 +306,7 @@ impl Registrar {
     pub fn may_serve(&self, now: Monotonic) -> bool {
         let Some(joined) = &self.joined else { return false };
         let entry = |standing: &Standing| standing.register.roster.0.get(&self.own.seat).cloned();
-        let is_witness =
-            |report: &Report| report.is_earlier || entry(&report.standing) == entry(&self.stored);
+        let is_witness = |report: &Report| entry(&report.standing) == entry(&self.stored);
         let mut running = self.heard.values().filter(|heard| heard.is_running(now));
         let is_known = running.all(|heard| is_witness(&heard.report) || heard.report.waits_for.is_some());
         self.has_listened(now) && is_known || now >= joined.since.after(RUNNING_FOR)
@@ -320,12 +317,8 @@ impl Registrar {
     }
 
     fn silent_seats(&self, now: Monotonic) -> Vec<Seat<'_>> {
-        let holds = |report: &Report, seat: &Seat<'_>| match seat.is_provisional() {
-            true => report.is_earlier && *report.status.node == *seat.name,
-            false => report.standing.seat == seat.id,
-        };
         let is_running = |seat: &Seat<'_>| {
-            self.heard.values().any(|heard| heard.is_running(now) && holds(&heard.report, seat))
+            self.heard.values().any(|heard| heard.is_running(now) && heard.report.standing.seat == seat.id)
         };
         let others = self.own.register.seats().filter(|seat| seat.id != self.own.seat);
         others.filter(|seat| self.has_listened(now) && !is_running(seat)).collect()

@@ -79,14 +79,11 @@ impl RollCall<'_> {
     /// Returns the names of the seats that do not answer.
     pub(super) fn missing(&self) -> BTreeSet<Box<str>> {
         let roster = self.roster();
-        let of_earlier_releases = self.answers.iter().filter(|answer| answer.report.is_earlier);
-        let names = of_earlier_releases.flat_map(|answer| &answer.report.missing);
-        let seats = roster.listed().chain(names.map(|name| Seat::provisional(name)));
-        seats.filter(|seat| !self.has_answered(*seat)).map(|seat| seat.name.into()).collect()
+        roster.listed().filter(|seat| !self.has_answered(*seat)).map(|seat| seat.name.into()).collect()
     }
 
     pub(super) fn has_answered(&self, seat: Seat<'_>) -> bool {
-        let holds_seat = |report: &Report| match seat.is_provisional() || report.is_earlier {
+        let holds_seat = |report: &Report| match seat.is_provisional() {
             // Only the name is known, so only an empty directory can be recognised as the wrong one.
             true => *report.status.node == *seat.name && (report.has_events() || !self.own.has_events()),
             false => report.standing.seat == seat.id,

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 /// The number of retired seats that a roster keeps. An old directory can list an earlier one again.
 const RETIRED_MAX: usize = 64;
 
-/// The bit of a seat that stands for the name of a node, because its release has no seats.
+/// The bit of a seat that stands for the name of a node, because its release had no seats. Only stored rosters have such seats.
 const PROVISIONAL: u64 = 1 << 63;
 
 /// A listed seat.
@@ -18,16 +18,12 @@ pub struct Seat<'a> {
     pub name: &'a str,
 }
 
-impl<'a> Seat<'a> {
+impl Seat<'_> {
     pub(super) fn draw(random: u64) -> u64 {
         (random & !PROVISIONAL).max(1)
     }
 
-    pub(super) fn provisional(name: &'a str) -> Self {
-        Self { id: PROVISIONAL | u64::from(crc32c::crc32c(name.as_bytes())), name }
-    }
-
-    /// Whether its node runs a release without seats.
+    /// Whether only the name of its node is known. The node replaces this seat when it joins.
     #[must_use]
     pub const fn is_provisional(&self) -> bool {
         self.id & PROVISIONAL != 0

@@ -121,7 +121,7 @@ impl Takeover<'_> {
         roster.merge(&register.roster);
         let is_known = roster.find(self.standing.seat).is_some();
         if !self.is_forced && (!is_known || roster.listed().any(|seat| seat.is_provisional())) {
-            return Err("the other nodes would not wait for this directory, because it is a copy or was replaced, or because a node has an earlier release; first run all nodes together, until `strandline cluster status` lists them as protected. If the others stay stopped for good, add `--force`".into());
+            return Err("the other nodes would not wait for this directory, because it is a copy or was replaced, or because a node has not stored the roster yet; first run all nodes together, until `strandline cluster status` lists them as protected. If the others stay stopped for good, add `--force`".into());
         }
         Ok(None)
     }

@@ -18,8 +18,6 @@ pub(super) struct Directory {
     pub(super) membership: Option<Membership>,
     /// The notice of the newest erasure.
     pub(super) notice: Option<Seq>,
-    /// Whether its node runs a release without seats.
-    pub(super) is_earlier: bool,
     /// Why its last process could not join.
     pub(super) refusal: Option<Refusal>,
 }
@@ -34,7 +32,7 @@ pub(super) enum Refusal {
 impl Directory {
     pub(super) fn empty(name: &str) -> Self {
         let name = name.into();
-        Self { name, events: Vec::new(), membership: None, notice: None, is_earlier: false, refusal: None }
+        Self { name, events: Vec::new(), membership: None, notice: None, refusal: None }
     }
 
     pub(super) fn end(&self) -> Seq {

@@ -24,26 +24,6 @@ impl World<'_> {
         self.heal(&[])
     }
 
-    /// Founds the cluster with an earlier release, and upgrades one node at a time.
-    pub(super) fn upgrade(&mut self) -> Result<(), String> {
-        self.directories.iter_mut().for_each(|directory| directory.is_earlier = true);
-        self.found()?;
-        let mut losses = 0;
-        for node in self.shuffled() {
-            // The nodes that run know each other in every release.
-            if self.random.random_bool(0.3) {
-                self.lose_log();
-                losses += 1;
-            }
-            self.stop(node);
-            self.directories[node].is_earlier = false;
-            self.start_first(node);
-            // If an earlier release begins a log after a later one, the chain breaks, and a node may need a copy.
-            self.heal(if losses > 1 { &ALL } else { &[] })?;
-        }
-        Ok(())
-    }
-
     pub(super) fn episode(&mut self) -> Result<(), String> {
         let node = self.random.random_range(0..NODES);
         let others: Vec<_> = ALL.into_iter().filter(|other| *other != node).collect();
@@ -183,7 +163,7 @@ impl World<'_> {
         self.heal(&[])
     }
 
-    /// Prepares a deliberate act with a takeover, or else as earlier releases did. Returns whether it was a takeover.
+    /// Prepares a deliberate act with a takeover, or else without one. Returns whether it was a takeover.
     fn prepare(&mut self, node: usize) -> Result<bool, String> {
         if self.random.random_bool(0.3) {
             return self.stop_in_step().map(|()| false);

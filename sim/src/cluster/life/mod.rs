@@ -1,4 +1,4 @@
-//! The life of a cluster: full stops, lost logs, copies, wrong flags, takeovers and upgrades.
+//! The life of a cluster: full stops, lost logs, copies, wrong flags and takeovers.
 //!
 //! The nodes run the production rules for beginning, joining and leaving a log, and exchange real reports. Between
 //! these steps, they only append and read single events, because the other two worlds test the replicas.
@@ -64,9 +64,6 @@ struct World<'a> {
 /// Runs the episodes of a seed.
 pub(super) fn run_life(seed: u64, trace: &mut Trace) -> Result<(), String> {
     let mut world = World::new(seed, seed.is_multiple_of(3), trace);
-    if seed.is_multiple_of(5) {
-        world.upgrade()?;
-    }
     world.found()?;
     (0..4).try_for_each(|_| world.episode())
 }

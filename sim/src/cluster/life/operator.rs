@@ -69,7 +69,7 @@ impl World<'_> {
         if !stored.has_shut_out(&sighting) {
             stored.check_stopped(&self.running_at(old))?;
         }
-        if !joined.is_lost() || directory.is_earlier {
+        if !joined.is_lost() {
             return Ok(false);
         }
         stored.check_move(&joined.address, &sighting, self.sites[old].end(), directory.end())

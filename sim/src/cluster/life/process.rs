@@ -1,7 +1,5 @@
 //! The process of a node. It takes the same steps as `cluster/src/link.rs`, and can crash between any two.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use rand::Rng as _;
 use strandline_core::cluster::{
@@ -17,9 +15,6 @@ use crate::cluster::node::run;
 
 /// The identity of every simulated bus.
 const IDENTITY: &str = "0000000000000001/0000000000000001/0000000000000001/node/0000000000000001";
-
-/// The time for which an earlier release listens before it begins a log, in milliseconds.
-const EARLIER_LISTENS_FOR: u64 = 3_700;
 
 pub(super) struct Process {
     pub(super) site: usize,
@@ -41,9 +36,8 @@ pub(super) struct Process {
     serves_since: u64,
     /// The last report that it has sent.
     pub(super) report: Option<Bytes>,
-    /// What an earlier release remembers: the ends of the nodes that it has heard, and since when the log is empty.
-    ends: BTreeMap<Box<str>, Seq>,
-    empty_since: Option<Monotonic>,
+    /// Whether the log was empty at the last look. The process then reports although it has not joined.
+    sees_empty_log: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,14 +63,11 @@ impl Process {
             has_sold: false,
             serves_since: 0,
             report: None,
-            ends: BTreeMap::new(),
-            empty_since: None,
+            sees_empty_log: false,
         }
     }
 
     pub(super) fn hear(&mut self, now: Monotonic, message: &Message) {
-        let status = Status::decode(&message.bytes).expect("a node has sent the report");
-        self.ends.insert(status.node, status.journal_end);
         self.may_begin |= message.is_from_holder;
         self.registrar
             .handle_report(now, Report::decode(&message.bytes).expect("a node has sent the report"));
@@ -90,15 +81,6 @@ impl Process {
     /// Whether a node that has just joined must have heard this one.
     pub(super) fn has_served_for_a_while(&self) -> bool {
         self.phase == Phase::Serving && self.is_known && self.steps >= self.serves_since + 10
-    }
-
-    /// Returns the beginning of a release without seats, which asks only the nodes that run.
-    fn earlier_beginning(&mut self, now: Monotonic, end: Seq) -> Result<Beginning, LogUnavailable> {
-        let has_listened = self.empty_since.is_some_and(|since| now >= since.after(EARLIER_LISTENS_FOR));
-        if !has_listened || self.ends.values().any(|other| *other > end) {
-            return Err(LogUnavailable::empty());
-        }
-        Ok(self.ends.values().copied().fold(end, Seq::min).into())
     }
 }
 
@@ -146,8 +128,7 @@ impl World<'_> {
         let now = self.now();
         let site = &self.sites[process.site];
         if process.steps.is_multiple_of(10) {
-            process.empty_since =
-                (site.created.is_some() && site.is_lost()).then(|| process.empty_since.unwrap_or(now));
+            process.sees_empty_log = site.created.is_some() && site.is_lost();
             match site.label() {
                 Some(label) => process.registrar.handle_log(now, site.log.end(), Some(label)),
                 None => process.registrar.handle_unavailable(),
@@ -191,16 +172,13 @@ impl World<'_> {
             let label = process.registrar.poll_label();
             self.sites[process.site].write_label(label);
         }
-        if process.report.is_none() && process.phase == Phase::Searching && process.empty_since.is_none() {
+        if process.report.is_none() && process.phase == Phase::Searching && !process.sees_empty_log {
             return Ok(());
         }
 
         let status = self.status(node, process);
         let mut health = Health::new(Condition::Ready, "");
-        let report = match self.directories[node].is_earlier {
-            true => health.encode_after(&status),
-            false => process.registrar.report(self.now(), &status, &mut health),
-        };
+        let report = process.registrar.report(self.now(), &status, &mut health);
         self.send(node, process.site, &report);
         process.report = Some(report);
         Ok(())
@@ -219,16 +197,12 @@ impl World<'_> {
     fn search(&mut self, node: usize, process: &mut Process) -> Result<(), Ended> {
         let now = self.now();
         let status = self.status(node, process);
-        let is_earlier = self.directories[node].is_earlier;
-        let first = match is_earlier {
-            true => process.earlier_beginning(now, status.journal_end),
-            false => process.registrar.beginning(now, &status),
-        };
+        let first = process.registrar.beginning(now, &status);
         let first = first.and_then(|first| {
             self.sites[process.site].created.map(|_| first).ok_or_else(LogUnavailable::empty)
         });
         let begins = first.is_ok() && self.sites[process.site].is_lost();
-        if begins && !is_earlier {
+        if begins {
             if !process.may_begin {
                 return Err(Ended::Crashed);
             }
@@ -258,7 +232,7 @@ impl World<'_> {
         node: usize,
         process: &Process,
         first: Result<Beginning, LogUnavailable>,
-    ) -> Result<(Seq, Option<Admitted>), JoinError> {
+    ) -> Result<(Seq, Admitted), JoinError> {
         let own = &self.directories[node];
         let site = &self.sites[process.site];
         let position = if self.is_session {
@@ -268,9 +242,6 @@ impl World<'_> {
         } else {
             run(join_bus(&site.log, own, first))?.position()
         };
-        if own.is_earlier {
-            return Ok((position, None));
-        }
 
         let label = site.label();
         let standing = process.registrar.standing();
@@ -279,21 +250,16 @@ impl World<'_> {
             true => run(candidate.admit_session(&site.log, own)),
             false => run(candidate.admit_bus(&site.log, own)),
         };
-        Ok((position, Some(admitted?)))
+        Ok((position, admitted?))
     }
 
-    fn enter(&mut self, node: usize, process: &mut Process, admitted: Option<Admitted>) -> Result<(), Ended> {
+    fn enter(&mut self, node: usize, process: &mut Process, admitted: Admitted) -> Result<(), Ended> {
         self.note(node, format_args!("joins site {} before {}", process.site, self.directories[node].end()));
         let site = &self.sites[process.site];
         process.follows = site.created;
-        process.empty_since = None;
-        process.phase = Phase::Serving;
+        process.sees_empty_log = false;
         let mut membership = Membership::new(site.address.clone());
         membership.lineage.identity = IDENTITY.parse().ok().filter(|_| !self.is_session);
-        let Some(admitted) = admitted else {
-            self.directories[node].membership = Some(membership);
-            return Ok(());
-        };
 
         process.phase = Phase::Entering;
         let label = process.registrar.join(self.now(), admitted, self.directories[node].end());
@@ -342,7 +308,7 @@ impl World<'_> {
             return Ok(());
         }
         let is_due = !process.has_sold || self.random.random_bool(0.1);
-        if self.sells && is_due && (process.is_known || self.directories[node].is_earlier) {
+        if self.sells && is_due && process.is_known {
             self.sell(node, process)?;
         }
         Ok(())

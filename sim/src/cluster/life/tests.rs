@@ -1,28 +1,20 @@
-//! Accidents that fork a cluster without seats, and do not fork one with them.
+//! Accidents that would fork a cluster if its nodes had no seats.
 
 use super::*;
 
-fn forks(accident: fn(&mut World<'_>) -> Result<(), String>, is_earlier: bool, is_session: bool) -> bool {
-    let mut trace = Trace::silent();
-    let mut world = World::new(1, is_session, &mut trace);
-    world.directories.iter_mut().for_each(|directory| directory.is_earlier = is_earlier);
-    world.found().unwrap();
-    world.run_for(2_000).unwrap();
-    accident(&mut world)
-        .inspect_err(|violation| assert!(violation.starts_with("C12"), "{violation}"))
-        .is_err()
-}
-
-fn assert_only_earlier_releases_fork(accident: fn(&mut World<'_>) -> Result<(), String>) {
+fn assert_no_fork(accident: fn(&mut World<'_>) -> Result<(), String>) {
     for is_session in [false, true] {
-        assert!(forks(accident, true, is_session));
-        assert!(!forks(accident, false, is_session));
+        let mut trace = Trace::silent();
+        let mut world = World::new(1, is_session, &mut trace);
+        world.found().unwrap();
+        world.run_for(2_000).unwrap();
+        assert_eq!(accident(&mut world), Ok(()), "is_session: {is_session}");
     }
 }
 
 #[test]
 fn a_stale_node_starts_first_after_a_full_stop_and_a_lost_log() {
-    assert_only_earlier_releases_fork(|world| {
+    assert_no_fork(|world| {
         world.stop(0);
         world.run_for(5_000)?;
         world.blackout();
@@ -34,7 +26,7 @@ fn a_stale_node_starts_first_after_a_full_stop_and_a_lost_log() {
 
 #[test]
 fn an_old_directory_with_the_same_last_event_returns_after_a_restore() {
-    assert_only_earlier_releases_fork(|world| {
+    assert_no_fork(|world| {
         world.stop_in_step()?;
         let backup = world.directories[0].copy("a");
         world.directories[2].events.extend(["ann".into(), "tour".into(), "tour".into()]);
@@ -59,7 +51,7 @@ fn an_old_directory_with_the_same_last_event_returns_after_a_restore() {
 
 #[test]
 fn two_nodes_move_to_other_servers_and_one_keeps_the_old_flags() {
-    assert_only_earlier_releases_fork(|world| {
+    assert_no_fork(|world| {
         world.stop_in_step()?;
         world.start(0, 2);
         world.start(1, 2);
