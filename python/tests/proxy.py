@@ -6,6 +6,8 @@ import json
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+IDENTITY = "Strandline-Store"
+
 
 class Proxy(ThreadingHTTPServer):
     request_queue_size = 128
@@ -19,6 +21,7 @@ class Proxy(ThreadingHTTPServer):
         self.requests = []
         self.heads = []
         self.connections = 0
+        self.passes_identity = True
         # Gets each request before the server does.
         self.hold = lambda request: None
         # Gets each request and the bytes of its response, and returns the bytes to send. Other bytes end the connection.
@@ -50,13 +53,19 @@ class Handler(BaseHTTPRequestHandler):
         self.server.heads.append((self.path, self.headers["Host"], self.headers["Authorization"]))
         self.server.hold(request)
         with contextlib.closing(http.client.HTTPConnection(self.server.target)) as target:
-            target.request("POST", "/v1/store", body, {"Content-Type": "application/json"})
+            target.request(
+                "POST", "/v1/store", body, {"Content-Type": "application/json", **self._passed(self.headers)}
+            )
             answer = target.getresponse()
-            original = response(answer.status, answer.read())
+            original = response(answer.status, answer.read(), self._passed(answer.headers))
         changed = self.server.change(request, original)
         self.close_connection = changed is not original
         self.wfile.write(changed)
 
+    def _passed(self, headers):
+        return {IDENTITY: headers[IDENTITY]} if self.server.passes_identity and IDENTITY in headers else {}
 
-def response(status, body):
-    return b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%s" % (status, len(body), body)
+
+def response(status, body, headers=None):
+    lines = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items()).encode()
+    return b"HTTP/1.1 %d X\r\n%sContent-Length: %d\r\n\r\n%s" % (status, lines, len(body), body)

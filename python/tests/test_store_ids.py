@@ -5,6 +5,7 @@ import json
 import shutil
 
 import pytest
+from proxy import Proxy
 from servers import Served
 from shop import counter, sell, sold
 
@@ -48,6 +49,16 @@ def test_a_server_without_its_volume_is_refused_until_the_volume_returns(alone, 
         journal.decide_on(counter(), sell)
         assert sold(journal) == [0, 1]
     assert moves(caplog) == []
+
+
+def test_an_answer_is_refused_while_a_proxy_removes_its_identity(alone):
+    with Proxy(alone.address) as proxy, strandline.open(proxy.address, timeout=600) as journal:
+        for _ in range(2):
+            proxy.passes_identity = False
+            with pytest.raises(strandline.Refused, match="lacks the header `Strandline-Store`"):
+                journal.select()
+            proxy.passes_identity = True
+            assert sold(journal) == []
 
 
 def test_a_call_does_not_reach_another_store_in_the_group_of_a_newer_handle(alone, tmp_path):

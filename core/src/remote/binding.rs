@@ -30,10 +30,8 @@ pub struct Binding {
     /// The newest event that `current` is known to have.
     seen: Option<Position>,
     left: Vec<Left>,
-    /// The member `store` of the answers, which is all that a release without identities states.
+    /// The member `store` of the answers.
     member: StoreId,
-    /// Whether such a release has answered for another store.
-    has_met_stranger: bool,
     has_several_addresses: bool,
 }
 
@@ -136,15 +134,12 @@ impl Binding {
         Some(Expectation::Exactly { identity, cursors })
     }
 
-    /// Returns the member `store` of the next request. A former node refuses all of its values, so a handle with one
-    /// address sends it only if nothing else protects it.
+    /// Returns the member `store` of the next request. It keeps a former node from executing the request of a handle
+    /// that has several addresses, or whose cluster has no identity.
     #[must_use]
     pub fn member(&self) -> Option<StoreId> {
-        if self.has_met_stranger && self.member != StoreId::Cluster {
-            return self.store.map(StoreId::Directory);
-        }
         let has_unnamed_cluster = self.member == StoreId::Cluster && self.current.is_none();
-        (self.has_several_addresses || self.has_met_stranger || has_unnamed_cluster).then_some(self.member)
+        (self.has_several_addresses || has_unnamed_cluster).then_some(self.member)
     }
 
     /// Takes the reply to an attempt that had the header `sent`.
@@ -171,10 +166,10 @@ impl Binding {
     fn hear_answer(&mut self, stated: Option<StoreIdentity>, answer: StoreAnswer) -> Heard {
         let checked = match stated {
             Some(identity) => self.check_stated(identity),
-            None => self.check_unstated(answer.store),
+            None if self.has_identity(answer.store) => Err(Failure::new(Cause::Refused, NO_HEADER)),
+            None => Ok(()),
         };
         if let Err(failure) = checked {
-            self.has_met_stranger |= stated.is_none();
             return Heard::Failure(Failure { may_take_effect: answer.stored.is_some(), ..failure });
         }
 
@@ -200,13 +195,12 @@ impl Binding {
         Err(Failure::new(Cause::Temporary, message))
     }
 
-    /// Checks a server of a release without identities. The handle keeps the identity that it has.
-    fn check_unstated(&mut self, member: StoreId) -> Result<(), Failure> {
-        let StoreId::Directory(store) = member else { return Ok(()) };
-        if self.current.is_some_and(|current| matches!(current.host, StoreHost::Node(_))) {
-            return Err(refusal(NO_NODE));
-        }
-        check_store(*self.store.get_or_insert(store), Some(store))
+    /// Whether the server that has answered with this member must have stated an identity. A cluster has none if its
+    /// log is not on NATS.
+    fn has_identity(&self, member: StoreId) -> bool {
+        let has_named_cluster =
+            self.current.is_some_and(|current| matches!(current.host, StoreHost::Node(_)));
+        has_named_cluster || matches!(member, StoreId::Directory(_))
     }
 
     /// Moves to a server that has refused an expectation, if that is allowed. Returns the warning.
@@ -269,6 +263,7 @@ impl Binding {
 }
 
 const LEFT: &str = "this server has a history of the store that this handle has left, so two copies may be running; stop one of them";
+const NO_HEADER: &str = "the answer lacks the header `Strandline-Store`, so it may come from another store; let your proxy pass this header in both directions";
 const NO_NODE: &str =
     "this server is not a node of the cluster that this handle has used; start it with `--servers`";
 const OTHER_CLUSTER: &str = "this node belongs to another cluster than the one that this handle has used; check its `--cluster` and `--servers`";

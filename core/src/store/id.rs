@@ -33,7 +33,7 @@ impl EventIds {
     }
 }
 
-/// The member `store` of requests and answers. It protects clients and servers of releases without a
+/// The member `store` of requests and answers. It tells a cluster from a single server, even without a
 /// [`StoreIdentity`](crate::remote::StoreIdentity).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StoreId {

@@ -143,23 +143,31 @@ fn a_late_reply_of_an_ended_process_does_not_lead_the_handle_back() {
 }
 
 #[test]
-fn a_handle_keeps_its_identity_when_an_earlier_release_answers() {
-    let is_accepted = |binding: &mut Binding, member| {
-        let reply = Reply { answer: Ok(stored(5, member)), statement: None };
-        matches!(binding.hear(binding.expectation().as_ref(), reply), Heard::Answer(_))
-    };
-    let mut binding = Binding::default();
-    assert!(is_accepted(&mut binding, StoreId::Directory(id(1))));
-    assert_eq!(binding.member(), None);
-    assert!(!is_accepted(&mut binding, StoreId::Directory(id(2))));
-    assert_eq!(binding.member(), Some(StoreId::Directory(id(1))));
-    assert!(is_accepted(&mut binding, StoreId::Cluster));
-    assert_eq!(binding.member(), Some(StoreId::Cluster));
+fn an_answer_is_refused_if_a_proxy_has_removed_its_identity() {
+    let directory = StoreId::Directory(id(1));
+    for (mut binding, member) in [
+        (Binding::new(1), directory),
+        (bound_to(server(Single, 1, 1, &[5])), directory),
+        (bound_to(server(Node(7), 1, 10, &[5])), StoreId::Cluster),
+    ] {
+        let before = binding.expectation();
+        for event in [None, Some(Seq::new(6))] {
+            let answer = StoreAnswer { stored: event, ..stored(6, member) };
+            let Heard::Failure(failure) = hear_unstated(&mut binding, answer) else {
+                panic!("it is believed")
+            };
+            assert_eq!((failure.cause, failure.may_take_effect), (Cause::Refused, event.is_some()));
+            assert!(failure.message.contains("lacks the header `Strandline-Store`"), "{}", failure.message);
+        }
+        assert_eq!(binding.expectation(), before);
+    }
+}
 
-    server(Node(7), 1, 10, &[5]).ask(&mut binding);
-    assert!(is_accepted(&mut binding, StoreId::Cluster));
-    assert!(!is_accepted(&mut binding, StoreId::Directory(id(1))));
-    assert_eq!(server(Node(8), 1, 11, &[5]).ask(&mut binding), "refuses");
+#[test]
+fn a_cluster_with_another_log_than_nats_needs_no_identity() {
+    for mut binding in [Binding::new(1), bound_to(server(Single, 1, 1, &[5]))] {
+        assert!(matches!(hear_unstated(&mut binding, stored(6, StoreId::Cluster)), Heard::Answer(_)));
+    }
 }
 
 /// Returns a binding with one address, after an answer of this server.
@@ -175,7 +183,7 @@ fn attempt(binding: &mut Binding, server: Server) -> Heard {
     binding.hear(sent.as_ref(), server.reply(sent.as_ref()))
 }
 
-/// Takes the answer of a release without identities.
+/// Takes an answer without the header.
 fn hear_unstated(binding: &mut Binding, answer: StoreAnswer) -> Heard {
     binding.hear(binding.expectation().as_ref(), Reply { answer: Ok(answer), statement: None })
 }
@@ -270,7 +278,8 @@ fn a_request_names_its_store_in_the_body_only_if_the_header_may_not_suffice() {
     for (answered, named) in
         [(directory, directory), (StoreId::Cluster, StoreId::Cluster), (directory, StoreId::Cluster)]
     {
-        hear_unstated(&mut several, stored(5, answered));
+        let statement = Some(server(Single, 1, 1, &[5]).identity.into());
+        several.hear(None, Reply { answer: Ok(stored(5, answered)), statement });
         assert_eq!(several.member(), Some(named));
     }
 
@@ -279,8 +288,4 @@ fn a_request_names_its_store_in_the_body_only_if_the_header_may_not_suffice() {
     assert_eq!(one.member(), Some(StoreId::Cluster));
     server(Node(7), 1, 10, &[5]).ask(&mut one);
     assert_eq!(one.member(), None);
-    for _ in 0..2 {
-        hear_unstated(&mut one, stored(5, directory));
-        assert_eq!(one.member(), Some(StoreId::Cluster));
-    }
 }

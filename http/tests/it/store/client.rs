@@ -110,6 +110,21 @@ fn a_caller_that_gives_up_after_a_conflict_ends_its_turn() {
 }
 
 #[test]
+fn an_answer_is_refused_while_a_proxy_removes_its_identity() {
+    with_stopped_clock(async {
+        let server = keeping_all().await;
+        let tap = WireTap::to(&server);
+        let (store, sales) = (tap.store(FOREVER), sales());
+        tap.line().hides_identity = true;
+        let refused = sell(&store, &sales, 1).await.unwrap_err();
+        assert!(matches!(refused, StoreError::Refused { .. }), "{refused:?}");
+        assert!(refused.to_string().contains("lacks the header `Strandline-Store`"), "{refused}");
+        tap.line().hides_identity = false;
+        assert_eq!(sell(&store, &sales, 1).await.unwrap(), (1, true));
+    });
+}
+
+#[test]
 fn lost_answers_neither_fail_nor_double_a_call() {
     with_stopped_clock(async {
         let server = keeping_all().await;

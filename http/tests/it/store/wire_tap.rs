@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use strandline::EventStore;
+use strandline_core::remote::STORE_HEADER;
 use strandline_http::client::{Client, Connect, Connecting};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -25,11 +26,19 @@ pub(super) struct Line {
     pub(super) answers_to_lose: usize,
     /// Whether new connections fail, once no more answers are to be lost.
     pub(super) is_down: bool,
+    /// Whether answers arrive without the header `Strandline-Store`.
+    pub(super) hides_identity: bool,
 }
 
 impl WireTap {
     pub(super) fn to(server: &Running) -> Self {
-        let line = Line { address: server.address, requests: 0, answers_to_lose: 0, is_down: false };
+        let line = Line {
+            address: server.address,
+            requests: 0,
+            answers_to_lose: 0,
+            is_down: false,
+            hides_identity: false,
+        };
         Self(Arc::new(Mutex::new(line)))
     }
 
@@ -80,6 +89,13 @@ impl AsyncRead for Tapped {
             line.answers_to_lose -= 1;
             buffer.set_filled(before);
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        if line.hides_identity {
+            let received = &mut buffer.filled_mut()[before..];
+            let name = STORE_HEADER.as_bytes();
+            if let Some(at) = received.windows(name.len()).position(|it| it.eq_ignore_ascii_case(name)) {
+                received[at] = b'x';
+            }
         }
         Poll::Ready(Ok(()))
     }

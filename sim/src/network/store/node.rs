@@ -65,8 +65,7 @@ impl Node {
             .map_err(|Stopped(why)| format!("cannot open the bus of a node: {why}"))?;
         let backend = SimBackend::new(machine, disk, Arc::new(self.ledger.clone()), salt);
         let copy = Arc::clone(&backend.inner);
-        // Some nodes run a release without identities.
-        copy.lock().identity = if salt.is_multiple_of(4) { None } else { cluster_identity() };
+        copy.lock().identity = cluster_identity();
         if self.way == FOUNDER {
             copy.lock().machine.events.history = founder_history();
         }
