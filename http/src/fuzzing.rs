@@ -34,11 +34,6 @@ pub fn publish(
     Ok(publication.atomic.and_then(|atomic| atomic.condition))
 }
 
-/// Returns whether the client asks a server to confirm that it has tags, when it publishes this event.
-pub fn has_tags(event: &str) -> bool {
-    crate::tags::has_tags(event)
-}
-
 /// Parses a request for a page. Also returns its limit, and the link to the page after the event `last`.
 pub fn page_request(
     query: &str,
@@ -51,7 +46,7 @@ pub fn page_request(
 
 /// Parses a request for a stream.
 pub fn subscribe(headers: &HeaderMap, query: &str) -> Result<SubscribeRequest, Problem> {
-    follow::parse_request(headers, Some(query)).map(|(request, _)| request)
+    follow::parse_request(headers, Some(query))
 }
 
 /// Returns whether the body is a valid acknowledgement.

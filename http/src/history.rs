@@ -6,7 +6,7 @@ use strandline_core::HistoryId;
 use crate::parameters::{Parameters, header};
 use crate::problem::Problem;
 
-/// The header of requests and answers. Earlier servers ignore it, but would refuse the parameter `history`.
+/// The header of requests and answers.
 const HEADER: &str = "strandline-history";
 
 /// Returns the history of the position in a request. The header takes precedence over the query, which may

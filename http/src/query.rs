@@ -122,7 +122,7 @@ pub(crate) fn of_page(parameters: &Parameters) -> Result<Query, Problem> {
     }
 }
 
-/// Writes the parameters that [`of_page`] reads. Older servers know those of one item without tags.
+/// Writes the parameters that [`of_page`] reads.
 pub(crate) fn write_for_page(parameters: &mut Serializer<'_, String>, query: &Query) {
     let mut items = query.items();
     if let (Some((filter, tags)), None) = (items.next(), items.next()) {

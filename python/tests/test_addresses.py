@@ -123,7 +123,6 @@ def test_a_proxy_gets_the_path_and_the_login_of_an_address(alone):
         (200, b"<html>", strandline.Refused, "check the address"),
         (302, b"", strandline.Refused, "no redirect"),
         (404, b"<html>", strandline.Refused, "check the path"),
-        (404, b'{"detail": "there is nothing at /v1/store; see /v1/events"}', strandline.Refused, "upgrade"),
         (413, b"", ValueError, "client_max_body_size"),
     ],
 )

@@ -13,8 +13,6 @@ const KINDS: [(Cause, &str); 6] = [
     (Cause::Refused, "refused"),
 ];
 
-/// The answer of a release without the route.
-const NO_ROUTE: &str = "there is nothing at /v1/store; see /v1/events";
 /// The beginning of the answer to any unknown path.
 const WRONG_PATH: &str = "there is nothing at ";
 
@@ -41,12 +39,6 @@ pub fn parse(status: u16, body: &[u8], describe: impl FnOnce(Option<&str>) -> St
     let cause = problem.as_ref().and_then(|problem| cause_of(problem.kind.as_deref()?));
     if let Some((cause, detail)) = cause.zip(detail) {
         return Failure::new(if status == 413 { Cause::TooLong } else { cause }, detail);
-    }
-    if detail == Some(NO_ROUTE) {
-        return Failure::new(
-            Cause::Refused,
-            "the server runs a release without `POST /v1/store`; upgrade it",
-        );
     }
     // A gateway can send such a document too, after it has passed the request on.
     let is_from_server = detail.is_some_and(|detail| status == 429 || detail.starts_with(WRONG_PATH));

@@ -4,7 +4,7 @@
 //! copied with the directory. So commands read the file only if a process has the directory open. They also
 //! send the identity of the directory with each request, and a server that has another directory open refuses
 //! the request. Any program can take the address of a killed server, so a token is sent only while the server
-//! holds the file. Servers of earlier releases do not hold it, and are asked only if they need no token.
+//! holds the file.
 //!
 //! A server without tokens writes a random secret to a second file, which commands treat as its token file. Like all
 //! files of the directory, only the owner can read it. The secret ends with the server, so a copy of it is worthless.
@@ -239,9 +239,7 @@ impl RunningServer {
         let token_file = if has_secret { Some(directory.join(SECRET_FILE)) } else { token_file };
         let tokens = TokenSource::of(token_file, access_file);
         if tokens.is_some() && !announcement.is_held {
-            let reason =
-                format!("the server at {address} has ended, or is of an earlier release and needs a restart");
-            return Err(Failure::from(locked).context(reason));
+            return Err(Failure::from(locked).context(format!("the server at {address} has ended")));
         }
 
         let client = match address.strip_prefix("unix:") {

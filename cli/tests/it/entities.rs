@@ -1,8 +1,6 @@
 //! Clients that follow or fold one entity on a server: `sub --tag`, and a connected store.
 
 use std::fs;
-use std::io::{self, Write as _};
-use std::net::TcpListener;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -295,21 +293,6 @@ fn a_durable_name_and_an_empty_tag_are_refused() {
     sub(&address, "--tag a --durable name").fails(2, &["--durable", "--after"]);
     let empty = sub(&address, "--tag=");
     assert!(empty.code == 2 && empty.err.contains("--tag"), "{empty:?}");
-}
-
-#[test]
-fn a_server_without_the_store_is_named_as_too_old() {
-    let listener = TcpListener::bind(ANY_PORT).unwrap();
-    let address = format!("http://{}", listener.local_addr().unwrap());
-    thread::spawn(move || {
-        let body = r#"{"detail":"there is nothing at /v1/store; see /v1/events"}"#;
-        let (mut stream, _) = listener.accept().unwrap();
-        stream.peek(&mut [0]).unwrap();
-        write!(stream, "HTTP/1.1 404 Not Found\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
-        // Closing with an unread request would reset the connection.
-        let _ = io::copy(&mut stream, &mut io::sink());
-    });
-    sub(&address, "--tag a").fails(2, &[&address, "upgrade it"]);
 }
 
 #[test]

@@ -32,10 +32,7 @@ fn commands_change_the_bus_of_a_running_server() {
     let place = Place::new();
     let (server, _) = serve_events(&place, &["--listen", "127.0.0.1:0"], &[]);
     let done = place.run("ack", &["late", "6", "--force"]);
-    assert_eq!(
-        done.succeeds().text(),
-        "{\"name\":\"late\",\"acknowledged\":6,\"pointer\":6,\"skipped\":4}\n"
-    );
+    assert_eq!(done.succeeds().text(), "{\"name\":\"late\",\"acknowledged\":6,\"skipped\":4}\n");
     assert_eq!(subscriptions(&place)[0]["acknowledged"], 6);
     let_events_age();
     let done = place.run("compact", &["--max-age", "0ms", "--json"]).succeeds().json().remove(0);

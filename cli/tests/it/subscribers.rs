@@ -158,10 +158,7 @@ fn ack_skips_events_for_a_disconnected_subscriber() {
     place.run("ack", &["nobody", "7", "--force"]).fails(2, &["no durable subscription \"nobody\""]);
     assert_eq!(place.files(), before);
     let done = place.run("ack", &["context", "7", "--force"]);
-    assert_eq!(
-        done.succeeds().text(),
-        "{\"name\":\"context\",\"acknowledged\":7,\"pointer\":7,\"skipped\":4}\n"
-    );
+    assert_eq!(done.succeeds().text(), "{\"name\":\"context\",\"acknowledged\":7,\"skipped\":4}\n");
     assert_eq!(
         (&subscriptions(&place)[0]["acknowledged"], &subscriptions(&place)[0]["pins"]),
         (&json!(7), &json!(8))
@@ -169,7 +166,7 @@ fn ack_skips_events_for_a_disconnected_subscriber() {
     let back = place.run("ack", &["context", "5", "--force"]);
     assert_eq!(
         back.succeeds().text(),
-        "{\"name\":\"context\",\"acknowledged\":7,\"pointer\":7,\"skipped\":0}\n",
+        "{\"name\":\"context\",\"acknowledged\":7,\"skipped\":0}\n",
         "the position never moves back"
     );
 }

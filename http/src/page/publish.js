@@ -52,8 +52,7 @@ function report(text, isProblem) {
 async function publish(id, data) {
   const headers = { 'Content-Type': 'application/cloudevents+json' };
   const tags = joinedTags();
-  const path = tags === '' ? 'v1/events' : 'v1/events?tagged=true';
-  const response = await request(path, { method: 'POST', headers, body: cloudEvent(id, tags, data) });
+  const response = await request('v1/events', { method: 'POST', headers, body: cloudEvent(id, tags, data) });
   const { sequence } = await response.json();
   const words = response.status === 201 ? 'Published as' : 'Already published as';
   report(`${words} ${sequence}.`, false);

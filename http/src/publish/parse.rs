@@ -112,7 +112,7 @@ pub(crate) fn parse(headers: &HeaderMap, query: Option<&str>, body: &[u8]) -> Re
 
 /// Refuses tags in a place from which the format of the request does not take them.
 fn check_tags(headers: &HeaderMap, parameters: &Parameters, events: &[Incoming]) -> Result<(), Problem> {
-    // This parameter has no effect here. An older server refuses it, instead of ignoring the tags.
+    // This parameter has no effect. Clients of 0.7.0 send it.
     if parameters.one("tagged")?.is_some_and(|value| value != "true") {
         return Err(Problem::bad("the parameter `tagged` is not valid; use `true`, or remove it"));
     }

@@ -127,8 +127,6 @@ connection=${greeting##*\"connection\":}
 connection=${connection%%[!0-9]*}
 same 'a durable subscription' "$(messages 4 | tail -n 3)" 'event: strandline.awaiting_ack
 data: {"sequence":6}'
-same 'the deprecated notice' "$(messages 1)" 'event: strandline.awaiting
-data: {"sequence":6}'
 answers ' 204' "$address/v1/subscriptions/billing/ack" -d "{\"sequence\":5,\"connection\":$connection}"
 refuses 409 'the last delivered event is 6' "$address/v1/subscriptions/billing/ack" -d "{\"sequence\":7,\"connection\":$connection}"
 answers ' 204' "$address/v1/subscriptions/billing/ack" -d '{"sequence":5}'

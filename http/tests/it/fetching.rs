@@ -171,7 +171,6 @@ fn a_gap_names_the_page_with_its_events() {
         publish(&running, 1_501..=1_501).await;
         running.bus.publish_all(drafts(1)).unwrap();
         assert_eq!(stream.event().await.1, "strandline.awaiting_ack");
-        assert_eq!(stream.event().await.1, "strandline.awaiting");
         assert_eq!(stream.event().await.0, Some(1_502), "event 1501 has another type");
     });
 }

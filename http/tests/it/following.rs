@@ -169,7 +169,6 @@ fn a_durable_subscription_continues_after_the_last_acknowledgement() {
         );
         // Another connection takes over the subscription, which ends the first stream.
         assert_eq!(second.event().await.1, "strandline.awaiting_ack");
-        assert_eq!(second.event().await.1, "strandline.awaiting");
         let _third = running.stream("?subscription=a%20b", &[]).await;
         assert_eq!(second.event().await.1, "strandline.ended");
         assert_eq!(second.next().await, None);

@@ -193,8 +193,7 @@ fn check_publish(request: &Request<'_>) -> Result<(), Problem> {
 
 /// Checks an accepted event against the rules of CloudEvents 1.0.
 fn check_cloud_event(id: &str, draft: EventDraft<'_>, tags: &[&str]) {
-    let text = str::from_utf8(draft.payload).expect("JSON is text");
-    assert_eq!(parsers::has_tags(text), !tags.is_empty(), "the client misjudges {text}");
+    str::from_utf8(draft.payload).expect("JSON is text");
     // `Value` cannot represent all JSON, for example half a surrogate pair.
     let Ok(event) = serde_json::from_slice::<Value>(draft.payload) else { return };
     let joined = event["strandlinetags"].as_str().unwrap_or_default();
@@ -281,7 +280,7 @@ fn check_subscribe(request: &Request<'_>) -> Result<(), Problem> {
     let in_query = request.value("lastEventId").filter(|id| !id.is_empty());
     let wanted = match request.header("last-event-id").or(in_query.as_deref()) {
         // A received event is not processed yet, so it must not move the position.
-        Some(_) if is_explicit && request.value("seen").is_none() => None,
+        Some(_) if is_explicit => None,
         Some(id) => Some(id.parse().expect("only a number is accepted")),
         None => request.number("last_sequence"),
     };

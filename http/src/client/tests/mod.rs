@@ -108,7 +108,8 @@ async fn a_batch_keeps_its_condition_at_the_next_node_and_a_conflict_is_final() 
     let unchanged = Unchanged::new(&["/a"], 6, "00000000000000ab".parse().ok());
     assert_eq!(client.publish_if(&unchanged, &["1", "2"]).await.unwrap(), 7..9);
     assert_eq!(b.count("strandline-history: 00000000000000ab"), 1);
-    assert_eq!((b.count("?atomic=true&unchanged_source=%2Fa&unchanged_after=6 "), b.count("[1,2]")), (1, 1));
+    assert_eq!((b.count(&format!("?atomic=true&{} ", unchanged.parameters())), b.count("[1,2]")), (1, 1));
+    assert_eq!((b.count("&unchanged_query="), b.count("%2Fa"), b.count("&unchanged_after=6 ")), (1, 1, 1));
     let error = nodes([&[Silence], &[conflict]]).0.publish_if(&unchanged, &["1"]).await.unwrap_err();
     assert!(matches!(error, ClientError::Conflict { sequence: 9 }), "{error}");
 }
@@ -127,38 +128,10 @@ async fn any_other_refusal_of_a_batch_after_a_lost_answer_is_uncertain() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_without_batches_is_not_believed_to_be_atomic() {
-    let older = Problem(400, r#"{"detail":"there is no parameter `atomic`; use type, source, domain"}"#);
-    for (reply, words) in [
-        (older, "upgrade it"),
-        (Json(r#"{"sequences":[7,9]}"#), "not adjacent"),
-        (Json(r#"{"sequences":[]}"#), "not adjacent"),
-    ] {
+async fn a_batch_without_adjacent_numbers_is_not_believed_to_be_atomic() {
+    for reply in [Json(r#"{"sequences":[7,9]}"#), Json(r#"{"sequences":[]}"#)] {
         let error = nodes([&[reply]]).0.publish_atomic(&["1", "2"]).await.unwrap_err();
-        assert!(error.to_string().contains(words), "{error}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn only_a_request_with_tags_has_the_parameter_that_an_older_server_refuses() {
-    let older = Problem(400, r#"{"detail":"there is no parameter `tagged`; use type, source, domain"}"#);
-    for (event, count) in [
-        (r#"{"strandlinetags":"a"}"#, 5),
-        (r#"{"strandline\u0074ags":"a"}"#, 5),
-        (r#"{"strandlinetags":""}"#, 0),
-        (r#"{"data":{"strandlinetags":"a"}}"#, 0),
-    ] {
-        let (client, [a]) = nodes([&vec![older.clone(); 5]]);
-        let unchanged = Unchanged::new(&["/a"], 0, None);
-        for error in [
-            client.publish(event).await.unwrap_err(),
-            client.publish_atomic(&["{}", event]).await.unwrap_err(),
-            client.publish_if(&unchanged, &[event]).await.unwrap_err(),
-            super::Batcher::new(client.clone()).publish(&[event, "{}"]).await.unwrap_err(),
-        ] {
-            assert!(error.to_string().contains("has no tags or queries; upgrade it"), "{error}");
-        }
-        assert_eq!((a.count("tagged=true"), a.count("unchanged_source=%2Fa")), (count, 1), "{event}");
+        assert!(error.to_string().contains("not adjacent"), "{error}");
     }
 }
 
