@@ -143,7 +143,6 @@ fn answer(guest: &UnixStream, calls: &Calls, greeting: &[u8]) -> io::Result<()> 
         let length = u64::from_le_bytes(header);
         let mut bytes = Vec::new();
         input.by_ref().take(length).read_to_end(&mut bytes)?;
-        // A request that was cut off before its options would look like one of 0.3.0.
         if bytes.len() as u64 != length {
             break;
         }
@@ -151,10 +150,8 @@ fn answer(guest: &UnixStream, calls: &Calls, greeting: &[u8]) -> io::Result<()> 
 
         // The guest has read all earlier messages, so this does not block. It fails if the guest has left.
         let announce = |Receipt { first, time }| {
-            if request.options.process != 0 {
-                let receipt = (RECEIPT, first.get().to_le_bytes(), time.as_millis().to_le_bytes());
-                _ = send(guest, &frame(&receipt));
-            }
+            let receipt = (RECEIPT, first.get().to_le_bytes(), time.as_millis().to_le_bytes());
+            _ = send(guest, &frame(&receipt));
         };
         let answer = calls.call(&request, announce);
         send(guest, &encode(answer))?;

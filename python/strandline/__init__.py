@@ -15,7 +15,7 @@ from ._errors import (
 )
 from ._journal import Journal, open
 from ._named import NamedFollower
-from ._reading import Follower, Selection
+from ._reading import Feed, Selection
 from ._states import State, States
 from ._values import Condition, Event, Query, StoredEvent
 
@@ -26,7 +26,7 @@ __all__ = [
     "Corrupt",
     "Error",
     "Event",
-    "Follower",
+    "Feed",
     "Journal",
     "Locked",
     "MissingEvents",

@@ -22,7 +22,7 @@ from ._loading import Slot
 from ._named import NamedFollower
 from ._native import PATIENCE_MS, check_store_id, lone_warning
 from ._places import load_fresh, turn_of
-from ._reading import Follower, Selection
+from ._reading import Feed, Selection
 from ._server import addresses
 from ._server.store import ServerStore
 from ._states import State
@@ -35,7 +35,6 @@ S = TypeVar("S")
 Events = Event | Iterable[Event]
 
 NAME = "event-journal"
-# `open` recognises this object, and so knows that its caller has passed no timeout.
 TIMEOUT = 10.0
 # It outlasts an election among the NATS servers of a cluster.
 SERVER_TIMEOUT = 60.0
@@ -47,7 +46,7 @@ def open(
     *,
     name: str = NAME,
     shared: bool = True,
-    timeout: float = TIMEOUT,
+    timeout: float | None = None,
     token: str | None = None,
     read_only: bool = False,
     verify: Literal["all", "tail", "quick"] | None = None,
@@ -59,7 +58,7 @@ def open(
 
     **A directory** and its journal `name` are created if they are missing, but its parent has to exist. In a directory
     that has other journals, the first append creates it. On Unix, other Python processes can use it too, unless
-    `shared` is false. A call waits up to `timeout` seconds for the one that owns it.
+    `shared` is false. A call waits up to `timeout` seconds, which is 10 by default, for the one that owns it.
 
     **A server** has an address such as `http://host:7878`, `https://host` or `unix:PATH`. For a cluster, separate the
     addresses of its nodes by commas. Opening sends nothing. Each call sends the `token`, and gives up if no server
@@ -81,6 +80,9 @@ def open(
         raise check.wrong("path", "a Path, or a str with a path or with addresses and commas", path)
     name = check.text("name", name)
     shared = check.instance("shared", shared, bool)
+    is_server = isinstance(path, str) and check.is_address(path)
+    if timeout is None:
+        timeout = SERVER_TIMEOUT if is_server else TIMEOUT
     seconds = check.seconds("timeout", timeout)
     token = None if token is None else check.text("token", token)
     store_id = None if store_id is None else check.text("store_id", store_id)
@@ -91,7 +93,7 @@ def open(
     cache_bytes = None if index_cache_bytes is None else check.number("index_cache_bytes", index_cache_bytes)
     settings = Settings(check.verify(verify), cache_bytes)
 
-    if not isinstance(path, str) or not check.is_address(path):
+    if not is_server:
         directory = check.directory(os.fsdecode(path), "to connect to a server, pass its address as a str")
         if (token or ca_file) and isinstance(path, str):
             check.refuse_host(path)
@@ -107,8 +109,8 @@ def open(
         raise ValueError("name needs a directory, because a server has only one journal; tell events apart by tags")
     if not shared:
         raise ValueError("shared=False needs a directory, because a server accepts every client; leave it out")
-    nodes = addresses.parse(path, token, ca_file)
-    store = ServerStore(nodes, SERVER_TIMEOUT if timeout is TIMEOUT else seconds, store_id)
+    nodes = addresses.parse(str(path), token, ca_file)
+    store = ServerStore(nodes, seconds, store_id)
     store.is_read_only = read_only
     return Journal(store)
 
@@ -201,7 +203,7 @@ class Journal:
         tags: Texts = ANY_TAGS,
         after: int | str = 0,
         timeout: float | None = None,
-    ) -> Follower:
+    ) -> Feed:
         """Returns an iterator, also for `async for`, over the events that `select` would find and all later ones.
 
         With a `timeout`, the loop ends when no event has come for that many seconds.
@@ -212,7 +214,7 @@ class Journal:
         scope = Scope(query._items, *check.start(after))
         cursor = Cursor(self._store, scope)
         seconds = math.inf if timeout is None else check.seconds("timeout", timeout)
-        return Follower(cursor, seconds)
+        return Feed(cursor, seconds)
 
     def named_follower(
         self,

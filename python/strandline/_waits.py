@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 from ._connection import cancellation
 from ._errors import Closed
 from ._notices import SLICE
-from ._reading import Follower
+from ._reading import Feed
 from ._store import Store
 
 T = TypeVar("T")
@@ -54,7 +54,7 @@ class InThread:
         finally:
             cancellation.reset(token)
 
-    async def next_event(self, store: Store, follower: Follower, is_overdue: IsOverdue) -> None:
+    async def next_event(self, store: Store, follower: Feed, is_overdue: IsOverdue) -> None:
         await self.call(store, partial(next, follower, None), is_overdue)
 
     async def sleep(self, seconds: float) -> None:
@@ -83,7 +83,7 @@ class InTask:
     async def call(self, store: Store, step: Callable[[], T], is_overdue: IsOverdue) -> T:
         return await self._in_time(store.in_thread(step), is_overdue, SLICE)
 
-    async def next_event(self, store: Store, follower: Follower, is_overdue: IsOverdue) -> None:
+    async def next_event(self, store: Store, follower: Feed, is_overdue: IsOverdue) -> None:
         async def wait() -> None:
             with contextlib.suppress(StopAsyncIteration):
                 await anext(follower)

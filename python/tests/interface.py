@@ -8,7 +8,7 @@ import strandline.eventsourcing
 
 # Only the module creates these.
 RESULTS = (
-    strandline.Follower,
+    strandline.Feed,
     strandline.Journal,
     strandline.NamedFollower,
     strandline.Selection,
