@@ -94,6 +94,7 @@ def test_only_a_server_gets_a_minute_by_default(path):
             return journal._store.timeout
 
     assert [timeout_of(path), timeout_of("http://a"), timeout_of("http://a", timeout=10.0)] == [10, 60, 10]
+    assert [timeout_of(path, timeout=None), timeout_of("http://a", timeout=None)] == [10, 60]
 
 
 def test_each_handle_needs_the_token(tmp_path):

@@ -155,9 +155,3 @@ def test_a_fork_gets_its_own_threads(served, spawn):
         print(*asyncio.run(journal.append_async(Event("t", "/s"))))
     """
     assert spawn(program).stdout.read().split() == ["2", "3"]
-
-
-@pytest.mark.parametrize(("options", "seconds"), [({}, 60), ({"timeout": None}, 60), ({"timeout": 10.0}, 10)])
-def test_the_default_timeout_of_a_server_is_a_minute(alone, options, seconds):
-    with strandline.open(alone.address, **options) as journal:
-        assert journal._store.timeout == seconds
