@@ -147,7 +147,7 @@ fn ids_offsets_and_lengths_match_the_schema() {
     for (message, (name, template)) in messages.iter().zip(templates) {
         assert_eq!(message.attribute("name"), Some(name));
         assert_eq!(message.attribute("id"), Some(&*template.id.to_string()));
-        assert_eq!(number(message, "blockLength"), template.block_len.into());
+        assert_eq!(number(message, "blockLength"), u64::from(template.block_len));
         let mut offset = 0;
         for field in message.children().filter(|node| node.has_attribute("offset")) {
             assert_eq!(number(&field, "offset"), offset, "{name}");
@@ -158,6 +158,6 @@ fn ids_offsets_and_lengths_match_the_schema() {
                 other => panic!("{other:?}"),
             };
         }
-        assert_eq!(offset, template.block_len.into(), "{name}");
+        assert_eq!(offset, u64::from(template.block_len), "{name}");
     }
 }

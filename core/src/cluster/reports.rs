@@ -7,7 +7,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{ClusterAddress, Label, LogLabel, Membership, OtherLog, Sighting};
-use crate::base::content::json::{Members, Value};
+use crate::base::content::json::{Value, for_each_member};
 
 /// The account of a server without accounts. A list of connections does not name it.
 const GLOBAL_ACCOUNT: &str = "$G";
@@ -155,7 +155,7 @@ fn items<'a>(object: &'a str, name: &str) -> Vec<Value<'a>> {
 
 fn member<'a>(object: &'a str, wanted: &str) -> Option<Value<'a>> {
     let mut found = None;
-    Members::new(object).read(|name, value| {
+    for_each_member(object, |name, value| {
         if name.text().is_some_and(|name| name == wanted) {
             found = Some(value);
         }

@@ -84,8 +84,8 @@ fn ids_offsets_and_lengths_match_the_schema() {
         ("Skipped", SKIPPED, 1, StateRecord::encode_skipped(Seq::new(1))),
     ] {
         let message = root.children().find(|node| node.attribute("name") == Some(name)).unwrap();
-        assert_eq!(number(&message, "id"), template.id.into());
-        assert_eq!(number(&message, "blockLength"), template.block_len.into());
+        assert_eq!(number(&message, "id"), u64::from(template.id));
+        assert_eq!(number(&message, "blockLength"), u64::from(template.block_len));
         assert_eq!(u16::from(encoded[0]), template.block_len);
         let mut offset = 0;
         let fixed: Vec<_> = message.children().filter(|node| node.has_attribute("offset")).collect();
@@ -93,7 +93,7 @@ fn ids_offsets_and_lengths_match_the_schema() {
             assert_eq!(number(field, "offset"), offset, "{name}");
             offset += len as u64;
         }
-        assert_eq!(offset, template.block_len.into(), "{name}");
+        assert_eq!(offset, u64::from(template.block_len), "{name}");
         assert_eq!(fixed.len(), count, "{name}");
     }
     let names: Vec<_> = root.descendants().filter(|node| node.has_tag_name("group")).collect();

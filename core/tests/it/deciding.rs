@@ -71,7 +71,7 @@ fn matches_that_are_not_in_memory_are_read_from_the_files_first() {
     assert_eq!(store.select(cursor, SelectionEnd::Oldest), Ok(vec![2, 4]));
     seen.note_read(Some(Seq::new(4)), end);
     assert_eq!([4, 5, 6].map(|end| seen.reaches(Seq::new(end))), [true, true, false]);
-    assert_eq!(extend(&store, seen).0, []);
+    assert_eq!(extend(&store, seen).0, [0_u64; 0]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::base::content::content_of;
-use crate::base::content::json::Members;
+use crate::base::content::json::for_each_member;
 use crate::{Event, EventDraft, Filter, OwnedDraft, Query, Seq};
 
 /// The type of a notice. Released clients refuse the types that begin with `strandline.`.
@@ -77,7 +77,7 @@ pub(in crate::store) fn is_empty_notice(payload: &[u8]) -> bool {
     let content = content_of(payload);
     let Ok(json) = str::from_utf8(&content) else { return false };
     let mut lists = Vec::new();
-    let read = Members::new(json).read(|name, value| {
+    let read = for_each_member(json, |name, value| {
         if name.text().is_some_and(|name| name == "events") {
             lists.push(value);
         }
@@ -89,7 +89,7 @@ pub(in crate::store) fn is_empty_notice(payload: &[u8]) -> bool {
 fn with_member(json: &[u8], names: &[&str], new: &str) -> Option<String> {
     let mut members = Vec::new();
     let mut has_name = false;
-    Members::new(str::from_utf8(json).ok()?).read(|name, value| {
+    for_each_member(str::from_utf8(json).ok()?, |name, value| {
         if name.text().is_some_and(|name| names.contains(&&*name)) {
             has_name = true;
         } else {

@@ -6,7 +6,7 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
-use crate::base::content::json::{Members, Value};
+use crate::base::content::json::{Value, for_each_member};
 use crate::store::Request;
 use crate::{Filter, Query};
 
@@ -58,7 +58,7 @@ fn parse_item(json: Value<'_>) -> Option<Query> {
 /// Returns the members of a JSON object.
 pub(super) fn members_of(json: &str) -> Option<Vec<(String, Value<'_>)>> {
     let mut members = Vec::new();
-    Members::new(json).read(|name, value| members.push((name, value)))?;
+    for_each_member(json, |name, value| members.push((name, value)))?;
     members.into_iter().map(|(name, value)| Some((name.text()?.into_owned(), value))).collect()
 }
 

@@ -107,7 +107,7 @@ fn of_two_new_instances_the_later_one_stands_by() {
     world.before("append name", |world| world.register("mailer", &checkpoint(State::Held, 1)));
     world.run().unwrap();
     assert_eq!(world.written(), "");
-    assert_eq!(world.handled, []);
+    assert_eq!(world.handled, [0_u64; 0]);
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn a_trim_of_events_that_a_name_has_not_passed_ends_its_instances() {
         let mut world = pending_for(state);
         world.trim_to(2);
         assert_fails(world.run(), Cause::MissingEvents, "some events after its checkpoint at 0 were trimmed");
-        assert_eq!(world.handled, []);
+        assert_eq!(world.handled, [0_u64; 0]);
     }
 }
 

@@ -3,11 +3,12 @@
 
 use alloc::collections::BTreeMap;
 
+use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
-use super::{Members, Value, escape};
+use super::{Value, for_each_member};
 
-/// A deeper value is compared as text. That bounds the stack.
+/// A deeper value is compared as text. That bounds the stack, and how often a byte is read.
 const DEPTH_MAX: usize = 128;
 
 /// Only a publisher of both events could arrange a collision.
@@ -15,79 +16,42 @@ type Digest = [u8; 16];
 
 /// Whether two texts are the same, or are JSON with the same value.
 pub(crate) fn is_same_value(one: &[u8], other: &[u8]) -> bool {
-    one == other || digest_of(one).is_some_and(|digest| digest_of(other) == Some(digest))
+    one == other || digest_of(one).is_some_and(|first| digest_of(other) == Some(first))
 }
 
 fn digest_of(json: &[u8]) -> Option<Digest> {
-    let mut reader = Members::new(str::from_utf8(json).ok()?);
-    let digest = reader.digest(0)?;
-    reader.skip_whitespace();
-    reader.rest().is_empty().then_some(digest)
+    let raw: &RawValue = serde_json::from_str(str::from_utf8(json).ok()?).ok()?;
+    digest(Value::of(raw), 0)
 }
 
-impl Members<'_> {
-    /// Reads a value inside `depth` others.
-    fn digest(&mut self, depth: usize) -> Option<Digest> {
-        let mut hasher = Sha256::new();
-        if depth < DEPTH_MAX && self.take_token(b'[') {
-            hasher.update("array");
-            self.each_until(b']', |reader| reader.digest(depth + 1).map(|item| hasher.update(item)))?;
-        } else if depth < DEPTH_MAX && self.take_token(b'{') {
-            // Of several members with the same name, the last one counts.
-            let mut members = BTreeMap::new();
-            self.each_until(b'}', |reader| {
-                members.insert(reader.name()?.digest()?, reader.digest(depth + 1)?);
-                Some(())
-            })?;
-            hasher.update("object");
-            for (name, value) in members {
-                hasher.update(name);
-                hasher.update(value);
-            }
-        } else {
-            return self.value()?.digest();
+/// Hashes a value inside `depth` others.
+fn digest(value: Value<'_>, depth: usize) -> Option<Digest> {
+    let json = value.json();
+    let mut hasher = Sha256::new();
+    if depth < DEPTH_MAX && json.starts_with('[') {
+        hasher.update("array");
+        for item in value.items()? {
+            hasher.update(digest(item, depth + 1)?);
         }
-        hasher.finalize().first_chunk().copied()
+    } else if depth < DEPTH_MAX && json.starts_with('{') {
+        // Of several members with the same name, the last one counts.
+        let mut members = BTreeMap::new();
+        for_each_member(json, |name, member| {
+            members.insert(digest(name, depth + 1), member);
+        })?;
+        hasher.update("object");
+        for (name, member) in members {
+            hasher.update(name?);
+            hasher.update(digest(member, depth + 1)?);
+        }
+    } else if json.starts_with('"') {
+        hasher.update("string");
+        hasher.update(value.wtf8()?);
+    } else if hash_number(json, &mut hasher).is_none() {
+        hasher.update("text");
+        hasher.update(json);
     }
-
-    /// Calls `read` for each item of an array or an object, and takes the closing bracket.
-    fn each_until(&mut self, closing: u8, mut read: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
-        if self.take_token(closing) {
-            return Some(());
-        }
-        read(self)?;
-        while self.take_token(b',') {
-            read(self)?;
-        }
-        self.expect(closing)
-    }
-}
-
-impl Value<'_> {
-    fn digest(self) -> Option<Digest> {
-        let mut hasher = Sha256::new();
-        if let Some(quoted) = self.0.strip_prefix('"') {
-            hash_string(quoted, &mut hasher)?;
-        } else if hash_number(self.0, &mut hasher).is_none() {
-            hasher.update("text");
-            hasher.update(self.0);
-        }
-        hasher.finalize().first_chunk().copied()
-    }
-}
-
-/// Hashes UTF-16, which can also express half a surrogate pair.
-fn hash_string(mut rest: &str, hasher: &mut Sha256) -> Option<()> {
-    hasher.update("string");
-    loop {
-        let (plain, escaped) = rest.split_at_checked(rest.find('\\').unwrap_or(rest.len()))?;
-        for unit in plain.encode_utf16() {
-            hasher.update(unit.to_le_bytes());
-        }
-        let Some((unit, len)) = escape(escaped.as_bytes()) else { return Some(()) };
-        hasher.update(unit.to_le_bytes());
-        rest = escaped.get(len..)?;
-    }
+    hasher.finalize().first_chunk().copied()
 }
 
 /// Hashes the sign, the power of ten and the significant digits. Hashes nothing for another value, or if the
@@ -139,6 +103,9 @@ mod tests {
             &[r#""ä/😀""#, r#""\u00e4\/\ud83d\uDE00""#],
             &[r#""\ud800""#],
             &[r#""\ud801""#],
+            &[r#""\ud83d😀""#, r#""\ud83d\ud83d\ude00""#],
+            &[r#"{"\ud800":1}"#, r#"{"\uD800":1}"#],
+            &[r#"{"\ud801":1}"#],
             &[r#""\\n""#],
             &[r#""\n""#, r#""\u000a""#],
             &["null", " null"],
