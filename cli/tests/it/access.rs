@@ -70,7 +70,7 @@ fn a_bad_access_file_is_refused_before_the_directory_is_created() {
     for (contents, words) in [
         (Vec::new(), "access: it has no token"),
         (format!("# a comment\n{OLD}\n").into(), "access: line 2: it needs three words"),
-        (utf16, "in UTF-16"),
+        (utf16, "not valid UTF-8 at byte 0"),
         (format!("#{}\na read {OLD}", " ".repeat((1 << 20) - 25)).into(), "longer than 1 MiB"),
     ] {
         write_private(&path, contents);

@@ -1,4 +1,4 @@
-//! `record`, `import` and `pub` read the same events from files of any common form, and name other forms.
+//! `record`, `import` and `pub` read the same events from files of any common form, and refuse other forms.
 
 use std::fs;
 use std::io::Write as _;
@@ -76,18 +76,45 @@ fn an_array_on_one_line_is_one_event_with_a_hint() {
 }
 
 #[test]
-fn another_form_is_named_and_shown() {
-    let tar = [&b"a.jsonl"[..], &[0; 250], b"ustar\x0000", &[0; 247], b"{}\n"].concat();
-    let cases: [(&[u8], &[&str]); 11] = [
-        (b"\x28\xb5\x2f\xfd\x04\n1\n", &["zstd", "`(\\xb5/\\xfd"]),
-        (b"\x50\x2a\x4d\x18\x04\0\0\0", &["zstdcat"]),
-        (b"LZIP\x01\x0c\0\x3d", &["binary data"]),
-        (&gzip(&tar), &["tar archive", "`a.jsonl\\0"]),
-        (b"\xff\xfe\0\x001\0\0\0", &["UTF-32", "iconv"]),
-        (b"id,total\n1,2\n", &["CSV", "`id,total`"]),
-        (b"level=info msg=ok\n", &["logfmt"]),
-        (b"<html>\n", &["XML or HTML"]),
-        (b"{'a': 1}\n", &["Python"]),
+fn binary_data_is_refused_as_a_whole() {
+    // In UTF-16LE, the last two characters of the string contain the bytes of the line `0`.
+    let text = "\r\n{\"a\":\"《上\"}\r\n";
+    let marked = format!("\u{feff}{text}");
+    let tar = [&b"a.jsonl"[..], &[0; 250], b"ustar\x0000", &[0; 247], b"{}\n{}\n"].concat();
+    let inputs: [Vec<u8>; 8] = [
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        marked.chars().map(u32::from).flat_map(u32::to_le_bytes).collect(),
+        marked.chars().map(u32::from).flat_map(u32::to_be_bytes).collect(),
+        b"\x28\xb5\x2f\xfd\x04\n1\n".to_vec(),
+        b"PK\x03\x04\x14\0\n{}\n".to_vec(),
+        gzip(&tar),
+        gzip(&gzip(b"1\n")),
+    ];
+    for input in &inputs {
+        let place = Place::new();
+        let salvage = place.sibling("rest").display().to_string();
+        let commands: [(&str, &[&str]); 4] = [
+            ("record", &["--skip-bad"]),
+            ("record", &["--skip-bad", "--split-arrays"]),
+            ("import", &["--salvage", &salvage]),
+            ("pub", &[]),
+        ];
+        for (command, flags) in commands {
+            let (ran, stored) = store(command, flags, input);
+            ran.fails(1, &["line 1", "begins with binary data, `", "expected JSON in UTF-8"]);
+            assert_eq!(stored, "", "{command} {flags:?}");
+        }
+    }
+}
+
+#[test]
+fn other_text_is_shown_with_what_was_expected() {
+    let cases: [(&[u8], &[&str]); 6] = [
+        (b"{\"a\":\"caf\xe9\"}\r\n", &["line 1", "column 10", "caf\\xe9", "UTF-16 with a byte order mark"]),
+        (b"{\r\n  \"a\": \"caf\xe9\"\r\n}\r\n", &["caf\\xe9", "UTF-16 with a byte order mark"]),
+        (b"id,total\r\n1,2\r\n", &["line 1", "`id,total`", "expected JSON Lines"]),
+        (b"\xef\xbb\xbf\"id\";\"total\"\r\n1;2\r\n", &["`\"id\";\"total\"`", "expected JSON Lines"]),
         (b"{\"a\":NaN}\n", &["column 6, in `{\"a\":NaN}`"]),
         (b"{\n  \"a\": 1,\n  \"b\": NaN\n}\n", &["line 1 is the first", "in line 3, at `\"b\": NaN`"]),
     ];
@@ -98,8 +125,10 @@ fn another_form_is_named_and_shown() {
             assert_eq!(stored, "");
         }
     }
-    let (ran, stored) = store("record", &["--skip-bad"], cases[0].0);
-    assert_eq!((ran.code, &*stored), (1, ""), "no fragment is stored");
+    for (input, _) in cases {
+        let (ran, stored) = store("record", &["--skip-bad"], input);
+        assert_eq!((ran.code, &*stored), (1, ""), "no fragment is stored");
+    }
 }
 
 #[test]
@@ -288,18 +317,12 @@ fn a_complete_copy_continues_a_salvage_of_cut_gzip() {
 }
 
 #[test]
-fn an_appended_part_in_another_encoding_is_named_and_not_called_damage() {
+fn an_appended_part_in_another_encoding_stops_the_command() {
     for text in ["{\"a\":1}\n", "{\n  \"a\": 1\n}\n"] {
         let (plain, wide) = (text.as_bytes(), &*utf16(text));
-        for (parts, name) in [
-            ([plain, wide], "is UTF-16"),
-            ([plain, &wide[2..]], "is UTF-16"),
-            ([wide, plain], "UTF-8 after UTF-16"),
-            ([plain, &gzip(plain)], "compressed with gzip;"),
-        ] {
+        for parts in [[plain, wide], [plain, &wide[2..]], [wide, plain], [plain, &gzip(plain)]] {
             let (ran, stored) = store("record", &[], &parts.concat());
-            ran.fails(1, &[name]);
-            assert!(!ran.err.contains("crash") && !ran.err.contains("--skip-bad"), "{ran:?}");
+            ran.fails(1, &["is the first"]);
             assert_eq!(stored, "{\"a\":1}\n");
         }
     }

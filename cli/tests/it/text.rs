@@ -95,6 +95,6 @@ fn a_token_file_can_have_a_byte_order_mark_and_other_forms_are_named() {
     } else {
         published.succeeds();
     }
-    publish(b"\xff\xfe0\x001\0").fails(2, &["-my token", "is in UTF-16", "iconv"]);
-    publish(b"\x1f\x8b\x08\0").fails(2, &["compressed with gzip"]);
+    publish(b"\xff\xfe0\x001\0").fails(2, &["-my token", "not valid UTF-8 at byte 0"]);
+    publish(b"\x1f\x8b\x08\0").fails(2, &["not valid UTF-8 at byte 1"]);
 }

@@ -20,7 +20,7 @@ pub(super) fn run(bytes: &[u8]) {
             );
         }
     }
-    // After this many line feeds, the input is not taken for gzip, UTF-16 or another file.
+    // After this many line feeds, the input is not taken for gzip, UTF-16 or binary data.
     let text = [&[b'\n'; 512], input].concat();
     check_lines(&text, piece);
     check_salvage(&text, piece, limit);

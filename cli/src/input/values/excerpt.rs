@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 /// The maximum number of bytes to show on each side of a fault.
-pub(super) const SHOWN_BYTES: usize = 32;
+const SHOWN_BYTES: usize = 32;
 
 /// Returns the text around an offset, in quotes and with escapes for everything that is not printable.
 pub(crate) fn excerpt(text: &[u8], at: usize) -> String {

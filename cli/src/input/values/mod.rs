@@ -46,7 +46,7 @@ pub(crate) struct InputFlags {
     /// Files to read in order; the default, and `-`, is standard input
     ///
     /// A file has JSON Lines, indented JSON, or an array over several lines, whose elements become events. It
-    /// can be UTF-8 or UTF-16, and compressed with gzip.
+    /// can be UTF-8, or UTF-16 with a byte order mark, and can be compressed with gzip.
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Make each element an event also if an array has only one line

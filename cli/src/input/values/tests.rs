@@ -177,13 +177,11 @@ fn the_limit_applies_to_each_decoded_value() {
 #[test]
 fn encodings_and_compression_are_removed() {
     let (text, wanted) = ("{\"a\":\"ä😀\"}\r\n2\r\n", "1={\"a\":\"ä😀\"} 2=2");
-    for mark in ["", "\u{feff}"] {
-        for order in [u16::to_le_bytes, u16::to_be_bytes] {
-            let utf16: Vec<u8> = format!("{mark}{text}").encode_utf16().flat_map(order).collect();
-            let (start, end) = utf16.split_at(7);
-            for input in [utf16.clone(), [gzip(start), gzip(end)].concat()] {
-                assert_eq!(parts(input, PLAIN), wanted);
-            }
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(order).collect();
+        let (start, end) = utf16.split_at(7);
+        for input in [utf16.clone(), [gzip(start), gzip(end)].concat()] {
+            assert_eq!(parts(input, PLAIN), wanted);
         }
     }
     let half_a_pair = [0xfeff, 0x22, 0xd83d, 0x22, 0x0a, 0x31].map(u16::to_le_bytes).concat();
@@ -194,13 +192,20 @@ fn encodings_and_compression_are_removed() {
 }
 
 #[test]
-fn only_zeros_may_follow_the_last_member_of_gzip() {
-    for len in [1, 9, 512, 70_000] {
-        assert_eq!(parts([gzip(b"1\n"), gzip(b""), gzip(b"2"), vec![0; len]].concat(), PLAIN), "1=1 2=2");
+fn other_bytes_after_gzip_are_reported_after_its_values() {
+    let members = [gzip(b"1\n"), gzip(b""), gzip(b"2\n")].concat();
+    assert_eq!(parts(&members, PLAIN), "1=1 2=2");
+    for rest in [vec![0], vec![0; 512], b"3\n".to_vec(), [vec![0; 30], gzip(b"3\n")].concat()] {
+        let found = parts([members.clone(), rest].concat(), PLAIN);
+        assert!(found.starts_with("1=1 2=2 the gzip data "), "{found}");
     }
-    for rest in [b"2\n".to_vec(), [vec![0; 30], gzip(b"2\n")].concat()] {
-        let found = parts([gzip(b"1\n"), rest].concat(), PLAIN);
-        assert!(found.starts_with("1=1 the gzip data is sound up to here, but other bytes"), "{found}");
+}
+
+#[test]
+fn the_nul_bytes_of_a_crash_do_not_make_an_input_binary() {
+    for start in ["\0\0\0\0", "\0\0\0\0\n", "{\"a\":\0\0\0\n", "end\"}\0\0\0\n", "\u{1b}[1mstarted\n"] {
+        let (records, _) = salvaged(format!("{start}{{\"a\":1}}\n").as_bytes(), 100);
+        assert_eq!(records, [r#"{"a":1}"#], "{start:?}");
     }
 }
 
