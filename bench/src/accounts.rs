@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use anyhow::Result;
 use rusqlite::Connection;
-use strandline::{Condition, EventDraft, EventJournal, Filter, Seq};
+use strandline::{Condition, EventDraft, EventJournal, Filter, OwnedDraft, Seq};
 
 use crate::rounds::{Row, Sample, in_threads};
 use crate::stores::{record, sqlite};
@@ -43,7 +43,9 @@ fn conditional(path: &Path) -> Result<Sample> {
         let mut seen = Seq::ZERO;
         Ok(move || {
             let unchanged = Condition::unchanged(Filter::all().source(&account), seen);
-            seen = journal.append_if(&unchanged, &[EventDraft::new("posted", &account, record())])?.start;
+            seen = journal
+                .append_tagged(Some(&unchanged), &[OwnedDraft::new("posted", &account, record())])?
+                .start;
             Ok(())
         })
     })
@@ -57,7 +59,9 @@ fn loading(path: &Path) -> Result<Sample> {
             let mut history = journal.select(filter.clone());
             history.next_back().transpose()?;
             let unchanged = Condition::unchanged(filter, history.last_seen());
-            Ok(journal.append_if(&unchanged, &[EventDraft::new("posted", &account, record())]).map(drop)?)
+            Ok(journal
+                .append_tagged(Some(&unchanged), &[OwnedDraft::new("posted", &account, record())])
+                .map(drop)?)
         })
     })
 }

@@ -185,11 +185,10 @@ fn reloading(path: &Path, load: Load, account: impl Fn() -> String + Sync) -> Re
 fn saved_by_hand(path: &Path, load: Load) -> Result<Sample> {
     let journal = load.journal(path)?;
     let raced = load.race(journal.position(journal.durable_end().previous()), |saved| {
-        let stored = journal.decide(Query::tagged(BUSY).after(*saved), |later| {
-            *saved = later.position();
-            Ok(vec![posting("debited", BUSY)])
-        });
-        stored.map(drop)
+        let later = Query::tagged(BUSY).after(*saved);
+        let stored = journal.decide(later, |_| anyhow::Ok(vec![posting("debited", BUSY)]))?;
+        *saved = journal.position(stored.start);
+        Ok(())
     });
     load.checked(&journal, 1, raced?)
 }

@@ -23,8 +23,8 @@ use strandline::core::Monotonic;
 use strandline::session::{Session, SessionJournal, SessionSettings};
 use strandline::tools::{Attempt, Attempted, Boxed, Link, Timer, store_on};
 use strandline::{
-    AppendError, Condition, Config, Directory, Disk, DiskFile, DiskLayer, Engine, EventDraft, Events,
-    OwnedDraft, Poisoned, ReadUpTo, Seq, StdDisk, StoreError, Ticket,
+    AppendError, Condition, Config, DecideError, Directory, Disk, DiskFile, DiskLayer, Engine, EventDraft,
+    Events, OwnedDraft, OwnedEvent, Poisoned, ReadUpTo, Seq, StdDisk, StoreError, Ticket,
 };
 use strandline_testkit::{PATIENCE, signal, wait_until};
 
@@ -153,22 +153,24 @@ fn use_a_bus(holds_locks: bool) {
 
 fn check_appends(bus: &EventBus, ticket: &Ticket<strandline::EventFraming>) {
     let (journal, batch) = (bus.events(), [event(); 2]);
+    let owned = batch.map(OwnedDraft::from);
+    let parts = || owned.iter().map(OwnedDraft::parts);
     let unchanged = Condition::unchanged(Filter::all().source("other"), Seq::ZERO);
     // The later rounds find no room, because the pending records of a child are never committed.
     for _ in 0..30 {
         refused(journal.append(event()));
         refused(journal.append_all(batch));
         refused(journal.append_atomic(&batch));
-        refused(journal.append_if(&unchanged, &batch));
+        refused(journal.append_tagged(Some(&unchanged), &owned));
         refused(journal.append_nowait(event()).and_then(Ticket::wait));
         refused(journal.append_nowait_after(ticket, event()).and_then(Ticket::wait));
-        refused(journal.append_atomic_nowait(&batch).and_then(Ticket::wait));
-        refused(journal.append_if_nowait(&unchanged, &batch).and_then(Ticket::wait));
+        refused(journal.append_tagged_nowait(None, parts()).and_then(Ticket::wait));
+        refused(journal.append_tagged_nowait(Some(&unchanged), parts()).and_then(Ticket::wait));
         refused(block_on(journal.append_async(event())));
         refused(block_on(journal.append_atomic_async(&batch)));
-        refused(block_on(journal.append_if_async(&unchanged, &batch)));
+        refused(block_on(journal.append_tagged_async(Some(&unchanged), &owned)));
     }
-    refused(journal.append_if(&Condition::unchanged(Filter::all(), Seq::ZERO), &batch));
+    refused(journal.append_tagged(Some(&Condition::unchanged(Filter::all(), Seq::ZERO)), &owned));
     assert_eq!(ticket.try_wait(), Some(Err(AppendError::Poisoned(Poisoned::Forked))));
     refused(ticket.clone().wait());
     refused(block_on(ticket.clone()));
@@ -182,10 +184,12 @@ fn check_journal(bus: &EventBus, root: &std::path::Path) {
     refused(journal.close());
     refused(block_on(journal.close_async()));
     refused(block_on(journal.collect_async(journal.events(..))));
-    refused(journal.check(event()));
-    let rule = |_: &strandline::Loaded| panic!("no rule runs after a fork");
+    refused(journal.check_tagged(std::iter::once(OwnedDraft::from(event()).parts())));
+    let rule = |_: &[OwnedEvent]| -> Result<_, DecideError> { panic!("no rule runs after a fork") };
     let decided = [journal.decide(Filter::all(), rule), block_on(journal.decide_async(Filter::all(), rule))];
-    assert_eq!(decided, [(); 2].map(|()| Err(AppendError::Poisoned(Poisoned::Forked))));
+    for result in decided {
+        assert!(matches!(result, Err(DecideError::Append(AppendError::Poisoned(Poisoned::Forked)))));
+    }
     for results in [journal.events(..).collect::<Vec<_>>(), journal.select(Filter::all()).rev().collect()] {
         let [result] = results.try_into().unwrap();
         refused(result);
@@ -204,7 +208,6 @@ fn check_journal(bus: &EventBus, root: &std::path::Path) {
 fn check_bus(bus: &EventBus, subscriber: &Subscriber) {
     refused(bus.subscribe(SubscribeRequest::default()));
     refused(block_on(bus.subscribe_async(SubscribeRequest::default())));
-    refused(bus.add_subscription(&SubscribeRequest::durable("b"), Seq::ZERO));
     refused(subscriber.acknowledge(Seq::ZERO));
     refused(subscriber.acknowledge_nowait(Seq::ZERO));
     refused(block_on(subscriber.acknowledge_async(Seq::ZERO)));
@@ -216,9 +219,9 @@ fn check_bus(bus: &EventBus, subscriber: &Subscriber) {
     refused(block_on(bus.close_async()));
     assert_eq!(bus.stopped(), Some(Poisoned::Forked));
     assert!(bus.find("a").is_none() && bus.subscription(subscriber.id()).is_none());
-    assert!(bus.subscriptions().is_empty() && bus.history().is_none() && bus.plan_retention().is_none());
+    assert!(bus.subscriptions().is_empty() && bus.history().is_none());
     let plan = bus.plan_trim(TrimLimits::default());
-    assert_eq!((plan.events, bus.dropped_events(plan.reason), bus.recorded_end()), (0, 0, Seq::new(1)));
+    assert_eq!((plan.events, bus.dropped_events(plan.reason)), (0, 0));
 }
 
 fn check_own_bus(path: &std::path::Path) {

@@ -4,7 +4,8 @@ use std::fs;
 
 use strandline::bus::{BusSettings, EventBus, Retention};
 use strandline::{
-    AppendError, Condition, Config, Directory, DraftError, EventDraft, EventStore, OwnedDraft, Query, Seq,
+    AppendError, Condition, Config, DecideError, Directory, DraftError, EventDraft, EventStore, OwnedDraft,
+    Query, Seq,
 };
 use strandline_core::manifest::{BusLimits, ManifestFile};
 
@@ -45,12 +46,13 @@ fn default_bus_with_tags() -> Place {
 fn a_bus_with_the_default_limit_refuses_tags_conditions_and_decisions() {
     let place = default_bus();
     let plain = OwnedDraft::new("t", "/s", "1");
-    let refused = Err(AppendError::Draft(DraftError::DefaultLimit));
+    let refusal = AppendError::Draft(DraftError::DefaultLimit);
     for may_drop_at_open in [false, true] {
         let bus = open(&place, BusSettings { may_drop_at_open, ..BusSettings::default() });
         let condition = Condition::unmatched(Query::tagged("a"), Seq::ZERO);
-        assert_eq!(bus.publish_if(&condition, &[plain.as_draft()]), refused);
-        assert_eq!(bus.decide(Query::tagged("a"), |_| Ok(vec![plain.clone()])), refused);
+        assert_eq!(bus.events().append_tagged(Some(&condition), std::slice::from_ref(&plain)), Err(refusal));
+        let decided = bus.events().decide(Query::tagged("a"), |_| Ok::<_, DecideError>(vec![plain.clone()]));
+        assert!(matches!(decided, Err(DecideError::Append(error)) if error == refusal), "{decided:?}");
         assert!(bus.store().append(&[sale()]).unwrap_err().to_string().contains(REFUSAL));
     }
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use strandline::{
-    AppendError, EventFraming, EventJournal, EventStore, Filter, FollowError, Follower, OwnedDraft,
-    OwnedEvent, Position, Query, ReadError, ReadStep, ReadUpTo, Seq, State, States, StoreError,
+    EventFraming, EventJournal, EventStore, Filter, FollowError, Follower, OwnedDraft, OwnedEvent, Position,
+    Query, ReadError, ReadStep, ReadUpTo, Seq, State, States, StoreError,
 };
 
 use crate::http::serve;
@@ -93,11 +93,6 @@ fn every_call_returns_the_same_position_with_a_digest() {
 
     let journal = EventJournal::open(&place.journal).unwrap();
     positions.push(journal.position(last));
-    let decided = journal.decide(payments(), |loaded| {
-        positions.push(loaded.position());
-        Ok::<_, AppendError>(Vec::new())
-    });
-    decided.unwrap();
     drop(journal);
     positions.extend(positions_from(&EventStore::open(&place.journal).unwrap()));
     let (_server, address) = serve(&place, "127.0.0.1:0", &[]);

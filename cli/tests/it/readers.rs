@@ -9,8 +9,8 @@ use std::time::Duration;
 use strandline::bus::{EventBus, EventQuery, Found, Received, SubscribeRequest};
 use strandline::core::LOST_TYPE;
 use strandline::{
-    AppendError, Condition, Config, DecideError, Directory, EventFraming, EventJournal, Filter, Follower,
-    OwnedDraft, OwnedEvent, Position, Query, ReadError, ReadStep, ReadUpTo, Seq, States, SyncPolicy,
+    Condition, Config, DecideError, Directory, EventFraming, EventJournal, Filter, Follower, OwnedDraft,
+    OwnedEvent, Position, Query, ReadError, ReadStep, ReadUpTo, Seq, States, SyncPolicy,
 };
 
 use crate::program::{Place, Running, program};
@@ -87,14 +87,14 @@ fn library(place: &Place, saved: Position) -> Vec<Cell> {
     let bus = EventBus::open(&place.journal).unwrap();
     let (journal, last, all) = (bus.events(), saved.seq(), || Query::of(Filter::all()).after(saved));
     let state = States::new(0, (), |(), _| Ok(())).of(Filter::all()).start_from((), saved);
-    let (mut feed, mut reader) = (bus.follow(all()), journal.reader(last.next(), ReadUpTo::Durable));
+    let (mut feed, mut reader) = (journal.follow(all()), journal.reader(last.next(), ReadUpTo::Durable));
     let selected = iterated(journal.matching(all()));
     let alike = [
         iterated(journal.matching(all()).rev()),
         checked((0..3).try_for_each(|_| feed.next_batch(NOW).map(drop))),
-        checked(bus.read_state(state.clone())),
-        checked(bus.decide_on(state, |()| Ok::<_, DecideError>(vec![]))),
-        checked(bus.decide(all(), |_| Ok::<_, AppendError>(vec![]))),
+        checked(journal.read_state(state.clone())),
+        checked(journal.decide_on(state, |()| Ok::<_, DecideError>(vec![]))),
+        checked(journal.decide(all(), |_| Ok::<_, DecideError>(vec![]))),
     ];
     assert_eq!(alike, [selected; 5]);
     let retained = iterated(journal.events(last.next()..));

@@ -5,7 +5,7 @@ use strandline_core::verdict::Diagnosis;
 use strandline_core::{
     Answer, AppendError, Condition, ConditionError, Config, Cursor, CursorStep, DraftError, EventDraft,
     EventFraming, Filter, Framing, IoCause, IoFailure, IoOperation, Journal, JournalName, Output, OwnedDraft,
-    Query, ReadError, ReadUpTo, RecordFraming, RecoveryPolicy, RecoveryStep, ScanOptions, SegmentId, Seq,
+    ReadError, ReadUpTo, RecordFraming, RecoveryPolicy, RecoveryStep, ScanOptions, SegmentId, Seq,
     SyncPolicy, Unmet, Verdict, Verify,
 };
 
@@ -292,23 +292,6 @@ fn a_cursor_returns_links_and_tags_up_to_the_requested_end() {
     let (frame, first) = batch.records().next_frame().unwrap();
     let links = EventFraming::links(frame);
     assert_eq!((first.seq.get(), links.previous, links.next), (1, false, true));
-}
-
-#[test]
-fn a_decision_syncs_only_if_a_written_event_may_match() {
-    for (index_events, source, syncs) in [(true, "/a", true), (true, "/b", false), (false, "/b", true)] {
-        let (disk, query) = (&mut Disk::default(), Query::of(Filter::all().source(source)));
-        let config = Config { index_events, sync: SyncPolicy::Never, ..small(2) };
-        let (mut journal, _) = open::<EventFraming>(disk, config).unwrap();
-        let commit = journal.append(at(1), event("/a")).unwrap().commit;
-        drain(&mut journal, disk);
-        assert_eq!(journal.sync_matches(&query), syncs.then_some(commit));
-        assert_eq!(
-            drain(&mut journal, disk).pop(),
-            syncs.then_some(Output::Durable { end: Seq::new(2), commit })
-        );
-        assert_eq!(journal.sync_matches(&query), None);
-    }
 }
 
 #[test]

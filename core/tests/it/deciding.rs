@@ -189,13 +189,11 @@ fn an_answer_waits_until_the_events_of_its_state_are_acknowledged_or_saved() {
 }
 
 #[test]
-fn only_an_unwritten_match_requests_a_sync_of_its_commit() {
-    for (name, syncs) in [("a", true), ("b", false)] {
-        let mut store = Store::with(Config { sync: SyncPolicy::Never, ..indexed() }, "b");
+fn only_an_unwritten_match_has_a_commit_to_wait_for() {
+    for (name, is_match) in [("a", true), ("b", false)] {
+        let mut store = Store::with(indexed(), "b");
         let commit = store.accept("a");
-        assert_eq!(store.journal.sync_unwritten_matches(&source(name)), syncs.then_some(commit));
-        store.run();
-        assert_eq!(store.view().durable_end() == Seq::new(3), syncs);
+        assert_eq!(store.journal.last_unwritten_commit(&source(name)), is_match.then_some(commit));
     }
 }
 
@@ -225,15 +223,6 @@ fn a_writer_of_receipts_pauses_once_after_opening_and_after_each_rollback() {
         );
         store.accept("a");
         store.roll_back();
-    }
-}
-
-#[test]
-fn a_defeated_caller_takes_turns_only_for_the_entities_that_have_changed() {
-    for (held, expected) in [("a", false), ("b", true)] {
-        let (query, mut defeated) = (source("a").or(source("b")), Caller::default());
-        Store::new("a b").journal.add_contested(&mut defeated, &query, Seq::new(1));
-        assert_eq!(waits(caller(held), defeated, 0), expected);
     }
 }
 

@@ -109,9 +109,9 @@ impl Model {
         }
     }
 
-    fn check_sync(&mut self, query: &Query) {
+    fn check_last_commit(&mut self, query: &Query) {
         let last = self.unwritten.values().rfind(|it| !it.is_lost() && matches(query, &it.event));
-        assert_eq!(self.store.journal.sync_unwritten_matches(query), last.map(|it| it.commit));
+        assert_eq!(self.store.journal.last_unwritten_commit(query), last.map(|it| it.commit));
     }
 }
 
@@ -135,7 +135,7 @@ fn random_searches_of_unwritten_events_equal_a_full_scan() {
                 1..=7 => model.accept(),
                 8..=14 => model.advance(),
                 15..=18 => model.check_condition(query),
-                19..=21 => model.check_sync(&query),
+                19..=21 => model.check_last_commit(&query),
                 _ => model.check_state(&query),
             }
         }

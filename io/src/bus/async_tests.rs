@@ -9,7 +9,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
-use strandline_core::{Condition, Config, EventFraming, IoCause, ReadError, ReadUpTo};
+use strandline_core::{Condition, Config, EventFraming, IoCause, OwnedDraft, ReadError, ReadUpTo};
 
 use super::lifecycle::SubscriptionState;
 use super::tests::{draft, open, open_with};
@@ -206,7 +206,8 @@ fn appends_wait_for_room() {
     }
     let mut one = pin!(journal.append_async(large));
     let mut atomic = pin!(journal.append_atomic_async(&batch));
-    let mut conditional = pin!(journal.append_if_async(&unchanged, &batch));
+    let owned = batch.map(OwnedDraft::from);
+    let mut conditional = pin!(journal.append_tagged_async(Some(&unchanged), &owned));
     assert!(is_pending(one.as_mut()) && is_pending(atomic.as_mut()) && is_pending(conditional.as_mut()));
     disk.release_syncs();
     let seq = |n| Seq::new(accepted + n);
@@ -230,9 +231,10 @@ fn a_worker_builds_a_missing_index_and_collects_a_selection() {
     journal.append_all([draft(b"old"); 2_048]).unwrap();
     drop(journal);
     let journal = open();
-    let (events, unchanged) = ([draft(b"new")], Condition::unchanged(Filter::all(), Seq::new(2_048)));
+    let (events, unchanged) =
+        ([OwnedDraft::from(draft(b"new"))], Condition::unchanged(Filter::all(), Seq::new(2_048)));
     let held = hold_read(&disk);
-    let mut appended = pin!(journal.append_if_async(&unchanged, &events));
+    let mut appended = pin!(journal.append_tagged_async(Some(&unchanged), &events));
     assert!(is_pending(appended.as_mut()));
     drop(held);
     assert_eq!(block_on(appended), Ok(Seq::new(2_049)..Seq::new(2_050)));
@@ -258,10 +260,10 @@ fn appends_that_wait_for_the_index_leave_workers_for_other_calls() {
     let (journal, _) =
         Journal::<EventFraming>::open_with(&directory, EVENT_JOURNAL, Config::default()).unwrap();
     let (events, unchanged) =
-        ([draft(b"new")], Condition::unchanged(Filter::all().source("other"), Seq::ZERO));
+        ([OwnedDraft::from(draft(b"new"))], Condition::unchanged(Filter::all().source("other"), Seq::ZERO));
     let held = hold_read(&disk);
     let mut waiting: Vec<_> =
-        (0..8).map(|_| Box::pin(journal.append_if_async(&unchanged, &events))).collect();
+        (0..8).map(|_| Box::pin(journal.append_tagged_async(Some(&unchanged), &events))).collect();
     assert!(waiting.iter_mut().all(|future| is_pending(future.as_mut())));
     assert_eq!(block_on(journal.collect_async(std::iter::once(Ok(7)))), Ok(vec![7]));
     // The others do not depend on the task that started the build.
@@ -277,9 +279,11 @@ fn a_task_with_borrowed_events_can_move_between_threads() {
         let payload = vec![1];
         let (events, unchanged) = ([draft(&payload); 2], Condition::unchanged(Filter::all(), Seq::new(3)));
         assert_eq!(bus.publish_async(events[0]).await, Ok(Seq::new(1)));
-        assert_eq!(bus.publish_atomic_async(&events).await, Ok(Seq::new(2)..Seq::new(4)));
-        assert_eq!(bus.publish_if_async(&unchanged, &events).await, Ok(Seq::new(4)..Seq::new(6)));
-        let conflict = bus.publish_if_async(&unchanged, &events).await;
+        let journal = bus.events();
+        let owned = events.map(OwnedDraft::from);
+        assert_eq!(journal.append_atomic_async(&events).await, Ok(Seq::new(2)..Seq::new(4)));
+        assert_eq!(journal.append_tagged_async(Some(&unchanged), &owned).await, Ok(Seq::new(4)..Seq::new(6)));
+        let conflict = journal.append_tagged_async(Some(&unchanged), &owned).await;
         assert!(matches!(conflict, Err(AppendError::Conflict { .. })), "{conflict:?}");
         let newest = bus.events().select(Filter::all()).rev().take(2);
         assert_eq!(bus.events().collect_async(newest).await.unwrap()[1].seq(), Seq::new(4));

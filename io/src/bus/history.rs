@@ -1,6 +1,6 @@
 //! The history of a bus, which distinguishes events that have the same number.
 
-use strandline_core::{HistoryId, Seq};
+use strandline_core::HistoryId;
 
 use super::{EventBus, EventBusError, SubscribeRequest, Subscriber};
 
@@ -25,22 +25,5 @@ impl EventBus {
         request: SubscribeRequest,
     ) -> Result<Subscriber, EventBusError> {
         Subscriber::begin(&self.inner, request, Some(history))
-    }
-
-    /// Returns whether the events up to `last` are the same in `history` and in the current history.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn shares_history(&self, history: HistoryId, last: Seq) -> bool {
-        self.inner.try_lock().is_ok_and(|state| state.core.shares_history(history, last))
-    }
-
-    /// Stops reporting and checking histories, because the bus is a node of a cluster.
-    #[doc(hidden)]
-    pub fn ignore_history(&self) {
-        self.inner.lock().core.ignore_history();
-        let mut journal = self.inner.events.shared().lock();
-        if let Ok(events) = journal.core() {
-            events.note_refilled();
-        }
     }
 }

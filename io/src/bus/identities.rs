@@ -11,7 +11,6 @@ use strandline_core::side::{
 };
 use strandline_core::{Cursor, CursorStep, ReadError, ReadUpTo, SegmentView, Seq};
 
-use super::EventBus;
 use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::directory::open::parallel::for_each_segment;
 use crate::disk::transfer::read_up_to;
@@ -398,13 +397,3 @@ impl fmt::Debug for Identities {
 
 /// The journal of a bus, without keeping it open.
 pub type SharedJournal = Arc<dyn RunningJournal + Send + Sync>;
-
-impl EventBus {
-    /// Returns the identities of the durable events, and their journal.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn identities(&self, identify: Identify) -> (Identities, SharedJournal) {
-        let journal = Arc::clone(self.events().shared());
-        (Identities::new(&*journal, identify, self.inner.budget.side_files_above), journal)
-    }
-}

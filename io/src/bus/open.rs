@@ -50,7 +50,7 @@ impl EventBus {
     pub fn open(path: impl AsRef<Path>) -> Result<Self, BusOpenError> {
         let directory = Directory::open(path).map_err(OpenError::from)?;
         let limits = LimitsFrom::Given(BusLimits::default());
-        let (bus, _report) = Self::open_limited(&directory, BusSettings::default(), limits)?;
+        let (bus, _report) = Self::start(&directory, BusSettings::default(), limits)?;
         Ok(bus)
     }
 
@@ -63,12 +63,11 @@ impl EventBus {
         directory: &Directory,
         settings: BusSettings,
     ) -> Result<(Self, BusReport), BusOpenError> {
-        Self::open_limited(directory, settings, LimitsFrom::Settings)
+        Self::start(directory, settings, LimitsFrom::Settings)
     }
 
     /// Works like [`open_with`](Self::open_with), with a choice of where the limits come from.
-    #[doc(hidden)]
-    pub fn open_limited(
+    pub(super) fn start(
         directory: &Directory,
         settings: BusSettings,
         limits: LimitsFrom,

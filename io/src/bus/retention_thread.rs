@@ -5,7 +5,6 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use strandline_core::bus::RetentionPlan;
 use strandline_core::{DiskUsage, JournalName, Seq};
 
 use super::open::SUBSCRIPTIONS;
@@ -164,13 +163,6 @@ impl SharedBus {
         });
         self.events.wake_retention();
         to
-    }
-
-    pub(super) fn plan_retention(&self) -> Option<RetentionPlan> {
-        self.check_process().ok()?;
-        let occupied = self.occupied();
-        let state = self.lock();
-        self.events.with_view(|events| state.core.plan_retention(self.events.monotonic(), events, occupied))
     }
 
     pub(super) fn close(self: &Arc<Self>) -> Result<(), EventBusError> {

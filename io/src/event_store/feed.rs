@@ -9,9 +9,9 @@ use strandline_core::Scope;
 use super::error::StoreError;
 use super::remote::following::Following;
 use super::remote::{Remote, block_on};
-use crate::journal::decide::loaded::Loaded;
 use crate::journal::decide::running::Waits;
 use crate::journal::read::feed::Feed;
+use crate::journal::read::loaded::Loaded;
 
 /// Returns the events that match a query, in order, and then waits for new ones.
 /// [`EventStore::follow`](crate::EventStore::follow) creates it.

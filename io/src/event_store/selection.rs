@@ -10,8 +10,8 @@ use strandline_core::{Position, Seq};
 use super::EventStore;
 use super::error::StoreError;
 use super::remote::block_on;
-use crate::journal::decide::loaded::Loaded;
 use crate::journal::decide::running::Waits;
+use crate::journal::read::loaded::Loaded;
 use crate::journal::read::record_iter::OwnedEvent;
 
 /// The events that match a query, oldest first. [`EventStore::select`] creates it.

@@ -38,22 +38,8 @@ impl EventJournal {
         self.shared().search_sealed(condition, Effort::OF_CALLER).expect("nothing stops a caller")
     }
 
-    /// Works like [`search_sealed`](Self::search_sealed), but leaves all reads and long searches to a worker.
-    #[doc(hidden)]
-    pub async fn search_sealed_async(&self, condition: Option<&Condition>) -> Result<Searched, AppendError> {
-        let Some(condition) = condition else { return Ok(Searched::default()) };
-        self.ensure_index_async().await?;
-        if let Ok(searched) = self.shared().try_search(condition, |_| None)? {
-            return Ok(searched);
-        }
-        self.shared().process.check()?;
-        let shared = Arc::clone(self.shared());
-        let condition = condition.clone();
-        self.shared().workers.search(move |effort| shared.search_sealed(&condition, effort)).await
-    }
-
     /// Waits until the events are indexed. However many tasks wait, they keep only one worker.
-    async fn ensure_index_async(&self) -> Result<(), AppendError> {
+    pub(super) async fn ensure_index_async(&self) -> Result<(), AppendError> {
         if self.needs_index()? {
             self.shared().ensure_index_on_worker().await?;
         }
@@ -74,7 +60,7 @@ impl EventJournal {
 
 impl Shared<EventFraming> {
     /// Returns `None` if the effort has stopped the search.
-    fn search_sealed(
+    pub(super) fn search_sealed(
         &self,
         condition: &Condition,
         mut effort: Effort,
@@ -99,7 +85,7 @@ impl Shared<EventFraming> {
     }
 
     /// Searches the current copy of the sealed segments, as far as `serve` allows that.
-    fn try_search(
+    pub(super) fn try_search(
         &self,
         condition: &Condition,
         serve: impl FnMut(IndexNeed) -> Option<Bytes>,

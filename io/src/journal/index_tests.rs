@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use crate::disk::{Disk, DiskFile, DiskLayer};
 use crate::event_store::remote::link::block_on;
-use crate::{AppendError, Directory, EventJournal, EventStore, OwnedEvent, States, StdDisk, StoreError};
+use crate::{DecideError, Directory, EventJournal, EventStore, OwnedEvent, States, StdDisk, StoreError};
 
 const ACCOUNTS: u64 = 500;
 /// These events fill two segments, and more than 1 MiB of a third one.
@@ -346,7 +346,7 @@ fn a_rule_that_outlasts_a_segment_sees_the_events_of_other_writers() {
             fill(&store, EVENTS + 1..6_001);
             journal.shared().tend_indexes();
         }
-        Ok::<_, AppendError>(vec![event(6_001)])
+        Ok::<_, DecideError>(vec![event(6_001)])
     });
     assert_eq!(decided.unwrap().start, Seq::new(6_001));
     assert_eq!(seen, [0, 1]);

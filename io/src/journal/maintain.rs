@@ -95,14 +95,6 @@ impl<F: Framing> Journal<F> {
         self.shared().workers.run(move || journal.close()).await
     }
 
-    /// Whether the journal belongs to a backup, and can only be read.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_backup(&self) -> bool {
-        self.shared().process.check().is_ok()
-            && self.shared().lock().core().is_ok_and(|core| core.is_backup())
-    }
-
     pub(crate) fn flush_records(&self) -> Result<(), FlushError> {
         let shared = self.shared();
         let state = shared.lock();

@@ -19,7 +19,7 @@ pub(crate) mod commit;
 pub(crate) mod error;
 pub(crate) mod housekeeping;
 pub(crate) mod index;
-pub(crate) mod replicate;
+pub(crate) mod internal;
 pub(crate) mod shared;
 pub(crate) mod side_files;
 mod size_limit;
@@ -40,7 +40,7 @@ use std::sync::Arc;
 
 use strandline_core::{EventFraming, Framing, JournalName, RecordFraming, Seq, View};
 
-use crate::journal::commit::{CommitCounts, Outcome};
+use crate::journal::commit::Outcome;
 use crate::journal::shared::{Shared, Watch};
 use crate::poisoned::Poisoned;
 use crate::sync::thread;
@@ -107,12 +107,6 @@ impl<F: Framing> Journal<F> {
     pub fn durable_end(&self) -> Seq {
         let shared = self.shared();
         shared.try_lock().map_or_else(|_| shared.last_ends.durable_end(), |state| state.view().durable_end())
-    }
-
-    /// Returns statistics of the commits since the journal was opened.
-    #[must_use]
-    pub fn commit_counts(&self) -> CommitCounts {
-        self.shared().try_lock().map(|state| state.counted.counts).unwrap_or_default()
     }
 
     /// Returns the sequence number of the oldest retained record.

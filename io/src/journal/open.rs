@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::directory::{Accepts, Intent};
+use strandline_core::directory::Intent;
 use strandline_core::{Config, Framing, JournalName, Layout, Report, Verify};
 
 use crate::clock::seeded;
@@ -21,7 +21,7 @@ use crate::threads::standby::{FOR_JOURNALS, Standby};
 
 /// Whether the opener is likely to query a journal that has tags.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum TagQueries {
+pub(super) enum TagQueries {
     Expected,
     /// The opener is a session, or a tool that only appends or trims.
     Unlikely,
@@ -128,17 +128,6 @@ impl<F: Framing> Journal<F> {
         Self::open_for(directory, name, config, Intent::default(), TagQueries::Expected)
     }
 
-    /// Works like [`open_with`](Self::open_with) for a tool, which builds no index unless `config` asks for one.
-    #[doc(hidden)]
-    pub fn open_as_stored(
-        directory: &Directory,
-        name: &str,
-        config: Config,
-        accepts: Accepts,
-    ) -> Result<(Self, Report), OpenError> {
-        Self::open_for(directory, name, config, Intent::new(accepts), TagQueries::Unlikely)
-    }
-
     /// Opens a journal of a session. It cannot leave its index in files, so at least its tail is verified.
     pub(crate) fn open_in_session(
         directory: &Directory,
@@ -150,7 +139,7 @@ impl<F: Framing> Journal<F> {
         Self::open_for(directory, name, config, Intent::of_session(), TagQueries::Unlikely)
     }
 
-    fn open_for(
+    pub(super) fn open_for(
         directory: &Directory,
         name: &str,
         config: Config,

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::pin::pin;
 
-use strandline_core::{Condition, Config, EventDraft, Filter, Seq};
+use strandline_core::{Condition, Config, Filter, OwnedDraft, Seq};
 
 use super::memory_disk::MemoryDisk;
 use super::tasks::block_on;
@@ -21,12 +21,15 @@ fn deposit(journal: &EventJournal, writer: u8) {
         let (seen, balance) = newest.map_or((Seq::ZERO, 0), |event| (event.seq(), event.payload()[0]));
         let unchanged = Condition::unchanged(Filter::all().source("/account"), seen);
         let payload = [balance + 1];
-        let events = [EventDraft::new("deposited", "/account", &payload)];
+        let events = [OwnedDraft::new("deposited", "/account", payload)];
         let appended = match writer % 3 {
-            0 => journal.append_if(&unchanged, &events).map(drop),
-            1 => journal.append_if_nowait(&unchanged, &events).and_then(Ticket::wait).map(drop),
+            0 => journal.append_tagged(Some(&unchanged), &events).map(drop),
+            1 => journal
+                .append_tagged_nowait(Some(&unchanged), events.iter().map(OwnedDraft::parts))
+                .and_then(Ticket::wait)
+                .map(drop),
             _ => {
-                let mut future = pin!(journal.append_if_async(&unchanged, &events));
+                let mut future = pin!(journal.append_tagged_async(Some(&unchanged), &events));
                 block_on(|context| future.as_mut().poll(context)).map(drop)
             }
         };

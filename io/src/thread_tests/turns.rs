@@ -9,7 +9,7 @@ use super::memory_disk::{Fault, MemoryDisk};
 use super::tasks::block_on;
 use super::{explore, small, spawn};
 use crate::disk::test_disk::{EIO, ENOSPC};
-use crate::{AppendError, DecideError, Directory, EventJournal, State, States};
+use crate::{DecideError, Directory, EventJournal, State, States};
 
 const SEATS: usize = 4;
 
@@ -59,7 +59,7 @@ impl Shop {
                 let mut call = pin!(self.journal.decide_on_async([self.of("b"), self.of("a")], rule));
                 block_on(|context| call.as_mut().poll(context))?
             }
-            _ => self.journal.decide(Query::tagged("a"), |events| sell::<AppendError>(events.len()))?,
+            _ => self.journal.decide(Query::tagged("a"), |events| sell::<DecideError>(events.len()))?,
         };
         let newest = if stored.is_empty() { SEATS } else { stored.start.get().try_into().unwrap() };
         assert!(self.disk.is_durable(&seat(newest - 1)), "the answer came before its events were durable");

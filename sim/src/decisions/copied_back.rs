@@ -25,22 +25,19 @@ pub(super) fn check_positions(seed: u64, config: &Config) {
     while position.seq().get() < shared + lost {
         let limit = random.random_range(1..4);
         let page =
-            read(&mut original, place, position, limit).expect("F10: a position is refused by its journal");
+            read(&mut original, place, position, limit).expect("F9: a position is refused by its journal");
         let taken = position.seq().get() + page.frames.len() as u64;
-        position = page.position.to_string().parse().expect("F10: a position cannot be parsed");
-        assert!(
-            position.seq().get() == taken,
-            "F10: a reader has taken {taken} events, but is at {position}"
-        );
+        position = page.position.to_string().parse().expect("F9: a position cannot be parsed");
+        assert!(position.seq().get() == taken, "F9: a reader has taken {taken} events, but is at {position}");
 
         let fits = match read(&mut replaced, place, position, 1) {
             Ok(_) => true,
             Err(Stop::Refused(ReadError::OtherHistory { .. } | ReadError::PastEnd { .. })) => false,
-            Err(stop) => panic!("F10: the check of {position} has failed: {stop:?}"),
+            Err(stop) => panic!("F9: the check of {position} has failed: {stop:?}"),
         };
         assert!(
             fits == (taken <= shared),
-            "F10: the copy has {shared} of the events, but {position} fits: {fits}"
+            "F9: the copy has {shared} of the events, but {position} fits: {fits}"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Runs `decide_on`, `decide` and `read_state` of several callers, with a plain appender, full disks, failed syncs and
+//! Runs `decide_on` and `read_state` of several callers, with a plain appender, full disks, failed syncs and
 //! cancellations, and crashes them at every step.
 //!
 //! A state is a digest of the unique ids of its events. So a missing, doubled or discarded event changes it.
@@ -13,8 +13,7 @@
 //! | F6 | each selection, feed and condition equals a full scan, whatever has happened to the index files and summaries |
 //! | F7 | a journal that opens with index files has the start, the end and the batches that a full scan finds |
 //! | F8 | every search ends, a close stores an index, and no sound index file or summary is rebuilt |
-//! | F9 | the rule of `decide` sees only durable events |
-//! | F10 | a position covers exactly what its reader has taken, and fits a copy of the files only if that has its event |
+//! | F9 | a position covers exactly what its reader has taken, and fits a copy of the files only if that has its event |
 
 mod answers;
 mod callers;

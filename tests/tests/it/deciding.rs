@@ -1,17 +1,26 @@
 //! Decisions, and the positions of saved states.
 
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
 use strandline::bus::{BusSettings, EventBus};
 use strandline::{
-    AppendError, Condition, Config, Directory, EventDraft, EventFraming, EventJournal, Filter, FollowError,
-    Follower, Loaded, OwnedDraft, Position, Query, ReadError, ReadStep, ReadUpTo, Seq, SyncPolicy, Unmet,
-    backup_directory, restore_directory,
+    AppendError, Condition, Config, DecideError, Directory, EventDraft, EventFraming, EventJournal, Filter,
+    FollowError, Follower, OwnedDraft, OwnedEvent, Position, Query, ReadError, ReadStep, ReadUpTo, Seq,
+    SyncPolicy, Unmet, backup_directory, restore_directory,
 };
 use tempfile::TempDir;
 
-type Ruling = Result<Vec<OwnedDraft>, AppendError>;
+type Ruling = Result<Vec<OwnedDraft>, DecideError>;
+
+/// Returns the outcome of a decision that can fail only to read.
+fn or_read_error(decided: Result<Range<Seq>, DecideError>) -> Result<Range<Seq>, ReadError> {
+    decided.map_err(|error| match error {
+        DecideError::Read(error) => error,
+        other => panic!("{other}"),
+    })
+}
 
 fn in_memory(config: Config) -> EventJournal {
     EventJournal::open_with(&Directory::in_memory(), "a", config).unwrap().0
@@ -22,9 +31,9 @@ fn event(tags: &[&str]) -> OwnedDraft {
 }
 
 /// Returns the query and the rule of a booking. A course has 5 seats, and a student at most 3 courses.
-fn booking(course: usize, student: usize) -> (Query, impl FnMut(&Loaded) -> Ruling) {
+fn booking(course: usize, student: usize) -> (Query, impl FnMut(&[OwnedEvent]) -> Ruling) {
     let (course, student) = (format!("course:{course}"), format!("student:{student}"));
-    (Query::tagged(&course).or(Query::tagged(&student)), move |events: &Loaded| {
+    (Query::tagged(&course).or(Query::tagged(&student)), move |events: &[OwnedEvent]| {
         let count = |tag| events.iter().filter(|event| event.tags().contains(tag)).count();
         Ok((count(&course) < 5 && count(&student) < 3)
             .then(|| event(&[&course, &student]))
@@ -59,7 +68,7 @@ async fn tasks_keep_it_on_a_bus() {
     let (bus, _) = EventBus::open_with(&Directory::in_memory(), BusSettings::keep_all()).unwrap();
     let book = |n: usize| {
         let (bus, (query, rule)) = (bus.clone(), booking(n % 8, n / 8));
-        async move { bus.decide_async(query, rule).await.unwrap() }
+        async move { bus.events().decide_async(query, rule).await.unwrap() }
     };
     let stored = (0..48).map(book).collect::<tokio::task::JoinSet<_>>().join_all().await;
     assert_eq!(stored.iter().filter(|numbers| !numbers.is_empty()).count(), 18);
@@ -77,8 +86,9 @@ fn only_a_matching_event_repeats_the_rule_which_then_gets_all_events() {
         journal.append_tagged(None, &[event(&[meanwhile.next().unwrap()])])?;
         Ok(vec![event(&["a"]), event(&[])])
     });
-    assert_eq!((stored, seen), (Ok(Seq::new(4)..Seq::new(6)), vec![vec![1], vec![1, 2]]));
-    assert_eq!(journal.decide(Filter::all(), |_| Err(AppendError::NoSpace)), Err(AppendError::NoSpace));
+    assert_eq!((stored.unwrap(), seen), (Seq::new(4)..Seq::new(6), vec![vec![1], vec![1, 2]]));
+    let refused = journal.decide(Filter::all(), |_| -> Ruling { Err(AppendError::NoSpace.into()) });
+    assert!(matches!(refused, Err(DecideError::Append(AppendError::NoSpace))), "{refused:?}");
     assert_eq!(journal.next_seq(), Seq::new(6));
 }
 
@@ -88,7 +98,7 @@ fn a_decision_sees_acknowledged_events_under_a_weak_sync_policy() {
         let journal = in_memory(Config { sync: SyncPolicy::Never, index_events, ..Config::default() });
         journal.append_tagged(None, &[event(&["a"])]).unwrap();
         let mut seen = Vec::new();
-        let look = |events: &Loaded| -> Ruling {
+        let look = |events: &[OwnedEvent]| -> Ruling {
             seen.push(events.len());
             Ok(vec![])
         };
@@ -102,11 +112,11 @@ fn a_decision_fails_on_trimmed_events_unless_a_saved_state_covers_them() {
     let journal = in_memory(Config::default());
     (0..3).for_each(|_| _ = journal.append_tagged(None, &[event(&["a"])]).unwrap());
     journal.trim_to(Seq::new(3)).unwrap();
-    let rule = |events: &Loaded| -> Ruling { Ok(events.iter().map(|_| event(&[])).collect()) };
+    let rule = |events: &[OwnedEvent]| -> Ruling { Ok(events.iter().map(|_| event(&[])).collect()) };
     let trimmed = ReadError::Trimmed { first: Seq::new(3) };
-    assert_eq!(journal.decide(Query::tagged("new"), rule), Err(trimmed.into()));
+    assert_eq!(or_read_error(journal.decide(Query::tagged("new"), rule)), Err(trimmed));
     let saved = Query::tagged("a").after(journal.position(Seq::new(2)));
-    assert_eq!(journal.decide(saved, rule), Ok(Seq::new(4)..Seq::new(5)));
+    assert_eq!(or_read_error(journal.decide(saved, rule)), Ok(Seq::new(4)..Seq::new(5)));
 }
 
 #[test]
@@ -114,7 +124,7 @@ fn a_decision_on_the_event_0_ends() {
     let journal = in_memory(Config { first_seq: Some(Seq::ZERO), ..Config::default() });
     journal.append_tagged(None, &[event(&["a"])]).unwrap();
     let stored = journal.decide(Query::tagged("a"), |_| -> Ruling { Ok(vec![event(&[])]) });
-    assert_eq!(stored, Err(AppendError::Conflict { seq: Seq::ZERO }));
+    assert_eq!(stored.unwrap(), Seq::new(1)..Seq::new(2));
 }
 
 fn append(path: &Path) -> Position {
@@ -154,7 +164,8 @@ fn a_position_outlasts_a_restore_only_if_the_backup_has_its_event() {
         let mut selection = journal.matching(scope.clone());
         assert_eq!(selection.by_ref().collect::<Vec<_>>(), [Err(error)]);
         assert!(journal.resume(selection.position()).is_err());
-        assert_eq!(journal.decide(scope, |_| -> Ruling { panic!("the state is wrong") }), Err(error.into()));
+        let decided = journal.decide(scope, |_| -> Ruling { panic!("the state is wrong") });
+        assert_eq!(or_read_error(decided), Err(error));
         assert!(matches!(follower(&restored, position).next_batch(None), Err(FollowError::Replaced { .. })));
     }
     for text in ["", "7", "@0000000000000001", "7@1", "-1@0000000000000001"] {
@@ -199,10 +210,10 @@ fn a_bus_that_has_lost_its_newest_events_decides_nothing_until_that_is_accepted(
     let open =
         || EventBus::open_with(&Directory::open(root.path()).unwrap(), BusSettings::keep_all()).unwrap().0;
     let claim = |bus: &EventBus| {
-        let rule = |claims: &Loaded| -> Ruling {
+        let rule = |claims: &[OwnedEvent]| -> Ruling {
             Ok(if claims.is_empty() { vec![event(&["ann"])] } else { vec![] })
         };
-        bus.decide(Query::tagged("ann"), rule)
+        or_read_error(bus.events().decide(Query::tagged("ann"), rule))
     };
     let (bus, from) = (open(), Seq::new(2));
     bus.publish(EventDraft::new("t", "/s", b"")).unwrap();
@@ -214,7 +225,7 @@ fn a_bus_that_has_lost_its_newest_events_decides_nothing_until_that_is_accepted(
     let lost = ReadError::Unaccepted { from };
     for _ in 0..2 {
         let bus = open();
-        assert_eq!(claim(&bus), Err(lost.into()));
+        assert_eq!(claim(&bus), Err(lost));
         let all = || bus.events().select(Filter::all());
         assert_eq!(all().after(from.previous()).next_back(), Some(Err(lost)));
         assert_eq!(all().before(from).flatten().count(), 1);

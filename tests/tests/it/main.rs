@@ -8,6 +8,7 @@ mod disk_conformance;
 mod every_bit;
 mod every_bit_of_a_directory;
 mod faults;
+mod handles;
 mod handover;
 mod large_journal;
 mod layers;

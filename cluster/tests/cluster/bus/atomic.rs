@@ -125,7 +125,7 @@ fn batches_keep_their_boundaries_when_a_node_appends_them_again() {
     drop(a);
     nodes.log.lose_after(end);
     let alone = open_bus(nodes.directories[0].path());
-    alone.publish_atomic(&[EventDraft::new("t", "/s", b"alone"); 2]).unwrap();
+    alone.events().append_atomic(&[EventDraft::new("t", "/s", b"alone"); 2]).unwrap();
     drop(alone);
     let a = nodes.open(0);
     assert_eq!(runtime.block_on(batch(&a, "7 8", Some(4))), Ok(7..9));

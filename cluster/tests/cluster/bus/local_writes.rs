@@ -17,8 +17,8 @@ async fn assert_refuses(bus: &EventBus) {
     let tagged = OwnedDraft::new("t", "/s", "").tag("a");
     assert_eq!(bus.publish(draft()), Err(REFUSED));
     assert_eq!(bus.publish_nowait(draft()).err(), Some(REFUSED));
-    assert_eq!(bus.publish_atomic(&[draft(); 2]), Err(REFUSED));
-    assert_eq!(bus.publish_if(&absent, &[draft()]), Err(REFUSED));
+    assert_eq!(journal.append_atomic(&[draft(); 2]), Err(REFUSED));
+    assert_eq!(journal.append_tagged(Some(&absent), &[draft().into()]), Err(REFUSED));
     assert!(bus.publish_all([draft(); 2]).is_err());
     assert_eq!(journal.append_async(draft()).await, Err(REFUSED));
     assert_eq!(journal.append_if_next(end, draft()), Err(REFUSED));
@@ -30,11 +30,12 @@ async fn assert_refuses(bus: &EventBus) {
     });
     // A rule that appends nothing could have seen outdated events.
     for events in [vec![tagged], vec![]] {
-        assert_eq!(bus.decide(Query::tagged("a"), |_| Ok(events.clone())), Err(REFUSED));
-        let decided = bus.decide_on(counts.of(Query::tagged("a")), |_| Ok(events.clone()));
+        let decided = journal.decide(Query::tagged("a"), |_| Ok(events.clone()));
+        assert!(matches!(decided, Err(DecideError::Append(REFUSED))), "{decided:?}");
+        let decided = journal.decide_on(counts.of(Query::tagged("a")), |_| Ok(events.clone()));
         assert!(matches!(decided, Err(DecideError::Append(REFUSED))), "{decided:?}");
     }
-    assert_eq!(bus.read_state(counts.of(Query::tagged("a"))).unwrap().0, 0);
+    assert_eq!(journal.read_state(counts.of(Query::tagged("a"))).unwrap().0, 0);
     assert_eq!(journal.next_seq(), end);
 }
 

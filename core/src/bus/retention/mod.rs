@@ -53,18 +53,6 @@ pub struct Loss {
 }
 
 impl EventBus {
-    /// Returns what retention would drop if an event were published now, or `None` if it would drop nothing.
-    #[must_use]
-    pub fn plan_retention(
-        &self,
-        now: Monotonic,
-        events: &View<EventFraming>,
-        occupied: DiskUsage,
-    ) -> Option<RetentionPlan> {
-        let (to, reason) = self.candidate(now, events, occupied)?;
-        Some(RetentionPlan { to, events: events.first().until(to), reason, losses: self.losses(to, events) })
-    }
-
     /// Returns the subscriptions that would lose events if the events before `to` were dropped.
     #[must_use]
     pub fn losses(&self, to: Seq, events: &View<EventFraming>) -> Vec<Loss> {

@@ -108,7 +108,7 @@ impl Caller {
 
     /// An entity is named by the tags of an item, or else by a source, or else by a type. So queries for different
     /// types of one tag share a turn.
-    pub(crate) fn add_items(&mut self, wanted: Wanted<'_>) {
+    fn add_items(&mut self, wanted: Wanted<'_>) {
         for (filter, tags) in wanted.items() {
             match tags {
                 [] if filter.sources().len() > 0 => {

@@ -270,7 +270,7 @@ mod tests {
         }
         assert!(journal.queue.index.is_none());
         let query = Query::tagged("other");
-        assert_eq!(journal.sync_unwritten_matches(&query), None);
+        assert_eq!(journal.last_unwritten_commit(&query), None);
         assert_eq!(decoded(&journal, &query), 0);
         while let Some(output) = journal.poll_output() {
             if let Output::Effect { id, .. } = output {

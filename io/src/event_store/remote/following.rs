@@ -13,8 +13,8 @@ use strandline_core::{Position, Query, Scope};
 use super::link::Boxed;
 use super::{Remote, millis};
 use crate::event_store::error::StoreError;
-use crate::journal::decide::loaded::Loaded;
 use crate::journal::decide::running::Waits;
+use crate::journal::read::loaded::Loaded;
 use crate::journal::read::record_iter::OwnedEvent;
 use crate::sync::Locked as _;
 

@@ -52,7 +52,7 @@ impl JournalState<EventFraming> {
         self.append_at(timestamp(), condition, drafts)
     }
 
-    pub(super) fn append_at<'a>(
+    pub(in crate::journal) fn append_at<'a>(
         &mut self,
         now: Timestamp,
         condition: Option<&Condition>,

@@ -23,20 +23,12 @@ mod tests;
 
 use std::ops::Range;
 
-use strandline_core::{Drafts, Framing, Seq, untagged};
+use strandline_core::{Drafts, Framing, Seq};
 
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
 
 impl<F: Framing> Journal<F> {
-    /// Checks a record without appending it.
-    ///
-    /// # Errors
-    /// Returns an [`AppendError`] if the journal can never store the record, or does not accept records anymore.
-    pub fn check(&self, draft: F::Draft<'_>) -> Result<(), AppendError> {
-        self.check_tagged(untagged::<F>(&[draft]))
-    }
-
     /// Checks an atomic batch without appending it.
     ///
     /// # Errors

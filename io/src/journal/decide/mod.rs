@@ -40,8 +40,7 @@
 //! `read_state` first waits for the commit of any unwritten matching events, and then uses steps 1, 2 and 5. It folds
 //! only written events, but the cached value can contain unwritten ones. It returns when all of them are durable.
 //!
-//! `decide` has no states and no cache. It passes the durable events themselves to its rule, and appends with a
-//! condition. It has its own loop, because it confirms no answer and counts no defeats.
+//! `decide` is `decide_on` with an uncached state that collects the events.
 //!
 //! # Files, in reading order
 //!
@@ -53,7 +52,6 @@
 //! | [`member`], [`sets`] | one state during a decision, and the list of all its states |
 //! | [`cache`] | the states between decisions |
 //! | [`host`], [`running`] | how a step locks the journal, waits, and offers events |
-//! | [`loaded`] | `decide` |
 //!
 //! The steps are async functions over a [`Host`](host::Host). A thread, a task and the simulator run the same
 //! functions, and differ only in how their host waits. [`strandline_core::decide`] has the checks that make them safe.
@@ -61,9 +59,7 @@
 //! # Design choices
 //!
 //! - **A decision is one async function over a `Host`.** The host determines how the function waits: it blocks
-//!   a thread, suspends a task, or returns to the simulator. So all three run the same steps. `decide` has the
-//!   same host and makes the same offer, but has its own loop, because it confirms no answer and counts no
-//!   defeats.
+//!   a thread, suspends a task, or returns to the simulator. So all three run the same steps.
 //! - **Local and remote decisions use the same loop** (`steps.rs`). Only its steps, such as loading and
 //!   appending, differ on a server. The cache of states and the turns are the same code too. `strandline` knows
 //!   a server only as a `Link`, so it needs no runtime.
@@ -72,7 +68,6 @@ mod cache;
 mod calls;
 pub(crate) mod folded;
 pub(crate) mod host;
-pub(crate) mod loaded;
 pub(crate) mod member;
 pub(crate) mod running;
 pub(crate) mod sets;

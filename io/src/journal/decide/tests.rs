@@ -284,7 +284,7 @@ fn a_blocked_rule_and_a_forgotten_task_only_delay_other_callers() {
         _ = poll(forgotten.as_mut());
         add(journal, "a");
         journal.decide_on(counts.of("a"), |_| event("a")).unwrap();
-        journal.decide(Query::tagged("a"), |_| Ok::<_, AppendError>(event("a").unwrap())).unwrap();
+        journal.decide(Query::tagged("a"), |_| event("a")).unwrap();
         drop(release);
         assert_eq!(entered.recv(), Ok(4));
     });
@@ -314,19 +314,6 @@ fn a_closed_journal_reads_states_but_runs_no_rule() {
 }
 
 #[test]
-fn decide_holds_a_turn_only_after_a_conflict() {
-    let ((_disk, journal), mut has_turn) = (open(config()), Vec::new());
-    let stored = journal.decide(Query::tagged("a"), |events| {
-        has_turn.push(!journal.shared().lock().deciders.turns.is_idle());
-        if events.len() == 1 {
-            add(&journal, "a");
-        }
-        Ok::<_, AppendError>(event("b").unwrap())
-    });
-    assert_eq!((stored.unwrap().start, has_turn), (Seq::new(3), vec![false, true]));
-}
-
-#[test]
 fn the_turn_after_a_conflict_is_long_enough_for_a_slow_rule() {
     let ((_disk, journal), mut first_end) = (open(config()), None::<Monotonic>);
     let stored = journal.decide(Query::tagged("a"), |_| {
@@ -342,7 +329,7 @@ fn the_turn_after_a_conflict_is_long_enough_for_a_slow_rule() {
             add(&journal, "a");
             first_end = Some(journal.shared().clock.monotonic());
         }
-        Ok::<_, AppendError>(event("a").unwrap())
+        event("a")
     });
     assert_eq!(stored.unwrap().start, Seq::new(3));
 }
@@ -356,7 +343,7 @@ fn only_the_first_decision_on_a_bus_with_a_size_limit_warns() {
         let (bus, _) = EventBus::open_with(&Directory::in_memory(), settings).unwrap();
         let will_warn = || bus.events().shared().has_unreported_limit.load(SeqCst);
         assert_eq!(will_warn(), warns);
-        bus.decide_on(Counts::new(0).of("a"), |_| event("a")).unwrap();
+        bus.events().decide_on(Counts::new(0).of("a"), |_| event("a")).unwrap();
         assert!(!will_warn());
     }
 }

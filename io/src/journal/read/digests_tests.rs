@@ -8,7 +8,7 @@ use strandline_core::store::{After, LookedUp, Place, Read, Request};
 
 use crate::event_store::remote::link::block_on;
 use crate::{
-    AppendError, Config, Directory, EventJournal, EventStore, Loaded, OwnedDraft, OwnedEvent, Position,
+    Config, DecideError, Directory, EventJournal, EventStore, Loaded, OwnedDraft, OwnedEvent, Position,
     Query, ReadError, Seq, State, States, StoreError, Timestamp,
 };
 
@@ -52,7 +52,7 @@ fn count_in_every_way(open: impl Fn() -> EventJournal, position: Position) -> Ve
     let read = |error: ReadError| StoreError::from(strandline_core::store::Failure::from(error));
     let decided = |is_task: bool| {
         let mut count = 0;
-        let rule = |events: &Loaded| {
+        let rule = |events: &[OwnedEvent]| {
             count = events.len();
             Ok(Vec::new())
         };
@@ -62,7 +62,7 @@ fn count_in_every_way(open: impl Fn() -> EventJournal, position: Position) -> Ve
         } else {
             journal.decide(scope(), rule)
         } {
-            Err(AppendError::Unreadable(error)) => Err(read(error)),
+            Err(DecideError::Read(error)) => Err(read(error)),
             decided => Ok(decided.map(|_| count).unwrap()),
         }
     };
@@ -178,7 +178,7 @@ fn the_calls_that_check_a_digest_can_move_between_threads() {
         let store = EventStore::from(journal.clone());
         let scope = || Query::tagged("a").after(position);
         store.append_if_async(scope(), &[event("y")]).await.unwrap();
-        journal.decide_async(scope(), |_| Ok::<_, AppendError>(vec![event("z")])).await.unwrap();
+        journal.decide_async(scope(), |_| Ok::<_, DecideError>(vec![event("z")])).await.unwrap();
         store.decide_on_async(counted_after(position), |_| Ok::<_, StoreError>(Vec::new())).await.unwrap();
         assert_eq!(store.follow(scope()).next_batch_async().await.unwrap().unwrap().len(), 2);
     });

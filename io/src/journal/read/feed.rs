@@ -14,7 +14,7 @@ use strandline_core::{EventFraming, Position, Query, ReadError, Scope, Seq};
 
 use crate::directory::files::read_files::refusal;
 use crate::journal::EventJournal;
-use crate::journal::decide::loaded::Loaded;
+use crate::journal::read::loaded::Loaded;
 use crate::journal::read::reader::forked;
 use crate::journal::read::record_iter::OwnedEvent;
 use crate::journal::read::selection::PART_BYTES;

@@ -10,6 +10,7 @@ pub(crate) mod reader;
 
 pub(crate) mod background_read;
 pub(crate) mod digests;
+pub(crate) mod loaded;
 mod look_up;
 pub(crate) mod open_journal;
 mod source;

@@ -25,13 +25,6 @@ pub struct OwnedEvent {
 }
 
 impl OwnedEvent {
-    /// Wraps a frame that a selection has returned.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn of_verified(frame: Bytes) -> Self {
-        Self { frame }
-    }
-
     /// Returns all fields of the event, borrowed.
     #[must_use]
     pub fn as_event(&self) -> Event<'_> {

@@ -108,13 +108,6 @@ impl Journal<EventFraming> {
         if self.shared().is_forked() { position } else { self.shared().saved_position(position) }
     }
 
-    /// Returns a position without a digest, which is enough while the journal stays open. This reads nothing.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn position_in_history(&self, seq: Seq) -> Position {
-        self.shared().history.position(seq, self.durable_end().previous())
-    }
-
     /// Checks a saved position, and returns its number. A [`reader`](Self::reader) continues with the next one.
     /// The call reads the event at the position to check its digest, and can block.
     ///
@@ -129,11 +122,7 @@ impl Journal<EventFraming> {
 }
 
 /// Checks a saved position, and lets a new selection leave out the events that it covers.
-pub(crate) fn start_after(
-    cursor: &mut SelectionCursor,
-    position: Position,
-    history: &History,
-) -> Result<(), ReadError> {
+fn start_after(cursor: &mut SelectionCursor, position: Position, history: &History) -> Result<(), ReadError> {
     match history.resume(position, cursor.last_seen())? {
         // The number 0 means the start. It must not leave out a first event with that number.
         Seq::ZERO => {}

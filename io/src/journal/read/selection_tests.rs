@@ -11,7 +11,7 @@ use crate::bus::{BusSettings, EventBus, EventQuery, Received, Retention, Subscri
 use crate::disk::test_disk::{EMFILE, Fault, TestDisk};
 use crate::{
     AppendError, Condition, Config, Directory, Disk, DiskFile, DiskLayer, EventDraft, EventJournal, Filter,
-    OwnedEvent, ReadError, RecordJournal, Selection, Seq, Verify,
+    OwnedDraft, OwnedEvent, ReadError, RecordJournal, Selection, Seq, Verify,
 };
 
 /// The number and the bytes of reads.
@@ -186,7 +186,7 @@ fn a_condition_is_refused_if_its_range_was_corrupt_during_the_build() {
     let journal = open(&disk, Config { verify: Verify::Tail, ..config() });
     let append = |after| {
         let condition = Condition::unchanged(source("c"), Seq::new(after));
-        journal.append_if(&condition, &[EventDraft::new("t", "c", b"")])
+        journal.append_tagged(Some(&condition), &[OwnedDraft::new("t", "c", "")])
     };
     assert!(matches!(append(0), Err(AppendError::Undecidable(_))));
     assert!(matches!(journal.select(source("a")).next(), Some(Err(ReadError::Lost { .. }))));
@@ -204,7 +204,7 @@ fn numbers_before_the_configured_start_are_not_trimmed_history() {
     let journal = open(&disk, starting(500));
     let empty = journal.select(source("a"));
     let unchanged = Condition::unchanged(source("a"), empty.last_seen());
-    journal.append_if(&unchanged, &drafts(3, 1).collect::<Vec<_>>()).unwrap();
+    journal.append_tagged(Some(&unchanged), &drafts(3, 1).map(OwnedDraft::from).collect::<Vec<_>>()).unwrap();
     assert_eq!((empty.count(), load(&journal)), (0, Ok(3)));
     drop(journal);
     let trimmed = |first| Err(ReadError::Trimmed { first: Seq::new(first) });
@@ -248,8 +248,9 @@ fn a_condition_covers_event_0() {
     let (journal, _) = EventJournal::open_with(&Directory::in_memory(), "names", config).unwrap();
     let is_free = Condition::unchanged(Filter::all().source("source"), Seq::ZERO);
     assert_eq!(
-        [b"1", b"2"]
-            .map(|claim| journal.append_if(&is_free, &[EventDraft::new("claimed", "source", claim)]).is_ok()),
+        [b"1", b"2"].map(|claim| journal
+            .append_tagged(Some(&is_free), &[EventDraft::new("claimed", "source", claim).into()])
+            .is_ok()),
         [true, false]
     );
 }
@@ -261,7 +262,8 @@ fn a_trimmed_event_0_counts_as_unknown() {
     let claim = EventDraft::new("claimed", "source", b"");
     journal.append(claim).unwrap();
     journal.trim_to(Seq::new(1)).unwrap();
-    let appended = journal.append_if(&Condition::unchanged(Filter::all(), Seq::ZERO), &[claim]);
+    let appended =
+        journal.append_tagged(Some(&Condition::unchanged(Filter::all(), Seq::ZERO)), &[claim.into()]);
     assert!(appended.unwrap_err().to_string().contains("events up to 0 were trimmed"));
     assert!(matches!(journal.select(Filter::all()).next(), Some(Err(ReadError::Trimmed { .. }))));
 }

@@ -89,7 +89,7 @@ impl Writer {
 
     fn check_position(&self, cursor: &SelectionCursor, taken: Seq) {
         let covered = cursor.taken_position(&self.opened.history).seq();
-        assert!(covered == taken, "F10: a reader has taken the events up to {taken}, but is at {covered}");
+        assert!(covered == taken, "F9: a reader has taken the events up to {taken}, but is at {covered}");
     }
 
     fn next_event(

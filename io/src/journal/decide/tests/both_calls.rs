@@ -23,7 +23,7 @@ impl Call {
     ) -> Result<Range<u64>, DecideError> {
         let query = Query::tagged("a");
         let state = Counts::new(9).of("a");
-        let count = |events: &crate::Loaded| u32::try_from(events.len()).unwrap();
+        let count = |events: &[crate::OwnedEvent]| u32::try_from(events.len()).unwrap();
         let stored = match self {
             Self::Decide => journal.decide(query, |events| rule(count(events))),
             Self::DecideAsync => complete(pin!(journal.decide_async(query, |events| rule(count(events))))),
@@ -54,7 +54,7 @@ fn each_call_stores_or_refuses_the_same_events() {
 }
 
 #[test]
-fn only_decide_repeats_its_rule_without_a_limit() {
+fn each_call_gives_up_after_too_many_defeats() {
     for call in CALLS {
         let (_disk, journal) = open(Config { sync: SyncPolicy::Never, ..config() });
         let stored = call.run(&journal, |count| {
@@ -63,20 +63,17 @@ fn only_decide_repeats_its_rule_without_a_limit() {
             }
             event("b")
         });
-        match call {
-            Call::Decide | Call::DecideAsync => assert_eq!(stored.unwrap(), 101..102),
-            Call::DecideOn | Call::DecideOnAsync => assert!(matches!(stored, Err(DecideError::Contended))),
-        }
+        assert!(matches!(stored, Err(DecideError::Contended)), "{call:?}: {stored:?}");
     }
 }
 
 #[test]
-fn only_decide_shows_its_rule_nothing_but_durable_events() {
+fn each_call_shows_its_rule_events_that_are_not_durable() {
     for call in CALLS {
         let (_disk, journal) = open(Config { sync: SyncPolicy::Never, ..config() });
         let decided = call.run(&journal, |count| {
             let is_durable = journal.durable_end() == Seq::new(2);
-            assert_eq!((count, is_durable), (1, matches!(call, Call::Decide | Call::DecideAsync)));
+            assert_eq!((count, is_durable), (1, false));
             Ok(vec![])
         });
         assert_eq!(decided.unwrap(), 2..2);
