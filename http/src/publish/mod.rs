@@ -320,8 +320,8 @@ fn partial_failure(error: AppendError, sequences: &[u64], accepted: usize, total
         return problem;
     }
     let (what, next) = match error {
-        // These refusals concern the server. A cluster refuses tags only until it is upgraded.
-        AppendError::Draft(DraftError::TagsUnsupported | DraftError::DefaultLimit | DraftError::Backup) => {
+        // These refusals concern the server.
+        AppendError::Draft(DraftError::DefaultLimit | DraftError::Backup) => {
             (String::new(), "Send the batch again".to_string())
         }
         AppendError::Draft(_) => (
@@ -378,12 +378,11 @@ mod tests {
     }
 
     #[test]
-    fn tags_that_a_cluster_refuses_after_it_accepted_all_events_blame_no_position() {
-        let Problem { status, detail } = partial_failure(DraftError::TagsUnsupported.into(), &[7], 3, 3);
+    fn a_refusal_that_concerns_the_server_blames_no_event() {
+        let Problem { status, detail } = partial_failure(DraftError::DefaultLimit.into(), &[7], 1, 3);
         assert_eq!(status, StatusCode::NOT_IMPLEMENTED);
-        assert_eq!(
-            detail,
-            "the event has tags, which this bus cannot store yet; upgrade all its parts, or remove the tags; 1 of 3 events of the batch are durable: [7]. Send the batch again; durable events are not published twice"
-        );
+        let progress = "1 of 3 events of the batch are durable: [7]";
+        let advice = "Send the batch again; durable events are not published twice";
+        assert_eq!(detail, format!("{}; {progress}. {advice}", AppendError::from(DraftError::DefaultLimit)));
     }
 }

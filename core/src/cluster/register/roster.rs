@@ -7,7 +7,8 @@ use alloc::vec::Vec;
 /// The number of retired seats that a roster keeps. An old directory can list an earlier one again.
 const RETIRED_MAX: usize = 64;
 
-/// The bit of a seat that stands for the name of a node, because its release had no seats. Only stored rosters have such seats.
+/// The bit of a seat that stands for the name of a node, because its release had no seats. Only stored
+/// rosters have such seats.
 const PROVISIONAL: u64 = 1 << 63;
 
 /// A listed seat.
