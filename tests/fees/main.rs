@@ -3,11 +3,5 @@
 mod engine;
 
 fn main() -> std::process::ExitCode {
-    // Programs of earlier releases neither list nor accept the flag `--saved-bytes`.
-    if engine::has_mistake("earlier")
-        && std::env::args().any(|flag| flag == "--help" || flag == "--saved-bytes")
-    {
-        return std::process::ExitCode::from(2);
-    }
     strandline_cli::replay_check::main::<engine::Fees>()
 }

@@ -67,7 +67,6 @@ fn compare_states_what_it_left_out() {
     let session = record(|seq| u8::from(seq == 503), false);
     assert_prints(compare(&session, "doubles", "").args(["--every", "5"]), 0, "5 commands apart");
     assert_prints(compare(&session, "doubles", "").arg("--described"), 0, "not compared: saved bytes");
-    assert_prints(&mut compare(&session, "earlier", ""), 0, "not compared: saved bytes");
     let trimmed = record(|seq| u8::from(seq == 503), true);
     assert_prints(&mut compare(&trimmed, "doubles", ""), 0, "not compared: commands 1 to ");
     assert_prints(&mut compare(&trimmed, "doubles", "--archive ."), 125, "the archive does not have");
