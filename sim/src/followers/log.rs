@@ -1,8 +1,6 @@
 //! A real journal, and a plain list of its events that no trim shortens.
 
-use strandline_core::store::named::{
-    CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, Name, NameList, Splitting, State,
-};
+use strandline_core::store::named::{CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, Name, NameList, State};
 use strandline_core::store::{
     After, Cause, Failure, LookedUp, Place, Read, Request, Stop, StoreAnswer, look_up,
 };
@@ -62,12 +60,6 @@ impl Entry {
 
     pub(super) fn is_checkpoint_of(&self, name: &Name) -> bool {
         self.checkpoint.as_ref().is_some_and(|(owner, _)| owner == name)
-    }
-
-    /// Returns what the payload of a checkpoint says about atomic batches.
-    pub(super) fn splitting(&self) -> Splitting {
-        let parsed = Checkpoint::parse_with_splitting(self.draft.as_draft().payload);
-        parsed.expect("a checkpoint is valid").1
     }
 
     pub(super) fn is_work_of(&self, follower: &Follower) -> bool {

@@ -138,27 +138,26 @@ impl World {
     fn check_splitting(&self, log: &Log, follower: &Follower, through: usize, entry: &Entry) {
         let name = &follower.name;
         let author = entry.author;
-        let splitting = entry.splitting();
+        let (_, checkpoint) = entry.checkpoint.as_ref().expect("the batch ends with a checkpoint");
         // The reader of a page cannot always tell whether a hidden checkpoint follows the last event.
         let is_inside_batch = if log.precedes_checkpoint(through) {
-            splitting.is_inside_batch
+            checkpoint.is_inside_batch
         } else {
             !log.is_batch_end(through)
         };
         assert!(
-            splitting.is_inside_batch == is_inside_batch,
-            "W3: {name} stops at event {through}, and wrongly states {splitting:?}"
+            checkpoint.is_inside_batch == is_inside_batch,
+            "W3: {name} stops at event {through}, and wrongly states {checkpoint:?}"
         );
-        let is_own_setting = splitting.checkpoint_every.map(NonZeroU64::get) == author.checkpoint_every();
-        assert!(is_own_setting || !author.is_instance(), "W3: {author:?} of {name} states {splitting:?}");
+        let is_own_setting = checkpoint.checkpoint_every.map(NonZeroU64::get) == author.checkpoint_every();
+        assert!(is_own_setting || !author.is_instance(), "W3: {author:?} of {name} states {checkpoint:?}");
         if !is_inside_batch {
             return;
         }
 
         let previous = log.newest(name);
         let keeps_place = previous.is_some_and(|(_, previous)| count_of(previous.through) == through);
-        let name_has_option =
-            previous.is_some_and(|(index, _)| log.entries[index].splitting().checkpoint_every.is_some());
+        let name_has_option = previous.is_some_and(|(_, previous)| previous.checkpoint_every.is_some());
         self.count(match author {
             Author::Instance { checkpoint_every: Some(_) } => "split batches",
             Author::Instance { .. } if keeps_place => "inherited splits",

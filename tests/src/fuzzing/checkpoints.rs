@@ -2,12 +2,12 @@
 
 use strandline::core::content::content_of;
 use strandline::core::store::erase::{Copies, NOTICE_TYPE, numbers_in_notice};
-use strandline::core::store::named::{Checkpoint, NameList, Splitting};
+use strandline::core::store::named::{Checkpoint, NameList};
 use strandline::core::{Event, EventDraft, Seq, Timestamp};
 
 pub(super) fn run(bytes: &[u8]) {
-    if let Ok((checkpoint, splitting)) = Checkpoint::parse_with_splitting(bytes) {
-        encodes_again(checkpoint, splitting);
+    if let Ok(checkpoint) = Checkpoint::parse(bytes) {
+        encodes_again(checkpoint);
     }
     if let Some(list) = NameList::parse(bytes) {
         assert_eq!(NameList::parse(list.draft().as_draft().payload), Some(list), "a list keeps its names");
@@ -41,12 +41,10 @@ fn check_copy(payload: &[u8]) {
     assert!(content["events"].as_array().is_none_or(Vec::is_empty), "a copy names no events");
 }
 
-fn encodes_again(checkpoint: Checkpoint, splitting: Splitting) {
-    let payload = checkpoint.encode_with(splitting);
-    let (parsed, parsed_splitting) =
-        Checkpoint::parse_with_splitting(payload.as_bytes()).expect("an encoded checkpoint is valid");
-    assert_eq!(parsed_splitting, splitting, "a checkpoint keeps its splitting");
-    assert_eq!(parsed.encode_with(splitting), payload, "a checkpoint keeps its payload");
+fn encodes_again(checkpoint: Checkpoint) {
+    let payload = checkpoint.encode();
+    let parsed = Checkpoint::parse(payload.as_bytes()).expect("an encoded checkpoint is valid");
+    assert_eq!(parsed.encode(), payload, "a checkpoint keeps its payload");
     // The encoding sorts the parts of a query, so only the payloads show that two queries are equal.
     assert_eq!(parsed.query.is_some(), checkpoint.query.is_some(), "a checkpoint keeps its query");
     let without_query = |checkpoint| Checkpoint { query: None, ..checkpoint };

@@ -164,30 +164,24 @@ impl Landmark {
 pub struct Checkpoint {
     /// The state of the name.
     pub state: State,
-    /// All matches up to this number are handled. Its [`Splitting`] says whether that is inside an atomic batch.
+    /// All matches up to this number are handled.
     pub through: Seq,
+    /// Whether the atomic batch of the event `through` has later events.
+    pub is_inside_batch: bool,
     /// The instance that works, or whose handler has failed.
     pub holder: Option<String>,
     /// The lock that the holder's process has on the directory. `None` if the holder could outlive that lock.
     pub lock: Option<LockId>,
     /// How long work must be pending without a new checkpoint before another instance takes over.
     pub patience_ms: u64,
+    /// The setting of the instance that has claimed the name last. With it, an operator may split a batch too.
+    pub checkpoint_every: Option<NonZeroU64>,
     /// The event on which the handler has failed.
     pub failed: Option<Seq>,
     /// The previous checkpoint, and the last event that was handled since.
     pub landmarks: Vec<Landmark>,
     /// `None` if an operator has started the name, and no instance has run yet.
     pub query: Option<Query>,
-}
-
-/// What the payload of a checkpoint says about atomic batches. The default is that of a name that never splits them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Splitting {
-    /// The setting of the instance that has claimed the name last. With it, an operator may split a batch too.
-    pub checkpoint_every: Option<NonZeroU64>,
-    /// Whether the atomic batch of the event `through` has later events.
-    pub is_inside_batch: bool,
 }
 
 /// The number up to which all matches are handled.
@@ -218,17 +212,22 @@ pub enum Malformed {
 }
 
 impl Checkpoint {
-    /// Returns the payload for a name that never splits atomic batches.
-    #[must_use]
-    pub fn encode(&self) -> String {
-        self.encode_with(Splitting::default())
-    }
-
     /// Returns the payload.
     #[must_use]
-    pub fn encode_with(&self, Splitting { checkpoint_every, is_inside_batch }: Splitting) -> String {
-        let Self { state, through, holder, lock, patience_ms, failed, landmarks, query } = self;
-        let version = if is_inside_batch { VERSION_INSIDE_BATCH } else { VERSION };
+    pub fn encode(&self) -> String {
+        let Self {
+            state,
+            through,
+            is_inside_batch,
+            holder,
+            lock,
+            patience_ms,
+            checkpoint_every,
+            failed,
+            landmarks,
+            query,
+        } = self;
+        let version = if *is_inside_batch { VERSION_INSIDE_BATCH } else { VERSION };
         let mut members = Vec::new();
         members.push(format!("\"version\":{version}"));
         members.push(format!("\"state\":\"{}\"", state.word()));
@@ -249,54 +248,34 @@ impl Checkpoint {
     /// # Errors
     /// Returns the first fault of the payload.
     pub fn parse(payload: &[u8]) -> Result<Self, Malformed> {
-        Self::parse_with_splitting(payload).map(|(checkpoint, _)| checkpoint)
-    }
-
-    /// Works like [`parse`](Self::parse), and also returns the other part of the payload.
-    ///
-    /// # Errors
-    /// Returns the first fault of the payload.
-    pub fn parse_with_splitting(payload: &[u8]) -> Result<(Self, Splitting), Malformed> {
         let text = str::from_utf8(payload).ok().filter(|text| text.len() <= PAYLOAD_BYTES_MAX);
         let object = Object(text.and_then(members_of).ok_or(Malformed::NoObject)?);
         let version = object.required("version", number_of)?;
         if version != VERSION && version != VERSION_INSIDE_BATCH {
             return Err(Malformed::Version(version));
         }
-        let splitting = Splitting {
-            // Version 1 has always allowed any value in a member that it did not know.
-            checkpoint_every: object.optional("checkpoint_every", number_of).unwrap_or_default(),
-            is_inside_batch: version == VERSION_INSIDE_BATCH,
-        };
-        let checkpoint = Self {
+        Ok(Self {
             state: object.required("state", state_of)?,
             through: object.required("through", seq_of)?,
+            is_inside_batch: version == VERSION_INSIDE_BATCH,
             holder: object.optional("holder", |holder| Some(holder.text()?.into_owned()))?,
             lock: object.optional("lock", |lock| LockId::parse(&lock.text()?)).unwrap_or_default(),
             patience_ms: object.required("patience_ms", patience_of)?,
+            // Version 1 has always allowed any value in a member that it did not know.
+            checkpoint_every: object.optional("checkpoint_every", number_of).unwrap_or_default(),
             failed: object.optional("failed", seq_of)?,
             landmarks: object.required("landmarks", landmarks_of)?,
             query: object.optional("query", query_text::parse)?,
-        };
-        Ok((checkpoint, splitting))
+        })
     }
-}
 
-/// All that a writer puts into a checkpoint.
-#[derive(Clone, Debug)]
-pub(super) struct Payload {
-    pub(super) checkpoint: Checkpoint,
-    pub(super) splitting: Splitting,
-}
-
-impl Payload {
     pub(super) const fn move_to(&mut self, place: Place) {
-        self.checkpoint.through = place.through;
-        self.splitting.is_inside_batch = place.is_inside_batch;
+        self.through = place.through;
+        self.is_inside_batch = place.is_inside_batch;
     }
 
     pub(super) fn draft(&self, name: &Name) -> OwnedDraft {
-        OwnedDraft::new(CHECKPOINT_TYPE, name.source(), self.checkpoint.encode_with(self.splitting))
+        OwnedDraft::new(CHECKPOINT_TYPE, name.source(), self.encode())
     }
 }
 

@@ -9,7 +9,7 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::checkpoint::{Checkpoint, Payload, Place, Splitting, State};
+use super::checkpoint::{Checkpoint, Place, State};
 use super::deadline::Deadline;
 use super::lock::LockId;
 use super::look::{Sight, Stored, check_after, first_pending, may_be_outdated, stranded};
@@ -208,18 +208,18 @@ impl<H: Handler> Instance<'_, H> {
         let Settings { name, patience_ms, .. } = self.settings;
         let start = check_after(&mut self.store, self.settings, sight.end).await?;
         let mut first = self.held(start.place, *patience_ms);
-        first.checkpoint.landmarks.extend(start.landmark);
+        first.landmarks.extend(start.landmark);
         self.set_may_hold(true);
         if sight.append(&mut self.store, name, vec![NameList::one(name)], &first).await? {
-            sight.confirm(&mut self.store, name, &first.checkpoint).await?;
+            sight.confirm(&mut self.store, name, &first).await?;
         }
         Ok(())
     }
 
     async fn claim(&mut self, sight: &Sight, stored: &Stored, patience_ms: u64) -> Result<(), Failure> {
         let mut claim = self.held(stored.place(), patience_ms);
-        claim.checkpoint.failed = stored.checkpoint.failed;
-        claim.checkpoint.landmarks.push(stored.landmark);
+        claim.failed = stored.checkpoint.failed;
+        claim.landmarks.push(stored.landmark);
         self.set_may_hold(true);
         sight.append(&mut self.store, &self.settings.name, Vec::new(), &claim).await?;
         Ok(())
@@ -227,26 +227,26 @@ impl<H: Handler> Instance<'_, H> {
 
     async fn release(&mut self, sight: &Sight, stored: &Stored) -> Result<(), Failure> {
         let mut release = stored.successor();
-        release.checkpoint.state = State::Released;
-        release.checkpoint.holder = None;
-        release.checkpoint.lock = None;
+        release.state = State::Released;
+        release.holder = None;
+        release.lock = None;
         let is_released = sight.append(&mut self.store, &self.settings.name, Vec::new(), &release).await?;
         self.set_may_hold(!is_released);
         Ok(())
     }
 
-    fn held(&self, Place { through, is_inside_batch }: Place, patience_ms: u64) -> Payload {
-        let checkpoint = Checkpoint {
+    fn held(&self, Place { through, is_inside_batch }: Place, patience_ms: u64) -> Checkpoint {
+        Checkpoint {
             state: State::Held,
             through,
+            is_inside_batch,
             holder: Some(self.holder.clone()),
             lock: self.store.host.lock(),
             patience_ms,
+            checkpoint_every: self.settings.checkpoint_every,
             failed: None,
             landmarks: Vec::new(),
             query: Some(self.settings.query.clone()),
-        };
-        let splitting = Splitting { checkpoint_every: self.settings.checkpoint_every, is_inside_batch };
-        Payload { checkpoint, splitting }
+        }
     }
 }

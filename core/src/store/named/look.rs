@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::checkpoint::{Checkpoint, Landmark, Malformed, Name, Payload, Place, REPEATS, Splitting, is_work};
+use super::checkpoint::{Checkpoint, Landmark, Malformed, Name, Place, REPEATS, is_work};
 use super::settings::Settings;
 use super::status::Pending;
 use super::store::{Matches, Search, Store};
@@ -33,7 +33,6 @@ pub(super) struct Sight {
 pub(super) struct Stored {
     pub(super) landmark: Landmark,
     pub(super) checkpoint: Checkpoint,
-    pub(super) splitting: Splitting,
 }
 
 /// The place at which a name starts.
@@ -53,24 +52,23 @@ pub(super) struct Counted {
 
 impl Stored {
     fn of(name: &Name, event: &Event<'_>) -> Result<Self, Failure> {
-        let parsed = Checkpoint::parse_with_splitting(event.payload);
-        let (checkpoint, splitting) = parsed.map_err(|fault| malformed(name, event.seq, fault))?;
+        let parsed = Checkpoint::parse(event.payload);
+        let checkpoint = parsed.map_err(|fault| malformed(name, event.seq, fault))?;
         let is_earlier = |seq: Seq| seq < event.seq;
         let mut landmarks = checkpoint.landmarks.iter();
         if !is_earlier(checkpoint.through) || !landmarks.all(|landmark| is_earlier(landmark.seq)) {
             return Err(renumbered(name, event.seq));
         }
-        Ok(Self { landmark: Landmark::of(event), checkpoint, splitting })
+        Ok(Self { landmark: Landmark::of(event), checkpoint })
     }
 
     pub(super) const fn place(&self) -> Place {
-        Place { through: self.checkpoint.through, is_inside_batch: self.splitting.is_inside_batch }
+        Place { through: self.checkpoint.through, is_inside_batch: self.checkpoint.is_inside_batch }
     }
 
     /// Returns a checkpoint that follows this one, and changes nothing.
-    pub(super) fn successor(&self) -> Payload {
-        let checkpoint = Checkpoint { landmarks: vec![self.landmark], ..self.checkpoint.clone() };
-        Payload { checkpoint, splitting: self.splitting }
+    pub(super) fn successor(&self) -> Checkpoint {
+        Checkpoint { landmarks: vec![self.landmark], ..self.checkpoint.clone() }
     }
 
     async fn check_landmarks(
@@ -128,11 +126,11 @@ impl Sight {
         store: &mut impl Store,
         name: &Name,
         mut events: Vec<OwnedDraft>,
-        payload: &Payload,
+        checkpoint: &Checkpoint,
     ) -> Result<bool, Failure> {
-        let through = payload.checkpoint.through;
+        let through = checkpoint.through;
         assert!(through <= self.end.seq(), "the condition covers all events that are passed");
-        events.push(payload.draft(name));
+        events.push(checkpoint.draft(name));
         let unmatched = name.checkpoints();
         match &self.newest {
             Some(previous) => {

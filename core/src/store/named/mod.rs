@@ -36,7 +36,7 @@ mod watch;
 mod work;
 
 pub(crate) use checkpoint::is_work;
-pub use checkpoint::{Checkpoint, Landmark, Malformed, Name, Splitting, State, is_bookkeeping};
+pub use checkpoint::{Checkpoint, Landmark, Malformed, Name, State, is_bookkeeping};
 pub use deadline::{CLOSING_MS, Deadline};
 pub use instance::run;
 pub use lock::LockId;

@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::num::NonZeroU64;
 
-use super::checkpoint::{Checkpoint, Name, Payload, REPEATS, Splitting, State};
+use super::checkpoint::{Checkpoint, Name, REPEATS, State};
 use super::look::{Sight, Stored, check_start};
 use super::names::NameList;
 use super::status::problem_of_name;
@@ -59,35 +59,34 @@ async fn steer(
             Err(failure) => (Sight { newest: None, end }, Some(problem_of_name(failure)?)),
         };
 
-        let mut payload = sight.newest.as_ref().map_or_else(without_place, Stored::successor);
-        payload.checkpoint.state = state;
-        payload.checkpoint.holder = None;
-        payload.checkpoint.lock = None;
-        payload.checkpoint.failed = None;
+        let mut checkpoint = sight.newest.as_ref().map_or_else(without_place, Stored::successor);
+        checkpoint.state = state;
+        checkpoint.holder = None;
+        checkpoint.lock = None;
+        checkpoint.failed = None;
         match (through, &sight.newest, &problem) {
             (Some(through), ..) => {
                 if problem.is_some() {
-                    payload.splitting.checkpoint_every = last_known_setting(store, name).await?;
+                    checkpoint.checkpoint_every = last_known_setting(store, name).await?;
                 }
-                let splits_batches = payload.splitting.checkpoint_every.is_some();
+                let splits_batches = checkpoint.checkpoint_every.is_some();
                 let start = check_start(store, through, sight.end, splits_batches).await?;
-                payload.move_to(start.place);
-                payload.checkpoint.landmarks.extend(start.landmark);
+                checkpoint.move_to(start.place);
+                checkpoint.landmarks.extend(start.landmark);
             }
             (None, None, None) => return Err(unknown()),
             (None, None, Some(problem)) if state == State::Moved => return Err(problem.clone()),
-            (None, Some(_), _) if state == State::Moved && payload.checkpoint.query.is_none() => {
+            (None, Some(_), _) if state == State::Moved && checkpoint.query.is_none() => {
                 return Err(no_place(name));
             }
             (None, ..) => {}
         }
 
         let registration = Vec::from_iter((state == State::Moved).then(|| NameList::one(name)));
-        if sight.append(store, name, registration, &payload).await? {
-            let after = payload.checkpoint;
+        if sight.append(store, name, registration, &checkpoint).await? {
             // The change has taken effect, even if this fails.
-            _ = sight.confirm(store, name, &after).await;
-            return Ok(Steered { before: sight.newest.map(|stored| stored.checkpoint), after });
+            _ = sight.confirm(store, name, &checkpoint).await;
+            return Ok(Steered { before: sight.newest.map(|stored| stored.checkpoint), after: checkpoint });
         }
     }
 }
@@ -99,23 +98,24 @@ async fn last_known_setting(store: &mut impl Store, name: &Name) -> Result<Optio
         Ok(page) => page,
         Err(failure) => return problem_of_name(failure).map(|_| None),
     };
-    let newest_valid = page.events().find_map(|event| Checkpoint::parse_with_splitting(event.payload).ok());
-    Ok(newest_valid.and_then(|(_, splitting)| splitting.checkpoint_every))
+    let newest_valid = page.events().find_map(|event| Checkpoint::parse(event.payload).ok());
+    Ok(newest_valid.and_then(|checkpoint| checkpoint.checkpoint_every))
 }
 
 /// Returns the checkpoint of a name that has no usable one.
-fn without_place() -> Payload {
-    let checkpoint = Checkpoint {
+fn without_place() -> Checkpoint {
+    Checkpoint {
         state: State::Retired,
         through: Seq::ZERO,
+        is_inside_batch: false,
         holder: None,
         lock: None,
         patience_ms: 0,
+        checkpoint_every: None,
         failed: None,
         landmarks: Vec::new(),
         query: None,
-    };
-    Payload { checkpoint, splitting: Splitting::default() }
+    }
 }
 
 fn unknown() -> Failure {

@@ -36,8 +36,10 @@ fn the_examples_of_the_format_are_what_a_follower_writes() {
     let expected = Checkpoint {
         state: State::Held,
         through: Seq::new(8),
+        is_inside_batch: false,
         holder: Some("web-1:4711:c42b344a7317a2ed".into()),
         patience_ms: 30_000,
+        checkpoint_every: None,
         failed: None,
         lock: None,
         landmarks: vec![Landmark { seq: Seq::new(5), checksum: 2_712_847_316 }, Landmark::of(&invoice)],

@@ -4,7 +4,7 @@
 
 use alloc::vec::Vec;
 
-use super::checkpoint::{Name, Payload, Place, State};
+use super::checkpoint::{Checkpoint, Name, Place, State};
 use super::look::Sight;
 use super::names::{NameList, Names};
 use super::status::{Listed, inspect};
@@ -40,7 +40,7 @@ pub struct TrimPlan {
 struct Renewal {
     name: Name,
     sight: Sight,
-    payload: Payload,
+    successor: Checkpoint,
 }
 
 impl TrimPlan {
@@ -80,8 +80,8 @@ impl TrimPlan {
     /// Fails if the store does. The caller can repeat the call, also after the trim if a full disk needs that first.
     pub async fn renew(&mut self, store: &mut impl Store) -> Result<(), Failure> {
         loop {
-            while let Some(Renewal { name, sight, payload }) = self.due.last() {
-                let is_stored = sight.append(store, name, Vec::new(), payload).await?;
+            while let Some(Renewal { name, sight, successor }) = self.due.last() {
+                let is_stored = sight.append(store, name, Vec::new(), successor).await?;
                 let name = name.clone();
                 let index = self.due.len() - 1;
                 if is_stored {
@@ -145,9 +145,9 @@ impl TrimPlan {
             }
         };
         assert!(oldest_pending.is_none_or(|event| through < event), "a renewal passes no match");
-        let mut payload = stored.successor();
-        payload.move_to(Place::after_batch(through));
-        self.due.push(Renewal { name: name.clone(), sight, payload });
+        let mut successor = stored.successor();
+        successor.move_to(Place::after_batch(through));
+        self.due.push(Renewal { name: name.clone(), sight, successor });
         Ok(true)
     }
 }

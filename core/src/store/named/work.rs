@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::cmp::max_by_key;
 use core::ops::Range;
 
-use super::checkpoint::{Checkpoint, Landmark, Payload, Place, State, is_work, may_match_own_events};
+use super::checkpoint::{Checkpoint, Landmark, Place, State, is_work, may_match_own_events};
 use super::deadline::Deadline;
 use super::look::{Sight, Stored, event_at, last_of, pending, stranded};
 use super::patient::Patient;
@@ -312,9 +312,9 @@ impl<H: Handler> Work<'_, '_, H> {
 
     /// Stores that all matches up to a place are handled.
     async fn complete(&mut self, place: Place) -> Result<Flow, Failure> {
-        let mut payload = self.payload(place);
-        payload.checkpoint.failed = None;
-        let flow = self.commit_reactions(&payload).await;
+        let mut checkpoint = self.checkpoint_at(place);
+        checkpoint.failed = None;
+        let flow = self.commit_reactions(&checkpoint).await;
         self.progress = Progress::new(self.progress.open.max(place.through));
         flow
     }
@@ -335,15 +335,15 @@ impl<H: Handler> Work<'_, '_, H> {
     /// Stores a checkpoint in the middle of an atomic batch. It passes only the earlier batches.
     async fn show_progress(&mut self) -> Result<Flow, Failure> {
         let closed = self.before_open_batch().await?;
-        let payload = self.payload(closed);
-        self.commit(Vec::new(), &payload).await
+        let checkpoint = self.checkpoint_at(closed);
+        self.commit(Vec::new(), &checkpoint).await
     }
 
     /// Stores the progress before a failed event or its batch, and lets all instances wait.
     async fn fail(&mut self, seq: Seq, error: &str) -> Result<Flow, Failure> {
         let place = self.retreat_before(seq).await?;
-        let payload = self.report(seq, place, error);
-        self.commit_reactions(&payload).await?;
+        let checkpoint = self.report(seq, place, error);
+        self.commit_reactions(&checkpoint).await?;
         Ok(Flow::Stop)
     }
 
@@ -355,8 +355,8 @@ impl<H: Handler> Work<'_, '_, H> {
         );
         self.store.fatal = Some(Failure::new(Cause::Refused, message));
         let place = self.retreat_before(seq).await?;
-        let payload = self.failure_at(seq, place);
-        self.commit_reactions(&payload).await?;
+        let checkpoint = self.failure_at(seq, place);
+        self.commit_reactions(&checkpoint).await?;
         Ok(Flow::Stop)
     }
 
@@ -369,26 +369,25 @@ impl<H: Handler> Work<'_, '_, H> {
         self.before_open_batch().await
     }
 
-    fn failure_at(&self, seq: Seq, place: Place) -> Payload {
-        let mut payload = self.payload(place);
-        payload.checkpoint.state = State::Failed;
-        payload.checkpoint.failed = Some(seq);
+    fn failure_at(&self, seq: Seq, place: Place) -> Checkpoint {
+        let mut checkpoint = self.checkpoint_at(place);
+        checkpoint.state = State::Failed;
+        checkpoint.failed = Some(seq);
         if place.through == self.stored.checkpoint.through {
-            payload.checkpoint.patience_ms =
-                self.store.settings.patience_near(self.stored.checkpoint.patience_ms);
+            checkpoint.patience_ms = self.store.settings.patience_near(self.stored.checkpoint.patience_ms);
         }
-        payload
+        checkpoint
     }
 
     /// Logs a failure, and returns its checkpoint.
-    fn report(&mut self, seq: Seq, place: Place, error: &str) -> Payload {
+    fn report(&mut self, seq: Seq, place: Place, error: &str) -> Checkpoint {
         let settings = self.store.settings;
-        let mut payload = self.failure_at(seq, place);
-        let mut pause_ms = payload.checkpoint.patience_ms;
+        let mut checkpoint = self.failure_at(seq, place);
+        let mut pause_ms = checkpoint.patience_ms;
         if self.results.has_any_after(place.through) {
             // The other instances lack these results, so they wait twice as long.
-            payload.checkpoint.patience_ms = settings.patience_near(2 * pause_ms);
-            pause_ms = payload.checkpoint.patience_ms / 2;
+            checkpoint.patience_ms = settings.patience_near(2 * pause_ms);
+            pause_ms = checkpoint.patience_ms / 2;
         }
 
         let command = settings.name.move_command();
@@ -404,33 +403,33 @@ impl<H: Handler> Work<'_, '_, H> {
             "the handler has failed on event {seq}: {error}; nothing is skipped, and an instance tries again in {pause_ms} ms. If the event cannot be handled, let the handler ignore it. {way_out}"
         );
         self.store.log(Notice::Error, &message);
-        payload
+        checkpoint
     }
 
-    fn payload(&self, place: Place) -> Payload {
+    fn checkpoint_at(&self, place: Place) -> Checkpoint {
         let spent_ms = self.store.host.now().since(self.since);
         let mut wanted_ms = spent_ms.saturating_mul(PATIENCE_FACTOR);
-        let mut payload = self.stored.successor();
-        if place.through == payload.checkpoint.through {
+        let mut checkpoint = self.stored.successor();
+        if place.through == checkpoint.through {
             // Otherwise, the quick events of a batch would undo each doubling before its slow event is reached.
-            wanted_ms = wanted_ms.max(payload.checkpoint.patience_ms);
+            wanted_ms = wanted_ms.max(checkpoint.patience_ms);
         }
-        payload.move_to(place);
-        payload.checkpoint.patience_ms = self.store.settings.patience_near(wanted_ms);
-        payload.checkpoint.landmarks.extend(self.progress.last);
-        payload
+        checkpoint.move_to(place);
+        checkpoint.patience_ms = self.store.settings.patience_near(wanted_ms);
+        checkpoint.landmarks.extend(self.progress.last);
+        checkpoint
     }
 
     /// Stores the returned events with a checkpoint that passes their causes.
-    async fn commit_reactions(&mut self, payload: &Payload) -> Result<Flow, Failure> {
+    async fn commit_reactions(&mut self, checkpoint: &Checkpoint) -> Result<Flow, Failure> {
         let reactions = core::mem::take(&mut self.progress.reactions);
         let events = reactions.iter().flat_map(|reaction| &reaction.events).cloned().collect();
-        let refusal = match self.commit(events, payload).await {
+        let refusal = match self.commit(events, checkpoint).await {
             Err(failure) if is_refusal_of_events(&failure) && !reactions.is_empty() => failure,
             result => return result,
         };
         if self.store.settings.splits_batches() {
-            return self.commit_one_by_one(reactions, payload).await;
+            return self.commit_one_by_one(reactions, checkpoint).await;
         }
         // Only another result can make the batch fit, and the largest one is the most likely cause.
         let largest = reactions.iter().max_by_key(|reaction| reaction.bytes);
@@ -440,16 +439,20 @@ impl<H: Handler> Work<'_, '_, H> {
     }
 
     /// Gives each reaction its own checkpoint. Only one that the store refuses alone is a failure of the handler.
-    async fn commit_one_by_one(&mut self, reactions: Vec<Reaction>, last: &Payload) -> Result<Flow, Failure> {
+    async fn commit_one_by_one(
+        &mut self,
+        reactions: Vec<Reaction>,
+        last: &Checkpoint,
+    ) -> Result<Flow, Failure> {
         let mut rest = reactions.into_iter().peekable();
         while let Some(Reaction { cause, before, events, .. }) = rest.next() {
-            let mut payload = match rest.peek() {
-                Some(next) => self.payload(next.before),
+            let mut checkpoint = match rest.peek() {
+                Some(next) => self.checkpoint_at(next.before),
                 None => last.clone(),
             };
-            payload.checkpoint.failed.take_if(|failed| *failed <= cause);
-            payload.checkpoint.landmarks = self.payload(before).checkpoint.landmarks;
-            match self.commit(events, &payload).await {
+            checkpoint.failed.take_if(|failed| *failed <= cause);
+            checkpoint.landmarks = self.checkpoint_at(before).landmarks;
+            match self.commit(events, &checkpoint).await {
                 Ok(Flow::Continue) => {}
                 Err(failure) if is_refusal_of_events(&failure) => {
                     // A renewal can have passed that place in the meantime.
@@ -465,18 +468,17 @@ impl<H: Handler> Work<'_, '_, H> {
     async fn fail_to_store(&mut self, seq: Seq, place: Place, refusal: &Failure) -> Result<Flow, Failure> {
         self.results.reject(seq);
         let error = format!("the store has refused the events that it has returned: {}", refusal.message);
-        let payload = self.report(seq, place, &error);
-        self.commit(Vec::new(), &payload).await?;
+        let checkpoint = self.report(seq, place, &error);
+        self.commit(Vec::new(), &checkpoint).await?;
         Ok(Flow::Stop)
     }
 
     /// Appends a checkpoint, and finds out whether this instance still holds the name at its place.
-    async fn commit(&mut self, returned: Vec<OwnedDraft>, payload: &Payload) -> Result<Flow, Failure> {
+    async fn commit(&mut self, returned: Vec<OwnedDraft>, checkpoint: &Checkpoint) -> Result<Flow, Failure> {
         let name = &self.store.settings.name;
-        let checkpoint = &payload.checkpoint;
         assert!(checkpoint.through >= self.stored.checkpoint.through, "a holder never moves back");
         loop {
-            let is_stored = self.sight.append(self.store, name, returned.clone(), payload).await?;
+            let is_stored = self.sight.append(self.store, name, returned.clone(), checkpoint).await?;
             self.sight.renew(self.store, name).await?;
             self.since = self.store.host.now();
             let is_own = |newest: &Stored| newest.checkpoint.holder == checkpoint.holder;

@@ -47,9 +47,11 @@ fn checkpoint(state: State, through: u64) -> Checkpoint {
     Checkpoint {
         state,
         through: Seq::new(through),
+        is_inside_batch: false,
         holder: Some("other".into()),
         lock: None,
         patience_ms: PATIENCE_MS,
+        checkpoint_every: None,
         failed: None,
         landmarks: Vec::new(),
         query: Some(source("a")),

@@ -259,18 +259,18 @@ fn only_a_place_inside_a_batch_has_the_second_version() {
     let plain = checkpoint(State::Held, 1);
     let with = |version: u64, value: &str| {
         let members = format!("\"version\":{version},\"checkpoint_every\":{value}");
-        Checkpoint::parse_with_splitting(plain.encode().replace("\"version\":1", &members).as_bytes())
-            .unwrap()
+        Checkpoint::parse(plain.encode().replace("\"version\":1", &members).as_bytes()).unwrap()
     };
     for (version, is_inside_batch) in [(1, false), (2, true)] {
-        let (parsed, splitting) = with(version, "7");
-        assert_eq!((&parsed, splitting.is_inside_batch), (&plain, is_inside_batch));
-        let encoded = parsed.encode_with(splitting);
+        let parsed = with(version, "7");
+        let checkpoint_every = std::num::NonZeroU64::new(7);
+        assert_eq!(parsed, Checkpoint { is_inside_batch, checkpoint_every, ..plain.clone() });
+        let encoded = parsed.encode();
         assert!(encoded.starts_with(&format!("{{\"version\":{version},")), "{encoded}");
         assert!(encoded.contains("\"checkpoint_every\":7"), "{encoded}");
     }
     for unknown in ["0", "\"often\""] {
-        assert_eq!(with(1, unknown).1.checkpoint_every, None);
+        assert_eq!(with(1, unknown).checkpoint_every, None);
     }
 }
 

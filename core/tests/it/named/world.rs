@@ -122,7 +122,7 @@ impl World {
     /// Gives the newest checkpoint of `mailer` another place, as `compact` does.
     pub(super) fn renew(&mut self, through: u64) {
         let newest = self.checkpoints().pop().unwrap();
-        self.put("mailer", &Checkpoint { through: Seq::new(through), ..newest });
+        self.put("mailer", &Checkpoint { through: Seq::new(through), is_inside_batch: false, ..newest });
     }
 
     pub(super) fn trim_to(&mut self, first: u64) {
@@ -237,8 +237,8 @@ impl Drop for World {
 
 fn describe_event(event: &OwnedDraft) -> String {
     let event = event.as_draft();
-    if let Ok((checkpoint, splitting)) = Checkpoint::parse_with_splitting(event.payload) {
-        let inside = if splitting.is_inside_batch { " inside" } else { "" };
+    if let Ok(checkpoint) = Checkpoint::parse(event.payload) {
+        let inside = if checkpoint.is_inside_batch { " inside" } else { "" };
         return format!("{} {}{inside}", checkpoint.state.word(), checkpoint.through);
     }
     match NameList::parse(event.payload) {
