@@ -30,8 +30,8 @@ use base64::prelude::BASE64_STANDARD;
 use clap::{ArgGroup, Args, Parser};
 use serde::Serialize;
 use strandline::session::{
-    Boundary, CheckOptions, Checked, Coverage, Difference, ExecutionError, ReplayCheckError,
-    replay_check_with, with_archive, withdraw_snapshot,
+    Boundary, CheckOptions, Checked, Difference, ExecutionError, ReplayCheckError, replay_check_with,
+    with_archive, withdraw_snapshot,
 };
 use strandline::tools::{faults_of, provenance};
 use strandline::{Directory, Disk, Engine, InspectError, Seq, open_to_read};
@@ -253,13 +253,13 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
     let place = flags.directory.display().to_string();
     let state_differs = |command: Seq, reason| CheckDocument::StateDiffers { command: command.get(), reason };
     let (document, failure) = match checked {
-        Ok(Ok((checked, coverage))) => {
+        Ok(Ok(checked)) => {
             resaved::require_pieces().map_err(|error| Failure::cannot_run(error).context(place))?;
             let is_inherited = handovers.last().is_some_and(|newest| newest.snapshot.is_some());
-            if !(is_inherited && coverage.is_handover_compared) {
+            if !(is_inherited && checked.is_handover_compared) {
                 require_whole_archive(flags, checked.after, &checked.skipped)?;
             }
-            let mut not_compared = not_compared(flags, &checked, coverage);
+            let mut not_compared = not_compared(flags, &checked);
             if is_inherited && flags.archive.is_some() {
                 not_compared.push(format!(
                     "commands 1 to {}, because a handover began with a snapshot; their recorded events are unchanged",
@@ -324,16 +324,16 @@ fn require_whole_archive(flags: &Flags, after: Seq, skipped: &[Seq]) -> Result<(
 }
 
 /// Describes the parts that a successful check has left out.
-fn not_compared(flags: &Flags, checked: &Checked, coverage: Coverage) -> Vec<String> {
-    let events = coverage.uncompared_from.map(|command| {
-        let count = coverage.uncompared_events;
+fn not_compared(flags: &Flags, checked: &Checked) -> Vec<String> {
+    let events = checked.uncompared_from.map(|command| {
+        let count = checked.uncompared_events;
         format!(
             "{count} events from command {command} on, which this copy does not have; opening it appends them"
         )
     });
-    let snapshot = match coverage.snapshot {
-        Some(command) if !coverage.is_digest_compared => Some((command, "it is newer than this check")),
-        Some(command) if !coverage.is_state_compared => {
+    let snapshot = match checked.snapshot {
+        Some(command) if !checked.is_digest_compared => Some((command, "it is newer than this check")),
+        Some(command) if !checked.is_state_compared => {
             Some((command, "this build cannot restore it, and starts with the setup"))
         }
         None if flags.new_state_format && checked.after > Seq::ZERO => {
@@ -344,8 +344,8 @@ fn not_compared(flags: &Flags, checked: &Checked, coverage: Coverage) -> Vec<Str
     let snapshot = snapshot
         .map(|(command, why)| format!("the state in the snapshot after command {command}, because {why}"));
     // A check that starts with a snapshot never reads older events, and says so in its line `start`.
-    let lacks_events = checked.after == Seq::ZERO && !coverage.is_handover_compared;
-    let standing = match coverage.handover {
+    let lacks_events = checked.after == Seq::ZERO && !checked.is_handover_compared;
+    let standing = match checked.handover {
         Some(Boundary { event, .. }) if lacks_events => {
             Some(format!("events 1 to {event}, which come before the handover, because some are lost"))
         }
@@ -376,7 +376,7 @@ fn print_result(
     json: bool,
     handovers: Vec<HandoverLine>,
 ) -> Result<(), Failure> {
-    let Checked { after, commands, events, sha256, ref skipped } = *checked;
+    let Checked { after, commands, events, sha256, ref skipped, .. } = *checked;
     let sha256 = hex(&sha256);
     let after = Some(after.get()).filter(|after| *after > 0);
     let skipped: Vec<_> = skipped.iter().map(|command| command.get()).collect();

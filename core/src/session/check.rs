@@ -22,9 +22,8 @@ pub struct ReplayCheck<E, D = EventDigest, S = FromView> {
     digest: D,
     commands: u64,
     scope: CheckScope<E>,
-    coverage: Coverage,
-    /// The result at the end of the recorded events, once the engine has emitted more.
-    until_missing: Option<Checked>,
+    /// The result so far. Its counts and its digest stop at the end of the recorded events.
+    checked: Checked,
 }
 
 /// The parts of a check that go beyond the recorded events.
@@ -47,10 +46,29 @@ impl<E> Default for CheckScope<E> {
     }
 }
 
-/// The parts of a session that a successful check has compared or left out.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The result of [`ReplayCheck::poll`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CheckStep {
+    /// A read of this journal. Pass its result to [`ReplayCheck::handle_read`].
+    Read(SessionJournal, ReadRequest),
+    /// The check is complete: the engine emitted exactly the recorded events.
+    Same(Checked),
+}
+
+/// The result of a successful check, with the parts that it has compared or left out.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Coverage {
+pub struct Checked {
+    /// The last command in the snapshot with which the check began. 0 if it began with the setup.
+    pub after: Seq,
+    /// The number of applied commands.
+    pub commands: u64,
+    /// The number of compared events.
+    pub events: u64,
+    /// The [`EventDigest`] of all events of the session, including those before the snapshot.
+    pub sha256: [u8; 32],
+    /// The skipped commands. No engine gets them, for example because an earlier engine panicked at them.
+    pub skipped: Vec<Seq>,
     /// The last command in the newest snapshot. `None` if there is none, or if the check began with it.
     pub snapshot: Option<Seq>,
     /// Whether the digest of this snapshot was compared. A running session can record it too late for that.
@@ -67,30 +85,6 @@ pub struct Coverage {
     /// Whether all recorded events before that boundary were read, and have not changed since the handover. This
     /// includes those up to a later snapshot with which the check began.
     pub is_handover_compared: bool,
-}
-
-/// The result of [`ReplayCheck::poll`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CheckStep {
-    /// A read of this journal. Pass its result to [`ReplayCheck::handle_read`].
-    Read(SessionJournal, ReadRequest),
-    /// The check is complete: the engine emitted exactly the recorded events.
-    Same(Checked),
-}
-
-/// The result of a successful check.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Checked {
-    /// The last command in the snapshot with which the check began. 0 if it began with the setup.
-    pub after: Seq,
-    /// The number of applied commands.
-    pub commands: u64,
-    /// The number of compared events.
-    pub events: u64,
-    /// The [`EventDigest`] of all events of the session, including those before the snapshot.
-    pub sha256: [u8; 32],
-    /// The skipped commands. No engine gets them, for example because an earlier engine panicked at them.
-    pub skipped: Vec<Seq>,
 }
 
 /// An error of a replay check.
@@ -166,24 +160,17 @@ impl<E: Engine, D: Digester> ReplayCheck<E, D> {
 impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
     pub(super) fn of(execution: Execution<E, S>, digest: D) -> Self {
         let scope = CheckScope::default();
-        Self { execution, digest, commands: 0, scope, coverage: Coverage::default(), until_missing: None }
+        Self { execution, digest, commands: 0, scope, checked: Checked::default() }
     }
 
     /// Extends the check. Call this before the first poll.
     #[doc(hidden)]
     #[must_use]
     pub fn with_scope(mut self, scope: CheckScope<E>) -> Self {
-        self.coverage.snapshot = scope.audit.as_ref().map(|audit| audit.snapshot().position.command);
-        self.coverage.handover = scope.handover.as_ref().map(Handover::boundary);
-        self.coverage.is_handover_compared = scope.is_handover_compared;
+        self.checked.snapshot = scope.audit.as_ref().map(|audit| audit.snapshot().position.command);
+        self.checked.handover = scope.handover.as_ref().map(Handover::boundary);
+        self.checked.is_handover_compared = scope.is_handover_compared;
         Self { scope, ..self }
-    }
-
-    /// Returns the parts that were compared or left out so far.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn coverage(&self) -> Coverage {
-        self.coverage
     }
 
     /// Returns the number of commands that were applied so far.
@@ -195,19 +182,22 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
     /// Returns the result for the events that were compared so far.
     #[must_use]
     pub fn compared(&mut self) -> Checked {
-        if let Some(checked) = &self.until_missing {
-            return checked.clone();
+        if self.checked.uncompared_events == 0 {
+            self.update_counts();
         }
+        self.checked.clone()
+    }
+
+    /// Copies the progress of the execution into the result.
+    fn update_counts(&mut self) {
         let needs = self.execution.needs();
         let after = needs.input.previous();
         let recomputed = self.scope.handover.as_ref().filter(|newest| newest.position.command == after);
-        Checked {
-            after: recomputed.map_or(after, |newest| newest.from),
-            commands: self.commands,
-            events: needs.log.until(self.execution.next_event()),
-            sha256: self.digest.so_far(),
-            skipped: self.execution.skipped().to_vec(),
-        }
+        self.checked.after = recomputed.map_or(after, |newest| newest.from);
+        self.checked.commands = self.commands;
+        self.checked.events = needs.log.until(self.execution.next_event());
+        self.checked.sha256 = self.digest.so_far();
+        self.checked.skipped = self.execution.skipped().to_vec();
     }
 
     /// Calls `play` until it returns a read or the check ends.
@@ -243,7 +233,7 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
         self.execution.apply();
         self.commands += 1;
 
-        if self.coverage.is_digest_compared
+        if self.checked.is_digest_compared
             && let Some(audit) = &mut self.scope.audit
             && let Some((seq, command, events)) = self.execution.applied()
         {
@@ -256,15 +246,15 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
     fn compare_snapshot(&mut self, applied: Seq) -> Result<(), ExecutionError<E::Error>> {
         let Some(audit) = &self.scope.audit else { return Ok(()) };
         let Some(engine) = self.execution.engine() else { return Ok(()) };
-        if !self.coverage.is_digest_compared && applied >= audit.snapshot().position.command {
+        if !self.checked.is_digest_compared && applied >= audit.snapshot().position.command {
             // After a handover, the caller has read the setup.
             if self.scope.handover.is_none() {
                 audit.check_setup(&self.execution.setup)?;
             }
             audit.check_events(self.execution.next_event(), self.digest.so_far())?;
             audit.check_state(engine)?;
-            self.coverage.is_digest_compared = true;
-            self.coverage.is_state_compared = audit.is_restored();
+            self.checked.is_digest_compared = true;
+            self.checked.is_state_compared = audit.is_restored();
         }
         Ok(())
     }
@@ -272,24 +262,24 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
     /// Counts an event after the end of the log, if the directory is a copy and opening it appends the event.
     fn accept_missing_event(&mut self) -> Result<(), ExecutionError<E::Error>> {
         let Provenance { is_copy, is_salvaged, .. } = self.scope.provenance;
-        let is_in_snapshot = self.scope.audit.is_some() && !self.coverage.is_digest_compared;
+        let is_in_snapshot = self.scope.audit.is_some() && !self.checked.is_digest_compared;
         let opening_appends = is_copy && (is_salvaged || !is_in_snapshot);
         if !opening_appends {
             return Err(self.execution.difference(None));
         }
-        if self.until_missing.is_none() {
-            self.until_missing =
-                Some(Checked { commands: self.commands.saturating_sub(1), ..self.compared() });
-            self.coverage.uncompared_from = self.execution.command();
+        if self.checked.uncompared_events == 0 {
+            self.update_counts();
+            self.checked.commands = self.commands.saturating_sub(1);
+            self.checked.uncompared_from = self.execution.command();
         }
-        self.coverage.uncompared_events += 1;
+        self.checked.uncompared_events += 1;
         Ok(())
     }
 
     fn end(&mut self) -> Result<CheckStep, CheckError<E::Error>> {
         let engine = self.execution.engine().ok_or(CheckError::NoSession)?;
         match &self.scope.audit {
-            Some(audit) if self.coverage.is_digest_compared => audit.check_state(engine)?,
+            Some(audit) if self.checked.is_digest_compared => audit.check_state(engine)?,
             _ => self.compare_snapshot(self.execution.command().unwrap_or_default())?,
         }
         Ok(CheckStep::Same(self.compared()))

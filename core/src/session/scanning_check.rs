@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::check::{CheckError, CheckScope, CheckStep, Checked, Coverage, ReplayCheck};
+use super::check::{CheckError, CheckScope, CheckStep, Checked, ReplayCheck};
 use super::digest::Digester;
 use super::error::SessionJournal;
 use super::execution::{Execution, FirstRecords};
@@ -58,13 +58,6 @@ impl<E: Engine, D: Digester> ScanningCheck<E, D> {
     #[must_use]
     pub fn with_scope(self, scope: CheckScope<E>) -> Self {
         Self { check: self.check.with_scope(scope), ..self }
-    }
-
-    /// Returns the parts that were compared or left out so far.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn coverage(&self) -> Coverage {
-        self.check.coverage()
     }
 
     /// Returns the next read. Pass its result to [`handle_read`](Self::handle_read). Returns `None` at the

@@ -223,7 +223,9 @@ fn the_whole_history_of_a_trimmed_session_can_be_checked_with_its_archive() {
     let archive = tempfile::tempdir().unwrap();
     for place in [disk.path(), archive.path()] {
         let joined = open_with_archive(disk.path(), place).unwrap();
-        assert_eq!(replay_check_on::<Sum<CORRECTED>>(Arc::clone(&joined), |_, _| {}).unwrap(), whole);
+        let checked = replay_check_on::<Sum<CORRECTED>>(Arc::clone(&joined), |_, _| {}).unwrap();
+        assert_eq!((checked.after, checked.commands, checked.events), (Seq::ZERO, 950, 950));
+        assert_eq!((checked.sha256, &checked.skipped), (whole.sha256, &whole.skipped));
         let mut applied = Vec::new();
         apply_commands::<Sum<CORRECTED>>(joined, |command| {
             applied.push((command.seq.get(), command.engine.0));

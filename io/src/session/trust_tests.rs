@@ -106,9 +106,9 @@ fn trims<E: Engine>(session: &Session<E>) -> bool {
 fn check<const BUILD: u8>(
     disk: &TestDisk,
     archive: Option<&TestDisk>,
-) -> Result<Coverage, ReplayCheckError<Infallible>> {
+) -> Result<Checked, ReplayCheckError<Infallible>> {
     let options = CheckOptions { archive: archive.map(|disk| disk.path().into()), ..CheckOptions::default() };
-    replay_check_with::<Bank<BUILD>>(disk.path(), &options, |_, _| {}).map(|(_, coverage)| coverage)
+    replay_check_with::<Bank<BUILD>>(disk.path(), &options, |_, _| {})
 }
 
 #[track_caller]

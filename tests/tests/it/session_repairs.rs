@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
-use strandline::session::{Resumed, Session, SessionSettings, replay_check, replay_check_with_archive};
+use strandline::session::{CheckOptions, Resumed, Session, SessionSettings, replay_check, replay_check_with};
 use strandline::{BackupError, Config, Directory, Engine, Events, Seq, backup_directory};
 use tempfile::TempDir;
 
@@ -119,10 +119,16 @@ fn put_back(path: &Path) {
     files(path, "", ".old").iter().for_each(|file| fs::rename(file, file.with_extension("")).unwrap());
 }
 
+fn archive_in(path: &Path) -> CheckOptions {
+    let mut options = CheckOptions::default();
+    options.archive = Some(path.into());
+    options
+}
+
 #[track_caller]
 fn assert_whole(path: &Path, commands: u64) {
     assert_eq!(ways_out(path), [""; 0]);
-    assert_eq!(replay_check_with_archive::<Counter>(path, path, |_, _| {}).unwrap().commands, commands);
+    assert_eq!(replay_check_with::<Counter>(path, &archive_in(path), |_, _| {}).unwrap().commands, commands);
 }
 
 #[test]
@@ -193,7 +199,7 @@ fn a_check_with_the_archive_fails_until_the_session_can_start() {
     let session = trimmed(SMALL);
     remove(session.path(), "state", "");
     assert!(start(session.path(), false).is_none());
-    let refused = replay_check_with_archive::<Counter>(&session, &session, |_, _| {}).unwrap_err();
+    let refused = replay_check_with::<Counter>(&session, &archive_in(session.path()), |_, _| {}).unwrap_err();
     assert!(refused.to_string().contains("cannot start"), "{refused}");
     assert!(names_way(session.path(), &["rename any *.seg.old", "no command and no event"]));
     remove(session.path(), "state", "");

@@ -32,14 +32,9 @@ fn the_digest_covers_lengths_numbers_and_payloads() {
         sha256.update(seq.to_le_bytes());
         sha256.update(event);
     }
-    let checked = Checked {
-        after: Seq::ZERO,
-        commands: 4,
-        events: 6,
-        sha256: sha256.finalize().into(),
-        skipped: vec![],
-    };
-    assert_eq!(check(b"7", &EVENTS).unwrap(), checked);
+    let Checked { after, commands, events, sha256: digest, skipped, .. } = check(b"7", &EVENTS).unwrap();
+    assert_eq!((after, commands, events, skipped), (Seq::ZERO, 4, 6, vec![]));
+    assert_eq!(digest, <[u8; 32]>::from(sha256.finalize()));
 }
 
 /// The report of a difference contains the first event that differs and the command that causes it.

@@ -6,9 +6,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use strandline_core::Seq;
 use strandline_core::session::{
-    CheckError, CheckScope, CheckStep, Checked, Coverage, EventDigest, ExecutionError, OpenRefusal,
-    OpenRequest, Opening, Origin, Position, Provenance, ReplayCheck, SavedState, Setup, Snapshot,
-    StateRecord, StoredState, TrimLimit,
+    CheckError, CheckScope, CheckStep, Checked, EventDigest, ExecutionError, OpenRefusal, OpenRequest,
+    Opening, Origin, Position, Provenance, ReplayCheck, SavedState, Setup, Snapshot, StateRecord,
+    StoredState, TrimLimit,
 };
 
 use super::harness::{Adder, Disks};
@@ -155,10 +155,7 @@ fn missing_events_are_rebuilt_from_the_snapshot_if_an_earlier_command_is_gone() 
 }
 
 /// Checks a session with three commands, of which only the first has its event recorded.
-fn check(
-    provenance: Provenance,
-    skipped: Vec<Seq>,
-) -> Result<(Checked, Coverage), CheckError<ParseIntError>> {
+fn check(provenance: Provenance, skipped: Vec<Seq>) -> Result<Checked, CheckError<ParseIntError>> {
     let setup = Setup { engine: "adder/1", setup: b"0" }.encode();
     let disks = Disks::of(&[&setup, b"1", b"2", b"1"], &[b"1 after 1"]);
     let check = ReplayCheck::<Adder>::start_from(Origin { restored: None, skipped }, EventDigest::default());
@@ -167,16 +164,16 @@ fn check(
     loop {
         match check.poll(&input, &log)? {
             CheckStep::Read(side, read) => check.handle_read(side, Ok(disks.slice(side, read))).unwrap(),
-            CheckStep::Same(checked) => return Ok((checked, check.coverage())),
+            CheckStep::Same(checked) => return Ok(checked),
         }
     }
 }
 
 #[test]
 fn only_the_events_of_a_copy_may_be_behind_its_commands() {
-    let (checked, coverage) = check(Provenance { is_copy: true, ..Provenance::default() }, vec![]).unwrap();
+    let checked = check(Provenance { is_copy: true, ..Provenance::default() }, vec![]).unwrap();
     assert_eq!((checked.commands, checked.events), (1, 1));
-    assert_eq!((coverage.uncompared_from, coverage.uncompared_events), (Some(Seq::new(2)), 3));
+    assert_eq!((checked.uncompared_from, checked.uncompared_events), (Some(Seq::new(2)), 3));
     assert!(check(Provenance::default(), vec![]).is_err());
 }
 

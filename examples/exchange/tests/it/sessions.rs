@@ -42,15 +42,10 @@ fn a_session_of_51_001_commands_passes_the_replay_check() {
     assert_eq!((workload.commands, workload.producers), (51_001, 4));
     assert_eq!(trade(workload, root.path()), 51_001);
     let events = records(root.path(), EVENTS);
-    let checked = replay_check::<Exchange>(root.path(), |_, _| {}).unwrap();
-    let expected = Checked {
-        after: Seq::ZERO,
-        commands: 51_001,
-        events: events.len() as u64,
-        sha256: digest(&events),
-        skipped: Vec::new(),
-    };
-    assert_eq!(checked, expected);
+    let Checked { after, commands, events: compared, sha256, skipped, .. } =
+        replay_check::<Exchange>(root.path(), |_, _| {}).unwrap();
+    assert_eq!((after, commands, compared), (Seq::ZERO, 51_001, events.len() as u64));
+    assert_eq!((sha256, skipped), (digest(&events), Vec::new()));
     assert!((65_000..80_000).contains(&events.len()), "{}", events.len());
 
     // The session proves little if the exchange refuses most of its commands.

@@ -23,10 +23,9 @@ fn a_stored_handover_keeps_its_boundary_and_its_owner() {
 fn assert_handovers_stay(place: &Place) {
     for (name, start) in [("handed-over", 0), ("handed-over-trimmed", 15)] {
         let path = place.path(name);
-        let (checked, coverage) =
-            replay_check_with::<Counter<true>>(&path, &CheckOptions::default(), |_, _| {}).unwrap();
+        let checked = replay_check_with::<Counter<true>>(&path, &CheckOptions::default(), |_, _| {}).unwrap();
         assert_eq!((checked.after, checked.events), (Seq::new(start), 1));
-        assert_eq!(coverage.handover, Some(Boundary { command: Seq::new(32), event: Seq::new(32) }));
+        assert_eq!(checked.handover, Some(Boundary { command: Seq::new(32), event: Seq::new(32) }));
 
         let refused = Session::<Counter<false>>::open_or_create(&path, b"");
         assert!(matches!(refused, Err(SessionOpenError::Execution(ExecutionError::HandedOver { .. }))));

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use engine::{CHANGED, CORRECTED, FAULTY, STILL_FAULTY, Shop, WITH_FEE};
 use strandline::session::{
-    Boundary, CheckOptions, Coverage, ExecutionError, HandoverPlan, HandoverRefusal, OnDoubt, Session,
+    Boundary, CheckOptions, Checked, ExecutionError, HandoverPlan, HandoverRefusal, OnDoubt, Session,
     SessionJournal, SessionOpenError, SessionSettings, hand_over, plan_handover, replay_check_with,
 };
 use strandline::{Config, Directory, Engine, ReadStep, Seq};
@@ -141,11 +141,11 @@ fn submit<E: Engine>(session: &Session<E>, commands: &[&str]) -> String {
     lasts.last().cloned().unwrap_or_default()
 }
 
-fn check<const VERSION: u8>(path: &Path, archive: Option<&Path>) -> Result<Coverage, String> {
+fn check<const VERSION: u8>(path: &Path, archive: Option<&Path>) -> Result<Checked, String> {
     let mut options = CheckOptions::default();
     options.archive = archive.map(Path::to_path_buf);
     let checked = replay_check_with::<Shop<VERSION>>(path, &options, |_, _| {});
-    checked.map(|(_, coverage)| coverage).map_err(|error| error.to_string())
+    checked.map_err(|error| error.to_string())
 }
 
 #[track_caller]
@@ -181,8 +181,8 @@ fn a_corrected_engine_continues_after_the_recorded_events() {
     drop(session);
     let recorded = text(plan.differences[0].recorded.as_ref().unwrap());
     assert_eq!(place.events::<CORRECTED>(), ["sale 1", &recorded, "sale 3", "sale 4", "items sorted"]);
-    let coverage = check::<CORRECTED>(&place.path, None).unwrap();
-    assert_eq!((coverage.handover, coverage.is_handover_compared), (Some(at(3, 3)), true));
+    let checked = check::<CORRECTED>(&place.path, None).unwrap();
+    assert_eq!((checked.handover, checked.is_handover_compared), (Some(at(3, 3)), true));
 }
 
 #[test]
@@ -205,8 +205,8 @@ fn earlier_engines_are_refused_after_snapshots_trims_and_further_handovers() {
             refusal(place.hand_over::<FAULTY>(at(462, 462))),
             HandoverRefusal::UsedId("shop/1".into())
         );
-        let coverage = check::<WITH_FEE>(&place.path, Some(&place.path)).unwrap();
-        assert_eq!((coverage.handover, coverage.is_handover_compared), (Some(at(262, 262)), true));
+        let checked = check::<WITH_FEE>(&place.path, Some(&place.path)).unwrap();
+        assert_eq!((checked.handover, checked.is_handover_compared), (Some(at(262, 262)), true));
     }
 }
 
@@ -220,8 +220,8 @@ fn a_handover_from_the_setup_survives_restarts_and_is_audited_with_later_snapsho
         submit(&session, &["sell"]);
     }
     assert_eq!(place.sell::<CORRECTED>(60, true), "sale 66");
-    let coverage = check::<CORRECTED>(&place.path, Some(&place.path)).unwrap();
-    assert!(coverage.is_handover_compared && coverage.is_state_compared, "{coverage:?}");
+    let checked = check::<CORRECTED>(&place.path, Some(&place.path)).unwrap();
+    assert!(checked.is_handover_compared && checked.is_state_compared, "{checked:?}");
 }
 
 #[test]
