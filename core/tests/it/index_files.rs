@@ -278,30 +278,6 @@ fn an_empty_last_segment_gets_no_file() {
     assert!(store.journal.last_to_index(0).is_none());
 }
 
-/// Returns a file of version 2 for one event without texts, whose last section claims this length.
-fn version_2(magic: &[u8; 8], last_len: u64) -> Vec<u8> {
-    let encode = |numbers: &[u64]| Vec::from_iter(numbers.iter().flat_map(|number| number.to_le_bytes()));
-    let segment = encode(&[1, 100, 7]);
-    let digests_and_time = encode(&[0; 3]);
-    let offsets = [encode(&[1]), vec![0; 21], encode(&[0])].concat();
-    let ages_and_columns = encode(&[0; 24]);
-    let batches = encode(&[0, last_len]);
-    let mut file = [magic.to_vec(), segment, digests_and_time, offsets, ages_and_columns, batches].concat();
-    file.extend(crc32c::crc32c(&file).to_le_bytes());
-    file
-}
-
-#[test]
-fn a_file_of_version_2_needs_its_magic_its_checksum_and_all_its_bytes() {
-    let is_read = |file: Vec<u8>| StoredIndex::decode(&file.into()).is_some();
-    let mut file = version_2(b"SLIX\x02\0\0\0", 0);
-    assert!(is_read(file.clone()));
-    file[24] ^= 1;
-    assert!(!is_read(file));
-    assert!(!is_read(version_2(b"SLIX\x04\0\0\0", 0)));
-    assert!(!is_read(version_2(b"SLIX\x02\0\0\0", 1)));
-}
-
 #[test]
 fn a_file_opens_from_its_first_block_only_with_its_length_and_without_lost_events() {
     let file = World::new(Verify::Quick).file;

@@ -190,8 +190,7 @@ impl Parts {
 /// The numbers and sections of a file that are not decoded yet, in the order in which [`Parts`] collected them.
 pub(super) struct UndecodedFields {
     pub(super) numbers: Bytes,
-    /// `None` in version 2, which has each section between the numbers.
-    pub(super) tiers: Option<Tiers<TierContent>>,
+    pub(super) tiers: Tiers<TierContent>,
 }
 
 impl UndecodedFields {
@@ -209,10 +208,6 @@ impl UndecodedFields {
     }
 
     pub(super) fn section_of_known_len(&mut self, tier: Tier, len: usize) -> Option<Section> {
-        match &mut self.tiers {
-            Some(tiers) => tier.of(tiers.each_mut()).take(len),
-            None if len > self.numbers.len() => None,
-            None => Some(Section::Memory(self.numbers.split_to(len))),
-        }
+        tier.of(self.tiers.each_mut()).take(len)
     }
 }

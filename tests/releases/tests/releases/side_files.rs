@@ -13,6 +13,7 @@ use crate::probe::Answer;
 use crate::stored::{STORE_RELEASES, WRITER_OF_BLOCKS, WRITER_OF_TAGS};
 
 const SEGMENT: &str = "indexed-bus/event-journal-00000000000000000001.seg";
+const TAGGED_SEGMENT: &str = "version-4/event-journal-00000000000000000001.seg";
 /// The number of events that `write/indexed.rs` appends.
 const EVENTS: u64 = 330;
 
@@ -84,23 +85,25 @@ fn with_replaced_index(release: &str, old_magic: &[u8]) -> Place {
     place
 }
 
-/// Returns an index that this code has built, and one of version 2 that a release has stored.
+/// Returns the indexes that this code has built in place of those of versions 1 and 2.
 fn with_usable_indexes() -> [Place; 2] {
-    [with_new_index(), Place::with_data("fcdb7779")]
+    [with_new_index(), with_replaced_index("fcdb7779", b"SLIX\x02")]
 }
 
 #[test]
-fn an_index_of_version_1_is_not_trusted() {
-    let place = Place::with_data("648618e7");
-    corrupt_event(&place);
-    assert!(open_unverified(&place).is_err());
+fn an_index_of_version_1_or_2_is_not_trusted() {
+    for release in ["648618e7", "fcdb7779"] {
+        let place = Place::with_data(release);
+        corrupt_event(&place);
+        assert!(open_unverified(&place).is_err(), "{release}");
+    }
 }
 
 #[test]
 fn a_server_recognises_every_event_and_writes_no_side_file_again() {
     let long_ago = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
     for verify in ["all", "tail"] {
-        for place in [with_new_index(), with_replaced_index("fcdb7779", b"SLIX\x02")] {
+        for place in with_usable_indexes() {
             let files = || ["index", "ids"].map(|suffix| side_file(&place, suffix));
             files().iter().for_each(|file| file.set_modified(long_ago).unwrap());
             assert_eq!(publish_again(&place, verify), Vec::from_iter(1..=EVENTS + 1));
@@ -156,24 +159,49 @@ fn only_the_stored_ids_identify_an_event_that_cannot_be_read() {
     }
 }
 
+/// Returns the numbers of the events that `write/tags.rs` gives the tag `course:1`.
+fn course_1() -> Vec<u64> {
+    (1..=210).filter(|number| number % 7 == 1 && number % 3 != 0).collect()
+}
+
+fn select_course_1(store: &EventStore) -> Vec<u64> {
+    let events = store.select(Query::tagged("course:1")).load().unwrap();
+    events.iter().map(|event| event.seq().get()).collect()
+}
+
 #[test]
-fn a_store_uses_the_stored_indexes_of_both_versions() {
-    for writer in [WRITER_OF_TAGS, WRITER_OF_BLOCKS] {
+fn a_reader_ignores_an_index_of_version_2_and_a_store_replaces_it() {
+    for writer in [WRITER_OF_TAGS, "fcdb7779"] {
         let place = Place::with_data(writer);
-        let segment = place.path("version-4/event-journal-00000000000000000001.seg");
-        let mut bytes = fs::read(&segment).unwrap();
-        let at = bytes.windows(9).position(|window| window == b"event 100").unwrap();
-        bytes[at] ^= 1;
-        fs::write(&segment, bytes).unwrap();
+        let index = || fs::read(place.path(&format!("{TAGGED_SEGMENT}.index"))).unwrap_or_default();
+        let stored = index();
+        assert!(stored.starts_with(b"SLIX\x02"), "{writer}");
+
+        let lines = json_lines(&place.run("strandline cat version-4 --journal event-journal --tag course:1"));
+        let read = Vec::from_iter(lines.iter().map(|event| event["sequence"].as_u64().unwrap()));
+        assert_eq!(read, course_1(), "{writer}");
+        assert_eq!(index(), stored, "{writer}");
 
         let store = EventStore::open(place.path("version-4")).unwrap();
-        let course = store.select(Query::tagged("course:1")).load().unwrap();
-        let expected = (1..=210).filter(|number| number % 7 == 1 && number % 3 != 0);
-        assert!(course.iter().map(|event| event.seq().get()).eq(expected), "{writer}");
-        drop(store);
-        fs::remove_file(segment.with_extension("seg.index")).unwrap();
-        assert!(EventStore::open(place.path("version-4")).is_err());
+        assert_eq!(select_course_1(&store), course_1(), "{writer}");
+        wait_until("the index is built again", || index().starts_with(b"SLIX\x03"));
     }
+}
+
+#[test]
+fn a_store_uses_the_stored_index_of_version_3() {
+    let place = Place::with_data(WRITER_OF_BLOCKS);
+    let segment = place.path(TAGGED_SEGMENT);
+    let mut bytes = fs::read(&segment).unwrap();
+    let at = bytes.windows(9).position(|window| window == b"event 100").unwrap();
+    bytes[at] ^= 1;
+    fs::write(&segment, bytes).unwrap();
+
+    let store = EventStore::open(place.path("version-4")).unwrap();
+    assert_eq!(select_course_1(&store), course_1());
+    drop(store);
+    fs::remove_file(segment.with_extension("seg.index")).unwrap();
+    assert!(EventStore::open(place.path("version-4")).is_err());
 }
 
 #[test]

@@ -17,7 +17,7 @@ use strandline::tools::{
 use strandline::{Config, Disk, EventFraming, Seq, Timestamp, Verify};
 use strandline_sim::disk::{DiskState, SimDisk};
 
-use index_bytes::{as_version_2, content_of, with_block_checksums, with_one_checksum};
+use index_bytes::{content_of, with_block_checksums};
 
 const EVENTS: u16 = 500;
 const SEGMENT: SegmentId = SegmentId(Seq::new(1));
@@ -114,7 +114,7 @@ fn changed(sound: &[u8], input: &[u8]) -> Vec<u8> {
 }
 
 pub(super) fn run(input: &[u8]) {
-    for file in [with_one_checksum(input), with_block_checksums(input)] {
+    for file in [input.to_vec(), with_block_checksums(input)] {
         _ = IndexFile::opening_len(&file);
         drop(IndexFile::open(&file, file.len() as u64));
         drop(StoredIndex::decode(&file.into()));
@@ -122,8 +122,7 @@ pub(super) fn run(input: &[u8]) {
     for (segment, kind, _) in side_files(&SimDisk::from_state(SOUND.clone()), &name()) {
         if kind == SideFile::Index {
             let current = content_of(SOUND.file(&kind.name(&name(), segment)).expect("the file is listed"));
-            check_index(segment, &current, input, with_block_checksums);
-            check_index(segment, &as_version_2(&current), input, with_one_checksum);
+            check_index(segment, &current, input);
         }
     }
     identities(input);
@@ -131,16 +130,17 @@ pub(super) fn run(input: &[u8]) {
 }
 
 /// Changes the content of one index file, and searches the journal in each way that uses this file.
-fn check_index(segment: SegmentId, sound: &[u8], input: &[u8], with_checksums: fn(&[u8]) -> Vec<u8>) {
+fn check_index(segment: SegmentId, sound: &[u8], input: &[u8]) {
     let content = changed(sound, input);
     let is_unchanged = content == sound;
-    check_pinned(&with_checksums(&content));
+    check_pinned(&with_block_checksums(&content));
     let file_name = SideFile::Index.name(&name(), segment);
     let settings: &[_] = if segment == SEGMENT { &[Verify::Tail, Verify::Quick] } else { &[Verify::Quick] };
     for &verify in settings {
         let disk = SimDisk::from_state(SOUND.clone());
         let file = disk.remove(&file_name).and_then(|()| disk.create(&file_name));
-        file.and_then(|file| disk.write_at(&file, 0, &with_checksums(&content))).expect("the disk works");
+        file.and_then(|file| disk.write_at(&file, 0, &with_block_checksums(&content)))
+            .expect("the disk works");
         let journal = open(&disk, verify);
         let view = journal.core.view();
         assert_eq!(view.durable_end().get(), u64::from(EVENTS) + 1, "a side file has changed the events");
