@@ -141,7 +141,7 @@ pub(crate) async fn answer<S: Backend>(
         newest::read(backend, &query, &request.by, batch).await?
     } else {
         let add = if request.by.as_filter().is_some() { Batch::add } else { Batch::add_to_load };
-        backend.query_tagged(query, request.by.clone(), batch, add).await?
+        backend.query(query, request.by.clone(), batch, add).await.map_err(unreadable)?
     };
 
     let history_in_link = followed.and(backend.history());

@@ -68,7 +68,8 @@ pub(super) async fn read<S: Backend>(
             items_max: 2 * (page.items_left() + 1),
             bytes_max: page.bytes_left(),
         };
-        let matches = backend.query_tagged(range, by.clone(), matches, RangeMatches::add).await?;
+        let matches =
+            backend.query(range, by.clone(), matches, RangeMatches::add).await.map_err(unreadable)?;
 
         if matches.has_too_many() && start.next() < end {
             floor = Some(start.max(backend.first().previous()).min(end.previous()));

@@ -33,11 +33,12 @@ impl<S: Backend> OwnStore<S> {
     /// Whether a follower has left an event after a number. Ask this first, because any search makes a plain bus log that
     /// it is used as a store.
     pub(crate) async fn has_followers(&self, after: Option<Seq>) -> Result<bool, Failure> {
-        let query = EventQuery { after, filter: events_of_followers(), ..EventQuery::default() };
-        let searched = self.backend.query(query, false, |is_found, found| {
-            *is_found = matches!(found, Found::Event(_));
-            if *is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        });
+        let query = EventQuery { after, ..EventQuery::default() };
+        let searched =
+            self.backend.query(query, events_of_followers().into(), false, |is_found, found, _| {
+                *is_found = matches!(found, Found::Event(_));
+                if *is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            });
         Ok(searched.await?)
     }
 }
@@ -59,7 +60,7 @@ impl<S: Backend> Store for OwnStore<S> {
     ) -> Result<bool, Failure> {
         // No restore can replace the events of an open journal, so the number is enough.
         let condition = Condition::unmatched(unmatched.clone(), after.seq());
-        let stored = self.backend.publish_atomic_tagged(events, Some(&condition)).await;
+        let stored = self.backend.publish_atomic(events, Some(&condition)).await;
         self.is_full = matches!(stored, Err(BatchError::Append(AppendError::NoSpace)));
         match stored {
             Ok(_) => Ok(true),

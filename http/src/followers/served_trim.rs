@@ -71,7 +71,7 @@ pub(crate) async fn trim<S: Backend>(
         _ => {}
     }
 
-    let done = backend.trim_as_planned(limits, planned).await?;
+    let done = backend.trim_as_planned(planned).await?;
     for _ in 0..SPACE_ATTEMPTS {
         // The effect has the names that any other failure strands.
         if followers.renew(&mut store).await.is_ok() || !store.is_full {

@@ -248,7 +248,7 @@ impl Published {
                 }
                 EventState::Repeated(pending.outcome())
             } else {
-                let ticket = match backend.publish_tagged(event, progress.previous.as_ref()) {
+                let ticket = match backend.publish(event, progress.previous.as_ref()) {
                     Ok(ticket) => ticket,
                     Err(error) => {
                         progress.refused = Some(error);
@@ -309,7 +309,7 @@ impl Published {
             Repetition::New => {}
         }
 
-        let stored = backend.publish_atomic_tagged(events, condition);
+        let stored = backend.publish_atomic(events, condition);
         Attempt::Submitted(self.record_batch(&mut known, stored, identities.clone()))
     }
 

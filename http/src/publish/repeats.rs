@@ -83,8 +83,10 @@ pub async fn first_different(
         let left = run.iter().rev().copied().collect();
         let comparison =
             Comparison { events: std::mem::take(events), left, differs: false, is_corrupt: false };
-        let comparison =
-            backend.query_tagged(query, Filter::all().into(), comparison, Comparison::add).await?;
+        let comparison = backend
+            .query(query, Filter::all().into(), comparison, Comparison::add)
+            .await
+            .map_err(unreadable)?;
 
         let different = comparison.left.last().copied();
         if !comparison.differs

@@ -26,7 +26,7 @@ pub(super) async fn read_retained(
 
     if let Some(first) = first_empty {
         let rest = EventQuery { after: Some(first.previous()), ..EventQuery::default() };
-        match backend.query_tagged(rest, Filter::all().into(), Vec::new(), add_erased).await {
+        match backend.query(rest, Filter::all().into(), Vec::new(), add_erased).await {
             Ok(erased) => found.extend(erased),
             // The first publish reads these events again, and reports the error if it remains.
             Err(_) => end = end.min(first),

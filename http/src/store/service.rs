@@ -262,7 +262,7 @@ impl<S: Backend> Call<'_, S> {
     async fn append(&mut self, condition: &Condition) -> Result<(), Failure> {
         let events = self.request.append.as_ref().map_or(&[][..], |append| append.events());
         let offered = self.service.stamp();
-        let stored = self.service.backend.publish_atomic_tagged(events, Some(condition));
+        let stored = self.service.backend.publish_atomic(events, Some(condition));
         if self.request.turn.is_none() {
             // Appends without a decision share their syncs.
             self.turn = None;

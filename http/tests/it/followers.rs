@@ -14,7 +14,7 @@ use strandline_http::{ConnectionLimits, ServerSettings};
 use crate::server::{
     ADMIN, Answer, Running, until, while_time_passes, with_disk, with_server, with_stopped_clock,
 };
-use crate::wrapping::StoreWrapper;
+use crate::wrapping::Wrapper;
 
 const JSON: &str = "Content-Type: application/json";
 
@@ -136,7 +136,7 @@ fn a_failed_reading_keeps_the_other_metrics_and_the_old_values() {
 #[test]
 fn a_backend_that_drops_more_than_planned_reports_who_is_really_stranded() {
     with_stopped_clock(async {
-        let running = Running::on(StoreWrapper).await;
+        let running = Running::on(Wrapper).await;
         // Whether the trim drops the new checkpoint depends on the clock, and both answers must be true.
         for name in ["a", "b", "c"] {
             start(&running.bus, name, &held(name));

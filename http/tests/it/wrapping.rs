@@ -1,4 +1,4 @@
-//! Backends that wrap a bus: one from before the trait had atomic batches and tags, and one that serves a store.
+//! A backend that wraps a bus.
 
 use std::ops::{ControlFlow, Range};
 use std::pin::Pin;
@@ -7,10 +7,10 @@ use strandline::bus::{
     AckRequest, BusSettings, EventBus, EventBusError, EventQuery, Found, RetentionPlan, SubscribeRequest,
     SubscriptionId, SubscriptionStatus, TrimLimits,
 };
-use strandline::{
-    AppendError, Condition, Directory, Event, EventDraft, Filter, OwnedDraft, Query, ReadError, Seq,
-};
-use strandline_http::client::{Client, ClientError, Unchanged};
+use strandline::{AppendError, Condition, Directory, Event, OwnedDraft, Query, ReadError, Seq};
+use strandline_core::cluster::Health;
+use strandline_core::{HistoryId, Tags};
+use strandline_http::client::{Client, Unchanged};
 use strandline_http::{
     Backend, BatchError, ConnectionLimits, JournalStatus, Server, ServerSettings, StoreHandle,
 };
@@ -18,9 +18,12 @@ use tokio::net::TcpListener;
 
 use crate::server::with_stopped_clock;
 
-/// Like a node that is cut off, it waits forever for event 999, and for the subscription `stalled`.
+/// Like a node that is cut off, it waits forever for event 999, and for the subscription `stalled`. It drops all
+/// events in place of the planned ones.
 #[derive(Clone)]
 pub(crate) struct Wrapper(pub(crate) EventBus);
+
+type Published = Pin<Box<dyn Future<Output = Result<Range<Seq>, BatchError>> + Send>>;
 
 macro_rules! forward {
     ($(fn $name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
@@ -33,7 +36,13 @@ impl Backend for Wrapper {
     type Subscriber = <EventBus as Backend>::Subscriber;
 
     forward! {
-        fn publish(event: EventDraft<'_>, previous: Option<&Self::Accepted>) -> Result<Self::Accepted, AppendError>;
+        fn publish(event: &OwnedDraft, previous: Option<&Self::Accepted>) -> Result<Self::Accepted, AppendError>;
+        fn publish_atomic(events: &[OwnedDraft], condition: Option<&Condition>) -> Published;
+        fn health() -> Option<Health>;
+        fn history() -> Option<HistoryId>;
+        fn shares_history(history: HistoryId, last: Seq) -> bool;
+        fn subscribe_in(history: HistoryId, request: SubscribeRequest) -> impl Future<Output = Result<Self::Subscriber, EventBusError>>;
+        fn store_reads() -> Option<StoreHandle>;
         fn acknowledge(ack: AckRequest) -> impl Future<Output = Result<(), EventBusError>>;
         fn force_acknowledge(name: &str, sequence: Seq) -> impl Future<Output = Result<(), EventBusError>>;
         fn trim(limits: TrimLimits, is_dry_run: bool) -> impl Future<Output = Result<RetentionPlan, EventBusError>>;
@@ -45,10 +54,16 @@ impl Backend for Wrapper {
         fn journal() -> JournalStatus;
     }
 
-    async fn catch_up(&self, sequence: Seq) {
+    async fn confirm(&self, sequence: Seq) -> Result<(), EventBusError> {
         if sequence == Seq::new(999) {
             std::future::pending::<()>().await;
         }
+        self.0.confirm(sequence).await
+    }
+
+    async fn trim_as_planned(&self, _: RetentionPlan) -> Result<RetentionPlan, EventBusError> {
+        let is_dry_run = false;
+        Backend::trim(&self.0, TrimLimits { bytes_max: None, age_ms_max: Some(0) }, is_dry_run).await
     }
 
     async fn subscribe(&self, request: SubscribeRequest) -> Result<Self::Subscriber, EventBusError> {
@@ -69,132 +84,47 @@ impl Backend for Wrapper {
     async fn query<R: Send + 'static>(
         &self,
         query: EventQuery,
+        by: Query,
         state: R,
-        each: fn(&mut R, Found<'_>) -> ControlFlow<()>,
+        each: fn(&mut R, Found<'_>, Tags<'_>) -> ControlFlow<()>,
     ) -> Result<R, ReadError> {
-        Backend::query(&self.0, query, state, each).await
+        Backend::query(&self.0, query, by, state, each).await
     }
 }
 
-fn with_wrapper<T: Future<Output = ()>>(test: impl FnOnce(Client, EventBus) -> T) {
+fn with_wrapper<T: Future<Output = ()>>(test: impl FnOnce(Client) -> T) {
     with_stopped_clock(async {
         let root = tempfile::tempdir().unwrap();
         let (bus, _) =
             EventBus::open_with(&Directory::open(root.path()).unwrap(), BusSettings::keep_all()).unwrap();
-        let server = Server::on(Wrapper(bus.clone()), ServerSettings::default()).await.unwrap();
+        let server = Server::on(Wrapper(bus), ServerSettings::default()).await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = Client::new(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
         tokio::spawn(async move {
             server.serve(listener, ConnectionLimits::default(), std::future::pending()).await
         });
-        test(client, bus).await;
+        test(client).await;
     });
 }
 
 #[test]
-fn a_backend_without_batches_refuses_them() {
-    with_wrapper(|client, _| async move {
-        let event = |id| format!(r#"{{"specversion":"1.0","id":"{id}","source":"/a","type":"t"}}"#);
-        let refused = client.publish_atomic(&[1, 2].map(event)).await.unwrap_err();
-        assert!(matches!(&refused, ClientError::Refused { status, .. } if *status == 501), "{refused}");
-        assert!(refused.to_string().contains("implement `Backend::publish_atomic`"), "{refused}");
-        assert_eq!(client.publish(&event(2)).await.unwrap(), 1);
+fn a_wrapper_passes_on_tags_batches_and_conditions() {
+    with_wrapper(|client| async move {
+        let event = |id| {
+            format!(r#"{{"specversion":"1.0","id":"{id}","source":"/a","type":"t","strandlinetags":"a"}}"#)
+        };
+        let unchanged = Unchanged::matching(Query::tagged("a"), 0, None);
+        client.publish_if(&unchanged, &[1, 2].map(event)).await.unwrap();
+        client.publish_if(&unchanged, &[event(3)]).await.unwrap_err();
+        assert_eq!(client.publish(&event(3)).await.unwrap(), 3);
+        assert_eq!(client.load(&unchanged).await.unwrap().0.len(), 3);
     });
-}
-
-#[test]
-fn a_backend_without_tags_refuses_them_and_their_queries() {
-    with_wrapper(|client, _| async move {
-        let plain = r#"{"specversion":"1.0","id":"1","source":"/a","type":"t"}"#;
-        assert_eq!(client.publish(&plain.replace("/a", "/c")).await.unwrap(), 1);
-        let tagged = plain.replace('}', r#","strandlinetags":"a"}"#);
-        let mut refusals = vec![
-            client.publish(&tagged).await.unwrap_err(),
-            client.publish_atomic(&[&tagged]).await.unwrap_err(),
-        ];
-        for query in
-            [Query::tagged("a"), Query::of(Filter::all().source("/a")).or(Filter::all().event_type("t"))]
-        {
-            let unchanged = Unchanged::matching(query, 0, None);
-            refusals.push(client.publish_if(&unchanged, &[plain]).await.unwrap_err());
-            refusals.push(client.load(&unchanged).await.unwrap_err());
-        }
-        for refused in refusals {
-            assert!(matches!(&refused, ClientError::Refused { status, .. } if *status == 501), "{refused}");
-            assert!(refused.to_string().contains("tags"), "{refused}");
-        }
-        assert_eq!(client.publish(plain).await.unwrap(), 2);
-        for (source, count) in [("/a", 1), ("/b", 0)] {
-            assert_eq!(client.load(&Unchanged::new(&[source], 0, None)).await.unwrap().0.len(), count);
-        }
-    });
-}
-
-#[test]
-fn a_backend_without_tags_refuses_a_page_that_would_lose_the_attribute() {
-    with_wrapper(|client, bus| async move {
-        let tagged = r#"{"specversion":"1.0","id":"1","source":"/a","type":"t","strandlinetags":"a"}"#;
-        let events = [
-            OwnedDraft::new("t", "/a", tagged).tag("a"),
-            OwnedDraft::new("t", "/a", "{}"),
-            OwnedDraft::new("t", "/b", r#"{"strandlinetags":"a"}"#),
-        ];
-        bus.events().append_tagged(None, &events).unwrap();
-        let refused = client.load(&Unchanged::new(&["/a"], 0, None)).await.unwrap_err();
-        assert!(matches!(&refused, ClientError::Refused { status, .. } if *status == 501), "{refused}");
-        assert!(refused.to_string().contains("implement `Backend::query_tagged`"), "{refused}");
-        assert_eq!(client.load(&Unchanged::new(&["/b"], 0, None)).await.unwrap().0.len(), 1);
-    });
-}
-
-/// Forwards the required methods, and the two that a store needs.
-#[derive(Clone)]
-pub(crate) struct StoreWrapper(pub(crate) EventBus);
-
-type Published = Pin<Box<dyn Future<Output = Result<Range<Seq>, BatchError>> + Send>>;
-
-impl Backend for StoreWrapper {
-    type Accepted = <EventBus as Backend>::Accepted;
-    type Subscriber = <EventBus as Backend>::Subscriber;
-
-    forward! {
-        fn store_reads() -> Option<StoreHandle>;
-        fn publish_atomic_tagged(events: &[OwnedDraft], condition: Option<&Condition>) -> Published;
-        fn subscribe(request: SubscribeRequest) -> impl Future<Output = Result<Self::Subscriber, EventBusError>>;
-        fn publish(event: EventDraft<'_>, previous: Option<&Self::Accepted>) -> Result<Self::Accepted, AppendError>;
-        fn acknowledge(ack: AckRequest) -> impl Future<Output = Result<(), EventBusError>>;
-        fn force_acknowledge(name: &str, sequence: Seq) -> impl Future<Output = Result<(), EventBusError>>;
-        fn trim(limits: TrimLimits, is_dry_run: bool) -> impl Future<Output = Result<RetentionPlan, EventBusError>>;
-        fn remove(name: &str) -> impl Future<Output = Result<(), EventBusError>>;
-        fn find(name: &str) -> Option<SubscriptionId>;
-        fn subscriptions() -> Vec<SubscriptionStatus>;
-        fn first() -> Seq;
-        fn last() -> Seq;
-        fn journal() -> JournalStatus;
-    }
-
-    async fn read_back<R: Send + 'static>(
-        &self,
-        state: R,
-        each: fn(&mut R, &Event<'_>),
-    ) -> Result<R, ReadError> {
-        self.0.read_back(state, each).await
-    }
-
-    async fn query<R: Send + 'static>(
-        &self,
-        query: EventQuery,
-        state: R,
-        each: fn(&mut R, Found<'_>) -> ControlFlow<()>,
-    ) -> Result<R, ReadError> {
-        Backend::query(&self.0, query, state, each).await
-    }
 }
 
 #[tokio::test]
 async fn a_backend_that_forwards_its_handle_serves_a_store() {
     let (bus, _) = EventBus::open_with(&Directory::in_memory(), BusSettings::keep_all()).unwrap();
-    let server = Server::on(StoreWrapper(bus), ServerSettings::default()).await.unwrap();
+    let server = Server::on(Wrapper(bus), ServerSettings::default()).await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let store = strandline_http::connect(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
     tokio::spawn(

@@ -1,13 +1,13 @@
 //! A journal on the simulated disk that performs one effect (disk operation) at a time.
 
-#[cfg(any(test, feature = "network"))]
+#[cfg(test)]
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline::tools::{Opened, Unshared, open_journal, serve_index};
 use strandline::{OpenError, Performer};
-#[cfg(any(test, feature = "network"))]
+#[cfg(test)]
 use strandline_core::bus::{EventQuery, Found, QueryCursor, QueryStep};
 use strandline_core::directory::Intent;
 use strandline_core::side::IndexNeed;
@@ -133,7 +133,7 @@ impl Source for Driven<EventFraming> {
     }
 }
 
-#[cfg(any(test, feature = "network"))]
+#[cfg(test)]
 impl Driven<EventFraming> {
     /// Calls `take` for every event that `query` selects, and for every range of events that are missing.
     /// Stops when `take` returns [`ControlFlow::Break`].

@@ -86,10 +86,10 @@ fn events_from_before_the_cluster_from_a_lost_record_and_from_a_run_alone_keep_t
     nodes.log.lose_after(end);
     append_alone("alone");
     let (a, b) = (nodes.open(0), nodes.open(1));
-    runtime.block_on(Backend::publish_tagged(&a, &draft("a"), None).unwrap()).unwrap();
+    runtime.block_on(Backend::publish(&a, &draft("a"), None).unwrap()).unwrap();
     assert_eq!(tags(&b, 6), ["before", "z a", "", "ö", "alone", "a"]);
     assert_eq!(b.local().events().view().batch_start(Seq::new(4)), Seq::new(2));
-    let found = b.query_tagged(EventQuery::default(), Query::tagged("a"), Vec::new(), |found, _, tags| {
+    let found = b.query(EventQuery::default(), Query::tagged("a"), Vec::new(), |found, _, tags| {
         found.push(tags.iter().count());
         ControlFlow::Continue(())
     });

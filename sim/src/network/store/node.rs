@@ -107,7 +107,7 @@ impl Node {
             }
             node.pause(20).await;
             let log = lock(&node.log).clone().ok_or(AppendError::Unconfirmed)?;
-            let numbers = log.publish_atomic_tagged(&events, condition.as_ref()).await?;
+            let numbers = log.publish_atomic(&events, condition.as_ref()).await?;
             node.copy_up_to(&copy, numbers.end.previous().get());
             Ok(numbers)
         });

@@ -119,7 +119,7 @@ async fn a_new_node_stores_the_batch_of_the_log_as_a_batch_and_recognises_it() {
         let batch = Vec::from_iter(stored.map(|event| {
             OwnedDraft::new(event.event_type(), "/shop", event.payload().to_vec()).tagged(event.tags().iter())
         }));
-        assert_eq!(bus.publish_atomic_tagged(&batch, None).await.unwrap(), 4.into()..7.into());
+        assert_eq!(Backend::publish_atomic(&bus, &batch, None).await.unwrap(), 4.into()..7.into());
         let exported = json_lines(&place.run("strandline export new"));
         assert_eq!(
             Value::from_iter(exported.iter().map(|it| it["batch"].clone())),
