@@ -181,7 +181,8 @@ async fn lost_files(backend: &impl Backend, query: EventQuery) -> Result<Option<
     // With an empty range of times, no event is read.
     let never = Timestamp::from_millis(i64::MIN);
     let query = EventQuery { times: Some(never..never), ..query };
-    match backend.query(query, (), |(), _| ControlFlow::Break(())).await {
+    let by = query.filter.clone().into();
+    match backend.query(query, by, (), |(), _, _| ControlFlow::Break(())).await {
         Err(ReadError::Unaccepted { from }) => Ok(Some(from)),
         Err(error) => Err(unreadable(error)),
         Ok(()) => Ok(None),

@@ -11,6 +11,7 @@ use strandline_core::store::EventIds;
 use strandline_core::{Query, Seq, Tags};
 
 use super::batch::{Batch, PageItem, affects_load};
+use super::unreadable;
 use crate::backend::Backend;
 use crate::problem::Problem;
 

@@ -8,6 +8,7 @@ use strandline_core::side::repeats_cloud_event;
 use strandline_core::{Filter, OwnedDraft, Seq, Tags};
 
 use crate::backend::Backend;
+use crate::fetch::unreadable;
 use crate::problem::Problem;
 
 /// An event that has the source and the id of a durable one.
