@@ -159,7 +159,7 @@ fn only_the_stored_ids_identify_an_event_that_cannot_be_read() {
     }
 }
 
-/// Returns the numbers of the events that `write/tags.rs` gives the tag `course:1`.
+/// Returns the numbers of the events that `write/tagged.rs` gives the tag `course:1`.
 fn course_1() -> Vec<u64> {
     (1..=210).filter(|number| number % 7 == 1 && number % 3 != 0).collect()
 }
