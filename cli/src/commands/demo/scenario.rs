@@ -163,6 +163,7 @@ impl<'a> Scenario<'a> {
             resume_after: last,
             // The newest of these events are still retained, and a client can fetch them.
             events: Some(format!("/v1/events?after=5&before={}", last + 1)),
+            missed_after: None,
         };
         let expected = json!({ "gap": gap });
         check(

@@ -196,6 +196,8 @@ fn print_event(sequence: u64, data: &str) -> Result<(), Failure> {
 fn print_gap(gap: &Gap) -> Result<(), Failure> {
     // Usually only a signal ends `sub`, and the exit code must still report the gap.
     signals::as_exit_code(1);
+    // A user of the command gets these events with `--fetch-missed`, and needs no number for that.
+    let gap = &Gap { missed_after: None, ..gap.clone() };
     Ok(print_json(&DeliveryLine::Gap { gap })?)
 }
 

@@ -164,5 +164,5 @@ impl TagFollower<'_> {
 }
 
 fn gap(from: u64, to: u64, reason: &'static str) -> Gap {
-    Gap { from, to, count: None, reason: reason.into(), resume_after: to, events: None }
+    Gap { from, to, count: None, reason: reason.into(), resume_after: to, events: None, missed_after: None }
 }

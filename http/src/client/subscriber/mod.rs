@@ -18,7 +18,6 @@ use super::route::Route;
 use super::sse::Message;
 use super::{Client, no_answer};
 use crate::Gap;
-use crate::follow::message::GapDocument;
 use connection::OpenStream;
 
 /// A stream is dead if nothing arrives for this time, not even a heartbeat.
@@ -490,7 +489,7 @@ impl Subscriber {
     }
 
     /// Returns a gap, unless its events are fetched instead.
-    fn take_gap(&mut self, GapDocument { mut gap, missed_after }: GapDocument) -> Option<Received> {
+    fn take_gap(&mut self, mut gap: Gap) -> Option<Received> {
         let filter = self.request.filter.clone();
         self.retry_ack_at = None;
         self.missed = None;
@@ -504,7 +503,7 @@ impl Subscriber {
             self.has_old_numbers = true;
         }
         if self.fetches_missed
-            && let Some(after) = missed_after
+            && let Some(after) = gap.missed_after.take()
         {
             // The gap comes first, because the events can have numbers that the caller knows.
             self.missed = Some(Missed::new(Gap { from: after, ..gap.clone() }, Some(after), filter));
