@@ -96,6 +96,7 @@ def run_upgrade(machines: Machines, flags: argparse.Namespace) -> None:
     bus = start_bus(machines, str(flags.old.absolute() / "strandline"), "1GiB")
     votes = machines.start_nodes("votes", str(flags.old.absolute() / "votes"), [])
     with checked_load(machines, bus, votes, flags.seed) as load:
+        load.start_pager()
         for index, (node, voter) in enumerate(zip(bus, votes, strict=True)):
             how = signal.SIGKILL if index == flags.seed % 3 else signal.SIGTERM
             node.command = [flags.strandline, *node.command[1:-1], "none"]
@@ -109,8 +110,6 @@ def run_upgrade(machines: Machines, flags: argparse.Namespace) -> None:
                 process.start()
                 machines.wait(f"{process.name} to listen", process.listens)
                 load.wait_for_progress()
-        # Old nodes report a false gap for a page after a number that they do not have yet.
-        load.start_pager()
         machines.pause(3)
     for voter in votes:
         ran = subprocess.run([flags.votes, "check", voter.directory], capture_output=True, text=True)
