@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use strandline::bus::Filter;
-use strandline::{AppendError, Condition, DraftError};
+use strandline::{AppendError, Condition, DraftError, OwnedDraft};
 use strandline_core::Unmet;
 use strandline_http::client::{ClientError, Unchanged};
 use strandline_http::{Backend, BatchError};
@@ -13,12 +13,9 @@ use super::*;
 /// Publishes the events with these ids as a batch, if `/shop` has not changed after the given event.
 async fn batch(bus: &ReplicatedBus, ids: &str, after: Option<u64>) -> Result<Range<u64>, BatchError> {
     let events: Vec<_> = ids.split(' ').map(event).collect();
-    let drafts: Vec<_> = events.iter().map(|it| EventDraft::new("placed", "/shop", it.as_bytes())).collect();
+    let drafts: Vec<_> = events.iter().map(|it| OwnedDraft::new("placed", "/shop", it.as_bytes())).collect();
     let unchanged = |after| Condition::unchanged(Filter::all().source("/shop"), Seq::new(after));
-    let numbers = match after {
-        None => bus.publish_atomic(&drafts).await?,
-        Some(after) => bus.publish_if(&unchanged(after), &drafts).await?,
-    };
+    let numbers = bus.publish_atomic(&drafts, after.map(unchanged).as_ref()).await?;
     Ok(numbers.start.get()..numbers.end.get())
 }
 
@@ -93,7 +90,7 @@ fn a_batch_is_recognised_at_another_node() {
         let past_end = batch(&b, "3", Some(3)).await.unwrap_err().to_string();
         assert!(past_end.contains("the last event, which is 2"), "{past_end}");
         let payload = vec![0; 500_000];
-        let refused = b.publish_atomic(&[EventDraft::new("t", "/s", &payload); 2]).await;
+        let refused = b.publish_atomic(&vec![OwnedDraft::new("t", "/s", payload); 2], None).await;
         assert!(matches!(
             refused,
             Err(BatchError::Append(AppendError::Draft(DraftError::BatchTooLong { .. })))
@@ -148,7 +145,7 @@ fn of_two_events_with_one_id_at_different_nodes_one_is_refused() {
         let (seq, winner) = (Seq::new(id), usize::from(stored == texts[1]));
         let refusal = AppendError::IdInUse { seq };
         assert_eq!([outcomes[winner], outcomes[1 - winner]], [Ok(seq), Err(refusal)]);
-        let atomic = |node| runtime.block_on(buses[1 - winner].publish_atomic(&[draft(node)]));
+        let atomic = |node| runtime.block_on(buses[1 - winner].publish_atomic(&[draft(node).into()], None));
         assert_eq!([atomic(winner), atomic(1 - winner)], [Ok(seq..seq.next()), Err(refusal.into())]);
     }
     runtime.block_on(async {

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, mpsc};
 
 use strandline::bus::{BusSettings, Retention};
 use strandline::{AppendError, Directory, Disk, DiskFile, DiskLayer, OwnedDraft, Query, StdDisk, Verify};
-use strandline_http::BatchError;
 use strandline_http::client::Unchanged;
+use strandline_http::{Backend as _, BatchError};
 
 use super::*;
 
@@ -32,7 +32,7 @@ fn files(nodes: &Nodes, suffix: &str) -> Vec<std::path::PathBuf> {
 async fn place(node: &ReplicatedBus, id: u64) -> Result<Seq, BatchError> {
     let payload = event(&id.to_string()) + &" ".repeat(100_000);
     let draft = OwnedDraft::new("placed", "/shop", payload).tag(&format!("order:{id}"));
-    Ok(node.publish_tagged(None, &[draft]).await?.start)
+    Ok(node.publish_atomic(&[draft], None).await?.start)
 }
 
 async fn filled(nodes: &Nodes) -> ReplicatedBus {
@@ -70,7 +70,7 @@ async fn a_condition_covers_the_tags_of_sealed_segments() {
     let node = open(&nodes);
     let claim = |tag: &str| {
         let is_free = strandline::Condition::unmatched(Query::tagged(tag), Seq::ZERO);
-        node.publish_tagged(Some(&is_free), &[OwnedDraft::new("placed", "/shop", "{}").tag(tag)])
+        node.publish_atomic(&[OwnedDraft::new("placed", "/shop", "{}").tag(tag)], Some(&is_free))
     };
     let conflict = |seq| Err(AppendError::Conflict { seq: Seq::new(seq) }.into());
 

@@ -33,7 +33,7 @@ async fn compete(buses: &[ReplicatedBus], course: String) {
                 if members.count() >= 3 {
                     return;
                 }
-                match bus.publish_tagged(Some(&unchanged), &joined).await {
+                match bus.publish_atomic(&joined, Some(&unchanged)).await {
                     Ok(_) => return,
                     Err(BatchError::Append(AppendError::Conflict { .. })) => {}
                     Err(error) => panic!("{error}"),
@@ -81,7 +81,7 @@ fn events_from_before_the_cluster_from_a_lost_record_and_from_a_run_alone_keep_t
     let a = nodes.open(0);
     strandline::restore_directory(nodes.directories[0].path(), nodes.directories[1].path(), None).unwrap();
     let end = nodes.log.end();
-    runtime.block_on(a.publish_tagged(None, &["z a", "", "ö"].map(draft))).unwrap();
+    runtime.block_on(a.publish_atomic(&["z a", "", "ö"].map(draft), None)).unwrap();
     drop(a);
     nodes.log.lose_after(end);
     append_alone("alone");
@@ -101,7 +101,7 @@ fn a_node_whose_event_has_other_tags_is_refused() {
     let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
     let event = |tags| [draft(tags).at(strandline::Timestamp::from_millis(1))];
     let a = nodes.open(0);
-    runtime.block_on(a.publish_tagged(None, &event("a"))).unwrap();
+    runtime.block_on(a.publish_atomic(&event("a"), None)).unwrap();
     open_bus(nodes.directories[1].path()).events().append_tagged(None, &event("b")).unwrap();
     let error = nodes.try_open(1).err().unwrap();
     assert!(error.starts_with("event 1 in the journal differs"), "{error}");
@@ -112,7 +112,7 @@ fn tags_count_towards_the_limit_of_an_event() {
     let (nodes, runtime) = (Nodes::new(1), Runtime::new().unwrap());
     let (a, max) = (nodes.open(0), COMMAND_BYTES_MAX);
     let publish = |tag| {
-        runtime.block_on(a.publish_tagged(None, &[OwnedDraft::new("t", "/s", vec![0; max - 2]).tag(tag)]))
+        runtime.block_on(a.publish_atomic(&[OwnedDraft::new("t", "/s", vec![0; max - 2]).tag(tag)], None))
     };
     assert_eq!(
         publish("ab"),
@@ -133,7 +133,7 @@ async fn all_nodes_store_each_copy_of_a_cloud_event_that_a_store_appends() {
         let tag = format!("strandline.call:{id:032x}");
         let copy = OwnedDraft::new("placed", "/shop", event("1"));
         let is_new = Condition::unmatched(Query::tagged(&tag), Seq::ZERO);
-        bus.publish_tagged(Some(&is_new), &[copy.clone().tag(tag.as_str()), copy])
+        bus.publish_atomic(&[copy.clone().tag(tag.as_str()), copy], Some(&is_new))
     };
     assert_eq!(publish(&a, "1").await, Ok(Seq::new(1)));
     assert_eq!(append(&a, 1).await, Ok(Seq::new(2)..Seq::new(4)));
@@ -151,7 +151,7 @@ fn the_log_keeps_the_tag_of_a_request() {
     let runtime = Runtime::new().unwrap();
     let a = nodes.open(0);
     let end = nodes.log.end();
-    runtime.block_on(a.publish_tagged(None, &[draft(TAGS)])).unwrap();
+    runtime.block_on(a.publish_atomic(&[draft(TAGS)], None)).unwrap();
     drop(a);
     // The node compares its event with the log, and after the loss it writes the event to the log again.
     drop(nodes.open(0));
@@ -171,7 +171,7 @@ fn a_node_with_the_default_limit_refuses_tags_and_conditions() {
     let plain = OwnedDraft::new("t", "/s", "1");
     let condition = Condition::unmatched(Query::tagged("a"), Seq::ZERO);
     for (condition, event) in [(Some(&condition), plain.clone()), (None, plain.tag("a"))] {
-        let refused = Runtime::new().unwrap().block_on(node.publish_tagged(condition, &[event])).unwrap_err();
+        let refused = Runtime::new().unwrap().block_on(node.publish_atomic(&[event], condition)).unwrap_err();
         assert!(refused.to_string().contains("default size limit"), "{refused}");
     }
 }

@@ -133,7 +133,7 @@ async fn an_old_node_and_a_new_one_select_by_the_tags_of_the_log() {
     for (node, directory) in [("a", "node-bus"), ("b", "new")] {
         let place = Place::with_data("fcdb7779");
         let bus = join(&place, node, "node-bus.log").bus(open_bus(&place, directory)).unwrap();
-        let published = bus.publish_tagged(None, &[OwnedDraft::new("t1", "/shop", "7").tag("odd")]);
+        let published = bus.publish_atomic(&[OwnedDraft::new("t1", "/shop", "7").tag("odd")], None);
         tokio::time::timeout(PATIENCE, published).await.unwrap().unwrap();
         for (tag, expected) in [("odd", &[1, 3, 5, 7][..]), ("room:Main Hall", &[1, 3, 5])] {
             let found = bus.local().events().matching(Query::tagged(tag));
