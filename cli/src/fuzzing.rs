@@ -1,6 +1,6 @@
 //! Opens the private parsers to the fuzz targets. This module is not a part of the stable API.
 
-use strandline_core::{Event, EventFraming, OwnedDraft, Seq, Tags, Timestamp};
+use strandline_core::{Event, EventFraming, OwnedDraft, Seq, Timestamp};
 use strandline_http::time::TimeParser;
 
 use crate::commands::erase::numbers::Listed;
@@ -55,13 +55,13 @@ fn fields(type_member: Option<&str>, time_member: Option<&str>) -> Fields {
 }
 
 /// Returns the line that `export` prints, without its line feed.
-pub fn export(event: &Event<'_>, tags: Tags<'_>) -> Vec<u8> {
-    serde_json::to_vec(&ExportedEvent::new(event, tags)).expect("every event can be exported")
+pub fn export(event: &Event<'_>) -> Vec<u8> {
+    serde_json::to_vec(&ExportedEvent::new(event)).expect("every event can be exported")
 }
 
 /// Returns the line that `cat` prints, without its line feed.
-pub fn cat(event: Event<'_>, tags: Tags<'_>) -> Vec<u8> {
+pub fn cat(event: Event<'_>) -> Vec<u8> {
     let mut line = Vec::new();
-    EventFraming::print_json(event, tags, &mut line).expect("every event can be printed");
+    EventFraming::print_json(event, &mut line).expect("every event can be printed");
     line
 }

@@ -5,7 +5,7 @@ pub use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use strandline::bus::{EventQuery, Found, SubscribeRequest};
 use strandline_core::store::EventIds;
-use strandline_core::{Condition, Event, OwnedDraft, Query, Seq, Tags, Timestamp};
+use strandline_core::{Condition, Event, OwnedDraft, Query, Seq, Timestamp};
 
 use crate::access::{Role, Tokens};
 use crate::client::{ClientError, Received, missed, refusal, sse};
@@ -82,10 +82,10 @@ pub fn read_refusal(body: &[u8]) -> ClientError {
 }
 
 /// Encodes an event as an SSE message and as a page.
-pub fn deliver(event: Event<'_>, tags: Tags<'_>) -> (Bytes, Vec<u8>) {
+pub fn deliver(event: Event<'_>) -> (Bytes, Vec<u8>) {
     let mut page = Batch::new(1, usize::MAX, EventIds::default());
-    let _ = page.add(Found::Event(event), tags);
-    (follow::message::encode_event(&event, tags, EventIds::default()), page.finish())
+    let _ = page.add(Found::Event(event));
+    (follow::message::encode_event(&event, EventIds::default()), page.finish())
 }
 
 /// Parses a stream that arrives in these pieces. Returns `None` if it is invalid.

@@ -154,7 +154,7 @@ fn use_a_bus(holds_locks: bool) {
 fn check_appends(bus: &EventBus, ticket: &Ticket<strandline::EventFraming>) {
     let (journal, batch) = (bus.events(), [event(); 2]);
     let owned = batch.map(OwnedDraft::from);
-    let parts = || owned.iter().map(OwnedDraft::parts);
+    let drafts = || owned.iter().map(OwnedDraft::as_draft);
     let unchanged = Condition::unchanged(Filter::all().source("other"), Seq::ZERO);
     // The later rounds find no room, because the pending records of a child are never committed.
     for _ in 0..30 {
@@ -164,8 +164,8 @@ fn check_appends(bus: &EventBus, ticket: &Ticket<strandline::EventFraming>) {
         refused(journal.append_tagged(Some(&unchanged), &owned));
         refused(journal.append_nowait(event()).and_then(Ticket::wait));
         refused(journal.append_nowait_after(ticket, event()).and_then(Ticket::wait));
-        refused(journal.append_tagged_nowait(None, parts()).and_then(Ticket::wait));
-        refused(journal.append_tagged_nowait(Some(&unchanged), parts()).and_then(Ticket::wait));
+        refused(journal.append_if_nowait(None, drafts()).and_then(Ticket::wait));
+        refused(journal.append_if_nowait(Some(&unchanged), drafts()).and_then(Ticket::wait));
         refused(block_on(journal.append_async(event())));
         refused(block_on(journal.append_atomic_async(&batch)));
         refused(block_on(journal.append_tagged_async(Some(&unchanged), &owned)));
@@ -184,7 +184,7 @@ fn check_journal(bus: &EventBus, root: &std::path::Path) {
     refused(journal.close());
     refused(block_on(journal.close_async()));
     refused(block_on(journal.collect_async(journal.events(..))));
-    refused(journal.check_tagged(std::iter::once(OwnedDraft::from(event()).parts())));
+    refused(journal.check(std::iter::once(OwnedDraft::from(event()).as_draft())));
     let rule = |_: &[OwnedEvent]| -> Result<_, DecideError> { panic!("no rule runs after a fork") };
     let decided = [journal.decide(Filter::all(), rule), block_on(journal.decide_async(Filter::all(), rule))];
     for result in decided {

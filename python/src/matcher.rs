@@ -38,16 +38,17 @@ impl Matcher {
 
 impl Matcher {
     fn matched(&self, draft: &OwnedDraft) -> Vec<usize> {
-        let (new, tags) = draft.parts();
+        let new = draft.as_draft();
         let event = Event {
             seq: Seq::ZERO,
             timestamp: Timestamp::default(),
             domain: new.domain,
             event_type: new.event_type,
             source: new.source,
+            tags: new.tags,
             payload: &[],
         };
-        (0..self.queries.len()).filter(|index| self.queries[*index].matches(&event, tags)).collect()
+        (0..self.queries.len()).filter(|index| self.queries[*index].matches(&event)).collect()
     }
 }
 
@@ -81,8 +82,13 @@ impl Interests {
         let mut tickets = BTreeSet::new();
         for Row(_, name, source, _, tags, ..) in rows {
             let event = OwnedDraft::new(name, source, "").tagged(tags);
-            let (fields, tags) = event.parts();
-            tickets.append(&mut self.0.matching(fields.domain, fields.source, fields.event_type, tags));
+            let fields = event.as_draft();
+            tickets.append(&mut self.0.matching(
+                fields.domain,
+                fields.source,
+                fields.event_type,
+                fields.tags,
+            ));
         }
         tickets
     }

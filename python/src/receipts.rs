@@ -5,7 +5,7 @@ use std::time::{Instant, UNIX_EPOCH};
 
 use pyo3::prelude::*;
 use strandline::core::receipt::{CLOCK_PRECISION, Fate, Receipt};
-use strandline::{OwnedDraft, Seq, Timestamp};
+use strandline::{EventDraft, OwnedDraft, Seq, Timestamp};
 
 use crate::request::{Draft, Row};
 
@@ -53,7 +53,7 @@ pub fn is_stored(
 fn as_read(event: Draft) -> OwnedDraft {
     let Draft(name, source, payload, tags, _) = event;
     let draft = OwnedDraft::new(&name, &source, payload).tagged(tags);
-    OwnedDraft::from(draft.as_draft()).tagged(draft.tags().without_call())
+    OwnedDraft::from(EventDraft { tags: draft.tags().without_call(), ..draft.as_draft() })
 }
 
 fn time_and_contents(row: Row) -> (Timestamp, OwnedDraft) {

@@ -24,9 +24,10 @@ impl Rows {
     #[cfg(unix)]
     pub fn erased_flags(&self) -> Vec<bool> {
         match self {
-            Self::Frames(frames) => {
-                frames.iter().map(|frame| EventFraming::tags(frame).is_erased()).collect()
-            }
+            Self::Frames(frames) => frames
+                .iter()
+                .map(|frame| EventFraming::decode(frame).is_some_and(|event| event.is_erased()))
+                .collect(),
             Self::Received(rows) => rows.iter().map(|Row(.., is_erased)| *is_erased).collect(),
         }
     }
@@ -62,7 +63,7 @@ impl<'py> IntoPyObject<'py> for Rows {
 
 fn row_of(frame: &[u8]) -> Row {
     let event = EventFraming::decode(frame).expect("a page has only valid frames");
-    let tags = EventFraming::tags(frame).without_call();
+    let tags = event.tags;
     let is_erased = tags.is_erased();
     let tags = tags.iter().map(String::from).collect();
     let time = event.timestamp.as_millis();
@@ -88,7 +89,7 @@ fn list_of<'py>(py: Python<'py>, frames: &[Bytes]) -> PyResult<Bound<'py, PyList
     let rows = PyList::empty(py);
     for frame in frames {
         let event = EventFraming::decode(frame).expect("a page has only valid frames");
-        let tags = EventFraming::tags(frame).without_call();
+        let tags = event.tags;
         rows.append((
             event.seq.get(),
             previous_type.reuse_or(event.event_type, new_string)?,

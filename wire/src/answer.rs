@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
 use strandline_core::store::erase::erased_id;
 use strandline_core::store::{EventPositions, Page, StoreAnswer};
-use strandline_core::{EventDraft, EventFraming, Framing as _, Position, Seq};
+use strandline_core::{EventFraming, Framing as _, Position, Seq};
 
 use super::{Form, ReceivedEvent, SentEvent};
 
@@ -45,28 +45,22 @@ fn serialize_events<S: Serializer>(page: &Page, serializer: S) -> Result<S::Ok, 
 
 fn sent_event<'a>(frame: &'a [u8], positions: Option<&EventPositions>) -> SentEvent<'a> {
     let event = EventFraming::decode(frame).expect("a lookup returns only verified frames");
-    let fields = EventDraft {
-        domain: event.domain,
-        event_type: event.event_type,
-        source: event.source,
-        payload: event.payload,
-        timestamp: Some(event.timestamp),
-    };
+
     let own = positions.map(|positions| positions.own);
     let batch_end = match positions {
         Some(EventPositions { own, batch_end }) if batch_end != own => Some(*batch_end),
         _ => None,
     };
-    let tags = EventFraming::tags(frame);
+
     SentEvent {
-        erased_id: erased_id(&event, tags),
+        erased_id: erased_id(&event),
         sequence: Some(event.seq.get()),
         continues: Some(EventFraming::continues(frame)),
         position: own.map(sent_position),
         digest: own.and_then(sent_digest),
         batch_end: batch_end.map(sent_position),
         batch_end_digest: batch_end.and_then(sent_digest),
-        ..SentEvent::new(fields, tags, Form::Readable)
+        ..SentEvent::new(event.into(), Form::Readable)
     }
 }
 

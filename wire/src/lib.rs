@@ -49,7 +49,7 @@ struct SentEvent<'a> {
 }
 
 impl<'a> SentEvent<'a> {
-    fn new(event: EventDraft<'a>, tags: Tags<'a>, form: Form) -> Self {
+    fn new(event: EventDraft<'a>, form: Form) -> Self {
         let text = as_text(event.payload, form);
         Self {
             sequence: None,
@@ -57,10 +57,10 @@ impl<'a> SentEvent<'a> {
             domain: event.domain,
             event_type: event.event_type,
             source: event.source,
-            tags: tags.without_call(),
+            tags: event.tags.without_call(),
             text,
             base64: text.is_none().then(|| BASE64_STANDARD.encode(event.payload)),
-            erased: tags.is_erased(),
+            erased: event.tags.is_erased(),
             erased_id: None,
             continues: None,
             position: None,

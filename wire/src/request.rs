@@ -105,11 +105,7 @@ pub fn encode(request: &Request) -> Vec<u8> {
     let append = request.append.as_ref().map(|append| SentAppend {
         id: append.id().to_string(),
         after: append.after().map(SentAfter::from),
-        events: append
-            .events()
-            .iter()
-            .map(|event| SentEvent::new(event.as_draft(), event.tags(), Form::Short))
-            .collect(),
+        events: append.events().iter().map(|event| SentEvent::new(event.as_draft(), Form::Short)).collect(),
     });
     let sent = SentRequest {
         reads: request.reads.iter().map(sent_read).collect(),

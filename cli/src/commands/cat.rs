@@ -15,7 +15,7 @@ use crate::input::filter_flags::{RangeFlags, Selection, SelectionFlags, selects_
 use crate::input::source::Source;
 use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::records::{Format, Printable, Selector, Tagged, Times, is_match, print};
+use crate::output::records::{Format, Printable, Selector, Times, is_match, print};
 use crate::output::trimmed::{report_trimmed, report_trimmed_before};
 use crate::output::verdict::report_verdict;
 
@@ -89,7 +89,7 @@ pub(crate) fn print_range<F: Printable, W: Write>(
     query: &Query,
     flags: &RangeFlags,
     out: &mut W,
-    print: impl FnMut(Selected<'_, Tagged<'_, F>>, &mut W) -> io::Result<()>,
+    print: impl FnMut(Selected<'_, F::Record<'_>>, &mut W) -> io::Result<()>,
 ) -> Result<Outcome, Failure> {
     Printer::new::<F>(source, query, flags)?.print_rest::<F, W>(out, print)
 }
@@ -191,14 +191,14 @@ impl<'a> Printer<'a> {
 
     fn print_frame(&mut self, frame: &[u8], format: Format, out: &mut impl Write) -> io::Result<()> {
         let event = EventFraming::decode(frame).expect("a selection returns only verified frames");
-        let tagged = (event, EventFraming::tags(frame));
+
         // A rollback may have replaced the event that was indexed.
         if self.left > 0
-            && is_match::<EventFraming>(tagged, self.query)
+            && is_match::<EventFraming>(event, self.query)
             && self.times.select(Some(event.timestamp))
         {
             self.left -= 1;
-            print::<EventFraming>(tagged, format, out)?;
+            print::<EventFraming>(event, format, out)?;
         }
         Ok(())
     }
@@ -216,7 +216,7 @@ impl<'a> Printer<'a> {
     fn print_rest<F: Printable, W: Write>(
         self,
         out: &mut W,
-        mut print: impl FnMut(Selected<'_, Tagged<'_, F>>, &mut W) -> io::Result<()>,
+        mut print: impl FnMut(Selected<'_, F::Record<'_>>, &mut W) -> io::Result<()>,
     ) -> Result<Outcome, Failure> {
         let Self { source, query, times, from, mut left, mut has_read, mut outcome, .. } = self;
         let end = self.unproven.start;
@@ -243,7 +243,7 @@ impl<'a> Printer<'a> {
                     {
                         covered = F::seq(record).next();
                         let links = F::links(frame);
-                        let record = (record, F::tags(frame));
+
                         let is_selected = selector.selects::<F>(record);
                         let begins_batch = !links.previous;
                         is_whole &= is_selected && begins_batch == records.is_empty();

@@ -55,11 +55,11 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         }
         let start = match selected.records {
             // The lines state the start of their batch only if its numbers have gaps.
-            [(first, _), .., (last, _)] if first.seq.until(last.seq) >= len as u64 => Some(first.seq.get()),
+            [first, .., last] if first.seq.until(last.seq) >= len as u64 => Some(first.seq.get()),
             _ => None,
         };
-        for (place, (event, tags)) in (1..).zip(selected.records) {
-            let mut exported = ExportedEvent::new(event, *tags);
+        for (place, event) in (1..).zip(selected.records) {
+            let mut exported = ExportedEvent::new(event);
             exported.batch = (len > 1).then_some((place, len));
             exported.batch_start = start;
             serde_json::to_writer(&mut *out, &exported)?;

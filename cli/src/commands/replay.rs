@@ -9,7 +9,7 @@ use serde::Serialize;
 use strandline::{Inspection, ReadStep};
 use strandline_core::bus::{BusConfig, GapReason, SubscriptionGap};
 use strandline_core::directory::Missing;
-use strandline_core::{Event, EventFraming, Framing as _, Query, ReadUpTo, Seq, Tags, Verdict, View};
+use strandline_core::{Event, EventFraming, Framing as _, Query, ReadUpTo, Seq, Verdict, View};
 
 use crate::input::filter_flags::{QueryFlags, TimeFlags};
 use crate::input::source::Source;
@@ -172,10 +172,9 @@ fn print_missed(
     while reader.next_seq() <= last {
         match reader.next_batch() {
             Ok(ReadStep::Records(batch)) => {
-                let selected = |(event, tags): &(Event<'_>, Tags<'_>)| {
-                    query.matches(event, *tags) && times.select(Some(event.timestamp))
-                };
-                for event in batch.records().tagged().filter(selected) {
+                let selected =
+                    |event: &Event<'_>| query.matches(event) && times.select(Some(event.timestamp));
+                for event in batch.records().filter(selected) {
                     print::<EventFraming>(event, format, out)?;
                 }
             }

@@ -119,8 +119,8 @@ fn first_of_last<F: Printable>(selection: &Selection, lines: usize, end: Seq) ->
         while reader.next_seq() < end {
             match reader.next_batch() {
                 ReadStep::Records(batch) => {
-                    let matches = batch.records().tagged().filter(|record| is_match::<F>(*record, query));
-                    last.extend(matches.map(|(record, _)| F::seq(record)));
+                    let matches = batch.records().filter(|record| is_match::<F>(*record, query));
+                    last.extend(matches.map(F::seq));
                     last.drain(..last.len().saturating_sub(lines));
                     if lost.is_none() {
                         lost = batch.records().find(|record| is_lost::<F>(*record)).map(F::seq);
@@ -157,7 +157,7 @@ fn print_new_records<F: Printable>(
         let next = following.next_seq();
         match following.next_batch() {
             Ok(ReadStep::Records(batch)) => {
-                for record in batch.records().tagged() {
+                for record in batch.records() {
                     if selector.selects::<F>(record) {
                         print::<F>(record, *format, out)?;
                     }
@@ -208,9 +208,9 @@ fn print_last<F: Printable>(
         match reader.next_batch() {
             ReadStep::Records(batch) => {
                 has_read = true;
-                for (record, tags) in batch.records().tagged() {
-                    if F::seq(record) < end && selector.selects::<F>((record, tags)) {
-                        print::<F>((record, tags), *format, out)?;
+                for record in batch.records() {
+                    if F::seq(record) < end && selector.selects::<F>(record) {
+                        print::<F>(record, *format, out)?;
                     }
                 }
             }

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use strandline_core::{Event, OwnedDraft, Tags, Timestamp};
+use strandline_core::{Event, OwnedDraft, Timestamp};
 use strandline_http::time::TimeParser;
 
 use crate::output::records::rfc3339;
@@ -60,7 +60,8 @@ fn present<'de: 'a, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
 }
 
 impl<'a> ExportedEvent<'a> {
-    pub(crate) fn new(event: &Event<'a>, tags: Tags<'a>) -> Self {
+    pub(crate) fn new(event: &Event<'a>) -> Self {
+        let tags = event.tags.verbatim();
         let time = rfc3339(event.timestamp);
         let text = std::str::from_utf8(event.payload).ok();
         let data = text.and_then(|text| {
@@ -146,8 +147,16 @@ mod tests {
             for ms in [1_700_000_000_005, -1, never, never + 1, i64::MAX] {
                 let timestamp = Timestamp::from_millis(ms);
                 let (event_type, source) = ("t\"", "/ä");
-                let event = Event { seq: Seq::new(7), timestamp, domain: 3, event_type, source, payload };
-                let line = serde_json::to_string(&ExportedEvent::new(&event, Tags::NONE)).unwrap();
+                let event = Event {
+                    seq: Seq::new(7),
+                    timestamp,
+                    domain: 3,
+                    event_type,
+                    source,
+                    tags: strandline::Tags::NONE,
+                    payload,
+                };
+                let line = serde_json::to_string(&ExportedEvent::new(&event)).unwrap();
                 assert!(line.contains(&format!("\"{member}\":")) && !line.contains('\n'), "{line}");
                 assert_eq!(line.contains("\"time\":null"), ms > never, "{line}");
                 let read: ExportedEvent<'_> = serde_json::from_str(&line).unwrap();

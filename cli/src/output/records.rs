@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use strandline_core::directory::Missing;
 use strandline_core::manifest::Manifest;
 use strandline_core::{
-    Event, EventFraming, Framing, LOST_TYPE, OpaqueRecord, Query, RecordFraming, Seq, Tags, Timestamp,
+    Event, EventFraming, Framing, LOST_TYPE, OpaqueRecord, Query, RecordFraming, Seq, Timestamp,
 };
 use strandline_http::cloud_event::{Attributes, CloudEvent};
 
@@ -57,7 +57,7 @@ impl Times {
 /// A framing whose records can be printed.
 pub(crate) trait Printable: Framing {
     /// Prints the record as one JSON object, without a line feed.
-    fn print_json(record: Self::Record<'_>, tags: Tags<'_>, out: &mut impl Write) -> io::Result<()>;
+    fn print_json(record: Self::Record<'_>, out: &mut impl Write) -> io::Result<()>;
 
     /// Returns the payload. Without the bound `'a: 'a`, the compiler would not accept the implementations.
     fn payload<'a: 'a>(record: Self::Record<'a>) -> &'a [u8];
@@ -68,22 +68,19 @@ pub(crate) trait Printable: Framing {
     }
 }
 
-/// A record and its tags. An opaque record has none.
-pub(crate) type Tagged<'a, F> = (<F as Framing>::Record<'a>, Tags<'a>);
-
 /// Returns whether the query matches the record. Every query matches an opaque record.
-pub(crate) fn is_match<F: Framing>((record, tags): Tagged<'_, F>, query: &Query) -> bool {
-    F::as_event(&record).is_none_or(|event| query.matches(event, tags))
+pub(crate) fn is_match<F: Framing>(record: F::Record<'_>, query: &Query) -> bool {
+    F::as_event(&record).is_none_or(|event| query.matches(event))
 }
 
 /// Prints one record, with its line feed.
 pub(crate) fn print<F: Printable>(
-    (record, tags): Tagged<'_, F>,
+    record: F::Record<'_>,
     format: Format,
     out: &mut impl Write,
 ) -> io::Result<()> {
     match format {
-        Format::Jsonl => F::print_json(record, tags, out)?,
+        Format::Jsonl => F::print_json(record, out)?,
         Format::Payload => out.write_all(F::payload(record))?,
         Format::Hex => {
             write!(out, "{} ", F::seq(record))?;
@@ -142,11 +139,11 @@ enum Body<'a> {
 }
 
 impl Printable for EventFraming {
-    fn print_json(event: Event<'_>, tags: Tags<'_>, out: &mut impl Write) -> io::Result<()> {
+    fn print_json(event: Event<'_>, out: &mut impl Write) -> io::Result<()> {
         let text = std::str::from_utf8(event.payload).ok().map(on_one_line);
         let cloud_event = text.as_deref().and_then(CloudEvent::read);
         let body = match (&cloud_event, &text) {
-            _ if tags.is_erased() => Body::Erased { erased: true },
+            _ if event.is_erased() => Body::Erased { erased: true },
             (Some(cloud_event), _) => {
                 Body::CloudEvent { data: cloud_event.data(), attributes: cloud_event.attributes() }
             }
@@ -156,7 +153,7 @@ impl Printable for EventFraming {
             },
             (None, None) => Body::opaque(event.payload),
         };
-        print_event(&event, tags, &body, out)
+        print_event(&event, &body, out)
     }
 
     fn payload<'a: 'a>(event: Event<'a>) -> &'a [u8] {
@@ -180,9 +177,9 @@ impl<'a> Selector<'a> {
         Self { query, times, manifest: manifest.unwrap_or_default(), early: None, outcome: Outcome::Sound }
     }
 
-    pub(crate) fn selects<F: Printable>(&mut self, (record, tags): Tagged<'_, F>) -> bool {
+    pub(crate) fn selects<F: Printable>(&mut self, record: F::Record<'_>) -> bool {
         let time = F::timestamp(record);
-        let is_match = is_match::<F>((record, tags), self.query);
+        let is_match = is_match::<F>(record, self.query);
         let is_early = time.zip(self.times.since).is_some_and(|(time, since)| time < since);
         let seq = F::seq(record);
 
@@ -225,7 +222,7 @@ impl Body<'_> {
     }
 }
 
-fn print_event(event: &Event<'_>, tags: Tags<'_>, body: &Body<'_>, out: &mut impl Write) -> io::Result<()> {
+fn print_event(event: &Event<'_>, body: &Body<'_>, out: &mut impl Write) -> io::Result<()> {
     let time = rfc3339(event.timestamp);
     let line = PrintedEvent {
         sequence: event.seq.get(),
@@ -234,7 +231,7 @@ fn print_event(event: &Event<'_>, tags: Tags<'_>, body: &Body<'_>, out: &mut imp
         domain: event.domain,
         event_type: event.event_type,
         source: event.source,
-        tags: tags.without_call().iter().collect(),
+        tags: event.tags.iter().collect(),
         body,
     };
     Ok(serde_json::to_writer(out, &line)?)
@@ -260,7 +257,7 @@ struct PrintedRecord<'a> {
 }
 
 impl Printable for RecordFraming {
-    fn print_json(record: OpaqueRecord<'_>, _: Tags<'_>, out: &mut impl Write) -> io::Result<()> {
+    fn print_json(record: OpaqueRecord<'_>, out: &mut impl Write) -> io::Result<()> {
         let line = PrintedRecord {
             seq: record.seq.get(),
             payload: BASE64_STANDARD.encode(record.payload),
@@ -286,9 +283,10 @@ mod tests {
             domain: 3,
             event_type: "t\"",
             source: "/ä",
+            tags: strandline::Tags::NONE,
             payload,
         };
-        print::<EventFraming>((event, Tags::NONE), Format::Jsonl, &mut out).unwrap();
+        print::<EventFraming>(event, Format::Jsonl, &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 
@@ -318,12 +316,7 @@ mod tests {
     fn an_opaque_record_is_printed_in_base64_and_also_as_text_if_it_is_utf_8() {
         let print = |payload: &[u8], format| {
             let mut out = Vec::new();
-            print::<RecordFraming>(
-                (OpaqueRecord { seq: Seq::new(0), payload }, Tags::NONE),
-                format,
-                &mut out,
-            )
-            .unwrap();
+            print::<RecordFraming>(OpaqueRecord { seq: Seq::new(0), payload }, format, &mut out).unwrap();
             String::from_utf8_lossy(&out).into_owned()
         };
         assert_eq!(print(b"hi", Format::Jsonl), "{\"seq\":0,\"payload\":\"aGk=\",\"payload_utf8\":\"hi\"}\n");

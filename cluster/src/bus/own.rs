@@ -29,7 +29,7 @@ impl OwnBus for LocalBus<'_> {
             if batch_end < next {
                 batch_end = view.batch_end(next);
             }
-            let draft = (event.as_event().into(), event.stored_tags());
+            let draft = event.as_event().verbatim().into();
             let continues_batch = next < batch_end;
             Ok((event.seq(), encode_in_batch(draft, event.timestamp(), continues_batch)))
         })

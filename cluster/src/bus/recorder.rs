@@ -7,7 +7,7 @@ use std::time::Duration;
 use strandline::bus::{EventBus, EventBusError};
 use strandline::{AppendError, DraftError, EventFraming, NodeGuard, Seq, timestamp};
 use strandline_core::cluster::{
-    ChangeRefused, EventBlock, GroupStep, ReadBlock, Token, batches, compare, decode_tagged,
+    ChangeRefused, EventBlock, GroupStep, ReadBlock, Token, batches, compare, decode_event,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -165,7 +165,7 @@ impl Recorder {
         let new = compare(&LocalBus(&self.bus), block)
             .map_err(|error| RecordFailure::Stopped(ClusterOpenError::from(error).to_string()))?;
 
-        let drafts: Result<Vec<_>, _> = new.iter().map(|event| decode_tagged(event)).collect();
+        let drafts: Result<Vec<_>, _> = new.iter().map(|event| decode_event(event)).collect();
         let drafts = drafts.map_err(|error| RecordFailure::Stopped(error.to_string()))?;
         let mut rest = &drafts[..];
         let batches = batches(new).map_while(|batch| rest.split_off(..batch.len()));

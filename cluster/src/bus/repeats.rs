@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use strandline::bus::EventBus;
 use strandline::{AppendError, OwnedDraft, Seq};
-use strandline_core::cluster::{Token, decode_tagged};
+use strandline_core::cluster::{Token, decode_event};
 use strandline_http::{BatchError, Repeat, first_different};
 use tokio::task::JoinSet;
 
@@ -57,8 +57,8 @@ impl Repeats {
 }
 
 async fn compare(bus: &EventBus, first: Seq, encoded: &[Bytes]) -> Result<Seq, AppendError> {
-    let decoded = encoded.iter().filter_map(|event| decode_tagged(event).ok());
-    let mut events = Vec::from_iter(decoded.map(|(event, tags)| OwnedDraft::from(event).tagged(tags)));
+    let decoded = encoded.iter().filter_map(|event| decode_event(event).ok());
+    let mut events = Vec::from_iter(decoded.map(OwnedDraft::from));
     let repeats = Repeat::of_batch(first, events.len());
     match first_different(bus, &mut events, &repeats).await {
         Ok(None) => Ok(first),

@@ -12,7 +12,7 @@ use crate::storage::framing::Batch;
 use crate::storage::index::{IndexNeed, Search};
 use crate::storage::query::Wanted;
 use crate::{
-    Event, EventFraming, Filter, IoFailure, OPEN_END, Query, ReadRequest, SelectionEnd, Seq, Tags, Timestamp,
+    Event, EventFraming, Filter, IoFailure, OPEN_END, Query, ReadRequest, SelectionEnd, Seq, Timestamp,
     Trims, View,
 };
 
@@ -159,8 +159,8 @@ impl QueryCursor {
     /// Whether an event of a returned batch belongs to the result.
     #[doc(hidden)]
     #[must_use]
-    pub fn selects(&self, event: &Event<'_>, tags: Tags<'_>) -> bool {
-        self.query.is_in_time(event) && self.by.matches(event, tags)
+    pub fn selects(&self, event: &Event<'_>) -> bool {
+        self.query.is_in_time(event) && self.by.matches(event)
     }
 
     /// The query of this cursor.

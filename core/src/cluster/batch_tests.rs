@@ -4,12 +4,12 @@ use alloc::format;
 
 use super::super::{
     AppendFailure, EventBlock, Health, JoinError, LogEnd, LogRecord, OwnBus, ReplicaError, Role, batches,
-    decode_event, decode_tagged, encode_batch, recall,
+    decode_event, encode_batch, recall,
 };
 use super::*;
-use crate::base::sbe::SbeError;
+
 use crate::bus::{BusConfig, Restore};
-use crate::{CallId, DraftError, EventDraft, Filter, OwnedDraft, Query, ReadError, Tags, Timestamp};
+use crate::{CallId, DraftError, EventDraft, Filter, OwnedDraft, Query, ReadError, Timestamp};
 
 const FIRST: Seq = Seq::new(1);
 const WALL: Timestamp = Timestamp::from_millis(0);
@@ -28,7 +28,7 @@ fn batch(events: &str) -> Vec<Bytes> {
         OwnedDraft::new("t", &event[..1], event.split('#').next().unwrap()).tagged(event.split('#').skip(1))
     };
     let drafts: Vec<_> = events.split(' ').map(draft).collect();
-    encode_batch(&drafts.iter().map(OwnedDraft::parts).collect::<Vec<_>>(), WALL).unwrap()
+    encode_batch(&drafts.iter().map(OwnedDraft::as_draft).collect::<Vec<_>>(), WALL).unwrap()
 }
 
 fn conflict(seq: u64) -> Result<Seq, BatchRefused> {
@@ -67,7 +67,7 @@ impl Node {
             }
         }
         let Ok(LogRecord::Events(block)) = LogRecord::decode(self.appending.as_ref()?) else { panic!() };
-        let name = |event| str::from_utf8(decode_tagged(event).unwrap().0.payload).unwrap();
+        let name = |event| str::from_utf8(decode_event(event).unwrap().payload).unwrap();
         let names =
             batches(&block.events).map(|batch| batch.iter().map(|it| name(it)).collect::<Vec<_>>().join(" "));
         Some(names.collect::<Vec<_>>().join("|"))
@@ -214,8 +214,8 @@ fn a_tagged_event_has_its_own_id_and_only_one_encoding() {
         Bytes::from([&golden[..range.start], bytes, &golden[range.end..]].concat())
     };
     assert_eq!(events, [with(17..18, &[1]), with(17..18, &[0])]);
-    assert!(decode_tagged(golden).unwrap().1.iter().eq(["y", "x"]));
-    assert_eq!(decode_event(golden), Err(SbeError::Template { template: 16, version: 0, known: 0 }));
+    assert!(decode_event(golden).unwrap().tags.iter().eq(["y", "x"]));
+
     let read = |events: &[Bytes]| Node::new().read_other(events.to_vec());
     assert!(matches!(read(&events[..1]), Err(ReplicaError::Invalid { .. })));
     let tags = [&b"\0\0"[..], b"\x01\0x"].map(|tags| with(24..30, tags));
@@ -259,13 +259,13 @@ impl OwnBus for Stored {
 #[test]
 fn no_record_gets_a_part_of_a_batch() {
     let payload = vec![0; 300_000];
-    let long = |len| encode_batch(&vec![(EventDraft::new("t", "a", &payload), Tags::NONE); len], WALL);
+    let long = |len| encode_batch(&vec![EventDraft::new("t", "a", &payload); len], WALL);
     assert_eq!(long(0), Err(DraftError::EmptyBatch));
     assert!(matches!(long(4), Err(DraftError::BatchTooLong { max: 921_600, .. })));
     let tagged = OwnedDraft::new("t", "a", &*payload).tagged((0..32).map(|tag| format!("{tag:255}")));
     assert!(long(3).is_ok());
     assert_eq!(
-        encode_batch(&[tagged.parts(); 3], WALL),
+        encode_batch(&[tagged.as_draft(); 3], WALL),
         Err(DraftError::BatchTooLong { len: 924_678, max: 921_600 })
     );
     let pair = long(2).unwrap();

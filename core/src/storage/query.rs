@@ -94,10 +94,10 @@ impl Query {
         Scope { query: self, after: Some(position) }
     }
 
-    /// Whether the query matches an event with these tags.
+    /// Whether the query matches an event.
     #[must_use]
-    pub fn matches(&self, event: &Event<'_>, tags: Tags<'_>) -> bool {
-        self.selects(event.domain, event.source, event.event_type, tags)
+    pub fn matches(&self, event: &Event<'_>) -> bool {
+        self.selects(event.domain, event.source, event.event_type, event.tags)
     }
 
     /// Whether the query matches events with these fields.
@@ -191,7 +191,7 @@ impl<'a> Wanted<'a> {
             let is_hidden = self.hides_from(filter, wanted) && BOOKKEEPING_TYPES.contains(&event_type);
             !is_hidden
                 && filter.selects(domain, source, event_type)
-                && wanted.iter().all(|tag| tags.contains(tag))
+                && wanted.iter().all(|tag| tags.verbatim().contains(tag))
         })
     }
 

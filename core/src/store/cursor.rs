@@ -71,7 +71,8 @@ impl Position {
     #[must_use]
     pub fn contradicts(self, frame: &[u8]) -> bool {
         let Some(digest) = self.digest() else { return false };
-        let is_whole = !is_placeholder(frame) && !EventFraming::tags(frame).is_erased();
+        let is_whole =
+            !is_placeholder(frame) && !EventFraming::decode(frame).is_some_and(|event| event.is_erased());
         is_whole && cursor_of(frame).is_some_and(|cursor| cursor.history() != digest)
     }
 }
@@ -175,7 +176,7 @@ pub(super) fn cursor_of(frame: &[u8]) -> Option<Position> {
     hasher.write(&event.timestamp.as_millis().to_le_bytes());
     hasher.write(&crc32c::crc32c(event.payload).to_le_bytes());
     hasher.write(&[event.domain]);
-    for text in [event.event_type, event.source, EventFraming::tags(frame).as_stored()] {
+    for text in [event.event_type, event.source, event.tags.verbatim().as_stored()] {
         hasher.write(text.as_bytes());
         hasher.write(&[0]);
     }

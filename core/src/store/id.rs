@@ -6,7 +6,7 @@ use core::fmt;
 use core::str::FromStr;
 
 use super::erase::erased_id;
-use crate::{Event, HistoryId, InvalidHistory, Tags};
+use crate::{Event, HistoryId, InvalidHistory};
 
 /// Generates the CloudEvent `id` of events that have none. Receivers drop an event whose source and id they know, so
 /// these ids differ between stores, and never change.
@@ -25,8 +25,8 @@ impl EventIds {
 
     /// Returns the id of an event. Its time tells it from one that had its number before a restore.
     #[must_use]
-    pub fn id(self, event: &Event<'_>, tags: Tags<'_>) -> String {
-        erased_id(event, tags).unwrap_or_else(|| match self.prefix {
+    pub fn id(self, event: &Event<'_>) -> String {
+        erased_id(event).unwrap_or_else(|| match self.prefix {
             Some(prefix) => format!("{prefix}:{}:{}", event.seq, event.timestamp.as_millis()),
             None => event.seq.to_string(),
         })

@@ -152,9 +152,7 @@ impl<S: Source> Lookup<'_, S> {
             };
             let has_same_place =
                 EventFraming::links(&frame) == Links { previous: index > 0, next: index + 1 < count };
-            let is_repeated = |stored: Event<'_>| {
-                repeats_appended(event.parts(), (stored.into(), EventFraming::tags(&frame)))
-            };
+            let is_repeated = |stored: Event<'_>| repeats_appended(event.as_draft(), stored.into());
             if !has_same_place || !EventFraming::decode(&frame).is_some_and(is_repeated) {
                 return Ok(true);
             }
@@ -328,7 +326,7 @@ impl<S: Source> Lookup<'_, S> {
             return Ok(false);
         }
         let frame = self.frame_at(position.seq())?;
-        Ok(frame.is_some_and(|frame| EventFraming::tags(&frame).is_erased()))
+        Ok(frame.is_some_and(|frame| EventFraming::decode(&frame).is_some_and(|event| event.is_erased())))
     }
 
     /// Works like [`first_after`](Self::first_after), but accepts only the digest that the event has now.

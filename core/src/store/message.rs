@@ -115,9 +115,7 @@ pub enum InvalidRequest {
     /// An event cannot be stored.
     #[error(transparent)]
     Draft(#[from] DraftError),
-    /// The last tag of an event looks like the id of a request.
-    #[error("tags of the form `strandline.call:ID` are reserved for servers; use another tag")]
-    ReservedTag,
+
     /// An event of a program has the type of a follower's bookkeeping.
     #[error(
         "the types `follower.checkpoint` and `follower.names` are reserved for named followers; use another type. If you copy a store, leave these events out, and set the place of each follower with `strandline followers --move`"
@@ -275,13 +273,9 @@ impl After {
 /// Refuses events whose last tag looks like the id of a request, because readers would not get that tag.
 ///
 /// # Errors
-/// Returns [`InvalidRequest::ReservedTag`] for such an event.
+/// Returns [`DraftError::TagReserved`] for such an event.
 pub fn check_own_tags(events: &[OwnedDraft]) -> Result<(), InvalidRequest> {
-    let has_reserved_tag = |event: &OwnedDraft| {
-        let tags = event.tags();
-        tags.without_call().as_stored().len() < tags.as_stored().len()
-    };
-    if events.iter().any(has_reserved_tag) { Err(InvalidRequest::ReservedTag) } else { Ok(()) }
+    Ok(events.iter().try_for_each(|event| event.tags().check_unreserved())?)
 }
 
 impl Append {
@@ -349,7 +343,7 @@ impl Page {
             (layout, links),
             seq,
             Timestamp::from_millis(0),
-            event.parts(),
+            event.as_draft(),
             &mut frame,
         );
         self.frames.push(frame.freeze());

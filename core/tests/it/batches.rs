@@ -24,7 +24,7 @@ fn two_batches<F: Framing>(disk: &mut Disk, draft: F::Draft<'_>) -> (usize, usiz
     let (mut journal, _) = open::<F>(disk, small(2)).unwrap();
     let mut ends = [0; 2];
     for end in &mut ends {
-        journal.append_atomic(at(1), &[draft; 3]).unwrap();
+        journal.append_atomic(at(1), [draft; 3].into_iter()).unwrap();
         drain(&mut journal, disk);
         *end = disk.last_file().len();
     }
@@ -83,11 +83,11 @@ fn no_flipped_bit_turns_the_beginning_of_version_3_into_another_version() {
 fn only_a_batch_of_several_records_changes_the_version_and_it_stays() {
     let disk = &mut Disk::default();
     let (mut journal, _) = open::<EventFraming>(disk, small(2)).unwrap();
-    journal.append_atomic(at(1), &[event("/a")]).unwrap();
+    journal.append_atomic(at(1), [event("/a")].into_iter()).unwrap();
     drain(&mut journal, disk);
     assert_eq!(versions::<EventFraming>(disk), [2]);
     journal.append(at(1), event("/a")).unwrap();
-    assert_eq!(journal.append_atomic(at(1), &[event("/a"); 2]).unwrap().seq, Seq::new(4));
+    assert_eq!(journal.append_atomic(at(1), [event("/a"); 2].into_iter()).unwrap().seq, Seq::new(4));
     close(journal, disk);
     let (mut journal, _) = open::<EventFraming>(disk, small(2)).unwrap();
     journal.append(at(1), event("/a")).unwrap();
@@ -110,7 +110,7 @@ fn an_invalid_batch_is_refused_before_a_byte_is_written() {
         let (mut journal, _) =
             open::<RecordFraming>(disk, Config { payload_bytes_max: 100, ..small(version) }).unwrap();
         let before = disk.files.clone();
-        assert_eq!(journal.append_atomic(at(1), drafts), Err(AppendError::Draft(error)));
+        assert_eq!(journal.append_atomic(at(1), drafts.iter().copied()), Err(AppendError::Draft(error)));
         drain(&mut journal, disk);
         assert_eq!((journal.next_seq(), &disk.files), (Seq::ZERO, &before));
     }
@@ -120,7 +120,7 @@ fn an_invalid_batch_is_refused_before_a_byte_is_written() {
 fn the_longest_batch_of_small_records_is_scanned_in_few_reads_and_is_dropped_whole() {
     let disk = &mut Disk::default();
     let (mut journal, _) = open::<RecordFraming>(disk, small(2)).unwrap();
-    journal.append_atomic(at(1), &vec![&[7; 1_008][..]; 16 * 1_024]).unwrap();
+    journal.append_atomic(at(1), vec![&[7; 1_008][..]; 16 * 1_024].into_iter()).unwrap();
     drain(&mut journal, disk);
     let (view, report) = scan_all::<RecordFraming>(disk);
     assert_eq!((report.verdict, report.end), (Verdict::Sound, Seq::new(16 * 1_024)));
@@ -134,7 +134,7 @@ fn a_trim_keeps_a_whole_batch_also_in_a_segment_that_was_not_read() {
     let (disk, payload) = (&mut Disk::default(), &[1; 100_000][..]);
     let (mut journal, _) = open::<RecordFraming>(disk, small(2)).unwrap();
     for _ in 0..5 {
-        journal.append_atomic(at(1), &[payload; 3]).unwrap();
+        journal.append_atomic(at(1), [payload; 3].into_iter()).unwrap();
         drain(&mut journal, disk);
     }
     let ends = |view: &strandline_core::View<_>, seq| {
@@ -167,7 +167,7 @@ fn a_batch_can_begin_and_end_anywhere_in_the_words_of_the_index() {
             let mut batches = Vec::new();
             for len in [first_len, second_len, 1, 63] {
                 let start = journal.next_seq();
-                journal.append_atomic(at(1), &vec![&b"x"[..]; len]).unwrap();
+                journal.append_atomic(at(1), vec![&b"x"[..]; len].into_iter()).unwrap();
                 batches.push(start.get()..journal.next_seq().get());
             }
             drain(&mut journal, disk);
@@ -189,7 +189,7 @@ fn indexed(disk: &mut Disk, sync: SyncPolicy) -> Box<Journal<EventFraming>> {
 
 fn append_if(journal: &mut Journal<EventFraming>, source: &str, after: u64) -> Result<u64, ConditionError> {
     let unchanged = Condition::unchanged(Filter::all().source(source), Seq::new(after));
-    journal.append_if(at(1), &unchanged, &[event(source)]).map(|accepted| accepted.seq.get())
+    journal.append_if(at(1), &unchanged, [event(source)].into_iter()).map(|accepted| accepted.seq.get())
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn a_condition_over_unknown_events_is_refused() {
     let disk = &mut Disk::default();
     let journal = &mut indexed(disk, SyncPolicy::Always);
     let unknown = |through| Err(Unmet::Unknown { through: Seq::new(through) }.into());
-    journal.append_atomic(at(1), &[event("/a")]).unwrap();
+    journal.append_atomic(at(1), [event("/a")].into_iter()).unwrap();
     journal.append(at(1), event("/b")).unwrap();
     drain(journal, disk);
     assert_eq!(append_if(journal, "/a", 3), Err(Unmet::PastEnd { last: Seq::new(2) }.into()));
@@ -268,7 +268,7 @@ fn a_first_batch_without_room_changes_no_version_and_delays_no_sync() {
     let (mut journal, _) = open::<RecordFraming>(disk, config).unwrap();
     let commit = journal.append(at(1), b"a").unwrap().commit;
     drain(&mut journal, disk);
-    journal.append_atomic(at(1), &[&[0; 300][..]; 2]).unwrap();
+    journal.append_atomic(at(1), [&[0; 300][..]; 2].into_iter()).unwrap();
     assert!(matches!(drain(&mut journal, disk)[..], [Output::RolledBack { .. }]));
     journal.request_sync();
     assert_eq!(drain(&mut journal, disk), [Output::Durable { end: Seq::new(1), commit }]);
@@ -284,11 +284,11 @@ fn a_cursor_returns_links_and_tags_up_to_the_requested_end() {
     let (mut journal, _) =
         open::<EventFraming>(disk, Config { payload_bytes_max: 3 * 38, ..small(2) }).unwrap();
     let drafts = ["a", "b", "c"].map(|tag| OwnedDraft::new("t", "s", "").tag(tag));
-    journal.append_tagged(at(1), drafts.iter().map(OwnedDraft::parts)).unwrap();
+    journal.append_atomic(at(1), drafts.iter().map(OwnedDraft::as_draft)).unwrap();
     drain(&mut journal, disk);
     let step = Cursor::new(Seq::new(1), ReadUpTo::Durable).poll_before(journal.view(), Seq::new(3));
     let CursorStep::Records(batch) = step else { panic!("{step:?}") };
-    assert!(batch.tagged().map(|(_, tags)| tags).eq(drafts[..2].iter().map(OwnedDraft::tags)));
+    assert!(batch.records().map(|event| event.tags).eq(drafts[..2].iter().map(OwnedDraft::tags)));
     let (frame, first) = batch.records().next_frame().unwrap();
     let links = EventFraming::links(frame);
     assert_eq!((first.seq.get(), links.previous, links.next), (1, false, true));

@@ -44,8 +44,8 @@ impl Choices {
 }
 
 pub(crate) fn matches(query: &Query, event: &OwnedDraft) -> bool {
-    let (draft, tags) = event.parts();
-    query.selects(draft.domain, draft.source, draft.event_type, tags)
+    let draft = event.as_draft();
+    query.selects(draft.domain, draft.source, draft.event_type, draft.tags)
 }
 
 /// Returns queries that do not match an event with the type `t`, the source `s` and the tag `tenant:1`.

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use strandline_core::decide::{Caller, Confirmation, Seen, Turns};
 use strandline_core::{
-    Config, DraftError, EventDraft, EventFraming, Monotonic, OwnedDraft, Position, ReadError, SelectionEnd,
-    Seq, SyncPolicy, untagged,
+    Config, DraftError, EventDraft, Monotonic, OwnedDraft, Position, ReadError, SelectionEnd, Seq, SyncPolicy,
 };
 
 use crate::disk::{answer, at, small, take_one};
@@ -30,7 +29,7 @@ fn current(store: &Store) -> Seen {
 fn decide(store: &mut Store, seen: Seen) -> bool {
     let (query, drafts) = (source("a"), [EventDraft::new("t", "a", b"")]);
     let states = [(&query, seen)].into_iter();
-    store.journal.append_decided(at(1), states, untagged::<EventFraming>(&drafts)).unwrap().is_some()
+    store.journal.append_decided(at(1), states, drafts.into_iter()).unwrap().is_some()
 }
 
 /// Whether the second caller must wait when the first one has had its turn for this long.
@@ -274,11 +273,14 @@ fn a_journal_refuses_local_writes_until_its_last_node_is_detached() {
     journal.attach_node();
     journal.attach_node();
     for _ in 0..2 {
-        assert_eq!(journal.append_atomic(at(1), &drafts).err(), Some(DraftError::LocalWrite.into()));
-        journal.append_replicated(at(1), untagged::<EventFraming>(&drafts)).unwrap();
+        assert_eq!(
+            journal.append_atomic(at(1), drafts.iter().copied()).err(),
+            Some(DraftError::LocalWrite.into())
+        );
+        journal.append_replicated(at(1), drafts.into_iter()).unwrap();
         journal.detach_node();
     }
-    assert_eq!(journal.append_atomic(at(1), &drafts).unwrap().seq, Seq::new(3));
+    assert_eq!(journal.append_atomic(at(1), drafts.iter().copied()).unwrap().seq, Seq::new(3));
 }
 
 #[test]

@@ -93,13 +93,7 @@ fn a_salvage_ends_the_events_of_a_session_before_an_earlier_placeholder_that_it_
     let mut salvage = Salvage::new(Some(manifest), &[], &[&input]);
     salvage.begin_file(Seq::new(1), None, None);
     let copied = [1, 2, 3].map(|seq| {
-        salvage
-            .take::<RecordFraming>(
-                OpaqueRecord { seq: Seq::new(seq), payload: b"" },
-                strandline_core::Tags::NONE,
-            )
-            .unwrap()
-            .is_copied
+        salvage.take::<RecordFraming>(OpaqueRecord { seq: Seq::new(seq), payload: b"" }).unwrap().is_copied
     });
     assert_eq!((copied, salvage.summary().rebuilt_from), ([true, false, false], Some(Seq::new(2))));
 }

@@ -11,8 +11,11 @@ use crate::disk::{Disk, at, close, open, small};
 fn a_check_allows_the_placeholder_but_no_other_reserved_type() {
     let mut disk = Disk::default();
     let (journal, _) = open::<EventFraming>(&mut disk, small(2)).unwrap();
-    assert_eq!(journal.check(EventDraft::lost().at(at(7))), Ok(()));
-    assert_eq!(journal.check(EventDraft::new("strandline.x", "s", b"")), Err(DraftError::TypeReserved));
+    assert_eq!(journal.check([EventDraft::lost().at(at(7))].into_iter()), Ok(()));
+    assert_eq!(
+        journal.check([EventDraft::new("strandline.x", "s", b"")].into_iter()),
+        Err(DraftError::TypeReserved)
+    );
     close(journal, &mut disk);
 }
 
@@ -61,9 +64,9 @@ fn an_owned_draft_keeps_its_domain_and_its_time() {
 fn tags_need_version_4_and_count_towards_the_limit_of_the_payload() {
     assert_eq!([3, 4].map(|version| EventFraming::layout(version).has_tags()), [false, true]);
     let draft = OwnedDraft::new("t", "s", "abc").tag("x");
-    assert_eq!(EventFraming::measure_tagged(draft.parts(), 5), Ok(34 + 2 + 5));
+    assert_eq!(EventFraming::measure(draft.as_draft(), 5), Ok(34 + 2 + 5));
     assert_eq!(
-        EventFraming::measure_tagged(draft.parts(), 4),
+        EventFraming::measure(draft.as_draft(), 4),
         Err(DraftError::PayloadTooLong { len: 5, max: 4 })
     );
 }

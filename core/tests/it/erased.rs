@@ -1,6 +1,7 @@
 //! Erased events in frames and segments.
 
 use bytes::BytesMut;
+use strandline_core::directory::copy::Copied as _;
 use strandline_core::manifest::Manifest;
 use strandline_core::store::erase::{Choice, OldSegment, Plan, Planner, Rewriter, Stamp};
 use strandline_core::{
@@ -18,7 +19,7 @@ fn event() -> OwnedDraft {
 fn frame(version: u8, draft: &OwnedDraft) -> BytesMut {
     let mut frame = BytesMut::new();
     let layout = EventFraming::layout(version);
-    EventFraming::encode_linked((layout, Links::NONE), Seq::new(1), at(1), draft.parts(), &mut frame);
+    EventFraming::encode_linked((layout, Links::NONE), Seq::new(1), at(1), draft.as_draft(), &mut frame);
     frame
 }
 
@@ -26,18 +27,18 @@ fn frame(version: u8, draft: &OwnedDraft) -> BytesMut {
 fn an_erased_event_keeps_its_tags_and_its_identity_but_no_payload() {
     for identity in [None, Some([7; 16])] {
         let erased = frame(6, &event().tag("person:1").erased(identity));
-        let followed = [&erased[..], &frame(6, &event())].concat();
+
         assert_eq!(EventFraming::decode(&erased).unwrap().payload, b"");
 
-        let tags = EventFraming::tags(&followed);
+        let tags = EventFraming::decode(&erased).unwrap().tags;
         assert!(tags.is_erased() && tags.contains("person:1"));
         assert_eq!(tags.kept_identity(), identity);
         assert_eq!(tags.identity(b"", |_| Some([9; 16])), identity);
     }
 
     let plain = frame(6, &event());
-    assert!(!EventFraming::tags(&plain).is_erased());
-    assert_eq!(EventFraming::tags(&plain).identity(b"", |_| Some([9; 16])), Some([9; 16]));
+    assert!(!EventFraming::decode(&plain).unwrap().tags.is_erased());
+    assert_eq!(EventFraming::decode(&plain).unwrap().tags.identity(b"", |_| Some([9; 16])), Some([9; 16]));
 }
 
 #[test]
@@ -59,7 +60,7 @@ fn a_journal_keeps_a_version_with_erasures_from_its_first_erased_event_on() {
     let mut store = Store::new("");
     let drafts = [event(), event().erased(None), event(), event().tag("x"), event()];
     let versions = drafts.map(|draft| {
-        store.journal.append_tagged(at(1), [draft.parts()].into_iter()).unwrap();
+        store.journal.append(at(1), draft.as_draft()).unwrap();
         store.run();
         EventFraming::stated_version(store.disk.last_file()).unwrap()
     });
@@ -69,7 +70,7 @@ fn a_journal_keeps_a_version_with_erasures_from_its_first_erased_event_on() {
 #[test]
 fn version_1_refuses_an_erased_event() {
     let mut store = Store::with(Config { version: 1, ..indexed() }, "");
-    let refused = store.journal.append_tagged(at(1), [event().erased(None).parts()].into_iter());
+    let refused = store.journal.append(at(1), event().erased(None).as_draft());
     assert_eq!(refused.unwrap_err(), AppendError::Draft(DraftError::ErasedInVersion1));
 }
 
@@ -92,7 +93,7 @@ fn a_plan_has_only_the_matching_events_of_the_batches_that_it_gets() {
 fn a_rewritten_segment_has_the_erased_event_with_its_tags() {
     let mut store = Store::new("");
     let tagged = event().tag("person:1");
-    store.journal.append_tagged(at(1), [tagged.parts()].into_iter()).unwrap();
+    store.journal.append(at(1), tagged.as_draft()).unwrap();
     store.run();
 
     let plan = plan(&store, 1);
@@ -105,4 +106,12 @@ fn a_rewritten_segment_has_the_erased_event_with_its_tags() {
     let has = |part: &[u8]| new_bytes.windows(part.len()).any(|window| window == part);
     assert!(has(&frame(6, &tagged.erased(None))));
     assert!(!has(b"secret"));
+}
+
+#[test]
+fn a_salvage_copies_an_erased_event_unchanged() {
+    let erased = frame(6, &event().tag("person:1").erased(Some([7; 16])));
+    let stored = EventFraming::decode(&erased).unwrap();
+    let (copy, change) = EventFraming::copy(stored, |draft| frame(6, &draft.into()));
+    assert_eq!((copy, change), (erased, None));
 }

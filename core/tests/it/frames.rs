@@ -8,7 +8,7 @@ use strandline_core::side::StoredIndex;
 use strandline_core::verdict::{Diagnosis, VERDICTS};
 use strandline_core::{
     EventFraming, IoCause, IoFailure, IoOperation, Links, Listing, Mark, Output, ReadRequest, ReadUpTo,
-    RecordFraming, Report, Scan, ScanOptions, ScanStep, SegmentId, Seq, StartPoint, Tags, Verdict, Verify,
+    RecordFraming, Report, Scan, ScanOptions, ScanStep, SegmentId, Seq, StartPoint, Verdict, Verify,
 };
 
 use crate::disk::{Disk, at, drain, open, scan, scan_all, small};
@@ -46,13 +46,7 @@ impl<F: Sample> Segment<F> {
 
     fn linked(mut self, links: Links, len: usize) -> Self {
         let (layout, payload) = (F::layout(self.version), vec![7; len]);
-        F::encode_linked(
-            (layout, links),
-            self.next,
-            at(70),
-            (F::draft(&payload), Tags::NONE),
-            &mut self.bytes,
-        );
+        F::encode_linked((layout, links), self.next, at(70), F::draft(&payload), &mut self.bytes);
         self.next = self.next.next();
         self
     }

@@ -110,6 +110,7 @@ fn a_version_2_event_has_the_documented_bytes() {
         domain: 3,
         event_type: "tick",
         source: "/a",
+        tags: strandline_core::Tags::NONE,
         payload: br#"{"n":1}"#,
     };
     assert_eq!(event, expected);
@@ -194,27 +195,9 @@ fn an_atomic_batch_has_the_documented_bytes() {
     );
     let (mut out, layout) = (bytes::BytesMut::new(), RecordFraming::layout(3));
     RecordFraming::encode_header(3, Seq::new(7), &mut out);
-    RecordFraming::encode_linked(
-        (layout, Links::at(0, 2)),
-        Seq::new(7),
-        NOW,
-        (b"hi", strandline_core::Tags::NONE),
-        &mut out,
-    );
-    RecordFraming::encode_linked(
-        (layout, Links::at(1, 2)),
-        Seq::new(8),
-        NOW,
-        (b"ho", strandline_core::Tags::NONE),
-        &mut out,
-    );
+    RecordFraming::encode_linked((layout, Links::at(0, 2)), Seq::new(7), NOW, b"hi", &mut out);
+    RecordFraming::encode_linked((layout, Links::at(1, 2)), Seq::new(8), NOW, b"ho", &mut out);
     let event = EventDraft { domain: 3, ..EventDraft::new("tick", "/a", br#"{"n":1}"#) };
-    EventFraming::encode_linked(
-        (layout, Links::at(1, 3)),
-        Seq::new(1),
-        NOW,
-        (event, strandline_core::Tags::NONE),
-        &mut out,
-    );
+    EventFraming::encode_linked((layout, Links::at(1, 3)), Seq::new(1), NOW, event, &mut out);
     assert_eq!(out, golden);
 }

@@ -107,7 +107,7 @@ impl Model {
         for _ in 0..=self.choices.below(3) {
             let event =
                 if self.choices.below(60) == 0 { EventDraft::lost().into() } else { self.choices.event() };
-            store.journal.append_tagged(at(1), [event.parts()].into_iter()).unwrap();
+            store.journal.append(at(1), event.as_draft()).unwrap();
             events.push(event);
         }
         if self.choices.below(8) == 0 {

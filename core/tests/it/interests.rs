@@ -10,8 +10,8 @@ use strandline_core::{Filter, OwnedDraft, Query};
 use crate::choices::{Choices, matches, queries_of_user};
 
 fn matching<Id: Ord + Copy>(interests: &Interests<Id>, event: &OwnedDraft) -> BTreeSet<Id> {
-    let (draft, tags) = event.parts();
-    interests.matching(draft.domain, draft.source, draft.event_type, tags)
+    let draft = event.as_draft();
+    interests.matching(draft.domain, draft.source, draft.event_type, draft.tags)
 }
 
 #[test]

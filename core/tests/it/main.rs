@@ -41,7 +41,6 @@ mod moments;
 mod named;
 mod nodes;
 mod opening;
-mod own_framing;
 mod preallocation;
 mod reading;
 mod remote;

@@ -94,7 +94,7 @@ fn an_append_needs_valid_events_and_room_for_its_tag() {
         (Vec::new(), DraftError::EmptyBatch.into()),
         (vec![with_tags(0), with_tags(TAGS_MAX + 1)], too_many.into()),
         (vec![with_tags(TAGS_MAX)], InvalidRequest::NoRoomForTag),
-        (vec![with_tags(0), with_tags(1).tag(&CallId(2).tag())], InvalidRequest::ReservedTag),
+        (vec![with_tags(0), with_tags(1).tag(&CallId(2).tag())], DraftError::TagReserved.into()),
     ] {
         assert_eq!(Append::new(CallId(1), events), Err(error));
     }
@@ -107,7 +107,7 @@ fn a_received_event_keeps_its_number_its_tags_and_its_batch() {
     page.push(Seq::new(5), &with_tags(0), false).unwrap();
     assert!(page.push(Seq::new(6), &with_tags(TAGS_MAX + 1), false).is_err());
     assert_eq!(numbers(&page.frames), [4, 5]);
-    assert!(EventFraming::tags(&page.frames[0]).iter().eq(["0", "1"]));
+    assert!(EventFraming::decode(&page.frames[0]).unwrap().tags.iter().eq(["0", "1"]));
     assert!(page.frames.iter().map(|frame| EventFraming::continues(frame)).eq([true, false]));
 }
 

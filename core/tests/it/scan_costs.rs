@@ -1,19 +1,16 @@
-//! What scans and searches may skip, and how much they read, copy and verify.
+//! What scans and searches may skip, and how much they read and copy.
 
-use std::cell::Cell;
-
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use strandline_core::directory::follow::{Files, Follow, FollowStep};
 use strandline_core::manifest::Manifest;
 use strandline_core::side::StoredIndex;
 use strandline_core::{
-    Bounds, Config, DraftError, Event, EventDraft, EventFraming, Frame, Framing, IoFailure, Layout, Links,
-    Listing, Mark, OpaqueRecord, ReadRequest, ReadUpTo, RecordFraming, Report, Scan, ScanOptions, ScanStep,
-    Seq, StartPoint, Timestamp, Verdict, Verify,
+    Config, EventDraft, EventFraming, Framing, IoFailure, Listing, ReadRequest, ReadUpTo, RecordFraming,
+    Report, Scan, ScanOptions, ScanStep, Seq, StartPoint, Verdict, Verify,
 };
 
 use crate::disk::{Disk, at, close, drain, open, scan_all, small};
-use crate::own_framing::like_records;
+
 use crate::scanning::write_and_kill;
 
 /// Reads a disk, and counts the reads and their bytes.
@@ -218,75 +215,4 @@ fn a_follower_starts_near_its_first_record() {
     let Ok(FollowStep::Records(batch)) = step else { panic!("{step:?}") };
     assert_eq!(batch.first(), Seq::new(198));
     assert!(meter.bytes < 500_000, "{} bytes", meter.bytes);
-}
-
-thread_local! {
-    static VERIFIED_BYTES: Cell<usize> = const { Cell::new(0) };
-}
-
-/// Reads opaque records, and adds each verified frame to [`VERIFIED_BYTES`].
-#[derive(Clone, Copy, Debug, Default)]
-struct Counting;
-
-impl Framing for Counting {
-    type Draft<'a> = &'a [u8];
-    type Record<'a> = OpaqueRecord<'a>;
-
-    like_records! {
-        const LABEL: &'static str;
-        const MAGIC: [u8; 4];
-        const FIRST_SEQ: Seq;
-        const HEADER_LEN: usize;
-        const MARK_LEN: usize;
-        const MARK_START: [u8; 4];
-        const FRAME_LEN_MIN: usize;
-        const PREFIX_LEN: usize;
-        const VERSION_MAX: u8;
-    }
-
-    like_records! {
-        fn layout(version: u8) -> Layout;
-        fn stated_version(head: &[u8]) -> Option<u16>;
-        fn encode_header(version: u8, first: Seq, out: &mut BytesMut);
-        fn stated_first(head: &[u8]) -> Option<Seq>;
-        fn measure(draft: &[u8], max: usize) -> Result<usize, DraftError>;
-        fn encode(layout: Layout, seq: Seq, now: Timestamp, draft: &[u8], out: &mut BytesMut);
-        fn time(draft: &[u8], now: Timestamp) -> Timestamp;
-        fn encode_mark(mark: &Mark, latest: Timestamp, out: &mut [u8]);
-        fn bounds(prefix: &[u8]) -> Bounds;
-        fn links(frame: &[u8]) -> Links;
-        fn proves_version(head: &[u8]) -> bool;
-        fn decode(frame: &[u8]) -> Option<OpaqueRecord<'_>>;
-        fn stated_seq(frame: &[u8]) -> Option<Seq>;
-        fn flipped_bit(layout: Layout, frame: &[u8]) -> Option<usize>;
-        fn parse_mark(bytes: &[u8]) -> Option<Mark>;
-        fn latest_before(mark: &[u8]) -> Option<Timestamp>;
-        fn seq(record: OpaqueRecord<'_>) -> Seq;
-    }
-
-    fn check(layout: Layout, frame: &[u8]) -> Frame<'_, Self> {
-        VERIFIED_BYTES.set(VERIFIED_BYTES.get() + frame.len());
-        match RecordFraming::check(layout, frame) {
-            Frame::Record(record, layout) => Frame::Record(record, layout),
-            Frame::Mark(mark) => Frame::Mark(mark),
-            Frame::Foreign => Frame::Foreign,
-            Frame::Corrupt => Frame::Corrupt,
-        }
-    }
-
-    fn as_event<'r, 'a>(_: &'r Self::Record<'a>) -> Option<&'r Event<'a>> {
-        None
-    }
-}
-
-#[test]
-fn a_long_batch_is_not_verified_again_after_each_read() {
-    let mut disk = Disk::default();
-    let (mut journal, _) = open::<RecordFraming>(&mut disk, small(3)).unwrap();
-    journal.append_atomic(at(1), &[&[7; 10_000][..]; 300]).unwrap();
-    drain(&mut journal, &mut disk);
-    let (_, report) = scan_all::<Counting>(&disk);
-    assert_eq!((report.verdict, report.end), (Verdict::Sound, Seq::new(300)));
-    let verified = VERIFIED_BYTES.get();
-    assert!(verified < 3 * disk.last_file().len(), "{verified} bytes");
 }

@@ -345,7 +345,7 @@ fn long_batches(count: usize, len: usize) -> (Disk, Vec<Vec<u8>>) {
     let payloads: Vec<_> = (1..=255).cycle().take(6_000_000 / len).map(|byte| vec![byte; len]).collect();
     for batch in payloads.chunks(count) {
         let drafts: Vec<_> = batch.iter().map(Vec::as_slice).collect();
-        journal.append_atomic(at(1), &drafts).unwrap();
+        journal.append_atomic(at(1), drafts.iter().copied()).unwrap();
         drain(&mut journal, &mut disk);
     }
     (disk, payloads)

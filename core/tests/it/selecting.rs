@@ -42,7 +42,7 @@ impl World {
             |(source, kind): &(usize, usize)| EventDraft::new(TYPES[*kind], SOURCES[*source], &payload);
         let drafts: Vec<_> = events.iter().map(draft).collect();
         for batch in drafts.chunks(if is_atomic { drafts.len() } else { 1 }) {
-            self.journal.append_atomic(at(1_000), batch).unwrap();
+            self.journal.append_atomic(at(1_000), batch.iter().copied()).unwrap();
         }
         self.events.extend(events.iter().map(|(source, kind)| (SOURCES[*source], TYPES[*kind])));
         drain(&mut self.journal, &mut self.disk);

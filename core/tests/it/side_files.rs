@@ -43,7 +43,7 @@ fn append(journal: &mut Journal<EventFraming>, disk: &mut Disk, numbers: &[u16])
         let drafts: Vec<_> = drafts.collect();
         drafts
             .chunks(1 + usize::from(commit[0] % 3))
-            .for_each(|batch| _ = journal.append_atomic(at(0), batch).unwrap());
+            .for_each(|batch| _ = journal.append_atomic(at(0), batch.iter().copied()).unwrap());
         drain(journal, disk);
     }
 }

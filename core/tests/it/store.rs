@@ -41,7 +41,7 @@ impl Store {
             "?" => EventDraft::lost(),
             source => EventDraft::new("t", source, b""),
         };
-        self.journal.append_atomic(at(1), &Vec::from_iter((0..batch.len()).map(draft))).unwrap().commit
+        self.journal.append_atomic(at(1), (0..batch.len()).map(draft)).unwrap().commit
     }
 
     /// Writes each batch in a commit of its own.

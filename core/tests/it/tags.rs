@@ -24,7 +24,7 @@ fn tagged(tags: &[&str]) -> OwnedDraft {
 }
 
 fn append(journal: &mut Events, drafts: &[OwnedDraft]) -> Result<Seq, AppendError> {
-    journal.append_tagged(at(0), drafts.iter().map(OwnedDraft::parts)).map(|accepted| accepted.seq)
+    journal.append_atomic(at(0), drafts.iter().map(OwnedDraft::as_draft)).map(|accepted| accepted.seq)
 }
 
 fn versions(journal: &Events) -> Vec<u8> {
@@ -35,7 +35,7 @@ fn versions(journal: &Events) -> Vec<u8> {
 fn tags_follow_the_source_in_its_field_and_keep_their_order() {
     let (draft, mut frame) = (tagged(&["b", "ä c", "b"]), BytesMut::new());
     let layout = EventFraming::layout(4);
-    EventFraming::encode_linked((layout, Links::NONE), Seq::new(1), at(0), draft.parts(), &mut frame);
+    EventFraming::encode_linked((layout, Links::NONE), Seq::new(1), at(0), draft.as_draft(), &mut frame);
     assert_eq!(frame[4..14], [4, 1, 1, 0, 11, 0, 2, 0, 0, 0]);
     assert_eq!(&frame[34..], "t/s\x1fb\x1fä c\x1fb{}".as_bytes());
     assert_eq!(draft.check(), Ok(frame.len()));
@@ -43,10 +43,10 @@ fn tags_follow_the_source_in_its_field_and_keep_their_order() {
         EventFraming::decode(&frame).map(|event| (event.source, event.payload)),
         Some(("/s", &b"{}"[..]))
     );
-    assert_eq!(EventFraming::tags(&frame).iter().collect::<Vec<_>>(), ["b", "ä c", "b"]);
+    assert_eq!(EventFraming::decode(&frame).unwrap().tags.iter().collect::<Vec<_>>(), ["b", "ä c", "b"]);
     // In an older file, the same byte is a part of the source.
     frame[4] = 1;
-    assert!(EventFraming::tags(&frame).is_empty());
+    assert!(EventFraming::decode(&frame).unwrap().tags.is_empty());
     assert_eq!(EventFraming::decode(&frame).unwrap().source, "/s\x1fb\x1fä c\x1fb");
 }
 
@@ -125,11 +125,14 @@ fn a_condition_sees_the_tags_of_unwritten_events() {
     let unmatched = |query| Condition::unmatched(query, Seq::ZERO);
     let both = unmatched(Query::tagged("x").or(Query::tagged("b").tag("a")));
     assert!(both.filter().is_all());
-    let refused = journal.append_if(at(0), &both, &draft);
+    let refused = journal.append_if(at(0), &both, draft.iter().copied());
     assert!(matches!(refused, Err(ConditionError::Pending { seq, .. }) if seq == Seq::new(1)), "{refused:?}");
-    journal.append_if(at(0), &unmatched(Query::tagged("a").tag("x")), &draft).unwrap();
+    journal.append_if(at(0), &unmatched(Query::tagged("a").tag("x")), draft.iter().copied()).unwrap();
     drain(&mut journal, &mut disk);
-    assert_eq!(journal.append_if(at(0), &both, &draft), Err(Unmet::Conflict { seq: Seq::new(1) }.into()));
+    assert_eq!(
+        journal.append_if(at(0), &both, draft.iter().copied()),
+        Err(Unmet::Conflict { seq: Seq::new(1) }.into())
+    );
 }
 
 #[test]
@@ -302,8 +305,8 @@ fn a_copy_tells_events_apart_that_differ_only_in_their_tags() {
         let draft = OwnedDraft::new("t", "a", "").tag(tag);
         let mut frame = BytesMut::new();
         let place = (EventFraming::layout(4), Links::NONE);
-        EventFraming::encode_linked(place, Seq::new(1), at(1), draft.parts(), &mut frame);
-        EventFraming::fingerprint(EventFraming::decode(&frame).unwrap(), EventFraming::tags(&frame))
+        EventFraming::encode_linked(place, Seq::new(1), at(1), draft.as_draft(), &mut frame);
+        EventFraming::fingerprint(EventFraming::decode(&frame).unwrap())
     };
     assert_eq!(fingerprint("x"), fingerprint("x"));
     assert_ne!(fingerprint("x"), fingerprint("y"));

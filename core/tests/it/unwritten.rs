@@ -46,7 +46,7 @@ impl Model {
         for _ in 0..self.choices.below(30) {
             let event =
                 if self.choices.below(150) == 0 { EventDraft::lost().into() } else { self.choices.event() };
-            let accepted = self.store.journal.append_tagged(at(1), [event.parts()].into_iter()).unwrap();
+            let accepted = self.store.journal.append(at(1), event.as_draft()).unwrap();
             self.unwritten.insert(accepted.seq.get(), Accepted { event, commit: accepted.commit });
         }
     }
@@ -102,7 +102,7 @@ impl Model {
         });
         let condition = Condition::unmatched(query, self.written_end().previous());
         let event = self.choices.event();
-        let result = self.store.journal.append_tagged_if(at(1), &condition, [event.parts()].into_iter());
+        let result = self.store.journal.append_if(at(1), &condition, [event.as_draft()].into_iter());
         assert_eq!(result.err(), expected);
         if let Ok(accepted) = result {
             self.unwritten.insert(accepted.seq.get(), Accepted { event, commit: accepted.commit });

@@ -3,8 +3,8 @@
 use std::ops::{ControlFlow, RangeInclusive};
 
 use strandline::bus::{Found, GapReason, SubscriptionGap};
+use strandline_core::Seq;
 use strandline_core::store::EventIds;
-use strandline_core::{Seq, Tags};
 
 use crate::cloud_event::{CloudEvent, Envelope, with_member};
 use crate::follow::{Gap, to_json};
@@ -27,14 +27,10 @@ pub(super) struct PageItem {
 }
 
 impl PageItem {
-    pub(super) fn new(found: Found<'_>, tags: Tags<'_>, ids: EventIds) -> Self {
+    pub(super) fn new(found: Found<'_>, ids: EventIds) -> Self {
         match found {
             Found::Event(event) => {
-                let tags = tags.without_call();
-                Self {
-                    json: with_sequence(&to_json(&event, tags, ids), event.seq),
-                    covers: event.seq..=event.seq,
-                }
+                Self { json: with_sequence(&to_json(&event, ids), event.seq), covers: event.seq..=event.seq }
             }
             Found::Missing(gap) => {
                 let id = format!("{}-{}", gap.from, gap.to);
@@ -81,8 +77,8 @@ impl Batch {
     }
 
     /// Adds an event or a gap. Returns `Break` if the page has no room for it.
-    pub(crate) fn add(&mut self, found: Found<'_>, tags: Tags<'_>) -> ControlFlow<()> {
-        let item = PageItem::new(found, tags, self.ids);
+    pub(crate) fn add(&mut self, found: Found<'_>) -> ControlFlow<()> {
+        let item = PageItem::new(found, self.ids);
         if !self.reserve(&item) {
             return ControlFlow::Break(());
         }
@@ -91,15 +87,15 @@ impl Batch {
     }
 
     /// Works like [`add`](Self::add) for a page that loads an entity.
-    pub(super) fn add_to_load(&mut self, found: Found<'_>, tags: Tags<'_>) -> ControlFlow<()> {
-        if affects_load(found) { self.add(found, tags) } else { ControlFlow::Continue(()) }
+    pub(super) fn add_to_load(&mut self, found: Found<'_>) -> ControlFlow<()> {
+        if affects_load(found) { self.add(found) } else { ControlFlow::Continue(()) }
     }
 
     /// Reports lost events whose numbers, from `from` on, were reused. The gap comes last and exceeds the limits, so
     /// that a client which continues after it neither skips nor repeats an event.
     pub(super) fn end_with_loss(&mut self, from: Seq, resume_after: Seq) {
         let gap = SubscriptionGap { from, to: from, count: None, reason: GapReason::PastEnd, resume_after };
-        self.write(&PageItem::new(Found::Missing(gap), Tags::NONE, self.ids));
+        self.write(&PageItem::new(Found::Missing(gap), self.ids));
     }
 
     /// Takes the room for an item. Returns whether there was enough.
@@ -187,8 +183,16 @@ mod tests {
     fn add(batch: &mut Batch, seq: u64, payload: &str) -> bool {
         let (seq, timestamp) = (Seq::new(seq), Timestamp::from_millis(0));
         let payload = payload.as_bytes();
-        let event = Event { seq, timestamp, domain: 1, event_type: "t", source: "/s", payload };
-        batch.add(Found::Event(event), Tags::NONE).is_continue()
+        let event = Event {
+            seq,
+            timestamp,
+            domain: 1,
+            event_type: "t",
+            source: "/s",
+            tags: strandline::Tags::NONE,
+            payload,
+        };
+        batch.add(Found::Event(event)).is_continue()
     }
 
     #[test]

@@ -182,7 +182,7 @@ async fn lost_files(backend: &impl Backend, query: EventQuery) -> Result<Option<
     let never = Timestamp::from_millis(i64::MIN);
     let query = EventQuery { times: Some(never..never), ..query };
     let by = query.filter.clone().into();
-    match backend.query(query, by, (), |(), _, _| ControlFlow::Break(())).await {
+    match backend.query(query, by, (), |(), _| ControlFlow::Break(())).await {
         Err(ReadError::Unaccepted { from }) => Ok(Some(from)),
         Err(error) => Err(unreadable(error)),
         Ok(()) => Ok(None),

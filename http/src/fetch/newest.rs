@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use strandline::bus::{EventQuery, Found};
 use strandline_core::store::EventIds;
-use strandline_core::{Query, Seq, Tags};
+use strandline_core::{Query, Seq};
 
 use super::batch::{Batch, PageItem, affects_load};
 use super::unreadable;
@@ -26,11 +26,11 @@ struct RangeMatches {
 }
 
 impl RangeMatches {
-    fn add(&mut self, found: Found<'_>, tags: Tags<'_>) -> ControlFlow<()> {
+    fn add(&mut self, found: Found<'_>) -> ControlFlow<()> {
         if !affects_load(found) {
             return ControlFlow::Continue(());
         }
-        let item = PageItem::new(found, tags, self.ids);
+        let item = PageItem::new(found, self.ids);
         self.bytes += item.json.len();
         self.items.push(item);
         if self.has_too_many() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use strandline_core::store::EventIds;
-use strandline_core::{Event, Seq, Tags};
+use strandline_core::{Event, Seq};
 use tokio::time::Instant;
 
 use super::message::encode_event;
@@ -94,26 +94,24 @@ impl Queue {
     /// without holding the lock.
     pub(crate) fn push<'a>(
         &mut self,
-        events: impl Iterator<Item = (Event<'a>, Tags<'a>)> + Clone,
+        events: impl Iterator<Item = Event<'a>> + Clone,
     ) -> Result<u64, NoRoom> {
         let state = self.cache.lock();
-        let new: Vec<_> =
-            events.clone().filter(|(event, _)| !state.messages.contains_key(&event.seq)).collect();
+        let new: Vec<_> = events.clone().filter(|event| !state.messages.contains_key(&event.seq)).collect();
         drop(state);
 
         let encoded: Vec<_> =
-            new.iter().map(|(event, tags)| (event.seq, encode_event(event, *tags, self.cache.ids))).collect();
+            new.iter().map(|event| (event.seq, encode_event(event, self.cache.ids))).collect();
         let mut encoded = encoded.into_iter().peekable();
 
         let mut state = self.cache.lock();
         let mut count = 0;
-        for (event, tags) in events {
+        for event in events {
             let found = encoded.next_if(|(seq, _)| *seq == event.seq);
             if !state.messages.contains_key(&event.seq) {
                 // `found` is `None` if the message still existed at the first check, but was dropped since.
                 // Encode the event now.
-                let bytes =
-                    found.map_or_else(|| encode_event(&event, tags, self.cache.ids), |(_, bytes)| bytes);
+                let bytes = found.map_or_else(|| encode_event(&event, self.cache.ids), |(_, bytes)| bytes);
                 if !state.make_room(bytes.len(), self.cache.bytes_max) {
                     return Err(NoRoom);
                 }
@@ -279,8 +277,16 @@ mod tests {
     fn push(queue: &mut Queue, seq: u64, len: usize) -> Result<(), NoRoom> {
         let payload = vec![b'x'; len];
         let (timestamp, seq) = (Timestamp::from_millis(0), Seq::new(seq));
-        let event = Event { seq, timestamp, domain: 1, event_type: "t", source: "s", payload: &payload };
-        queue.push(std::iter::once((event, Tags::NONE))).map(drop)
+        let event = Event {
+            seq,
+            timestamp,
+            domain: 1,
+            event_type: "t",
+            source: "s",
+            tags: strandline::Tags::NONE,
+            payload: &payload,
+        };
+        queue.push(std::iter::once(event)).map(drop)
     }
 
     fn drain(queue: &mut Queue) -> Vec<Bytes> {

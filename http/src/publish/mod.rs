@@ -122,12 +122,12 @@ impl<S: Backend> Request<S> {
         let mut events: Vec<_> = events.into_iter().map(|event| event.draft).collect();
         events.shrink_to_fit();
 
-        let memory = events.iter().map(OwnedDraft::parts).map(|(event, tags)| {
+        let memory = events.iter().map(OwnedDraft::as_draft).map(|event| {
             // A condition can have a copy of the source, and the tags have grown by doubling.
             EVENT_BYTES
                 + event.payload.len()
                 + event.event_type.len()
-                + 2 * (event.source.len() + tags.as_stored().len())
+                + 2 * (event.source.len() + event.tags.as_stored().len())
         });
         room.resize(memory.sum::<usize>() + CONDITION_FACTOR * uri.query().map_or(0, str::len))?;
 

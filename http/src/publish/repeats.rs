@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use axum::http::StatusCode;
 use strandline::bus::{EventQuery, Found, GapReason};
 use strandline_core::side::repeats_cloud_event;
-use strandline_core::{Filter, OwnedDraft, Seq, Tags};
+use strandline_core::{Filter, OwnedDraft, Seq};
 
 use crate::backend::Backend;
 use crate::fetch::unreadable;
@@ -39,11 +39,10 @@ struct Comparison {
 }
 
 impl Comparison {
-    fn add(&mut self, found: Found<'_>, tags: Tags<'_>) -> ControlFlow<()> {
+    fn add(&mut self, found: Found<'_>) -> ControlFlow<()> {
         match (found, self.left.last()) {
             (Found::Event(original), Some(repeat)) if original.seq == repeat.original => {
-                self.differs =
-                    !repeats_cloud_event(self.events[repeat.index].parts(), (original.into(), tags));
+                self.differs = !repeats_cloud_event(self.events[repeat.index].as_draft(), original.into());
                 if !self.differs {
                     self.left.pop();
                     return ControlFlow::Continue(());

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use strandline::bus::{EventQuery, Found};
 use strandline_core::side::{Identity, RecentIds};
-use strandline_core::{Event, Filter, ReadError, Seq, Tags};
+use strandline_core::{Event, Filter, ReadError, Seq};
 
 use super::dedup::event_identity;
 use crate::backend::Backend;
@@ -50,9 +50,9 @@ fn add_event(reading: &mut Reading, event: &Event<'_>) {
     }
 }
 
-fn add_erased(erased: &mut Vec<(Seq, Identity)>, found: Found<'_>, tags: Tags<'_>) -> ControlFlow<()> {
+fn add_erased(erased: &mut Vec<(Seq, Identity)>, found: Found<'_>) -> ControlFlow<()> {
     if let Found::Event(event) = found
-        && let Some(identity) = tags.kept_identity()
+        && let Some(identity) = event.tags.kept_identity()
     {
         erased.push((event.seq, identity));
     }

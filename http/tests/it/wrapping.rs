@@ -8,8 +8,8 @@ use strandline::bus::{
     SubscriptionId, SubscriptionStatus, TrimLimits,
 };
 use strandline::{AppendError, Condition, Directory, Event, OwnedDraft, Query, ReadError, Seq};
+use strandline_core::HistoryId;
 use strandline_core::cluster::Health;
-use strandline_core::{HistoryId, Tags};
 use strandline_http::client::{Client, Unchanged};
 use strandline_http::{
     Backend, BatchError, ConnectionLimits, JournalStatus, Server, ServerSettings, StoreHandle,
@@ -86,7 +86,7 @@ impl Backend for Wrapper {
         query: EventQuery,
         by: Query,
         state: R,
-        each: fn(&mut R, Found<'_>, Tags<'_>) -> ControlFlow<()>,
+        each: fn(&mut R, Found<'_>) -> ControlFlow<()>,
     ) -> Result<R, ReadError> {
         Backend::query(&self.0, query, by, state, each).await
     }

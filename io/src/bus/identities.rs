@@ -277,8 +277,8 @@ impl Identities {
         let end = loop {
             match ask(journal, |core| Some(cursor.poll(core.view()))) {
                 Some(CursorStep::Records(batch)) => {
-                    for (event, tags) in batch.records().tagged() {
-                        let identity = tags.identity(event.payload, self.identify);
+                    for event in batch.records() {
+                        let identity = event.tags.identity(event.payload, self.identify);
                         found.extend(identity.map(|identity| (identity, event.seq)));
                     }
                     break batch.end();

@@ -7,7 +7,7 @@ use strandline_core::directory::LimitsFrom;
 use strandline_core::remote::{ServedStore, StoreIdentity};
 use strandline_core::side::Identify;
 use strandline_core::store::EventIds;
-use strandline_core::{EventFraming, History, HistoryId, Query, ReadError, Seq, Tags, TrimReason, View};
+use strandline_core::{EventFraming, History, HistoryId, Query, ReadError, Seq, TrimReason, View};
 
 use super::identities::{Identities, SharedJournal};
 use super::{
@@ -93,7 +93,7 @@ impl EventBus {
         is_wanted: impl Fn() -> bool,
         query: EventQuery,
         by: Query,
-        each: impl FnMut(Found<'_>, Tags<'_>) -> ControlFlow<()>,
+        each: impl FnMut(Found<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         self.run_query(is_wanted, query, by, each)
     }

@@ -144,8 +144,8 @@ fn wide_queries_and_both_directions_find_all_events_in_the_files() {
     {
         let is_match = |seq: &u64| {
             let owned = event(*seq);
-            let (draft, tags) = owned.parts();
-            query.selects(draft.domain, draft.source, draft.event_type, tags)
+            let draft = owned.as_draft();
+            query.selects(draft.domain, draft.source, draft.event_type, draft.tags)
         };
         let expected: Vec<_> = (1..EVENTS + 11).filter(is_match).collect();
         let backwards = store.select(&query).backwards().load().unwrap();

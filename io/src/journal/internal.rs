@@ -7,7 +7,7 @@ use strandline_core::Journal as Core;
 use strandline_core::directory::{Accepts, Intent};
 use strandline_core::receipt::Receipt;
 use strandline_core::store::{Failure, LookedUp, Place, Request};
-use strandline_core::{Condition, Config, Drafts, Framing, OwnedDraft, Position, Report, Seq};
+use strandline_core::{Condition, Config, Framing, OwnedDraft, Position, Report, Seq};
 
 use crate::clock::timestamp;
 use crate::directory::files::directory::Directory;
@@ -79,7 +79,7 @@ impl<F: Framing> Journal<F> {
     pub fn store_replicated<'a>(
         &self,
         mut first: Seq,
-        batches: impl Iterator<Item = impl Drafts<'a, F>>,
+        batches: impl Iterator<Item = impl ExactSizeIterator<Item = F::Draft<'a>> + Clone>,
     ) -> Result<(), AppendError> {
         let mut batches = batches.peekable();
         while let Some(batch) = batches.next() {
@@ -126,7 +126,8 @@ impl EventJournal {
             }
 
             let receipt = Receipt { first: state.core()?.next_seq(), time: timestamp() };
-            let pending = state.append_at(receipt.time, condition, drafts.iter().map(OwnedDraft::parts))?;
+            let pending =
+                state.append_at(receipt.time, condition, drafts.iter().map(OwnedDraft::as_draft))?;
             if !pending.is_conflict {
                 announce(receipt);
             }

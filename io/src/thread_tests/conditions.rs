@@ -25,7 +25,7 @@ fn deposit(journal: &EventJournal, writer: u8) {
         let appended = match writer % 3 {
             0 => journal.append_tagged(Some(&unchanged), &events).map(drop),
             1 => journal
-                .append_tagged_nowait(Some(&unchanged), events.iter().map(OwnedDraft::parts))
+                .append_if_nowait(Some(&unchanged), events.iter().map(OwnedDraft::as_draft))
                 .and_then(Ticket::wait)
                 .map(drop),
             _ => {

@@ -153,10 +153,7 @@ impl Machine {
     /// Publishes one event. Returns whether it is durable.
     pub(crate) fn publish(&mut self, draft: impl Into<OwnedDraft>) -> Result<bool, Stopped> {
         let before = self.end();
-        self.events
-            .journal
-            .append_tagged(self.wall(), [draft.into().parts()].into_iter())
-            .map_err(stopped)?;
+        self.events.journal.append(self.wall(), draft.into().as_draft()).map_err(stopped)?;
         self.run()?;
         if self.events.journal.needs_trim() {
             self.events.journal.refuse_waiting();

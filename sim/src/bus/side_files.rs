@@ -64,9 +64,8 @@ impl Machine {
             }
             match cursor.poll(events.journal.view()) {
                 QueryStep::Events(batch) => {
-                    let selected =
-                        batch.records().tagged().filter(|(event, tags)| cursor.selects(event, *tags));
-                    found.extend(selected.map(|(event, _)| event.seq));
+                    let selected = batch.records().filter(|event| cursor.selects(event));
+                    found.extend(selected.map(|event| event.seq));
                 }
                 QueryStep::Missing(_) => {}
                 QueryStep::Read(request) => {
@@ -84,8 +83,8 @@ impl Machine {
         let of_b = Query::of(Filter::all().source("b"));
         let queries = [Query::tagged("x").tag("y"), of_b.tag("x").or(Query::tagged("y"))];
         let mut by_query = queries.map(|query| (query, Vec::new()));
-        self.events.each_tagged(view.first(), |event, tags| {
-            let matching = by_query.iter_mut().filter(|(query, _)| query.matches(&event, tags));
+        self.events.each(view.first(), |event| {
+            let matching = by_query.iter_mut().filter(|(query, _)| query.matches(&event));
             matching.for_each(|(_, expected)| expected.push(event.seq));
             identify(event.payload).into_iter().for_each(|it| _ = by_identity.entry(it).or_insert(event.seq));
             by_source.entry(event.source.to_string()).or_default().push(event.seq);

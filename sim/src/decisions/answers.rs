@@ -50,8 +50,8 @@ pub(super) fn check_answers(disk: &SimDisk, config: &Config, answers: &[Answer])
     // The states before the first event, and after each one.
     let (mut states, mut events) = ([0; TAGS.len()], Vec::new());
     let mut moments = vec![states];
-    let scanned = journal.each_tagged(Seq::new(1), |event, tags| {
-        let changed = states.iter_mut().zip(TAGS).filter(|(_, tag)| tags.contains(tag));
+    let scanned = journal.each(Seq::new(1), |event| {
+        let changed = states.iter_mut().zip(TAGS).filter(|(_, tag)| event.tags.contains(tag));
         changed.for_each(|(state, _)| apply(state, event.payload));
         moments.push(states);
         events.push((event.seq, numbers(event.payload)));

@@ -44,7 +44,10 @@ pub(super) fn check_receipts(seed: u64, config: &Config) {
                     let source = appends.len().to_string();
                     let drafts: Vec<_> =
                         payloads.iter().map(|it| OwnedDraft::new("t", &source, it.clone())).collect();
-                    if owner.journal.append_tagged(receipt.time, drafts.iter().map(OwnedDraft::parts)).is_ok()
+                    if owner
+                        .journal
+                        .append_atomic(receipt.time, drafts.iter().map(OwnedDraft::as_draft))
+                        .is_ok()
                     {
                         appends.push(Append { receipt, payloads, offset_us });
                     }

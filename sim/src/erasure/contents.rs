@@ -36,7 +36,7 @@ impl StoredEvent {
     /// Returns `None` for a mark.
     pub(super) fn decode(frame: &[u8]) -> Option<Self> {
         let event = EventFraming::decode(frame).filter(|event| event.domain != 0)?;
-        let tags = EventFraming::tags(frame);
+        let tags = event.tags.verbatim();
         let payload = if tags.is_erased() && event.payload.is_empty() {
             Payload::Erased(tags.kept_identity())
         } else {

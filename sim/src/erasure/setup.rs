@@ -134,7 +134,7 @@ impl Builder<'_> {
     fn append(&mut self, journal: &mut Opened<EventFraming>, batch: &[OwnedDraft]) -> Checked {
         self.clock += 1;
         let time = Timestamp::from_millis(self.clock);
-        journal.core.append_tagged(time, batch.iter().map(OwnedDraft::parts)).map_err(text)?;
+        journal.core.append_atomic(time, batch.iter().map(OwnedDraft::as_draft)).map_err(text)?;
         journal.drain().map_err(text)
     }
 

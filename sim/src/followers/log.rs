@@ -54,8 +54,8 @@ pub(super) struct Entry {
 
 impl Entry {
     pub(super) fn matches(&self, query: &Query) -> bool {
-        let (event, tags) = self.draft.parts();
-        query.selects(event.domain, event.source, event.event_type, tags)
+        let event = self.draft.as_draft();
+        query.selects(event.domain, event.source, event.event_type, event.tags)
     }
 
     pub(super) fn is_checkpoint_of(&self, name: &Name) -> bool {
@@ -167,13 +167,13 @@ impl Log {
 
     fn write(&mut self, batch: &[Entry], condition: Option<&Condition>) {
         let time = Timestamp::from_millis(batch[0].time.cast_signed());
-        let drafts = batch.iter().map(|entry| entry.draft.parts());
+        let drafts = batch.iter().map(|entry| entry.draft.as_draft());
         let journal = &mut self.driven.journal;
         match condition {
             Some(condition) => {
-                _ = journal.append_tagged_if(time, condition, drafts).expect("nothing matches");
+                _ = journal.append_if(time, condition, drafts).expect("nothing matches");
             }
-            None => _ = journal.append_tagged(time, drafts).expect("the events are valid"),
+            None => _ = journal.append_atomic(time, drafts).expect("the events are valid"),
         }
         self.drain();
     }

@@ -14,7 +14,7 @@ use strandline_core::side::IndexNeed;
 use strandline_core::store::{Source, Stop};
 use strandline_core::{
     Completion, Config, Cursor, CursorStep, EventFraming, Framing, History, IoFailure, Journal, JournalName,
-    Output, ReadRequest, ReadUpTo, Report, Seq, Tags, View,
+    Output, ReadRequest, ReadUpTo, Report, Seq, View,
 };
 
 use crate::disk::SimDisk;
@@ -87,20 +87,11 @@ impl<F: Framing> Driven<F> {
         from: Seq,
         mut take: impl FnMut(F::Record<'_>) -> Result<(), Stopped>,
     ) -> Result<(), Stopped> {
-        self.each_tagged(from, |record, _| take(record))
-    }
-
-    /// Works like [`each`](Self::each), and also passes the tags.
-    pub(crate) fn each_tagged(
-        &self,
-        from: Seq,
-        mut take: impl FnMut(F::Record<'_>, Tags<'_>) -> Result<(), Stopped>,
-    ) -> Result<(), Stopped> {
         let mut cursor = Cursor::<F>::new(from, ReadUpTo::Durable);
         loop {
             match cursor.poll(self.journal.view()) {
                 CursorStep::Records(batch) => {
-                    batch.records().tagged().try_for_each(|(record, tags)| take(record, tags))?;
+                    batch.records().try_for_each(&mut take)?;
                 }
                 CursorStep::Read(request) => cursor.handle_read(Ok(self.read(request)?)).map_err(stopped)?,
                 CursorStep::Trimmed { .. } => {}

@@ -87,7 +87,7 @@ fn run(seed: u64, accounts: usize) -> (u64, u64) {
                 let payloads = [version, version + 1].map(u64::to_le_bytes);
                 let drafts = payloads.each_ref().map(|payload| EventDraft::new("changed", &account, payload));
                 let unchanged = Condition::unchanged(Filter::all().source(&account), seen);
-                match journal.journal.append_if(Timestamp::default(), &unchanged, &drafts) {
+                match journal.journal.append_if(Timestamp::default(), &unchanged, drafts.into_iter()) {
                     Ok(_) => {}
                     Err(ConditionError::Pending { .. } | ConditionError::Unmet(Unmet::Conflict { .. })) => {
                         conflicts += 1;

@@ -64,7 +64,7 @@ impl ApplicationWriter {
         let batch = vec![OwnedDraft::new("t", self.times.len().to_string(), ""); 2];
         let chosen = self.random.random_range(0..self.journals.len());
         let journal = &mut self.journals[chosen];
-        journal.journal.append_tagged(time, batch.iter().map(OwnedDraft::parts)).expect("D10: no append");
+        journal.journal.append_atomic(time, batch.iter().map(OwnedDraft::as_draft)).expect("D10: no append");
         while journal.step().expect("D10: no commit").is_some() {}
         self.times.push(time);
     }

@@ -123,10 +123,10 @@ impl Directory {
         let now = Timestamp::from_millis(0);
         let accepted = match append {
             Append::Plain => journal.append(now, draft.as_draft()).ok()?,
-            Append::Tagged => journal.append_tagged(now, [draft.tag("a").parts()].into_iter()).ok()?,
+            Append::Tagged => journal.append(now, draft.tag("a").as_draft()).ok()?,
             Append::Conditional => {
                 let condition = Condition::unmatched(Query::tagged("b"), journal.next_seq().previous());
-                journal.append_if(now, &condition, &[draft.as_draft()]).ok()?
+                journal.append_if(now, &condition, [draft.as_draft()].into_iter()).ok()?
             }
         };
         self.has_tags |= matches!(append, Append::Tagged);

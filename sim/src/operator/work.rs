@@ -217,7 +217,7 @@ impl Run {
             let payloads: Vec<_> = if is_pair { pair() } else { vec![payload] };
             let drafts: Vec<_> = payloads.iter().map(|payload| EventDraft::new("t", "s", payload)).collect();
             let first = journal.core.next_seq().get();
-            journal.core.append_atomic(time, &drafts).map_err(text)?;
+            journal.core.append_atomic(time, drafts.iter().copied()).map_err(text)?;
             waiting.extend((first..).zip(payloads));
             if left % 4 == 0 {
                 journal.drain().map_err(text)?;

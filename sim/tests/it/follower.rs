@@ -105,7 +105,7 @@ fn work<F: Payloads>(opened: &mut Opened<F>, disk: &SimDisk, choice: &mut ChaCha
     match choice.random_range(0..16) {
         0..6 => drafts.iter().for_each(|draft| _ = journal.append(now, *draft).unwrap()),
         // Version 1 refuses the batch.
-        6..9 => _ = journal.append_atomic(now, &drafts),
+        6..9 => _ = journal.append_atomic(now, drafts.iter().copied()),
         9 => journal.request_sync(),
         10 | 11 => {
             for at in [2 * step, 2 * step + 1] {

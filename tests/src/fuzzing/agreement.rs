@@ -6,7 +6,7 @@ use std::sync::Arc;
 use strandline::core::{
     Batch, Completion, Config, Cursor, CursorStep, Event, EventFraming, FileKind, Framing, FramingKind,
     Journal, JournalName, Listing, OpaqueRecord, Output, ReadRequest, ReadUpTo, RecordFraming, RecoveryError,
-    RecoveryPolicy, Refusal, Report, ScanOptions, SegmentId, Seq, Tags, Timestamp, Verdict,
+    RecoveryPolicy, Refusal, Report, ScanOptions, SegmentId, Seq, Timestamp, Verdict,
 };
 use strandline::{Disk, Follower, Performer, ReadStep, Target, files_of, inspect_at_rest, recover};
 use strandline_sim::disk::{SimDisk, Survivors};
@@ -21,7 +21,7 @@ const BARE: &str = "event-journal.bin";
 /// A framing whose records can be copied and compared.
 pub(super) trait Known: Framing {
     const KIND: FramingKind;
-    fn own(record: Self::Record<'_>, tags: Tags<'_>) -> Owned;
+    fn own(record: Self::Record<'_>) -> Owned;
     /// Returns the record that the check appends after opening the journal.
     fn draft() -> Self::Draft<'static>;
 }
@@ -29,7 +29,7 @@ pub(super) trait Known: Framing {
 impl Known for RecordFraming {
     const KIND: FramingKind = FramingKind::Record;
 
-    fn own(record: OpaqueRecord<'_>, _: Tags<'_>) -> Owned {
+    fn own(record: OpaqueRecord<'_>) -> Owned {
         Owned { seq: record.seq.get(), payload: record.payload.to_vec(), ..Owned::default() }
     }
 
@@ -41,7 +41,8 @@ impl Known for RecordFraming {
 impl Known for EventFraming {
     const KIND: FramingKind = FramingKind::Event;
 
-    fn own(event: Event<'_>, tags: Tags<'_>) -> Owned {
+    fn own(event: Event<'_>) -> Owned {
+        let tags = event.tags.verbatim();
         Owned {
             seq: event.seq.get(),
             timestamp: event.timestamp.as_millis(),
@@ -60,7 +61,7 @@ impl Known for EventFraming {
 
 /// Copies the records of a batch.
 pub(super) fn owned<F: Known>(batch: &Batch<F>) -> impl Iterator<Item = Owned> {
-    batch.records().tagged().map(|(record, tags)| F::own(record, tags))
+    batch.records().map(F::own)
 }
 
 /// The settings of the check.

@@ -24,6 +24,7 @@ fn check_notice(payload: &[u8]) {
         domain: 1,
         event_type: NOTICE_TYPE,
         source: "strandline",
+        tags: strandline::Tags::NONE,
         payload,
     };
     let Some(numbers) = numbers_in_notice(&event) else { return };

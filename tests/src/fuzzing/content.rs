@@ -26,7 +26,7 @@ pub(super) fn run(bytes: &[u8]) {
 fn check_repeats(data: &[u8]) {
     let event = |end: &[u8]| OwnedDraft::new("t", "s", [ATTRIBUTES, br#""data":["#, data, end].concat());
     let [original, spaced, longer] = [&b"]}"[..], b" ]}", b",0]}"].map(event);
-    let is_repeat = |new: &OwnedDraft| repeats_cloud_event(new.parts(), original.parts());
+    let is_repeat = |new: &OwnedDraft| repeats_cloud_event(new.as_draft(), original.as_draft());
     let repeats = [is_repeat(&spaced), is_repeat(&longer)];
     if str::from_utf8(data).is_ok_and(|json| serde_json::from_str::<&RawValue>(json).is_ok()) {
         assert_eq!(repeats, [true, false], "{}", String::from_utf8_lossy(data));

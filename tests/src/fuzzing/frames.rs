@@ -58,8 +58,8 @@ fn decode<F: Writable>(version: u8, sealed: bool, bytes: &[u8]) {
     let plain = plain_frame(F::KIND, version, &mut Sum::default(), held);
     match (found, plain) {
         (Frame::Record(record, layout), Plain::Record(_, wanted)) => {
-            assert_eq!(F::own(record, F::tags(held)), wanted);
-            assert_eq!(F::own(F::decode(held).expect("check() accepted the record"), F::tags(held)), wanted);
+            assert_eq!(F::own(record), wanted);
+            assert_eq!(F::own(F::decode(held).expect("check() accepted the record")), wanted);
             check_encoding::<F>(layout, &wanted, held);
             check_truncations::<F>(layout, held);
         }
@@ -83,7 +83,7 @@ fn decode<F: Writable>(version: u8, sealed: bool, bytes: &[u8]) {
 /// Calls every function that accepts any bytes. None of them may panic.
 fn call_all<F: Known>(bytes: &[u8]) {
     let _ = (F::decode(bytes), F::parse_mark(bytes), FramingKind::detect(bytes));
-    let _ = (F::stated_version(bytes), F::stated_first(bytes), F::tags(bytes).iter().count());
+    let _ = (F::stated_version(bytes), F::stated_first(bytes), F::decode(bytes).map(F::own));
     for version in 1..=6 {
         let _ = F::check(F::layout(version), bytes);
     }
@@ -93,11 +93,13 @@ fn check_encoding<F: Writable>(layout: Layout, record: &Owned, held: &[u8]) {
     let mut again = BytesMut::new();
     // A segment with erasures has events of several versions.
     let layout = if layout.has_erasures() { F::layout(held[4]) } else { layout };
-    assert_eq!(F::tags(held).is_erased(), layout.has_erasures());
+    let is_erased =
+        F::decode(held).is_some_and(|record| F::as_event(&record).is_some_and(strandline::Event::is_erased));
+    assert_eq!(is_erased, layout.has_erasures());
     if layout.has_erasures() {
         let event = EventFraming::decode(held).expect("only events are erased");
-        let parts = (event.into(), F::tags(held));
-        EventFraming::encode_linked((layout, F::links(held)), event.seq, event.timestamp, parts, &mut again);
+        let draft = event.verbatim().into();
+        EventFraming::encode_linked((layout, F::links(held)), event.seq, event.timestamp, draft, &mut again);
         assert_eq!(again, held, "the erased event encodes to different bytes");
     } else if F::write((layout, F::links(held)), record, &mut again) {
         assert_eq!(again, held, "the record encodes to different bytes");
@@ -137,13 +139,7 @@ impl Writable for RecordFraming {
     fn write(place: (Layout, Links), record: &Owned, out: &mut BytesMut) -> bool {
         let measured =
             Self::measure(&record.payload, PAYLOAD_BYTES_MAX).expect("a decoded record is within the limits");
-        Self::encode_linked(
-            place,
-            record.seq.into(),
-            Self::stamp(&[]),
-            (&record.payload, strandline::Tags::NONE),
-            out,
-        );
+        Self::encode_linked(place, record.seq.into(), Self::stamp(&[]), &record.payload, out);
         assert_eq!(out.len(), measured);
         true
     }
@@ -163,7 +159,7 @@ impl Writable for EventFraming {
             place,
             record.seq.into(),
             Timestamp::from_millis(record.timestamp),
-            draft.parts(),
+            draft.as_draft(),
             out,
         );
         assert!(measured.is_err() || measured == Ok(out.len()));

@@ -163,7 +163,7 @@ fn check_publish(request: &Request<'_>) -> Result<(), Problem> {
             event_identity(event.to_string().as_bytes())
         });
         assert!(id.is_none() || event_identity(draft.payload) == identity, "the identity changed");
-        check_delivery(draft, owned.tags(), id.is_some());
+        check_delivery(draft, id.is_some());
         payloads.push(draft.payload.to_vec());
     })?;
     let named = request.values("unchanged_source").iter().fold(Filter::all(), |all, it| all.source(it));

@@ -68,11 +68,18 @@ pub(super) fn check_refusal(body: &[u8]) {
 
 /// Checks that a subscriber receives a published event unchanged and with its tags, from a stream and from a
 /// page.
-pub(super) fn check_delivery(draft: EventDraft<'_>, tags: Tags<'_>, is_cloud_event: bool) {
-    let EventDraft { domain, event_type, source, payload, .. } = draft;
-    let stored =
-        Event { seq: Seq::new(7), timestamp: Timestamp::default(), domain, event_type, source, payload };
-    let (stream, page) = deliver(stored, tags);
+pub(super) fn check_delivery(draft: EventDraft<'_>, is_cloud_event: bool) {
+    let EventDraft { domain, event_type, source, tags, payload, .. } = draft;
+    let stored = Event {
+        seq: Seq::new(7),
+        timestamp: Timestamp::default(),
+        domain,
+        event_type,
+        source,
+        tags,
+        payload,
+    };
+    let (stream, page) = deliver(stored);
     let messages = read_stream([&*stream]).expect("a valid stream");
     let [(id, name, streamed)] = &messages[..] else { panic!("one event became {messages:?}") };
     assert_eq!((id.as_deref(), name.as_str()), (Some("7"), event_type));
@@ -80,7 +87,7 @@ pub(super) fn check_delivery(draft: EventDraft<'_>, tags: Tags<'_>, is_cloud_eve
     assert_eq!((&*event.event_type, &*event.source), (event_type, source));
     assert_eq!(event.tags().expect("valid tags"), Vec::from_iter(tags));
     // The library can store the same payload with other tags.
-    let (untagged, _) = deliver(stored, Tags::NONE);
+    let (untagged, _) = deliver(Event { tags: Tags::NONE, ..stored });
     let untagged = read_stream([&*untagged]).expect("a valid stream");
     assert_eq!(CloudEvent::read(&untagged[0].2).map(|event| event.tags()), Some(Ok(Vec::new())));
     let delivered = if is_cloud_event { streamed } else { event.data().expect("JSON is data").get() };

@@ -103,10 +103,10 @@ fn check_time(text: &str) {
 
 /// Checks that `import` restores an exported event, and that `cat` prints only JSON as JSON.
 fn check_export(sequence: u64, draft: &OwnedDraft) {
-    let EventDraft { domain, event_type, source, payload, timestamp } = draft.as_draft();
+    let EventDraft { domain, event_type, source, tags, payload, timestamp } = draft.as_draft();
     let (seq, timestamp) = (Seq::new(sequence), timestamp.unwrap_or_default());
-    let event = Event { seq, timestamp, domain, event_type, source, payload };
-    let (exported, printed) = (export(&event, draft.tags()), cat(event, draft.tags()));
+    let event = Event { seq, timestamp, domain, event_type, source, tags, payload };
+    let (exported, printed) = (export(&event), cat(event));
     for line in [&exported, &printed] {
         assert!(is_json(line) && !line.contains(&b'\n') && !line.contains(&b'\r'), "not one line of JSON");
     }

@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use strandline::core::cluster::{
     Health, Label, LogRecord, Membership, Numbered, NumberedCommand, Report, Status, SubscriptionChange,
-    continues, decode_event, decode_tagged, encode_in_batch,
+    continues, decode_event, encode_in_batch,
 };
 use strandline::core::directory::copy::Switch;
 use strandline::core::manifest::ManifestFile;
@@ -30,9 +30,8 @@ const CODECS: [Codec; 8] = [
     |bytes| SubscriptionChange::decode(bytes).map(|it| described(&it, it.encode())),
     |bytes| {
         let continues = continues(bytes);
-        let untagged = decode_tagged(bytes).ok().filter(|(_, tags)| tags.is_empty());
-        assert_eq!(decode_event(bytes).ok(), untagged.map(|(draft, _)| draft), "tags were dropped");
-        decode_tagged(bytes)
+
+        decode_event(bytes)
             .map(|it| described(&(it, continues), encode_in_batch(it, Timestamp::default(), continues)))
     },
     |bytes| {

@@ -128,7 +128,7 @@ fn salvage<F: Known>(bytes: &[u8], first: Seq, next: Option<u64>, found: &mut Fo
                 let Plain::Record(len, plain) = frame(F::KIND, version, &mut Sum::Undecided, rest) else {
                     panic!("no valid record begins at {offset}");
                 };
-                assert_eq!(F::own(record, F::tags(&rest[..len])), plain);
+                assert_eq!(F::own(record), plain);
                 assert!(F::seq(record) >= end, "the numbers do not ascend");
                 assert!(missing.take() < Some(F::seq(record)), "no record is missing");
                 (end, records) = (F::seq(record).next(), records + 1);
@@ -181,7 +181,7 @@ fn check_batches<F: Known>(first: Seq, frames: &[(u64, Vec<u8>)]) {
     }
     let (mut batches, mut whole) = (WholeBatches::new(first), Vec::new());
     for (_, frame) in frames {
-        let numbers: Vec<_> = batches.push::<F>(frame).into_iter().map(|it| F::seq(it.0).get()).collect();
+        let numbers: Vec<_> = batches.push::<F>(frame).into_iter().map(|it| F::seq(it).get()).collect();
         whole.extend((!numbers.is_empty()).then_some(numbers));
     }
     let held_back = batches.finish(&mut SalvagedSegment::default(), first);

@@ -61,7 +61,7 @@ fn check_lookup(request: &Request) {
     let journal = store.journal().expect("the store is local");
     let matches_of = |read: &Read| -> Vec<&OwnedEvent> {
         let is_in_range = |seq: Seq| seq > read.after.seq() && read.before.is_none_or(|before| seq < before);
-        let is_match = |event: &&OwnedEvent| read.query.matches(&event.as_event(), event.tags());
+        let is_match = |event: &&OwnedEvent| read.query.matches(&event.as_event());
         events.iter().filter(|event| is_in_range(event.seq())).filter(is_match).collect()
     };
     let has_match = request.reads.iter().any(|read| !matches_of(read).is_empty());

@@ -73,7 +73,7 @@ fn directory<F: Framing>(
             n = n.wrapping_add(1);
         }
         for batch in payloads.chunks(if atomic { 3 } else { 1 }) {
-            journal.append_atomic(now, &batch.iter().map(&draft).collect::<Vec<_>>()).unwrap();
+            journal.append_atomic(now, batch.iter().map(&draft)).unwrap();
             ends.push(ends[ends.len() - 1] + batch.len());
         }
         drain(&mut journal);

@@ -23,4 +23,5 @@ mod session_claims;
 mod session_repairs;
 mod size_limit;
 mod snapshots;
+mod tagged_drafts;
 mod typed;

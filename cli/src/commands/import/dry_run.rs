@@ -58,14 +58,14 @@ pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure>
                 order.note(&imported);
                 times.settle(&mut imported);
                 tag_forms.note(&imported);
-                let (event, tags) = imported.event.parts();
+                let event = imported.event.as_draft();
                 has_timeless |= event.timestamp.is_none() && !fields.fills_times;
                 print_json(&Shown {
                     line: imported.place.position.line,
                     time: event.timestamp.and_then(rfc3339),
                     event_type: event.event_type,
                     source: event.source,
-                    tags: tags.iter().collect(),
+                    tags: event.tags.iter().collect(),
                     bytes: event.payload.len(),
                 })?;
             }

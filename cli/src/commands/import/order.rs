@@ -28,7 +28,7 @@ pub(super) struct Order {
 
 impl Order {
     pub(super) fn note(&mut self, imported: &Imported) {
-        let (event, tags) = imported.event.parts();
+        let event = imported.event.as_draft();
         let moment = match (imported.sequence, event.timestamp) {
             (Some(sequence), _) => Moment::from(sequence),
             (None, Some(time)) => Moment::from(time.as_millis()),
@@ -40,7 +40,7 @@ impl Order {
         self.pages.note(moment);
 
         let mut entity = DefaultHasher::new();
-        let mut tags = tags.iter();
+        let mut tags = event.tags.iter();
         tags.next().unwrap_or(event.source).hash(&mut entity);
         self.by_first_tag.note(entity.finish(), moment, imported.place);
         event.source.hash(&mut entity);

@@ -48,10 +48,9 @@ impl Renumbered {
             return;
         }
 
-        let (draft, tags) = imported.event.parts();
+        let draft = imported.event.as_draft();
         if let Some(payload) = self.copies.renumber(draft) {
-            imported.event =
-                OwnedDraft::from(EventDraft { payload: payload.as_bytes(), ..draft }).tagged(tags);
+            imported.event = OwnedDraft::from(EventDraft { payload: payload.as_bytes(), ..draft });
         }
     }
 

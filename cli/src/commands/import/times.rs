@@ -89,7 +89,7 @@ impl ImportedTimes {
         match (draft.timestamp, self.previous) {
             (Some(time), _) => self.previous = Some(time),
             (None, Some(time)) if self.fills => {
-                imported.event = OwnedDraft::from(draft.at(time)).tagged(imported.event.tags());
+                imported.event = OwnedDraft::from(draft.at(time));
             }
             (None, None) if self.fills && is_first => warn(format_args!(
                 "{}: events get the time of the import until a line has the member of --time-field; check its name, or start at a line that has it",

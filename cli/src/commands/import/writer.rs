@@ -194,10 +194,10 @@ impl Writer {
         }
 
         let first = journal.durable_end();
-        let drafts: Vec<_> = waiting.iter().map(|imported| imported.event.parts()).collect();
+        let drafts: Vec<_> = waiting.iter().map(|imported| imported.event.as_draft()).collect();
         let mut rest = drafts.as_slice();
         let batches = batches.into_iter().filter_map(|len| rest.split_off(..len));
-        let appended = journal.append_tagged_batches(batches.map(|batch| batch.iter().copied()));
+        let appended = journal.append_batches(batches.map(|batch| batch.iter().copied()));
 
         let count = match &appended {
             Ok(_) => waiting.len() as u64,
@@ -222,10 +222,10 @@ impl Writer {
         let found = next.transpose().map_err(Failure::problem)?;
 
         let is_same = found.is_some_and(|found| {
-            let (line, tags) = event.event.parts();
+            let line = event.event.as_draft();
             // An export from before an erasure still has the payload, which must not come back as a new event.
             let line = if found.is_erased() { EventDraft { payload: &[], ..line } } else { line };
-            found.seq() == number && found.stored_tags() == tags && line == found.as_event().into()
+            found.seq() == number && line == found.as_event().verbatim().into()
         });
         if is_same {
             self.repeated += 1;

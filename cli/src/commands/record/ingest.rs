@@ -6,7 +6,7 @@ use std::sync::mpsc::SyncSender;
 use anyhow::anyhow;
 use strandline::{AppendError, Journal, Ticket};
 use strandline_core::store::erase::Copies;
-use strandline_core::{EventDraft, EventFraming, Seq, Tags};
+use strandline_core::{EventDraft, EventFraming, OwnedDraft, Seq};
 
 use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::values::explain::Bad;
@@ -131,15 +131,12 @@ impl Ingest {
                 Err(bad) => return Some(Stop::Bad(place, bad)),
             };
 
-            let (mut draft, tags) = match &tagged {
-                Some(tagged) => tagged.parts(),
-                None => (event.draft(), Tags::NONE),
-            };
+            let mut draft = tagged.as_ref().map_or_else(|| event.draft(), OwnedDraft::as_draft);
             let changed = event.renumber(&mut copies);
             if let Some(changed) = &changed {
                 draft.payload = changed.as_bytes();
             }
-            match self.append((draft, tags)) {
+            match self.append(draft) {
                 Ok(ticket) => {
                     self.next = Some(ticket.seq().next());
                     // Sending fails only if the main thread has stopped, because an earlier line was lost.
@@ -152,11 +149,11 @@ impl Ingest {
         }
     }
 
-    fn append(&self, draft: (EventDraft<'_>, Tags<'_>)) -> Result<Ticket<EventFraming>, AppendError> {
+    fn append(&self, draft: EventDraft<'_>) -> Result<Ticket<EventFraming>, AppendError> {
         loop {
             let appended = match self.next {
-                Some(next) => self.journal.append_tagged_at(next, [draft].into_iter()),
-                None => self.journal.append_tagged_nowait(None, [draft].into_iter()),
+                Some(next) => self.journal.append_nowait_if_next(next, draft),
+                None => self.journal.append_nowait(draft),
             };
             match appended {
                 // Too many records wait for a commit, so this commits them first. If that fails, the next

@@ -41,9 +41,9 @@ impl<F: Printable> Copier<'_, F> {
                 ReadStep::Trimmed { .. } => continue,
                 _ => break,
             };
-            for (record, tags) in batch.records().tagged().take_while(|(record, _)| F::seq(*record) < next) {
+            for record in batch.records().take_while(|record| F::seq(*record) < next) {
                 let Some(copy) = self.runtime.block_on(relay.event(F::seq(record)))? else { continue };
-                if !is_copy_of(&copy, &self.message((record, tags))?, F::payload(record)) {
+                if !is_copy_of(&copy, &self.message(record)?, F::payload(record)) {
                     return Ok(Some(copy.number));
                 }
                 if copy.number >= doubted {

@@ -11,7 +11,7 @@ use strandline::{Batch, FollowError, InspectError, ReadStep, Refusal};
 use strandline_cluster::nats::{Relay, RelayedEvent};
 use strandline_core::cluster::Lineage;
 use strandline_core::store::EventIds;
-use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, RecordFraming, Seq};
+use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, RecordFraming, Seq, Tags};
 use strandline_http::cloud_event::{CloudEvent, encode_tags, to_json};
 use tokio::runtime::Runtime;
 
@@ -20,7 +20,7 @@ use crate::input::following::Following;
 use crate::input::server_flags::{log_connection_failures, runtime};
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::records::{Printable, Tagged, rfc3339};
+use crate::output::records::{Printable, rfc3339};
 
 /// The number of events that are copied at once.
 const BATCH: usize = 1_000;
@@ -199,7 +199,9 @@ impl<'a, F: Printable> Copier<'a, F> {
     }
 
     /// Returns the message for a record.
-    pub(super) fn message(&self, (record, tags): Tagged<'_, F>) -> Result<RelayedEvent, Failure> {
+    pub(super) fn message(&self, record: F::Record<'_>) -> Result<RelayedEvent, Failure> {
+        let event = F::as_event(&record).map(|event| event.verbatim());
+        let tags = event.map_or(Tags::NONE, |event| event.tags);
         let mut headers = (self.headers)(record);
         if !tags.is_empty() {
             let place = |error| Failure::problem(error).context(format!("event {}", F::seq(record)));
@@ -210,16 +212,16 @@ impl<'a, F: Printable> Copier<'a, F> {
             headers.insert(ERASED, "true");
         }
         let is_structured = headers.get("Content-Type").is_some();
-        if !is_structured && let Some(event) = F::as_event(&record) {
-            headers.insert("ce-id", self.ids.id(event, tags));
+        if !is_structured && let Some(event) = &event {
+            headers.insert("ce-id", self.ids.id(event));
         }
         if let Some(history) = self.history {
             headers.insert(HISTORY, history.to_string());
         }
 
         // In the structured mode, an SDK reads only the payload.
-        let json = match F::as_event(&record) {
-            Some(event) if !tags.is_empty() && is_structured => Some(to_json(event, tags, self.ids)),
+        let json = match &event {
+            Some(event) if !tags.is_empty() && is_structured => Some(to_json(event, self.ids)),
             _ => None,
         };
         let payload = Bytes::copy_from_slice(json.as_deref().map_or(F::payload(record), str::as_bytes));
@@ -229,7 +231,7 @@ impl<'a, F: Printable> Copier<'a, F> {
     fn copy(&mut self, records: &Batch<F>) -> Result<(), Failure> {
         let mut batch = Vec::new();
         let mut bytes = 0;
-        for record in records.records().tagged() {
+        for record in records.records() {
             let message = self.message(record)?;
             bytes += message.payload.len();
             batch.push(message);

@@ -101,7 +101,7 @@ impl TagFollower<'_> {
         let mut feed = self.store.follow(self.flags.query.query().after(start));
         while let Some(batch) = feed.next_batch_async().await? {
             for event in &batch {
-                let data = to_json(&event.as_event(), event.tags(), ids);
+                let data = to_json(&event.as_event(), ids);
                 print_event(event.seq().get(), &data).map_err(Interruption::Other)?;
                 self.left -= 1;
                 if self.left == 0 {

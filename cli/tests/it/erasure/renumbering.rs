@@ -188,12 +188,12 @@ fn the_copy_of_an_erased_event_is_refused_on_every_way_in() {
     let posted = runtime.block_on(client.publish(str::from_utf8(&line).unwrap()));
     assert!(posted.unwrap_err().to_string().contains(UNMARKED));
 
-    let draft = EventDraft::new(erased.event_type(), erased.source(), erased.payload());
+    let draft = EventDraft::from(erased.as_event());
     let plain = Place::new();
     let journal = strandline::EventJournal::open(&plain.journal).unwrap();
     assert!(journal.append(draft).unwrap_err().to_string().contains(UNMARKED));
     for store in [EventStore::open(&copy.journal).unwrap(), strandline_http::connect(&address).unwrap()] {
-        let copied = OwnedDraft::from(EventDraft::from(erased.as_event())).tagged(erased.tags());
+        let copied = OwnedDraft::from(EventDraft::from(erased.as_event()));
         assert!(store.append(&[copied]).unwrap_err().to_string().contains(UNMARKED));
         store.append(&[OwnedDraft::new(erased.event_type(), erased.source(), "")]).unwrap();
     }

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use strandline::bus::EventQuery;
+use strandline::bus::{EventQuery, Found};
 use strandline::{AppendError, Condition, DraftError, OwnedDraft, Query};
 use strandline_cluster::COMMAND_BYTES_MAX;
 use strandline_http::{Backend, BatchError};
@@ -89,8 +89,9 @@ fn events_from_before_the_cluster_from_a_lost_record_and_from_a_run_alone_keep_t
     runtime.block_on(Backend::publish(&a, &draft("a"), None).unwrap()).unwrap();
     assert_eq!(tags(&b, 6), ["before", "z a", "", "ö", "alone", "a"]);
     assert_eq!(b.local().events().view().batch_start(Seq::new(4)), Seq::new(2));
-    let found = b.query(EventQuery::default(), Query::tagged("a"), Vec::new(), |found, _, tags| {
-        found.push(tags.iter().count());
+    let found = b.query(EventQuery::default(), Query::tagged("a"), Vec::new(), |counts, found| {
+        let Found::Event(event) = found else { panic!("{found:?}") };
+        counts.push(event.tags.iter().count());
         ControlFlow::Continue(())
     });
     assert_eq!(runtime.block_on(found).unwrap(), [2, 1]);
@@ -160,7 +161,7 @@ fn the_log_keeps_the_tag_of_a_request() {
     let b = nodes.open(1);
     assert_eq!(tags(&b, 1), ["a"]);
     let event = b.local().events().events(..).next().unwrap().unwrap();
-    assert_eq!(event.stored_tags(), draft(TAGS).tags());
+    assert_eq!(event.as_event().tags.verbatim(), draft(TAGS).tags());
 }
 
 #[test]
@@ -174,4 +175,21 @@ fn a_node_with_the_default_limit_refuses_tags_and_conditions() {
         let refused = Runtime::new().unwrap().block_on(node.publish_atomic(&[event], condition)).unwrap_err();
         assert!(refused.to_string().contains("default size limit"), "{refused}");
     }
+}
+
+#[test]
+fn a_node_publishes_a_draft_with_its_tags_or_refuses_it() {
+    let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
+    let [a, b] = [0, 1].map(|node| nodes.open(node));
+    let refusal = |event: EventDraft<'_>| a.publish(event).err();
+    let reserved = draft("strandline.call:0123456789abcdef0123456789abcdef");
+    assert_eq!(refusal(reserved.as_draft()), Some(DraftError::TagReserved.into()));
+    let empty = DraftError::LabelLength { field: "tag", len: 0, max: 255 };
+    assert_eq!(refusal(draft("").tag("").as_draft()), Some(empty.into()));
+    let erased = draft("a").erased(None);
+    let copy = EventDraft { tags: erased.tags().without_call(), ..erased.as_draft() };
+    assert_eq!(refusal(copy), Some(DraftError::CopyOfErased.into()));
+
+    runtime.block_on(a.publish(draft("b a").as_draft()).unwrap()).unwrap();
+    assert_eq!(tags(&b, 1), ["b a"]);
 }

@@ -536,7 +536,7 @@ fn index_files_and_unwritten_events_hide_bookkeeping_too() {
     });
     store.read_state(batch_ends.of(Filter::all())).unwrap();
     let _ticket =
-        store.journal().unwrap().append_tagged_nowait(None, answered.iter().map(OwnedDraft::parts)).unwrap();
+        store.journal().unwrap().append_if_nowait(None, answered.iter().map(OwnedDraft::as_draft)).unwrap();
     let decided = store.decide_on(batch_ends.of(Filter::all()), |count| {
         assert_eq!(*count, 301);
         Ok::<_, StoreError>(vec![other()])

@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{Copied, RecordHash};
-use crate::Tags;
 use crate::directory::{EVENTS, INPUT, Missing, STATE, SUBSCRIPTIONS, Survey};
 use crate::storage::manifest::{Manifest, confirmed_trim};
 use crate::{Config, Framing, JournalName, RecordFraming, SalvagedSegment, SegmentId, Seq, SyncPolicy};
@@ -197,12 +196,12 @@ impl Salvage {
     ///
     /// # Errors
     /// Returns [`TooManyLost`] if too many records are missing before it.
-    pub fn take<F: Copied>(&mut self, record: F::Record<'_>, tags: Tags<'_>) -> Result<Take, TooManyLost> {
+    pub fn take<F: Copied>(&mut self, record: F::Record<'_>) -> Result<Take, TooManyLost> {
         let seq = F::seq(record);
         self.start();
         if seq < self.next {
             // Two files have the same records if one is a copy of the other.
-            let is_copy = self.fingerprints.get(&seq) == Some(&F::fingerprint(record, tags));
+            let is_copy = self.fingerprints.get(&seq) == Some(&F::fingerprint(record));
             if !is_copy {
                 self.summary.left_out += 1;
             }
@@ -213,7 +212,7 @@ impl Salvage {
         let placeholders = self.lose_until(seq)?;
         assert!(placeholders == missing || self.summary.rebuilt_from.is_some(), "a copy keeps its number");
         if self.next_file_first.is_some_and(|next| next <= seq) {
-            self.fingerprints.insert(seq, F::fingerprint(record, tags));
+            self.fingerprints.insert(seq, F::fingerprint(record));
         }
 
         // The session may now start from an older snapshot, and so reach the placeholder of an earlier

@@ -27,8 +27,7 @@ pub trait Copied: Framing {
     /// describes the change.
     fn copy<R>(
         record: Self::Record<'_>,
-        tags: Tags<'_>,
-        append: impl for<'a> FnOnce(Self::Draft<'a>, Tags<'a>) -> R,
+        append: impl for<'a> FnOnce(Self::Draft<'a>) -> R,
     ) -> (R, Option<String>);
 
     /// Returns the copy of a record, even if its fields are no longer allowed.
@@ -39,16 +38,12 @@ pub trait Copied: Framing {
     fn lost(time: Option<Timestamp>) -> Self::Draft<'static>;
 
     /// Returns the hashes of a record.
-    fn fingerprint(record: Self::Record<'_>, tags: Tags<'_>) -> RecordHash;
+    fn fingerprint(record: Self::Record<'_>) -> RecordHash;
 }
 
 impl Copied for RecordFraming {
-    fn copy<R>(
-        record: OpaqueRecord<'_>,
-        tags: Tags<'_>,
-        append: impl for<'a> FnOnce(&'a [u8], Tags<'a>) -> R,
-    ) -> (R, Option<String>) {
-        (append(record.payload, tags), None)
+    fn copy<R>(record: OpaqueRecord<'_>, append: impl for<'a> FnOnce(&'a [u8]) -> R) -> (R, Option<String>) {
+        (append(record.payload), None)
     }
 
     fn draft<'a: 'a>(record: OpaqueRecord<'a>) -> &'a [u8] {
@@ -59,22 +54,20 @@ impl Copied for RecordFraming {
         &[]
     }
 
-    fn fingerprint(record: OpaqueRecord<'_>, _: Tags<'_>) -> RecordHash {
+    fn fingerprint(record: OpaqueRecord<'_>) -> RecordHash {
         RecordHash { fields: 0, payload: Some(SipHasher13::new().hash(record.payload)) }
     }
 }
 
 impl Copied for EventFraming {
-    fn copy<R>(
-        event: Event<'_>,
-        tags: Tags<'_>,
-        append: impl for<'a> FnOnce(EventDraft<'a>, Tags<'a>) -> R,
-    ) -> (R, Option<String>) {
+    fn copy<R>(event: Event<'_>, append: impl for<'a> FnOnce(EventDraft<'a>) -> R) -> (R, Option<String>) {
         let Event { seq, domain, event_type, source, .. } = event;
         let draft = Self::draft(event);
-        let is_allowed = |draft| Self::measure(draft, PAYLOAD_BYTES_MAX).is_ok();
+        let is_allowed = |draft: EventDraft<'_>| {
+            Self::measure(EventDraft { tags: Tags::NONE, ..draft }, PAYLOAD_BYTES_MAX).is_ok()
+        };
         if is_allowed(draft) {
-            return (append(draft, tags), None);
+            return (append(draft), None);
         }
 
         // A type that begins with the reserved prefix `strandline.` becomes valid with another prefix.
@@ -87,19 +80,19 @@ impl Copied for EventFraming {
         let change = format!(
             "event {seq} has a domain, type or source that is no longer allowed; its copy has domain {domain}, type {event_type:?} and source {source:?}"
         );
-        (append(draft, tags), Some(change))
+        (append(draft), Some(change))
     }
 
     fn draft<'a: 'a>(event: Event<'a>) -> EventDraft<'a> {
-        let Event { timestamp, domain, event_type, source, payload, .. } = event;
-        EventDraft { domain, event_type, source, payload, timestamp: Some(timestamp) }
+        event.verbatim().into()
     }
 
     fn lost(time: Option<Timestamp>) -> EventDraft<'static> {
         EventDraft { timestamp: time, ..EventDraft::lost() }
     }
 
-    fn fingerprint(event: Event<'_>, tags: Tags<'_>) -> RecordHash {
+    fn fingerprint(event: Event<'_>) -> RecordHash {
+        let tags = event.tags.verbatim();
         let mut hasher = SipHasher13::new();
         (event.timestamp.as_millis(), event.domain, event.event_type, event.source, tags).hash(&mut hasher);
         let payload = (!tags.is_erased()).then(|| SipHasher13::new().hash(event.payload));

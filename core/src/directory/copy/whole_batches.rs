@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use crate::storage::framing::records_in;
-use crate::{Framing, PAYLOAD_BYTES_MAX, SalvagedSegment, Seq, Tags};
+use crate::{Framing, PAYLOAD_BYTES_MAX, SalvagedSegment, Seq};
 
 /// Gathers the valid records of one file into batches. A record outside of any batch is a batch of one.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ impl WholeBatches {
     }
 
     /// Takes the frame of the next valid record. If it completes a batch, returns the records of that batch.
-    pub fn push<'a, F: Framing>(&'a mut self, frame: &'a [u8]) -> Vec<(F::Record<'a>, Tags<'a>)> {
+    pub fn push<'a, F: Framing>(&'a mut self, frame: &'a [u8]) -> Vec<F::Record<'a>> {
         let Some(seq) = F::stated_seq(frame) else { return Vec::new() };
         let links = F::links(frame);
         let fits = self.frames.len() + frame.len() <= PAYLOAD_BYTES_MAX;
@@ -40,7 +40,7 @@ impl WholeBatches {
             }
             if !links.next {
                 self.whole_end = seq.next();
-                return F::decode(frame).map(|record| (record, F::tags(frame))).into_iter().collect();
+                return F::decode(frame).into_iter().collect();
             }
         }
 
@@ -51,7 +51,7 @@ impl WholeBatches {
             return Vec::new();
         }
         self.whole_end = seq.next();
-        records_in::<F>(&self.frames).map(|(_, frame, record)| (record, F::tags(frame))).collect()
+        records_in::<F>(&self.frames).map(|(_, _, record)| record).collect()
     }
 
     /// Ends the file. Returns the valid records that were held back. `proven_end` is the durable end that the

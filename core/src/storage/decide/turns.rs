@@ -85,9 +85,9 @@ impl Caller {
     pub fn will_append(&mut self, drafts: &[OwnedDraft]) {
         self.changed.reserve(8 * drafts.len());
         self.changed.push(EVERYTHING);
-        for (draft, tags) in drafts.iter().map(OwnedDraft::parts) {
+        for draft in drafts.iter().map(OwnedDraft::as_draft) {
             let start = self.changed.len();
-            self.changed.extend(tags.iter().map(hash));
+            self.changed.extend(draft.tags.iter().map(hash));
             if let Some(several @ [_, _, ..]) = self.changed.get_mut(start..) {
                 several.sort_unstable();
                 self.tag_sets.push(start..self.changed.len());
@@ -99,8 +99,8 @@ impl Caller {
     /// Adds the entities of a query that these events change.
     pub fn add_changed(&mut self, query: &Query, drafts: &[OwnedDraft]) {
         for item in Wanted::from(query).each() {
-            let mut parts = drafts.iter().map(OwnedDraft::parts);
-            if parts.any(|(draft, tags)| item.selects(draft.domain, draft.source, draft.event_type, tags)) {
+            let mut events = drafts.iter().map(OwnedDraft::as_draft);
+            if events.any(|draft| item.selects(draft.domain, draft.source, draft.event_type, draft.tags)) {
                 self.add_items(item);
             }
         }

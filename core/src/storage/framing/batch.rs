@@ -4,7 +4,7 @@ use core::marker::PhantomData;
 
 use bytes::{Buf as _, Bytes};
 
-use crate::{Bounds, Event, EventFraming, Framing, RecordFraming, Seq, Tags};
+use crate::{Bounds, EventFraming, Framing, RecordFraming, Seq};
 
 /// Consecutive records. A batch owns its bytes, so it can outlive a lock or an await. Its frames were
 /// verified when it was created. Decoding them allocates nothing.
@@ -84,12 +84,6 @@ impl<F: Framing> Batch<F> {
 }
 
 impl Batch<EventFraming> {
-    /// Iterates over the events in order, each with its tags. This leaves out a last tag `strandline.call:ID`,
-    /// by which a server recognises a repeated request.
-    pub fn tagged(&self) -> impl Iterator<Item = (Event<'_>, Tags<'_>)> + Clone {
-        self.records().tagged().map(|(event, tags)| (event, tags.without_call()))
-    }
-
     /// Iterates over the numbers and frames of the events, without decoding them.
     pub(crate) fn frames(&self) -> impl Iterator<Item = (Seq, &[u8])> {
         super::frames_in::<EventFraming>(&self.frames).filter_map(|(_, frame)| {
@@ -124,12 +118,6 @@ pub struct Records<'a, F: Framing> {
 }
 
 impl<'a, F: Framing> Records<'a, F> {
-    /// Iterates over the records with all their stored tags, as copies and queries need them.
-    #[doc(hidden)]
-    pub fn tagged(mut self) -> impl Iterator<Item = (F::Record<'a>, Tags<'a>)> + Clone {
-        core::iter::from_fn(move || self.next_frame().map(|(frame, record)| (record, F::tags(frame))))
-    }
-
     /// Returns the next record with its frame.
     #[doc(hidden)]
     pub fn next_frame(&mut self) -> Option<(&'a [u8], F::Record<'a>)> {

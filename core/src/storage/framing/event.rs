@@ -5,6 +5,8 @@
 //! payload also has the [`Links`]. In version 4, the field of the source also has the [`Tags`]. An event of
 //! version 5 or 6 is erased, and has at most an identity in place of its payload.
 
+use alloc::borrow::Cow;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::flipped_bit::{CASTAGNOLI, FlippedBit, ISO_HDLC, find_flipped_bit};
@@ -13,6 +15,7 @@ use super::{BATCH_VERSION, ERASURE_VERSION, TAGGED_ERASURE_VERSION, TAGS_VERSION
 use super::{Bounds, Checksum, DraftError, Frame, Framing, LOST_TYPE, Layout, Mark, RESERVED_TYPES};
 use super::{Links, Tags, i64_at, u16_at, u32_at, u64_at};
 use crate::base::config::{LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use crate::base::content::content_of;
 use crate::storage::bookkeeping::CHECKPOINT_TYPE;
 use crate::storage::query::Wanted;
 use crate::{Seq, Timestamp};
@@ -31,17 +34,6 @@ const DOMAIN_MARK: u8 = 0;
 /// The payload of a mark: salt, offset and start of the journal.
 const MARK_PAYLOAD: usize = 24;
 
-/// Returns the payload of every erased event. It is empty, so only its address tells it from others. That address
-/// is in each draft that a program makes of the event, and an append refuses it.
-pub(super) fn erased_payload() -> &'static [u8] {
-    static AROUND: [u8; 2] = [0; 2];
-    AROUND.get(1..1).unwrap_or_default()
-}
-
-pub(super) fn is_erased_payload(payload: &[u8]) -> bool {
-    core::ptr::eq(payload, erased_payload())
-}
-
 /// The framing of events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EventFraming;
@@ -55,6 +47,8 @@ pub struct EventDraft<'a> {
     pub event_type: &'a str,
     /// Source, 1 to 1,024 bytes without control characters.
     pub source: &'a str,
+    /// Tags. [`OwnedDraft::tag`](crate::OwnedDraft::tag) creates them.
+    pub tags: Tags<'a>,
     /// Payload, any bytes.
     pub payload: &'a [u8],
     /// The time of the event. `None` for the time of the append.
@@ -62,10 +56,11 @@ pub struct EventDraft<'a> {
 }
 
 impl<'a> EventDraft<'a> {
-    /// Creates an event of domain 1 with the time of the append. To use another domain, change the field.
+    /// Creates an event of domain 1 without tags, and with the time of the append. To use another domain, change
+    /// the field.
     #[must_use]
     pub const fn new(event_type: &'a str, source: &'a str, payload: &'a [u8]) -> Self {
-        Self { domain: 1, event_type, source, payload, timestamp: None }
+        Self { domain: 1, event_type, source, tags: Tags::NONE, payload, timestamp: None }
     }
 
     /// Sets the time of the event, for events that happened before they are appended.
@@ -95,17 +90,43 @@ pub struct Event<'a> {
     pub event_type: &'a str,
     /// The source of the event.
     pub source: &'a str,
-    /// The payload, exactly as it was appended. Empty if the event [is erased](Tags::is_erased).
+    /// The tags of the event. They leave out a last tag `strandline.call:ID`, by which a server recognises a
+    /// repeated request.
+    pub tags: Tags<'a>,
+    /// The payload, exactly as it was appended. Empty if the event [is erased](Self::is_erased).
     pub payload: &'a [u8],
 }
 
-/// Copies the fields of an event. These do not include its tags. An append refuses the copy of an
-/// [erased](Tags::is_erased) event. `strandline export` and `strandline import` keep both. A journal or a bus stores the draft as it is, so leave out the
-/// notices of erasures and the checkpoints of followers, whose payloads have the old numbers.
+impl<'a> Event<'a> {
+    /// Returns the data of the event, whether it was appended with the library or published over HTTP. That is the
+    /// data of a CloudEvent 1.0 in JSON, and any other payload as it is.
+    #[must_use]
+    pub fn content(&self) -> Cow<'a, [u8]> {
+        content_of(self.payload)
+    }
+
+    /// Returns whether `strandline erase` has removed the payload. All other fields are as before.
+    #[must_use]
+    pub const fn is_erased(&self) -> bool {
+        self.tags.is_erased()
+    }
+
+    /// Returns the event with its [verbatim](Tags::verbatim) tags.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn verbatim(self) -> Self {
+        Self { tags: self.tags.verbatim(), ..self }
+    }
+}
+
+/// Copies the fields of an event, including its time and its tags. An append refuses the copy of an
+/// [erased](Event::is_erased) event, which only `strandline export` and `strandline import` keep. A journal or a bus
+/// stores the draft as it is, so leave out the notices of erasures and the checkpoints of followers, whose payloads
+/// have the old numbers.
 impl<'a> From<Event<'a>> for EventDraft<'a> {
     fn from(event: Event<'a>) -> Self {
-        let Event { domain, event_type, source, payload, timestamp, .. } = event;
-        Self { domain, event_type, source, payload, timestamp: Some(timestamp) }
+        let Event { domain, event_type, source, tags, payload, timestamp, .. } = event;
+        Self { domain, event_type, source, tags, payload, timestamp: Some(timestamp) }
     }
 }
 
@@ -171,6 +192,7 @@ impl Framing for EventFraming {
     }
 
     fn measure(draft: EventDraft<'_>, payload_bytes_max: usize) -> Result<usize, DraftError> {
+        let draft = as_stored(draft);
         let max = payload_bytes_max.min(PAYLOAD_BYTES_MAX);
         if draft.domain == DOMAIN_MARK {
             return Err(DraftError::DomainReserved);
@@ -182,58 +204,32 @@ impl Framing for EventFraming {
         {
             return Err(DraftError::TypeReserved);
         }
-        if is_erased_payload(draft.payload) {
-            return Err(DraftError::CopyOfErased);
-        }
-        if draft.payload.len() > max {
-            return Err(DraftError::PayloadTooLong { len: draft.payload.len(), max });
-        }
-        Ok(HEADER + draft.event_type.len() + draft.source.len() + draft.payload.len())
-    }
-
-    fn measure_tagged((draft, tags): (EventDraft<'_>, Tags<'_>), max: usize) -> Result<usize, DraftError> {
-        let draft = as_stored(draft, tags);
-        let frame = Self::measure(draft, max)?;
-        if tags.is_empty() {
-            return Ok(frame);
-        }
-        if draft.event_type == LOST_TYPE {
-            return Err(DraftError::TypeReserved);
-        }
-        tags.check()?;
+        draft.tags.check()?;
 
         // The tags count as payload, so that every frame fits into the room that a bus reserves.
-        let tags_len = tags.as_stored().len();
-        let len = draft.payload.len() + tags_len;
-        let max = max.min(PAYLOAD_BYTES_MAX);
+        let len = draft.payload.len() + draft.tags.as_stored().len();
         if len > max {
             return Err(DraftError::PayloadTooLong { len, max });
         }
-        Ok(frame + tags_len)
-    }
-
-    fn encode(layout: Layout, seq: Seq, now: Timestamp, draft: EventDraft<'_>, out: &mut BytesMut) {
-        Self::encode_linked((layout, Links::NONE), seq, now, (draft, Tags::NONE), out);
+        Ok(HEADER + draft.event_type.len() + draft.source.len() + len)
     }
 
     fn links(frame: &[u8]) -> Links {
         payload_field(frame).map_or(Links::NONE, |(links, _)| links)
     }
 
-    fn tags(frame: &[u8]) -> Tags<'_> {
-        let remains = if is_erased(frame) { stored_payload(frame) } else { None };
-        let labels = if has_tags(frame) { RawLabels::of(frame) } else { None };
-        let stored = labels.and_then(|labels| core::str::from_utf8(labels.tags).ok());
-        Tags { stored: stored.unwrap_or_default(), remains }
+    fn tags<'a: 'a>(draft: EventDraft<'a>) -> Tags<'a> {
+        draft.tags
     }
 
     fn encode_linked(
         (layout, links): (Layout, Links),
         seq: Seq,
         now: Timestamp,
-        (draft, tags): (EventDraft<'_>, Tags<'_>),
+        draft: EventDraft<'_>,
         out: &mut BytesMut,
     ) {
+        let tags = draft.tags;
         debug_assert!(
             tags.is_empty() || layout.has_tags(),
             "an older version would take tags for the source"
@@ -241,7 +237,7 @@ impl Framing for EventFraming {
 
         assert!(!tags.is_erased() || layout.has_erasures(), "an older version cannot show an erasure");
         let version = if tags.is_erased() { layout.version } else { layout.plain_version() };
-        let draft = as_stored(draft, tags);
+        let draft = as_stored(draft);
         let tags = tags.as_stored();
 
         let start = out.len();
@@ -272,10 +268,6 @@ impl Framing for EventFraming {
 
     fn time(draft: EventDraft<'_>, now: Timestamp) -> Timestamp {
         draft.timestamp.unwrap_or(now)
-    }
-
-    fn encode_mark(mark: &Mark, latest: Timestamp, out: &mut [u8]) {
-        Self::encode_mark_in(Self::layout(2), mark, latest, out);
     }
 
     fn encode_mark_in(layout: Layout, mark: &Mark, latest: Timestamp, mut out: &mut [u8]) {
@@ -350,14 +342,20 @@ impl Framing for EventFraming {
         let (texts, payload) = body.split_at_checked(lengths.event_type + lengths.source)?;
         // Checking both texts at once is faster. `split_at_checked` fails if it would divide a character.
         let (event_type, source) = core::str::from_utf8(texts).ok()?.split_at_checked(lengths.event_type)?;
-        let source = if has_tags(frame) { source.get(..source_len(source.as_bytes()))? } else { source };
+        let (source, tags) = if has_tags(frame) {
+            source.split_at_checked(source_len(source.as_bytes()))?
+        } else {
+            (source, "")
+        };
+        let (payload, remains) = if is_erased(frame) { (&[][..], Some(payload)) } else { (payload, None) };
         Some(Event {
             seq: Seq::new(u64_at(frame, SEQ_AT)?),
             timestamp: Timestamp::from_millis(i64_at(frame, TIMESTAMP_AT)?),
             domain,
             event_type,
             source,
-            payload: if is_erased(frame) { erased_payload() } else { payload },
+            tags: Tags::read(tags, remains),
+            payload,
         })
     }
 
@@ -457,15 +455,9 @@ fn is_erased(frame: &[u8]) -> bool {
     matches!(frame.get(VERSION_AT), Some(&(ERASURE_VERSION | TAGGED_ERASURE_VERSION)))
 }
 
-/// Returns the bytes in the field of the payload. Other frames may follow this one.
-fn stored_payload(frame: &[u8]) -> Option<&[u8]> {
-    let lengths = lengths(frame)?;
-    frame.get(HEADER + lengths.event_type + lengths.source..)?.get(..lengths.payload)
-}
-
 /// Puts the remains of an erased event in place of its payload.
-fn as_stored<'a>(draft: EventDraft<'a>, tags: Tags<'a>) -> EventDraft<'a> {
-    EventDraft { payload: tags.remains.unwrap_or(draft.payload), ..draft }
+fn as_stored(draft: EventDraft<'_>) -> EventDraft<'_> {
+    EventDraft { payload: draft.tags.remains.unwrap_or(draft.payload), ..draft }
 }
 
 /// The type and the tags of an event, not yet checked as UTF-8. Comparing them is much faster than decoding the event.

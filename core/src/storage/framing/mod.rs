@@ -3,10 +3,13 @@
 
 mod batch;
 mod call;
+mod decode;
 mod event;
 mod flipped_bit;
 mod record;
 mod tags;
+#[cfg(test)]
+mod tests;
 
 use core::fmt::Debug;
 
@@ -16,16 +19,25 @@ use crate::{Seq, Timestamp};
 
 pub use batch::{Batch, Records};
 pub use call::CallId;
+pub use decode::DecodeError;
 pub(crate) use event::RawLabels;
 pub use event::{Event, EventDraft, EventFraming};
 pub use record::{OpaqueRecord, RecordFraming};
-pub use tags::{Drafts, OwnedDraft, TAG_BYTES_MAX, TAGS_MAX, Tags, untagged};
+pub use tags::{OwnedDraft, TAG_BYTES_MAX, TAGS_MAX, Tags};
+
+mod sealed {
+    /// Keeps other crates from implementing a framing.
+    pub trait Sealed {}
+
+    impl Sealed for super::EventFraming {}
+    impl Sealed for super::RecordFraming {}
+}
 
 /// A family of file formats that share a magic number.
 ///
 /// [`RecordFraming`] stores opaque records and [`EventFraming`] stores events. The rest of the crate is
-/// generic over this trait. Its functions are pure and never panic on invalid bytes.
-pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
+/// generic over this trait. Its functions are pure and never panic on invalid bytes. Other crates cannot implement it.
+pub trait Framing: sealed::Sealed + Copy + Debug + Default + Send + Sync + Sized + 'static {
     /// A record to append.
     type Draft<'a>: Copy;
     /// A decoded record that borrows its bytes.
@@ -48,8 +60,7 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
     /// Number of bytes that are needed to read the length of a frame.
     const PREFIX_LEN: usize;
     /// The newest format version.
-    #[doc(hidden)]
-    const VERSION_MAX: u8 = 2;
+    const VERSION_MAX: u8;
 
     /// Returns the layout of a segment of this version. For version 1 events, the checksum algorithm is
     /// undecided until the first events are read.
@@ -59,11 +70,7 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
     fn stated_version(head: &[u8]) -> Option<u16>;
 
     /// Whether the first bytes of a file prove that their version was written, and is not a corrupt byte.
-    #[doc(hidden)]
-    #[must_use]
-    fn proves_version(_head: &[u8]) -> bool {
-        false
-    }
+    fn proves_version(head: &[u8]) -> bool;
 
     /// Appends a file header.
     fn encode_header(version: u8, first: Seq, out: &mut BytesMut);
@@ -78,40 +85,25 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
     /// Returns a [`DraftError`] if the record cannot be stored.
     fn measure(draft: Self::Draft<'_>, payload_bytes_max: usize) -> Result<usize, DraftError>;
 
-    /// Appends the frame of a record that [`measure`](Self::measure) has accepted.
-    fn encode(layout: Layout, seq: Seq, now: Timestamp, draft: Self::Draft<'_>, out: &mut BytesMut);
-
-    /// Like [`measure`](Self::measure), for a record with tags.
-    #[doc(hidden)]
-    fn measure_tagged((draft, tags): (Self::Draft<'_>, Tags<'_>), max: usize) -> Result<usize, DraftError> {
-        if tags.is_empty() { Self::measure(draft, max) } else { Err(DraftError::TagsUnsupported) }
-    }
-
-    /// Like [`encode`](Self::encode), for a record of an atomic batch or with tags.
-    #[doc(hidden)]
+    /// Appends the frame of a record that [`measure`](Self::measure) has accepted, at a place in an atomic batch.
     fn encode_linked(
-        (layout, _): (Layout, Links),
+        place: (Layout, Links),
         seq: Seq,
         now: Timestamp,
-        (draft, _): (Self::Draft<'_>, Tags<'_>),
+        draft: Self::Draft<'_>,
         out: &mut BytesMut,
-    ) {
-        Self::encode(layout, seq, now, draft, out);
+    );
+
+    /// Like [`encode_linked`](Self::encode_linked), for a record outside of any batch.
+    fn encode(layout: Layout, seq: Seq, now: Timestamp, draft: Self::Draft<'_>, out: &mut BytesMut) {
+        Self::encode_linked((layout, Links::NONE), seq, now, draft, out);
     }
 
-    /// Returns the tags of a verified record. Other frames may follow its own.
-    #[doc(hidden)]
-    #[must_use]
-    fn tags(_frame: &[u8]) -> Tags<'_> {
-        Tags::NONE
-    }
+    /// Returns the tags of a record to append. An opaque record has none.
+    fn tags<'a: 'a>(draft: Self::Draft<'a>) -> Tags<'a>;
 
     /// Returns the place of a frame in its atomic batch. Does not verify the frame.
-    #[doc(hidden)]
-    #[must_use]
-    fn links(_frame: &[u8]) -> Links {
-        Links::NONE
-    }
+    fn links(frame: &[u8]) -> Links;
 
     /// Whether another record of the same atomic batch follows this frame. Does not verify the frame.
     #[must_use]
@@ -126,12 +118,11 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
     ///
     /// # Panics
     /// Panics if the length of `out` is not [`MARK_LEN`](Self::MARK_LEN).
-    fn encode_mark(mark: &Mark, latest: Timestamp, out: &mut [u8]);
+    fn encode_mark_in(layout: Layout, mark: &Mark, latest: Timestamp, out: &mut [u8]);
 
-    /// Like [`encode_mark`](Self::encode_mark), for a segment with this layout.
-    #[doc(hidden)]
-    fn encode_mark_in(_layout: Layout, mark: &Mark, latest: Timestamp, out: &mut [u8]) {
-        Self::encode_mark(mark, latest, out);
+    /// Like [`encode_mark_in`](Self::encode_mark_in), for a segment of version 2.
+    fn encode_mark(mark: &Mark, latest: Timestamp, out: &mut [u8]) {
+        Self::encode_mark_in(Self::layout(2), mark, latest, out);
     }
 
     /// Returns the length of the frame that begins with `prefix`, from its first
@@ -452,9 +443,9 @@ pub enum DraftError {
     /// The journal is set to format version 1, which has no tags.
     #[error("format version 1 cannot store tags; open the journal with the default version")]
     TagsInVersion1,
-    /// The receiver of the event cannot store tags.
-    #[error("the event has tags, which this bus cannot store yet; upgrade all its parts, or remove the tags")]
-    TagsUnsupported,
+    /// The last tag of an event looks like the id of a request.
+    #[error("tags of the form `strandline.call:ID` are reserved for servers; use another tag")]
+    TagReserved,
     /// The journal belongs to a node of a cluster, which stores only the records of the shared log.
     #[error(
         "the journal belongs to a node of a cluster, and a local write would bypass the other nodes; use `ReplicatedBus::store()`, or publish or submit through the node. To write without the cluster, go back to one machine, or make a copy with `strandline restore --separate`"

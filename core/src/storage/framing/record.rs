@@ -81,8 +81,8 @@ impl Framing for RecordFraming {
         Ok(OVERHEAD + draft.len())
     }
 
-    fn encode(layout: Layout, seq: Seq, now: Timestamp, draft: &[u8], out: &mut BytesMut) {
-        Self::encode_linked((layout, Links::NONE), seq, now, (draft, Tags::NONE), out);
+    fn tags<'a: 'a>(_: &'a [u8]) -> Tags<'a> {
+        Tags::NONE
     }
 
     fn links(frame: &[u8]) -> Links {
@@ -94,13 +94,7 @@ impl Framing for RecordFraming {
         links
     }
 
-    fn encode_linked(
-        (_, links): (Layout, Links),
-        seq: Seq,
-        _: Timestamp,
-        (draft, _): (&[u8], Tags<'_>),
-        out: &mut BytesMut,
-    ) {
+    fn encode_linked((_, links): (Layout, Links), seq: Seq, _: Timestamp, draft: &[u8], out: &mut BytesMut) {
         let length = links.join(draft.len());
         let start = out.len();
         let mut head = [0; PAYLOAD_AT];
@@ -119,7 +113,7 @@ impl Framing for RecordFraming {
         now
     }
 
-    fn encode_mark(mark: &Mark, _: Timestamp, mut out: &mut [u8]) {
+    fn encode_mark_in(_: Layout, mark: &Mark, _: Timestamp, mut out: &mut [u8]) {
         assert_eq!(out.len(), Self::MARK_LEN, "a mark has a fixed length");
         let mut body = [0u8; Self::MARK_LEN - 4];
         {

@@ -8,7 +8,7 @@ use core::hash::{Hash, Hasher};
 use core::iter::Skip;
 use core::str::Split;
 
-use super::event::{check_label, erased_payload, is_erased_payload};
+use super::event::check_label;
 use super::{DraftError, EventDraft, EventFraming, Framing};
 use crate::side::{Identify, Identity};
 use crate::{CallId, PAYLOAD_BYTES_MAX, Timestamp};
@@ -37,14 +37,21 @@ pub(super) fn contains_tag(stored: &[u8], tag: &str) -> bool {
 /// This value also shows whether its event [is erased](Self::is_erased). Comparisons ignore that.
 #[derive(Clone, Copy, Default)]
 pub struct Tags<'a> {
-    pub(super) stored: &'a str,
+    stored: &'a str,
     /// For an erased event, its identity or no bytes.
     pub(super) remains: Option<&'a [u8]>,
+    /// Whether these are tags as a program reads them, and not [verbatim](Self::verbatim) ones.
+    is_shown: bool,
 }
 
 impl<'a> Tags<'a> {
     /// The tags of an event that has none.
-    pub const NONE: Self = Self { stored: "", remains: None };
+    pub const NONE: Self = Self { stored: "", remains: None, is_shown: false };
+
+    /// Returns the tags of a decoded event. They are not parsed until a caller asks for them.
+    pub(super) const fn read(stored: &'a str, remains: Option<&'a [u8]>) -> Self {
+        Self { stored, remains, is_shown: true }
+    }
 
     /// Iterates over the tags.
     pub fn iter(self) -> impl Iterator<Item = &'a str> + Clone {
@@ -54,13 +61,14 @@ impl<'a> Tags<'a> {
     /// Whether one of the tags equals `tag`.
     #[must_use]
     pub fn contains(self, tag: &str) -> bool {
-        contains_tag(self.stored.as_bytes(), tag)
+        contains_tag(self.as_stored().as_bytes(), tag)
     }
 
     /// Whether there are no tags.
     #[must_use]
-    pub const fn is_empty(self) -> bool {
-        self.stored.is_empty()
+    #[inline]
+    pub fn is_empty(self) -> bool {
+        self.as_stored().is_empty()
     }
 
     /// Whether `strandline erase` has removed the payload of the event. The tags themselves are never erased.
@@ -85,37 +93,63 @@ impl<'a> Tags<'a> {
 
     /// Returns the same tags for the event after its erasure.
     pub(crate) fn erased(self, identity: Option<&'a Identity>) -> Self {
-        Self { remains: Some(identity.map_or(&[], Identity::as_slice)), ..self }
+        Self { remains: Some(identity.map_or(&[], Identity::as_slice)), ..self.verbatim() }
     }
 
-    /// Returns the tags as they are stored: each one follows the byte `0x1f`.
+    /// Returns the tags as an append stores them: each one follows the byte `0x1f`.
     #[doc(hidden)]
     #[must_use]
-    pub const fn as_stored(self) -> &'a str {
-        self.stored
+    #[inline]
+    pub fn as_stored(self) -> &'a str {
+        if self.is_shown { before_call(self.stored).unwrap_or(self.stored) } else { self.stored }
     }
 
     /// Reads the result of [`as_stored`](Self::as_stored). Returns `None` if it has text before the first tag.
     pub(crate) fn from_stored(stored: &'a str) -> Option<Self> {
-        (stored.is_empty() || stored.starts_with(TAG_START)).then_some(Self { stored, remains: None })
+        (stored.is_empty() || stored.starts_with(TAG_START)).then_some(Self { stored, ..Self::NONE })
     }
 
     /// Returns the tags that a program has appended. That leaves out a last tag with the id of a request, which a
     /// server has added.
     #[doc(hidden)]
     #[must_use]
-    pub fn without_call(self) -> Self {
-        let split = || {
-            let start = self.stored.len().checked_sub(CallId::TAG_LEN + TAG_START.len_utf8())?;
-            let (own, last) = self.stored.split_at_checked(start)?;
-            CallId::of_tag(last.strip_prefix(TAG_START)?)?;
-            Some(Self { stored: own, ..self })
-        };
-        split().unwrap_or(self)
+    pub const fn without_call(self) -> Self {
+        Self { is_shown: true, ..self }
     }
 
+    /// Returns all stored tags, for an index or an exact copy. They include the id of a request. With them, an append
+    /// stores an erased event as erased, instead of refusing it.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn verbatim(self) -> Self {
+        Self { is_shown: false, ..self }
+    }
+
+    /// Checks that a program may append these tags.
+    ///
+    /// # Errors
+    /// Returns [`DraftError::TagReserved`] if the last tag looks like the id of a request, because readers would not
+    /// get that tag.
+    #[inline]
+    pub fn check_unreserved(self) -> Result<(), DraftError> {
+        if before_call(self.as_stored()).is_some() { Err(DraftError::TagReserved) } else { Ok(()) }
+    }
+
+    /// Whether a program has copied these tags from an erased event. Not every way to a journal can carry the mark.
+    const fn is_copy_of_erased(self) -> bool {
+        self.is_shown && self.is_erased()
+    }
+
+    #[inline]
     pub(super) fn check(self) -> Result<(), DraftError> {
-        let count = self.stored.bytes().filter(|byte| starts_tag(*byte)).count();
+        if self.is_copy_of_erased() {
+            return Err(DraftError::CopyOfErased);
+        }
+        if self.is_empty() {
+            return Ok(());
+        }
+
+        let count = self.as_stored().bytes().filter(|byte| starts_tag(*byte)).count();
         if count > TAGS_MAX {
             return Err(DraftError::TooManyTags { count, max: TAGS_MAX });
         }
@@ -123,18 +157,27 @@ impl<'a> Tags<'a> {
     }
 }
 
+/// Returns the stored tags before the last one, if that is the id of a request.
+#[inline]
+fn before_call(stored: &str) -> Option<&str> {
+    let start = stored.len().checked_sub(CallId::TAG_LEN + TAG_START.len_utf8())?;
+    let (own, last) = stored.split_at_checked(start)?;
+    CallId::of_tag(last.strip_prefix(TAG_START)?)?;
+    Some(own)
+}
+
 impl<'a> IntoIterator for Tags<'a> {
     type Item = &'a str;
     type IntoIter = Skip<Split<'a, char>>;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.stored.split(TAG_START).skip(1)
+        self.as_stored().split(TAG_START).skip(1)
     }
 }
 
 impl PartialEq for Tags<'_> {
     fn eq(&self, other: &Self) -> bool {
-        self.stored == other.stored
+        self.as_stored() == other.as_stored()
     }
 }
 
@@ -142,7 +185,7 @@ impl Eq for Tags<'_> {}
 
 impl Hash for Tags<'_> {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.stored.hash(state);
+        self.as_stored().hash(state);
     }
 }
 
@@ -152,19 +195,7 @@ impl fmt::Debug for Tags<'_> {
     }
 }
 
-/// The records of an atomic batch, each with its tags.
-#[doc(hidden)]
-pub trait Drafts<'a, F: Framing>: ExactSizeIterator<Item = (F::Draft<'a>, Tags<'a>)> + Clone {}
-
-impl<'a, F: Framing, T: ExactSizeIterator<Item = (F::Draft<'a>, Tags<'a>)> + Clone> Drafts<'a, F> for T {}
-
-/// Returns the records of a batch without tags.
-#[doc(hidden)]
-pub fn untagged<'a, F: Framing>(drafts: &[F::Draft<'a>]) -> impl Drafts<'a, F> {
-    drafts.iter().map(|draft| (*draft, Tags::NONE))
-}
-
-/// An event to append that owns its bytes, and can have tags.
+/// An event to append that owns its bytes.
 ///
 /// ```
 /// use strandline_core::OwnedDraft;
@@ -181,8 +212,8 @@ pub struct OwnedDraft {
     payload: Vec<u8>,
     timestamp: Option<Timestamp>,
     remains: Option<Box<[u8]>>,
-    /// Whether it has the payload of an erased event, without being marked as erased.
-    has_lost_mark: bool,
+    /// Whether a program has copied it from an erased event, so that an append refuses it.
+    is_copy_of_erased: bool,
 }
 
 impl OwnedDraft {
@@ -201,7 +232,7 @@ impl OwnedDraft {
             payload: payload.into(),
             timestamp: None,
             remains: None,
-            has_lost_mark: false,
+            is_copy_of_erased: false,
         }
     }
 
@@ -244,28 +275,20 @@ impl OwnedDraft {
     #[must_use]
     pub fn erased(self, identity: Option<Identity>) -> Self {
         let remains = identity.map(Box::from).unwrap_or_default();
-        Self { payload: Vec::new(), remains: Some(remains), has_lost_mark: false, ..self }
+        Self { payload: Vec::new(), remains: Some(remains), is_copy_of_erased: false, ..self }
     }
 
-    /// Returns all fields except the tags, borrowed.
+    /// Returns all fields, including the tags, borrowed.
     #[must_use]
     pub fn as_draft(&self) -> EventDraft<'_> {
         let Self { domain, event_type, source, payload, timestamp, .. } = self;
-        let payload = if self.has_lost_mark { erased_payload() } else { payload };
-        EventDraft { domain: *domain, event_type, source, payload, timestamp: *timestamp }
+        EventDraft { domain: *domain, event_type, source, tags: self.tags(), payload, timestamp: *timestamp }
     }
 
     /// Returns the tags.
     #[must_use]
     pub fn tags(&self) -> Tags<'_> {
-        Tags { stored: &self.tags, remains: self.remains.as_deref() }
-    }
-
-    /// Returns an item of [`Drafts`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn parts(&self) -> (EventDraft<'_>, Tags<'_>) {
-        (self.as_draft(), self.tags())
+        Tags { stored: &self.tags, remains: self.remains.as_deref(), is_shown: self.is_copy_of_erased }
     }
 
     /// Returns the length of the frame.
@@ -274,17 +297,19 @@ impl OwnedDraft {
     /// Returns a [`DraftError`] if no journal can store the event.
     #[doc(hidden)]
     pub fn check(&self) -> Result<usize, DraftError> {
-        EventFraming::measure_tagged(self.parts(), PAYLOAD_BYTES_MAX)
+        EventFraming::measure(self.as_draft(), PAYLOAD_BYTES_MAX)
     }
 }
 
 impl From<EventDraft<'_>> for OwnedDraft {
     fn from(draft: EventDraft<'_>) -> Self {
-        let EventDraft { domain, event_type, source, payload, timestamp } = draft;
+        let EventDraft { domain, event_type, source, tags, payload, timestamp } = draft;
         Self {
             domain,
             timestamp,
-            has_lost_mark: is_erased_payload(payload),
+            tags: tags.as_stored().into(),
+            remains: tags.remains.map(Box::from),
+            is_copy_of_erased: tags.is_copy_of_erased(),
             ..Self::new(event_type, source, payload)
         }
     }

@@ -96,7 +96,7 @@ impl EventIndex {
     pub(crate) fn note(&mut self, event: &Event<'_>, frame: &[u8], offset: u64) {
         self.last_digest = digest_of(frame, offset);
         self.digest = self.digest.wrapping_add(self.last_digest);
-        let tags = EventFraming::tags(frame);
+        let tags = event.tags.verbatim();
         if !tags.is_empty() {
             for tag in tags {
                 self.tags.push(tag.as_bytes(), self.offsets.len());

@@ -439,7 +439,7 @@ impl IdentityBuilder {
             && let Ok(position) = u32::try_from(self.events.first.until(event.seq))
         {
             self.digest = self.digest.wrapping_add(digest_of(bytes, offset));
-            let Some(identity) = EventFraming::tags(bytes).identity(event.payload, self.identify) else {
+            let Some(identity) = event.tags.identity(event.payload, self.identify) else {
                 return;
             };
             let mut entry = [0; ENTRY_LEN];

@@ -8,7 +8,7 @@ use core::ops::Range;
 use bytes::BytesMut;
 
 use super::unwritten::UnwrittenIndex;
-use crate::{CommitId, Drafts, Framing, Layout, Links, Seq, Timestamp};
+use crate::{CommitId, Framing, Layout, Links, Seq, Timestamp};
 
 /// Minimum distance in bytes between two record positions that a commit stores for the sparse index.
 const POINT_STRIDE: usize = 64 * 1024;
@@ -83,7 +83,7 @@ impl Queue {
         layout: Layout,
         seq: Seq,
         now: Timestamp,
-        drafts: impl Drafts<'a, F>,
+        drafts: impl ExactSizeIterator<Item = F::Draft<'a>> + Clone,
         len: usize,
         bytes_max: usize,
     ) -> CommitId {
@@ -110,14 +110,14 @@ impl Queue {
         let Some(open) = self.commits.back_mut() else { return self.last_id };
         debug_assert_eq!(open.end, seq, "the records of a commit have no gap");
         let count = drafts.len();
-        for (index, (draft, tags)) in drafts.enumerate() {
+        for (index, draft) in drafts.enumerate() {
             let at = open.records::<F>().len();
             if open.points.last().is_none_or(|(_, last)| at - last >= POINT_STRIDE) {
                 open.points.push((open.end, at));
             }
             open.newest_at = at;
             let links = Links::at(index, count);
-            F::encode_linked((layout, links), open.end, now, (draft, tags), &mut open.frames);
+            F::encode_linked((layout, links), open.end, now, draft, &mut open.frames);
             open.end = open.end.next();
             open.latest = open.latest.max(Some(F::time(draft, now)));
             self.pending += open.records::<F>().len() - at;

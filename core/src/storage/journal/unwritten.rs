@@ -212,8 +212,8 @@ fn judge<'a>(wanted: Wanted<'_>, frame: &'a [u8]) -> Option<Match<'a>> {
     }
 
     let event = EventFraming::decode(frame)?;
-    let tags = EventFraming::tags(frame);
-    wanted.selects(event.domain, event.source, event.event_type, tags).then_some(Ok((event.seq, frame)))
+
+    wanted.selects(event.domain, event.source, event.event_type, event.tags).then_some(Ok((event.seq, frame)))
 }
 
 #[cfg(test)]
@@ -256,7 +256,7 @@ mod tests {
             let tag = format!("request:{request}");
             let condition = Condition::unmatched(Query::tagged("shop").tag(&tag), Seq::ZERO);
             let event = OwnedDraft::new("t", "s", "").tag("shop").tag(&tag);
-            journal.append_tagged_if(NOW, &condition, [event.parts()].into_iter()).unwrap();
+            journal.append_if(NOW, &condition, [event.as_draft()].into_iter()).unwrap();
             let expected = if request <= 64 { request + 1 } else { 1 };
             assert_eq!(decoded(&journal, condition.query()), expected);
         }

@@ -9,34 +9,29 @@ use crate::base::content::is_same_cloud_event;
 use crate::base::content::json::is_same_value;
 use crate::{EventDraft, Tags};
 
-/// An event with its tags.
-type Parts<'a> = (EventDraft<'a>, Tags<'a>);
-
 /// Whether a CloudEvent repeats the original that has its source and id.
 #[must_use]
-pub fn repeats_cloud_event(new: Parts<'_>, original: Parts<'_>) -> bool {
-    let ((event, _), (stored, stored_tags)) = (new, original);
-    let has_same_meaning = if stored_tags.is_erased() {
+pub fn repeats_cloud_event(event: EventDraft<'_>, stored: EventDraft<'_>) -> bool {
+    let has_same_meaning = if stored.tags.is_erased() {
         event.event_type == stored.event_type
     } else {
         is_same_cloud_event(event.payload, stored.payload)
     };
-    has_same_meaning && has_same_readers(new, original)
+    has_same_meaning && has_same_readers(event, stored)
 }
 
 /// Whether an event of an append repeats the one at its place in the stored append with the same id.
-pub(crate) fn repeats_appended(new: Parts<'_>, original: Parts<'_>) -> bool {
-    let ((event, _), (stored, stored_tags)) = (new, original);
+pub(crate) fn repeats_appended(event: EventDraft<'_>, stored: EventDraft<'_>) -> bool {
     event.event_type == stored.event_type
         && event.source == stored.source
-        && has_same_readers(new, original)
-        && (stored_tags.is_erased() || is_same_value(event.payload, stored.payload))
+        && has_same_readers(event, stored)
+        && (stored.tags.is_erased() || is_same_value(event.payload, stored.payload))
 }
 
 /// Whether two events have the same domain and the same set of tags.
-fn has_same_readers((one, one_tags): Parts<'_>, (other, other_tags): Parts<'_>) -> bool {
+fn has_same_readers(one: EventDraft<'_>, other: EventDraft<'_>) -> bool {
     let set_of = |tags| BTreeSet::from_iter(Tags::without_call(tags));
-    one.domain == other.domain && set_of(one_tags) == set_of(other_tags)
+    one.domain == other.domain && set_of(one.tags) == set_of(other.tags)
 }
 
 #[cfg(test)]
@@ -77,7 +72,7 @@ mod tests {
         let numbered = || (0..).zip(meanings).flat_map(|(at, all)| all.iter().map(move |event| (at, event)));
         for (new_at, new) in numbered() {
             for (stored_at, stored) in numbered() {
-                let is_repeat = repeats_cloud_event(new.parts(), stored.parts());
+                let is_repeat = repeats_cloud_event(new.as_draft(), stored.as_draft());
                 assert_eq!(is_repeat, new_at == stored_at, "meanings {new_at} and {stored_at}");
             }
         }
@@ -87,9 +82,9 @@ mod tests {
     fn any_data_repeats_an_erased_original_with_the_same_type_and_tags() {
         let erased = event("t", "").tag("a").erased(Some([1; 16]));
         for repeats in [repeats_cloud_event, repeats_appended] {
-            assert!(repeats(event("t", r#","data":7"#).tag("a").parts(), erased.parts()));
-            assert!(!repeats(event("u", "").tag("a").parts(), erased.parts()));
-            assert!(!repeats(event("t", "").parts(), erased.parts()));
+            assert!(repeats(event("t", r#","data":7"#).tag("a").as_draft(), erased.as_draft()));
+            assert!(!repeats(event("u", "").tag("a").as_draft(), erased.as_draft()));
+            assert!(!repeats(event("t", "").as_draft(), erased.as_draft()));
         }
     }
 }

@@ -16,7 +16,7 @@ use super::notice::{NOTICE_TYPE, SOURCE, emptied_notice, with_payload};
 use crate::store::InvalidRequest;
 use crate::store::forgery::check_unforged;
 use crate::store::named::{CHECKPOINT_TYPE, NAMES_TYPE, Name};
-use crate::{Event, EventDraft, OwnedDraft, Seq, Tags, Timestamp};
+use crate::{Event, EventDraft, OwnedDraft, Seq, Timestamp};
 
 /// A warning has at most this many names.
 const SHOWN_MAX: usize = 10;
@@ -121,9 +121,9 @@ impl Copies {
     }
 }
 
-fn follower_of(EventDraft { domain, event_type, source, payload, .. }: EventDraft<'_>) -> Option<Name> {
+fn follower_of(EventDraft { domain, event_type, source, tags, payload, .. }: EventDraft<'_>) -> Option<Name> {
     let timestamp = Timestamp::default();
-    Name::of_checkpoint(&Event { seq: Seq::ZERO, timestamp, domain, event_type, source, payload })
+    Name::of_checkpoint(&Event { seq: Seq::ZERO, timestamp, domain, event_type, source, tags, payload })
 }
 
 fn changed_notice(event: EventDraft<'_>) -> Option<String> {
@@ -135,7 +135,7 @@ fn changed_notice(event: EventDraft<'_>) -> Option<String> {
 /// Its number would not do, because the producer may have given that id to another event. The kept hash of the old id
 /// would let every reader confirm a guess. The time tells the events of different stores apart.
 #[must_use]
-pub fn erased_id(event: &Event<'_>, tags: Tags<'_>) -> Option<String> {
-    tags.kept_identity()?;
+pub fn erased_id(event: &Event<'_>) -> Option<String> {
+    event.tags.kept_identity()?;
     Some(format!("strandline.erased:{}:{}", event.seq, event.timestamp.as_millis()))
 }

@@ -55,7 +55,7 @@ pub fn renumbered_notice(draft: &OwnedDraft) -> Option<OwnedDraft> {
 }
 
 pub(super) fn with_payload(draft: &OwnedDraft, payload: &str) -> OwnedDraft {
-    OwnedDraft::from(EventDraft { payload: payload.as_bytes(), ..draft.as_draft() }).tagged(draft.tags())
+    OwnedDraft::from(EventDraft { payload: payload.as_bytes(), ..draft.as_draft() })
 }
 
 /// Returns the payload of a notice without its numbers. On its way, the notice may have got other spacing, or become

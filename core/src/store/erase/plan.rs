@@ -10,7 +10,7 @@ use super::notice::{NOTICE_TYPE, numbers_in_notice};
 use super::numbers::Numbers;
 use crate::storage::framing::RawLabels;
 use crate::store::named::{CHECKPOINT_TYPE, Checkpoint, Name, State, is_work};
-use crate::{Batch, Event, EventFraming, Filter, Framing as _, LOST_TYPE, Query, Seq, Tags};
+use crate::{Batch, Event, EventFraming, Filter, Framing as _, LOST_TYPE, Query, Seq};
 
 /// The beginning of each payload that the recorders for Python's library `eventsourcing` store.
 const EVENTSOURCING: &[u8] = br#"{"eventsourcing":"#;
@@ -193,9 +193,9 @@ impl Plan {
         if !self.may_be_pending(&(batch.first()..batch.end())) {
             return;
         }
-        for (event, tags) in batch.records().tagged().filter(|(event, _)| self.events.contains(event.seq)) {
+        for event in batch.records().filter(|event| self.events.contains(event.seq)) {
             for FollowerPlace { name, through, query } in &self.followers {
-                if event.seq > *through && query.as_ref().is_none_or(|query| query.matches(&event, tags)) {
+                if event.seq > *through && query.as_ref().is_none_or(|query| query.matches(&event)) {
                     *self.pending.entry(name.clone()).or_default() += 1;
                 }
             }
@@ -241,10 +241,10 @@ impl Planner {
             }
 
             let event = EventFraming::decode(frame).expect("a batch has only verified frames");
-            let tags = EventFraming::tags(frame);
+
             self.note_own(&event);
-            if may_be_chosen && self.choice.query.matches(&event, tags) {
-                self.choose(&event, tags)?;
+            if may_be_chosen && self.choice.query.matches(&event) {
+                self.choose(&event)?;
             }
         }
         Ok(())
@@ -287,7 +287,7 @@ impl Planner {
         }
     }
 
-    fn choose(&mut self, event: &Event<'_>, tags: Tags<'_>) -> Result<(), Unerasable> {
+    fn choose(&mut self, event: &Event<'_>) -> Result<(), Unerasable> {
         let is_named = self.awaited.remove(&event.seq);
         let is_protected =
             !is_work(event) || event.event_type == LOST_TYPE || numbers_in_notice(event).is_some();
@@ -302,13 +302,13 @@ impl Planner {
         plan.unmatched_types.remove(event.event_type);
         plan.unmatched_sources.remove(event.source);
         plan.announced.insert(event.seq);
-        if tags.is_erased() {
+        if event.is_erased() {
             plan.already_erased += 1;
             return Ok(());
         }
         plan.events.insert(event.seq);
         plan.types.add(event.event_type);
-        for tag in tags.without_call().iter().filter(|tag| !self.choice.names_tag(tag)) {
+        for tag in event.tags.iter().filter(|tag| !self.choice.names_tag(tag)) {
             plan.other_tags.add(tag);
         }
         Ok(())

@@ -203,10 +203,9 @@ impl<'a> Rewriter<'a> {
     }
 
     fn add_erased(&mut self, event: Event<'_>, frame: &[u8]) {
-        let tags = EventFraming::tags(frame);
         // No frame may grow, or else its atomic batch could exceed the limit. Each CloudEvent is longer than its identity.
         let identity = (self.stamp.identify)(event.payload).filter(|it| it.len() <= event.payload.len());
-        let erased = (EventDraft { payload: &[], ..event.into() }, tags.erased(identity.as_ref()));
+        let erased = EventDraft { tags: event.tags.erased(identity.as_ref()), payload: &[], ..event.into() };
         let place = (self.layout, EventFraming::links(frame));
         EventFraming::encode_linked(place, event.seq, event.timestamp, erased, &mut self.out);
 

@@ -87,7 +87,7 @@ impl<Id: Ord + Copy> Interests<Id> {
             Label { field: Field::Type, value: event_type.as_bytes() },
             Label { field: Field::Domain, value: &domain_bytes },
         ]);
-        labels.extend(tags.iter().map(|tag| Label { field: Field::Tag, value: tag.as_bytes() }));
+        labels.extend(tags.verbatim().iter().map(|tag| Label { field: Field::Tag, value: tag.as_bytes() }));
         labels.sort_unstable();
         labels.dedup();
 

@@ -21,9 +21,7 @@ pub use part::{Part, PartStep};
 use waiting::{News, Waiting};
 
 use crate::storage::framing::records_in;
-use crate::{
-    EventFraming, Framing as _, History, Monotonic, OPEN_END, Position, Query, ReadError, Seq, Trims, View,
-};
+use crate::{EventFraming, History, Monotonic, OPEN_END, Position, Query, ReadError, Seq, Trims, View};
 
 /// A feed reports progress without a match at most this often, because its caller may store each position.
 pub(crate) const PROGRESS_MS: u64 = 200;
@@ -239,13 +237,8 @@ impl<W> Feeds<W> {
         let mut next = new.start;
         while next < new.end {
             let commit = view.tail().find_even_oversized(next)?;
-            for (_, frame, event) in records_in::<EventFraming>(&commit.frames) {
-                let ids = self.idle.matching(
-                    event.domain,
-                    event.source,
-                    event.event_type,
-                    EventFraming::tags(frame),
-                );
+            for (_, _, event) in records_in::<EventFraming>(&commit.frames) {
+                let ids = self.idle.matching(event.domain, event.source, event.event_type, event.tags);
                 matches_left = matches_left.checked_sub(ids.len())?;
                 matched.extend(ids);
             }

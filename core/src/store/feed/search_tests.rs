@@ -6,7 +6,7 @@ use bytes::BytesMut;
 
 use super::*;
 use crate::storage::index::{EventIndex, TailCommit};
-use crate::{Links, OwnedDraft, SegmentId, SegmentView, Timestamp};
+use crate::{Framing as _, Links, OwnedDraft, SegmentId, SegmentView, Timestamp};
 
 /// Adds 100 idle feeds, and commits an event for each user. Returns how many feeds have to search the index.
 fn searches(users: &[u32], tail_bytes_max: usize) -> usize {
@@ -25,7 +25,7 @@ fn searches(users: &[u32], tail_bytes_max: usize) -> usize {
     for user in users {
         let event = OwnedDraft::new("t", "s", "").tag("tenant:1").tag(&format!("user:{user}"));
         let time = Timestamp::from_millis(1);
-        EventFraming::encode_linked((layout, Links::at(0, 1)), end, time, event.parts(), &mut frames);
+        EventFraming::encode_linked((layout, Links::at(0, 1)), end, time, event.as_draft(), &mut frames);
         end = end.next();
     }
     let segment = view.last_mut().unwrap();

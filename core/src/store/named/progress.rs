@@ -97,8 +97,8 @@ fn check_returned(events: &[OwnedDraft]) -> Result<usize, InvalidRequest> {
 
 /// Returns the type of a returned event that the handler would get, although its query does not name that type.
 fn unintended_match<'a>(query: &Query, events: &'a [OwnedDraft]) -> Option<&'a str> {
-    events.iter().map(OwnedDraft::parts).find_map(|(event, tags)| {
-        let is_match = query.selects(event.domain, event.source, event.event_type, tags);
+    events.iter().map(OwnedDraft::as_draft).find_map(|event| {
+        let is_match = query.selects(event.domain, event.source, event.event_type, event.tags);
         (is_match && !query.names_type(event.event_type)).then_some(event.event_type)
     })
 }

@@ -31,6 +31,7 @@ fn the_examples_of_the_format_are_what_a_follower_writes() {
         domain: 1,
         event_type: "invoice.issued",
         source: "/billing",
+        tags: crate::Tags::NONE,
         payload: b"",
     };
     let expected = Checkpoint {
@@ -58,7 +59,15 @@ fn only_the_payload_of_a_checkpoint_changes_its_landmark() {
     let landmark = |event_type, payload| {
         let source = "/strandline/follower/mailer";
         let timestamp = Timestamp::from_millis(7);
-        Landmark::of(&Event { seq: Seq::new(8), timestamp, domain: 1, event_type, source, payload })
+        Landmark::of(&Event {
+            seq: Seq::new(8),
+            timestamp,
+            domain: 1,
+            event_type,
+            source,
+            tags: crate::Tags::NONE,
+            payload,
+        })
     };
     assert_ne!(landmark(CHECKPOINT_TYPE, b"1"), landmark(CHECKPOINT_TYPE, b"2"));
     assert_eq!(landmark("pin.set", b"1"), landmark("pin.set", b"2"));

@@ -289,7 +289,7 @@ fn a_trim_of_earlier_events_does_not_disturb_a_delivery() {
     let Delivery::Events(batch) = harness.bus.poll_delivery(connection, harness.events.view()) else {
         panic!()
     };
-    assert!(batch.tagged().map(|(event, _)| event.seq.get()).eq(3..=4));
+    assert!(batch.events().map(|event| event.seq.get()).eq(3..=4));
     assert_eq!((batch.last().get(), batch.end().get()), (4, 5));
 }
 

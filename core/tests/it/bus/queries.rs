@@ -98,7 +98,7 @@ fn queries_and_replays_return_the_matches_of_an_atomic_batch_together() {
     // The two matches of a batch are too far apart for one read, and the batch is longer than any read.
     let (wanted, other) = (EventDraft::new("t", "a", b""), EventDraft::new("t", "b", &[0; 300_000]));
     for _ in 0..3 {
-        harness.events.append_atomic(wall(0), &[wanted, other, wanted, other]).unwrap();
+        harness.events.append_atomic(wall(0), [wanted, other, wanted, other].into_iter()).unwrap();
     }
     harness.append(other, 1);
     let (filter, expected) = (Filter::all().source("a"), [[1, 3], [5, 7], [9, 11]]);
@@ -192,7 +192,7 @@ fn a_query_by_tags_pauses_between_segments() {
     // Each event fills a segment.
     for tag in ["a", "b", "a"] {
         let draft = OwnedDraft::new("t", "s", [0; 1_500]).tag(tag);
-        harness.events.append_tagged(wall(0), std::iter::once(draft.parts())).unwrap();
+        harness.events.append(wall(0), draft.as_draft()).unwrap();
     }
     crate::disk::drain(&mut harness.events, &mut harness.events_disk);
     let view = harness.events.view();
@@ -208,7 +208,7 @@ fn a_query_by_tags_pauses_between_segments() {
         }
     }
     assert_eq!(batches.iter().map(|batch| batch.records().count()).collect::<Vec<_>>(), [0, 1]);
-    let (event, tags) = batches[1].tagged().next().unwrap();
+    let event = batches[1].records().next().unwrap();
     let cursors = [cursor, by("a", None), by("b", Some(wall(1)..wall(2)))];
-    assert_eq!(cursors.map(|cursor| cursor.selects(&event, tags)), [true, false, false]);
+    assert_eq!(cursors.map(|cursor| cursor.selects(&event)), [true, false, false]);
 }

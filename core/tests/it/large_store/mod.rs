@@ -48,7 +48,7 @@ impl Large {
         store.journal.set_index_home(home);
         let events = Vec::from_iter((1..=(sealed + 1) * events_each).map(event));
         for (second, batch) in (1..).zip(events.chunks(usize::try_from(events_each).unwrap())) {
-            store.journal.append_tagged(at(1_000 * second), batch.iter().map(OwnedDraft::parts)).unwrap();
+            store.journal.append_atomic(at(1_000 * second), batch.iter().map(OwnedDraft::as_draft)).unwrap();
             store.run();
         }
         let mut large = Self { store, events, files: BTreeMap::new(), needs: Vec::new() };
@@ -149,9 +149,9 @@ impl Large {
     /// Returns the retained matches without an index.
     fn scan(&self, query: &Query) -> Vec<u64> {
         let matches = (1..).zip(&self.events).filter(|(seq, event)| {
-            let (draft, tags) = event.parts();
+            let draft = event.as_draft();
             *seq >= self.store.view().first().get()
-                && query.selects(draft.domain, draft.source, draft.event_type, tags)
+                && query.selects(draft.domain, draft.source, draft.event_type, draft.tags)
         });
         matches.map(|(seq, _)| seq).collect()
     }

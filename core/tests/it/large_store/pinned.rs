@@ -66,9 +66,8 @@ impl Large {
             }
             match cursor.poll(self.store.view()) {
                 QueryStep::Events(batch) => {
-                    let selected =
-                        batch.records().tagged().filter(|(event, tags)| cursor.selects(event, *tags));
-                    seen.extend(selected.map(|(event, _)| event.seq.to_string()));
+                    let selected = batch.records().filter(|event| cursor.selects(event));
+                    seen.extend(selected.map(|event| event.seq.to_string()));
                 }
                 QueryStep::Missing(gap) => seen.push(format!("{}-{} {:?}", gap.from, gap.to, gap.count)),
                 QueryStep::Read(read) => {

@@ -58,7 +58,15 @@ fn settings_may_reach_each_limit_but_not_exceed_it() {
 #[test]
 fn only_a_checkpoint_belongs_to_a_name() {
     let owner = |event_type, source| {
-        let event = Event { seq: Seq::new(1), timestamp: at(1), domain: 1, event_type, source, payload: b"" };
+        let event = Event {
+            seq: Seq::new(1),
+            timestamp: at(1),
+            domain: 1,
+            event_type,
+            source,
+            tags: strandline_core::Tags::NONE,
+            payload: b"",
+        };
         Name::of_checkpoint(&event)
     };
     assert_eq!(owner(CHECKPOINT_TYPE, "/strandline/follower/mailer"), Some(name("mailer")));

@@ -98,7 +98,7 @@ impl World {
     }
 
     pub(super) fn append(&mut self, batch: Vec<OwnedDraft>) {
-        self.store.journal.append_tagged(at(1), batch.iter().map(OwnedDraft::parts)).unwrap();
+        self.store.journal.append_atomic(at(1), batch.iter().map(OwnedDraft::as_draft)).unwrap();
         self.store.run();
         self.batches.push(batch);
     }

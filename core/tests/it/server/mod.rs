@@ -57,7 +57,7 @@ impl Server {
     }
 
     fn write(&mut self, batch: &[OwnedDraft]) {
-        self.store.journal.append_tagged(at(1), batch.iter().map(OwnedDraft::parts)).unwrap();
+        self.store.journal.append_atomic(at(1), batch.iter().map(OwnedDraft::as_draft)).unwrap();
         self.store.run();
     }
 

@@ -61,7 +61,7 @@ pub(super) fn compare_records<F: Copied>(
     let mut ours = Fingerprints { reader, known: VecDeque::new() };
 
     let mut compared = EarlierFile::new(file.id, None);
-    let (found, search) = read_segment::<F, BackupError>(to, name, file, next, |found, frame| {
+    let (found, search) = read_segment::<F, BackupError>(to, name, file, next, |found, _| {
         compared.has_unknown |= match &found {
             Salvaged::Unreadable { .. } => true,
             Salvaged::Invalid(range) => !range.is_zero,
@@ -74,7 +74,7 @@ pub(super) fn compare_records<F: Copied>(
                 _ => BackupError::Corrupt { segment: file.id, offset: 0 },
             })?;
             if let Some(original) = known {
-                compared.compare(F::seq(record), F::fingerprint(record, F::tags(frame)), original);
+                compared.compare(F::seq(record), F::fingerprint(record), original);
             }
         }
         Ok(())
@@ -99,8 +99,8 @@ impl<F: Copied> Fingerprints<F> {
                 Some((known, fingerprint)) => return Ok((*known == seq).then_some(*fingerprint)),
                 None => {
                     let ReadStep::Records(batch) = self.reader.next_batch()? else { return Ok(None) };
-                    let known = |(record, tags)| (F::seq(record), F::fingerprint(record, tags));
-                    self.known.extend(batch.records().tagged().map(known));
+                    let known = |record| (F::seq(record), F::fingerprint(record));
+                    self.known.extend(batch.records().map(known));
                 }
             }
         }

@@ -13,7 +13,7 @@ use strandline_core::names::FileName;
 use strandline_core::session::Setup;
 use strandline_core::{
     Config, CorrectedBit, EventFraming, FramingKind, InvalidRange, IoFailure, JournalName, ReadUpTo,
-    RecordFraming, ScanOptions, SegmentId, Seq, Tags, Timestamp,
+    RecordFraming, ScanOptions, SegmentId, Seq, Timestamp,
 };
 
 use crate::directory::copy::compare::salt_of;
@@ -322,7 +322,7 @@ impl<'a, F: Copied> SalvageWriter<'a, F> {
 
             let mut batches = WholeBatches::new(file.first());
             let (mut found, search) = source.read_frames::<F, _>(file, |found, frame| match found {
-                Salvaged::Record(record) if keeps_partial => self.take(&[(record, F::tags(frame))]),
+                Salvaged::Record(record) if keeps_partial => self.take(&[record]),
                 Salvaged::Record(_) => self.take(&batches.push::<F>(frame)),
                 other => {
                     self.note(&file.name, &other);
@@ -341,7 +341,7 @@ impl<'a, F: Copied> SalvageWriter<'a, F> {
 
         let placeholders = self.accounts.end_files().map_err(|error| self.impossible(error))?;
         for _ in 0..placeholders {
-            self.append(&[(F::lost(self.time), Tags::NONE)])?;
+            self.append(&[F::lost(self.time)])?;
         }
         Ok(())
     }
@@ -380,31 +380,31 @@ impl<'a, F: Copied> SalvageWriter<'a, F> {
     }
 
     /// Copies the records of a whole batch.
-    fn take<'r>(&mut self, records: &[(F::Record<'r>, Tags<'r>)]) -> Result<(), BackupError> {
+    fn take(&mut self, records: &[F::Record<'_>]) -> Result<(), BackupError> {
         let mut copied = Vec::new();
-        for (record, tags) in records {
+        for record in records {
             self.tail = None;
-            let take = self.accounts.take::<F>(*record, *tags).map_err(|error| self.impossible(error))?;
+            let take = self.accounts.take::<F>(*record).map_err(|error| self.impossible(error))?;
             let time = F::as_event(record).map(|event| event.timestamp);
             for _ in 0..take.placeholders {
                 let placeholder = F::lost(self.time.or(time));
-                self.append(&[(placeholder, Tags::NONE)])?;
+                self.append(&[placeholder])?;
             }
             if take.is_copied {
                 self.time = time;
-                copied.push((*record, *tags));
+                copied.push(*record);
             }
         }
 
         if copied.len() > 1 {
-            let drafts: Vec<_> = copied.iter().map(|(record, tags)| (F::draft(*record), *tags)).collect();
-            if self.journal()?.core.check_tagged(drafts.iter().copied()).is_ok() {
+            let drafts: Vec<_> = copied.iter().map(|record| F::draft(*record)).collect();
+            if self.journal()?.core.check(drafts.iter().copied()).is_ok() {
                 return self.append(&drafts);
             }
         }
 
-        for (record, tags) in copied {
-            let (appended, change) = F::copy(record, tags, |draft, tags| self.append(&[(draft, tags)]));
+        for record in copied {
+            let (appended, change) = F::copy(record, |draft| self.append(&[draft]));
             if let Some(change) = &change {
                 self.changed += 1;
                 (self.notes)(self.name, SalvageNote::Changed(change));
@@ -428,11 +428,11 @@ impl<'a, F: Copied> SalvageWriter<'a, F> {
         }
     }
 
-    fn append<'r>(&mut self, drafts: &[(F::Draft<'r>, Tags<'r>)]) -> Result<(), BackupError> {
+    fn append(&mut self, drafts: &[F::Draft<'_>]) -> Result<(), BackupError> {
         let config = self.config;
         let to = self.to;
         let journal = self.journal()?;
-        let appended = journal.core.append_tagged(config.opened_at, drafts.iter().copied());
+        let appended = journal.core.append_atomic(config.opened_at, drafts.iter().copied());
         if journal.core.pending_bytes() >= config.commit_bytes_max {
             journal.drain().map_err(|poison| to.failed()(poison.failure))?;
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use strandline_core::{Condition, ConditionError, Drafts, EventFraming, Framing, Seq, Timestamp, untagged};
+use strandline_core::{Condition, ConditionError, EventDraft, EventFraming, Framing, Seq, Timestamp};
 
 use crate::clock::timestamp;
 use crate::journal::commit::SharedOutcome;
@@ -22,11 +22,10 @@ impl<F: Framing> JournalState<F> {
         Ok(())
     }
 
-    pub(super) fn append_atomic(&mut self, drafts: &[F::Draft<'_>]) -> Result<Pending, AppendError> {
-        self.append_tagged(untagged::<F>(drafts))
-    }
-
-    pub(super) fn append_tagged<'a>(&mut self, drafts: impl Drafts<'a, F>) -> Result<Pending, AppendError> {
+    pub(super) fn append_atomic<'a>(
+        &mut self,
+        drafts: impl ExactSizeIterator<Item = F::Draft<'a>> + Clone,
+    ) -> Result<Pending, AppendError> {
         // The clock is read under the lock, so that timestamps rise with the sequence numbers.
         let (last, commit) = self.append_with_timestamp(timestamp(), drafts)?;
         Ok(Pending::stored(last, Arc::clone(commit)))
@@ -36,9 +35,9 @@ impl<F: Framing> JournalState<F> {
     pub(super) fn append_with_timestamp<'a>(
         &mut self,
         now: Timestamp,
-        drafts: impl Drafts<'a, F>,
+        drafts: impl ExactSizeIterator<Item = F::Draft<'a>> + Clone,
     ) -> Result<(Seq, &Arc<SharedOutcome>), AppendError> {
-        let accepted = self.core()?.append_tagged(now, drafts)?;
+        let accepted = self.core()?.append_atomic(now, drafts)?;
         Ok((accepted.seq, self.note_accepted(accepted.commit)))
     }
 }
@@ -47,7 +46,7 @@ impl JournalState<EventFraming> {
     pub(super) fn append_if<'a>(
         &mut self,
         condition: Option<&Condition>,
-        drafts: impl Drafts<'a, EventFraming>,
+        drafts: impl ExactSizeIterator<Item = EventDraft<'a>> + Clone,
     ) -> Result<Pending, AppendError> {
         self.append_at(timestamp(), condition, drafts)
     }
@@ -56,13 +55,13 @@ impl JournalState<EventFraming> {
         &mut self,
         now: Timestamp,
         condition: Option<&Condition>,
-        drafts: impl Drafts<'a, EventFraming>,
+        drafts: impl ExactSizeIterator<Item = EventDraft<'a>> + Clone,
     ) -> Result<Pending, AppendError> {
         let Some(condition) = condition else {
             let (last, commit) = self.append_with_timestamp(now, drafts)?;
             return Ok(Pending::stored(last, Arc::clone(commit)));
         };
-        match self.core()?.append_tagged_if(now, condition, drafts) {
+        match self.core()?.append_if(now, condition, drafts) {
             Ok(accepted) => {
                 let commit = self.note_accepted(accepted.commit);
                 Ok(Pending::stored(accepted.seq, Arc::clone(commit)))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use strandline_core::{Drafts, Framing, Seq, Tags};
+use strandline_core::{Framing, Seq};
 
 use crate::clock::timestamp;
 use crate::journal::Journal;
@@ -47,9 +47,7 @@ impl<F: Framing> Journal<F> {
         drafts: impl IntoIterator<Item = F::Draft<'a>>,
     ) -> Result<Option<Seq>, AppendAllError> {
         // The iterator may hold a large array. In a debug build, each move would copy it on the stack.
-        self.append_tagged_batches(
-            drafts.into_iter().by_ref().map(|draft| std::iter::once((draft, Tags::NONE))),
-        )
+        self.append_batches(drafts.into_iter().by_ref().map(std::iter::once))
     }
 
     /// Works like [`append_all`](Self::append_all), but each item is an atomic batch.
@@ -57,9 +55,9 @@ impl<F: Framing> Journal<F> {
     /// # Errors
     /// Returns an [`AppendAllError`] with the number of records that were acknowledged before the failure.
     #[doc(hidden)]
-    pub fn append_tagged_batches<'a>(
+    pub fn append_batches<'a>(
         &self,
-        batches: impl Iterator<Item = impl Drafts<'a, F>>,
+        batches: impl Iterator<Item = impl ExactSizeIterator<Item = F::Draft<'a>> + Clone>,
     ) -> Result<Option<Seq>, AppendAllError> {
         let shared = self.shared();
         let mut shares = Vec::new();
@@ -85,7 +83,7 @@ impl<F: Framing> Journal<F> {
 /// Passes the records to the core. If too many bytes wait for a commit, this blocks until there is room.
 fn accept<'a, F: Framing>(
     shared: &Shared<F>,
-    batches: impl Iterator<Item = impl Drafts<'a, F>>,
+    batches: impl Iterator<Item = impl ExactSizeIterator<Item = F::Draft<'a>> + Clone>,
     shares: &mut Vec<CommitShare>,
 ) -> Result<(), AppendError> {
     let mut state = shared.try_lock()?;

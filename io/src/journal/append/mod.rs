@@ -23,7 +23,7 @@ mod tests;
 
 use std::ops::Range;
 
-use strandline_core::{Drafts, Framing, Seq};
+use strandline_core::{Framing, Seq};
 
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
@@ -34,11 +34,14 @@ impl<F: Framing> Journal<F> {
     /// # Errors
     /// Returns an [`AppendError`] if the journal can never store the batch, or has stopped.
     #[doc(hidden)]
-    pub fn check_tagged<'a>(&self, drafts: impl Drafts<'a, F>) -> Result<(), AppendError> {
+    pub fn check<'a>(
+        &self,
+        drafts: impl ExactSizeIterator<Item = F::Draft<'a>> + Clone,
+    ) -> Result<(), AppendError> {
         self.shared().process.check()?;
         let mut state = self.shared().lock();
         state.check_poison()?;
-        Ok(state.core()?.check_tagged(drafts)?)
+        Ok(state.core()?.check(drafts)?)
     }
 }
 

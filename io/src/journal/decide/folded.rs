@@ -235,8 +235,8 @@ impl<'a, H: Host> FoldedDecision<'a, H> {
         let host = self.turn.host;
         let offer = self.turn.offer(drafts, |journal, _| {
             let states = self.members.iter().map(|member| (member.state.query(), member.seen));
-            let parts = drafts.iter().map(OwnedDraft::parts);
-            let accepted = journal.core.append_decided(host.timestamp(), states, parts)?;
+            let events = drafts.iter().map(OwnedDraft::as_draft);
+            let accepted = journal.core.append_decided(host.timestamp(), states, events)?;
             match accepted {
                 Some(accepted) => journal.wait = Some(Wait::Acknowledged(accepted.commit)),
                 // After a rollback, states leave out unwritten events, so another attempt would be outdated too.

@@ -27,7 +27,7 @@ fn query(bus: &EventBus, by: Query) -> Vec<u64> {
         || true,
         EventQuery::default(),
         by,
-        |found, _| {
+        |found| {
             let Found::Event(event) = found else { panic!("{found:?}") };
             numbers.push(event.seq.get());
             ControlFlow::Continue(())
@@ -107,6 +107,6 @@ fn a_query_that_nobody_wants_reads_no_further() {
     let bus = bank.serve(Verify::Quick).unwrap();
     bank.take_bytes_read();
     let is_wanted = || bank.bytes_read.load(Ordering::Relaxed) == 0;
-    bus.query_while(is_wanted, EventQuery::default(), account(), |found, _| panic!("{found:?}")).unwrap();
+    bus.query_while(is_wanted, EventQuery::default(), account(), |found| panic!("{found:?}")).unwrap();
     assert!(bank.take_bytes_read() <= 1_024);
 }

@@ -6,7 +6,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::content::content_of;
+
 use strandline_core::{
     Batch, Cursor, CursorStep, Event, EventFraming, Framing, ReadError, ReadUpTo, RecordFraming, Seq, Tags,
     Timestamp, Trims,
@@ -34,6 +34,7 @@ impl OwnedEvent {
             domain: 0,
             event_type: "",
             source: "",
+            tags: Tags::NONE,
             payload: &[],
         };
         // The journal has verified the frame, so it can be decoded, and `none` is never returned.
@@ -74,14 +75,7 @@ impl OwnedEvent {
     /// recognises a repeated request.
     #[must_use]
     pub fn tags(&self) -> Tags<'_> {
-        self.stored_tags().without_call()
-    }
-
-    /// Returns all tags, including the one that a server has added. A copy of the event needs these.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn stored_tags(&self) -> Tags<'_> {
-        EventFraming::tags(&self.frame)
+        self.as_event().tags
     }
 
     /// Returns the data of the event, whether it was appended with the library or published over HTTP. A fold
@@ -111,7 +105,7 @@ impl OwnedEvent {
     /// ```
     #[must_use]
     pub fn content(&self) -> Cow<'_, [u8]> {
-        content_of(self.payload())
+        self.as_event().content()
     }
 
     /// Returns the payload, exactly as it was appended. For an event that was published as a CloudEvent, that is
@@ -125,7 +119,7 @@ impl OwnedEvent {
     /// fields are as before.
     #[must_use]
     pub fn is_erased(&self) -> bool {
-        self.stored_tags().is_erased()
+        self.as_event().is_erased()
     }
 
     /// Returns whether the next event of the journal belongs to the same atomic batch. That event need not
@@ -139,7 +133,6 @@ impl OwnedEvent {
 impl PartialEq for OwnedEvent {
     fn eq(&self, other: &Self) -> bool {
         self.as_event() == other.as_event()
-            && self.tags() == other.tags()
             && self.is_erased() == other.is_erased()
             && self.continues_batch() == other.continues_batch()
     }
@@ -153,7 +146,7 @@ impl fmt::Debug for OwnedEvent {
         if self.is_erased() {
             f.write_str(" (erased)")?;
         }
-        if self.tags().is_empty() { Ok(()) } else { write!(f, " with the tags {:?}", self.tags()) }
+        Ok(())
     }
 }
 
@@ -383,7 +376,7 @@ mod tests {
     fn only_the_stored_tags_have_the_tag_of_a_request() {
         let event = first_of(&[draft(&["a", CALL])]);
         assert!(event.tags().iter().eq(["a"]));
-        assert!(event.stored_tags().iter().eq(["a", CALL]));
+        assert!(event.as_event().tags.verbatim().iter().eq(["a", CALL]));
         assert!(!format!("{event:?}").contains(CALL));
         assert!(first_of(&[draft(&[CALL, "a"])]).tags().iter().eq([CALL, "a"]));
     }

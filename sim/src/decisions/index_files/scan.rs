@@ -34,11 +34,11 @@ impl FullScan {
     /// Applies a query to each event from `first` on.
     pub(super) fn search(&self, query: &Query, first: Seq) -> Expected {
         let mut expected = Expected { matches: Vec::new(), lost: Vec::new(), first };
-        let read = self.0.each_tagged(first, |event, tags| {
+        let read = self.0.each(first, |event| {
             if event.event_type == LOST_TYPE {
                 expected.lost.push(event.seq);
             }
-            if query.selects(event.domain, event.source, event.event_type, tags) {
+            if query.selects(event.domain, event.source, event.event_type, event.tags) {
                 expected.matches.push(event.seq);
             }
             Ok(())

@@ -126,7 +126,7 @@ impl Writer {
             } else {
                 let len = pick(&mut self.random, &[1, 1, 1, 2, 5]);
                 let drafts: Vec<_> = (0..len).map(|_| draft(&mut contents, has_tags)).collect();
-                self.opened.core.append_tagged(time, drafts.iter().map(OwnedDraft::parts))
+                self.opened.core.append_atomic(time, drafts.iter().map(OwnedDraft::as_draft))
             };
             accepted.expect("the journal has room");
         }

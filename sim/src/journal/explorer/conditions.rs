@@ -37,7 +37,7 @@ pub(super) fn append(
     records: &[Tagged],
 ) -> Result<Result<Accepted, AppendError>, Broken> {
     let (drafts, items, at, view) = (drafts(records), items(records), records[0].0.at, journal.view());
-    let drafts = drafts.iter().map(OwnedDraft::parts);
+    let drafts = drafts.iter().map(OwnedDraft::as_draft);
     let any = items[1..].iter().fold(query(&items[0]), |any, item| any.or(query(item)));
     let is_match = |event: &Submitted, has: &[&str]| {
         items.iter().any(|(source, tags)| {
@@ -47,7 +47,7 @@ pub(super) fn append(
     let (first, durable_end, end) = (view.first(), view.durable_end(), view.written_end());
     for after in (first.get().saturating_sub(2)..end.get()).map(Seq::new) {
         let changes = oracle.events_after(after, is_match);
-        let decided = journal.append_tagged_if(at, &Condition::unmatched(any.clone(), after), drafts.clone());
+        let decided = journal.append_if(at, &Condition::unmatched(any.clone(), after), drafts.clone());
         let is_right = match decided {
             Ok(_) => changes.is_empty() && !oracle.has_trimmed_after(after, first),
             Err(ConditionError::Append(error)) => return Ok(Err(error)),
@@ -69,5 +69,5 @@ pub(super) fn append(
             return Ok(Ok(accepted));
         }
     }
-    Ok(journal.append_tagged(at, drafts))
+    Ok(journal.append_atomic(at, drafts))
 }

@@ -47,13 +47,14 @@ pub(crate) fn read<F: SimFraming>(
     loop {
         match cursor.poll(view) {
             CursorStep::Records(batch) => {
-                for (record, tags) in batch.records().tagged() {
+                for record in batch.records() {
                     if F::seq(record) != next {
                         let detail =
                             format!("the cursor returned record {} instead of {next}", F::seq(record));
                         return Err(Check::EveryReaderAgrees.broken(detail));
                     }
                     machine.world.oracle.check_record::<F>(record)?;
+                    let tags = F::as_event(&record).map_or(strandline_core::Tags::NONE, |event| event.tags);
                     machine.world.oracle.check_tags(next, tags)?;
                     next = next.next();
                 }

@@ -146,13 +146,11 @@ impl<'a, F: SimFraming> Running<'a, F> {
                 Some(events) if is_atomic => {
                     conditions::append(events, &self.machine.world.oracle, &records)?
                 }
-                Some(events) => {
-                    events.append_tagged(first.at, conditions::drafts(&records).iter().map(OwnedDraft::parts))
+                Some(events) => events
+                    .append_atomic(first.at, conditions::drafts(&records).iter().map(OwnedDraft::as_draft)),
+                None => {
+                    self.journal.append_atomic(first.at, records.iter().map(|(record, _)| F::draft(record)))
                 }
-                None => self.journal.append_atomic(
-                    first.at,
-                    &records.iter().map(|(record, _)| F::draft(record)).collect::<Vec<_>>(),
-                ),
             };
             match accepted {
                 Ok(Accepted { seq, commit }) => {

@@ -141,6 +141,7 @@ mod tests {
             domain: record.domain,
             event_type: &record.event_type,
             source: &record.source,
+            tags: strandline_core::Tags::NONE,
             payload: &record.payload,
         };
         assert!(EventFraming::matches(read, &record));

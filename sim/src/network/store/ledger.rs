@@ -79,9 +79,9 @@ struct Recorded {
 /// Returns the durable events after a number, or none if the disk has crashed.
 fn read_after(machine: &Machine, after: u64) -> Vec<Recorded> {
     let mut events = Vec::new();
-    let read = machine.events.each_tagged(Seq::new(after + 1), |event, tags| {
-        let untagged = OwnedDraft::new(event.event_type, event.source, event.payload.to_vec());
-        let draft = tags.iter().fold(untagged, |draft, tag| draft.tag(tag));
+    let read = machine.events.each(Seq::new(after + 1), |event| {
+        let draft =
+            OwnedDraft::new(event.event_type, event.source, event.payload).tagged(event.tags.verbatim());
         events.push(Recorded {
             event: Match::new(event.seq.get(), event.payload),
             time: event.timestamp,

@@ -137,10 +137,10 @@ impl Node {
         let mut state = copy.now();
         let mut batch = Vec::new();
         for event in (state.machine.end()..=last).filter_map(|seq| ledger.eras.current().get(seq)) {
-            batch.push(event.draft.parts());
+            batch.push(event.draft.as_draft());
             if !event.continues {
                 let drafts = std::mem::take(&mut batch).into_iter();
-                let accepted = state.machine.events.journal.append_tagged(event.time, drafts);
+                let accepted = state.machine.events.journal.append_atomic(event.time, drafts);
                 accepted.expect("the log has accepted the same batch");
                 state.machine.run().expect("the disk of a node has no faults");
             }

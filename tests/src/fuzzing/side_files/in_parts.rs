@@ -24,7 +24,7 @@ pub(super) fn check(mut journal: Opened<EventFraming>, is_sound: bool) {
         }
     }
     let time = Timestamp::from_millis(9_000);
-    journal.core.append_tagged(time, [event(0).parts()].into_iter()).expect("the event is valid");
+    journal.core.append(time, event(0).as_draft()).expect("the event is valid");
     journal.close().expect("the disk works");
     assert!(store_last_index(&unshared(&mut journal), 0), "a close has stored no index");
 }

@@ -29,7 +29,10 @@ static SOUND: LazyLock<DiskState> = LazyLock::new(|| {
     for number in (0..EVENTS).step_by(2) {
         let time = Timestamp::from_millis(i64::from(number % 97) * 60);
         let batch = [event(number), event(number + 1)];
-        journal.core.append_tagged(time, batch.iter().map(OwnedDraft::parts)).expect("the events are valid");
+        journal
+            .core
+            .append_atomic(time, batch.iter().map(OwnedDraft::as_draft))
+            .expect("the events are valid");
         if number % 50 == 48 {
             journal.drain().expect("the disk works");
         }
@@ -65,8 +68,8 @@ fn queries() -> [Query; 4] {
 fn scan(query: &Query) -> Vec<Seq> {
     static ALL: LazyLock<Vec<OwnedDraft>> = LazyLock::new(|| (0..EVENTS).map(event).collect());
     let is_match = |event: &OwnedDraft| {
-        let (draft, tags) = event.parts();
-        query.selects(draft.domain, draft.source, draft.event_type, tags)
+        let draft = event.as_draft();
+        query.selects(draft.domain, draft.source, draft.event_type, draft.tags)
     };
     (1..).zip(&*ALL).filter(|(_, event)| is_match(event)).map(|(seq, _)| Seq::new(seq)).collect()
 }

@@ -20,7 +20,7 @@ static SOUND: LazyLock<DiskState> = LazyLock::new(|| {
     let mut journal = open_with(&disk, Verify::Quick, SEGMENT_BYTES);
     for number in 0..EVENTS {
         let time = Timestamp::from_millis(1);
-        journal.core.append_tagged(time, [event(number).parts()].into_iter()).expect("the event is valid");
+        journal.core.append(time, event(number).as_draft()).expect("the event is valid");
         if number % 25 == 24 {
             journal.drain().expect("the disk works");
         }

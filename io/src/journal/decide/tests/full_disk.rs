@@ -43,7 +43,7 @@ fn a_read_contains_the_events_that_were_accepted_before_it() {
     let counts = Counts::new(9);
     stall(&disk, &journal);
     drop(
-        journal.append_tagged_nowait(None, event("a").unwrap().iter().map(crate::OwnedDraft::parts)).unwrap(),
+        journal.append_if_nowait(None, event("a").unwrap().iter().map(crate::OwnedDraft::as_draft)).unwrap(),
     );
     let mut read = pin!(journal.read_state_async(counts.of("a")));
     let early = poll(read.as_mut());
