@@ -7,7 +7,7 @@ use strandline::session::{Session, SessionJournal};
 use strandline::{Engine, ReadError, ReadStep, Seq};
 use strandline_core::cluster::{
     Admitted, Beginning, Candidate, JoinError, LogEnd, LogUnavailable, Numbered, OwnCommands, PositionError,
-    SharedLog, Standing, Status, begin_session_log, compare_commands, join_session, recall_commands,
+    SharedLog, Status, StoredSeat, begin_session_log, compare_commands, join_session, recall_commands,
 };
 
 use crate::error::ClusterOpenError;
@@ -28,12 +28,12 @@ impl<E: Engine + Send + 'static> LocalSession<'_, E> {
         self,
         log: &impl SharedLog,
         network: &impl Network,
-        standing: Standing,
+        stored_seat: StoredSeat,
     ) -> Result<(LogEnd, Admitted), ClusterOpenError> {
         let end = join_session(log, &self).await.map_err(about_commands)?;
         let label = read_label(network).await.map_err(PositionError::from)?;
         let candidate = Candidate {
-            standing: &standing,
+            stored_seat: &stored_seat,
             label: label.as_ref(),
             position: end.position,
             is_from_other_log: false,
@@ -121,9 +121,9 @@ pub(crate) async fn rejoin<E: Engine + Send + 'static, L: SharedLog, N: Network>
     let log = &link.log.clone();
     let network = &link.network.clone();
     let setup = &LocalSession(session).setup()?;
-    let find = |Attempt { first, standing }| async move {
+    let find = |Attempt { first, stored_seat }| async move {
         begin(log, Some(session), setup, first, replaces).await?;
-        LocalSession(session).find_in(log, network, standing).await
+        LocalSession(session).find_in(log, network, stored_seat).await
     };
     let (end, admitted) = link.search(find, &mut status).await?;
     if !link.is_alone {

@@ -1,8 +1,8 @@
 //! Refuses to run a directory alone while its cluster runs.
 
 use strandline::tools::{
-    check_not_renamed, read_membership, read_standing, rival_nodes, sight_log, write_membership,
-    write_standing,
+    check_not_renamed, observe_log, read_membership, read_stored_seat, rival_nodes, write_membership,
+    write_stored_seat,
 };
 use strandline::{Disk, Seq, random_seed};
 use strandline_core::cluster::{ClusterAddress, Membership, SharedLog};
@@ -31,9 +31,9 @@ fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
 
 /// Notes that the node of a custom log continues alone from `end` on. Nothing can be asked about such a log.
 fn leave_custom_log(disk: &dyn Disk, end: Seq) -> Result<(), String> {
-    let Some(mut standing) = read_standing(disk)? else { return Ok(()) };
-    standing.claim(end, random_seed());
-    write_standing(disk, &standing)
+    let Some(mut stored_seat) = read_stored_seat(disk)? else { return Ok(()) };
+    stored_seat.claim(end, random_seed());
+    write_stored_seat(disk, &stored_seat)
 }
 
 impl<L: SharedLog, N: Network> Cluster<L, N> {
@@ -48,7 +48,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         };
         let running = |stored: &Membership| rival_nodes(stored, running_nodes(&stored.address));
         if Self::is_alone() {
-            let warning = stored.go_alone(running(&stored), &sight_log(&stored), end, random_seed());
+            let warning = stored.go_alone(running(&stored), &observe_log(&stored), end, random_seed());
             let warning = warning.map_err(refused)?;
             check_not_renamed(&stored).map_err(refused)?;
             tracing::warn!("{warning}");
@@ -70,7 +70,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         stored.check_stopped(&running(&stored).unwrap_or_default()).map_err(refused)?;
         let is_renamed = is_empty
             && stored
-                .check_move(&joined, &sight_log(&stored), self.end_of_log(&stored), end)
+                .check_move(&joined, &observe_log(&stored), self.end_of_log(&stored), end)
                 .map_err(refused)?;
         tracing::warn!(
             "moving the directory from the cluster `{}` to `{}` at {}, with the numbers before {end}",

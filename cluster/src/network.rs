@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use strandline_core::HistoryId;
-use strandline_core::cluster::{ClusterAddress, Contact, Label, LogLabel, LogUnavailable, OtherLog};
+use strandline_core::cluster::{ClusterAddress, Label, LogConnection, LogLabel, LogUnavailable, OtherLog};
 use strandline_core::remote::StoreIdentity;
 
 /// Sends messages to all other nodes. Messages may get lost, or arrive late or twice.
@@ -19,8 +19,8 @@ pub trait Network: Clone + Send + Sync + 'static {
 
     /// Returns the state of the connection to the servers of the log.
     #[doc(hidden)]
-    fn contact(&self) -> Contact {
-        Contact::Unknown
+    fn connection(&self) -> LogConnection {
+        LogConnection::Unknown
     }
 
     /// Returns the address that the directory of a node remembers.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use strandline::tools::{read_standing, replace_membership, write_membership, write_standing};
+use strandline::tools::{read_stored_seat, replace_membership, write_membership, write_stored_seat};
 use strandline::{Disk, random_seed};
 use strandline_core::cluster::{ClusterAddress, Membership, Registrar};
 use strandline_core::remote::StoreIdentity;
@@ -21,7 +21,7 @@ pub(crate) struct Seat {
 
 impl Seat {
     pub(crate) fn open(node: &str, disk: Arc<dyn Disk>) -> Result<Self, ClusterOpenError> {
-        let stored = read_standing(&*disk).map_err(refused)?.unwrap_or_default();
+        let stored = read_stored_seat(&*disk).map_err(refused)?.unwrap_or_default();
         Ok(Self {
             registrar: Registrar::new(node, stored, instance(), random_seed()),
             disk,
@@ -29,10 +29,10 @@ impl Seat {
         })
     }
 
-    /// Stores the standing, if it has changed.
+    /// Stores the seat and the register, if they have changed.
     pub(crate) fn store(&mut self) -> Result<(), String> {
         if self.registrar.is_unstored() {
-            write_standing(&*self.disk, self.registrar.standing())?;
+            write_stored_seat(&*self.disk, self.registrar.stored_seat())?;
             self.registrar.handle_stored();
         }
         Ok(())
@@ -57,7 +57,7 @@ impl Seat {
     ) -> Result<(), ClusterOpenError> {
         let mut membership = Membership::new(address.unwrap_or_default());
         membership.lineage.identity = identity;
-        membership.standing = self.registrar.standing().clone();
+        membership.stored_seat = self.registrar.stored_seat().clone();
         match replace_membership(&*self.disk, &membership) {
             Ok(()) => self.registrar.handle_stored(),
             Err(why) if self.registrar.must_store() => return Err(refused(why)),

@@ -4,11 +4,11 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use strandline::tools::{manifest_of, read_membership, read_standing, sight_log, write_standing};
+use strandline::tools::{manifest_of, observe_log, read_membership, read_stored_seat, write_stored_seat};
 use strandline::{
     Directory, Disk, EventFraming, RecordFraming, ScanOptions, Seq, Target, inspect_on, random_seed,
 };
-use strandline_core::cluster::{Claim, Label, Report, SharedLog, Sighting, Standing, Takeover};
+use strandline_core::cluster::{Claim, Label, LogObservation, Report, SharedLog, StoredSeat, Takeover};
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
 use strandline_core::{Framing, JournalName, Verify};
 use tokio::time::{Instant, timeout_at};
@@ -35,7 +35,7 @@ pub struct TakenOver {
 
 /// A stopped directory and its log, at one moment.
 struct Situation {
-    standing: Standing,
+    stored_seat: StoredSeat,
     end: Seq,
     is_session: bool,
     is_forced: bool,
@@ -46,7 +46,7 @@ struct Situation {
 impl Situation {
     fn takeover(&self) -> Takeover<'_> {
         Takeover {
-            standing: &self.standing,
+            stored_seat: &self.stored_seat,
             end: self.end,
             is_session: self.is_session,
             is_forced: self.is_forced,
@@ -77,12 +77,12 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         if self.on_runtime(async |cluster| cluster.is_log_lost().await)? {
             self.check_log_is_nowhere(&**disk)?;
             let (claim, given_up) = situation.takeover().of_lost_log().map_err(refused)?;
-            write_standing(&**disk, &claim.standing).map_err(refused)?;
+            write_stored_seat(&**disk, &claim.stored_seat).map_err(refused)?;
             return Ok(TakenOver { end: situation.end, has_closed_log: false, given_up });
         }
 
         let is_session = situation.is_session;
-        write_standing(&**disk, &situation.standing).map_err(refused)?;
+        write_stored_seat(&**disk, &situation.stored_seat).map_err(refused)?;
         let given_up = self.on_runtime(async move |cluster| {
             situation.label = read_label(&cluster.network).await.map_err(|error| error.to_string())?;
             situation.takeover().prepare(&Patient(cluster.log.clone())).await
@@ -93,11 +93,11 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
 
         let mut situation = read_directory(disk, force)?;
         let end = situation.end;
-        let Claim { standing, label } = self.on_runtime(async move |cluster| {
+        let Claim { stored_seat, label } = self.on_runtime(async move |cluster| {
             situation.label = read_label(&cluster.network).await.map_err(|error| error.to_string())?;
             situation.takeover().close(&Patient(cluster.log.clone())).await
         })?;
-        write_standing(&**disk, &standing).map_err(refused)?;
+        write_stored_seat(&**disk, &stored_seat).map_err(refused)?;
         if !self.on_runtime(async |cluster| Ok(write_label(&cluster.network, label).await))? {
             return Err(refused(
                 "the stream is closed, but its metadata cannot be written, so another directory could still run alone; check the permissions of the NATS user, and run this command again".into(),
@@ -126,7 +126,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     /// Refuses a takeover that has only asked the wrong servers for the log.
     fn check_log_is_nowhere(&self, disk: &dyn Disk) -> Result<(), ClusterOpenError> {
         let Some(stored) = read_membership(disk).map_err(refused)? else { return Ok(()) };
-        let Sighting::Found(_) = sight_log(&stored) else { return Ok(()) };
+        let LogObservation::Found(_) = observe_log(&stored) else { return Ok(()) };
         Err(refused(format!(
             "the stream `{}` is not on these servers, but still exists on those of the directory; pass `--servers {}`, with the login of the nodes",
             stored.address.name.escape_debug(),
@@ -167,8 +167,8 @@ fn read_directory(disk: &Arc<dyn Disk>, is_forced: bool) -> Result<Situation, Cl
     let no_node = || {
         refused("the directory belongs to no cluster; pass that of a node, or a restored copy of one".into())
     };
-    let mut standing = read_standing(&**disk).map_err(refused)?.ok_or_else(no_node)?;
-    standing.take_seat(random_seed());
+    let mut stored_seat = read_stored_seat(&**disk).map_err(refused)?.ok_or_else(no_node)?;
+    stored_seat.take_seat(random_seed());
 
     let input = JournalName::own(INPUT);
     let is_session = manifest_of(&**disk, &input).is_some_and(|manifest| manifest.is_session);
@@ -176,7 +176,7 @@ fn read_directory(disk: &Arc<dyn Disk>, is_forced: bool) -> Result<Situation, Cl
         true => end_of::<RecordFraming>(disk, input)?,
         false => end_of::<EventFraming>(disk, JournalName::own(EVENT_JOURNAL))?,
     };
-    Ok(Situation { standing, end, is_session, is_forced, heard: Vec::new(), label: None })
+    Ok(Situation { stored_seat, end, is_session, is_forced, heard: Vec::new(), label: None })
 }
 
 fn end_of<F: Framing>(disk: &Arc<dyn Disk>, journal: JournalName) -> Result<Seq, ClusterOpenError> {

@@ -199,7 +199,7 @@
     <!-- The first number that a restore to an earlier point has left out. The largest number if there is none. -->
     <field name="restoredEnd" id="5" type="uint64" offset="32"/>
   </sbe:message>
-  <!-- Follows Standing and Mark. Can also follow Lineage in the first record of a log, of a session too. -->
+  <!-- Follows StoredSeat and Mark. Can also follow Lineage in the first record of a log, of a session too. -->
   <sbe:message name="Register" id="18" blockLength="0">
     <!-- From the oldest one on. -->
     <group name="epochs" id="1" blockLength="17" dimensionType="groupSizeEncoding">
@@ -221,7 +221,7 @@
     </group>
   </sbe:message>
   <!-- Can follow Lineage in the file of a membership, and follows Answer. Earlier releases ignore it. -->
-  <sbe:message name="Standing" id="19" blockLength="8">
+  <sbe:message name="StoredSeat" id="19" blockLength="8">
     <!-- 0 if the directory has none. -->
     <field name="seat" id="1" type="uint64" offset="0"/>
   </sbe:message>

@@ -11,10 +11,10 @@ use crate::access::{Role, Tokens};
 use crate::client::{ClientError, Received, missed, refusal, sse};
 use crate::fetch::batch::Batch;
 use crate::fetch::request::PageRequest;
-use crate::follow::subscriptions::Acknowledgement;
 use crate::guard::Gate;
 use crate::publish::parse::parse;
-use crate::{Access, CompactRequest, Guard, Origin, Problem, follow, origin, parameters};
+use crate::stream::subscriptions::Acknowledgement;
+use crate::{Access, CompactRequest, Guard, Origin, Problem, origin, parameters, stream};
 
 /// The fields `id`, `event` and `data` of an SSE message.
 pub type SseMessage = (Option<String>, String, String);
@@ -46,7 +46,7 @@ pub fn page_request(
 
 /// Parses a request for a stream.
 pub fn subscribe(headers: &HeaderMap, query: &str) -> Result<SubscribeRequest, Problem> {
-    follow::parse_request(headers, Some(query))
+    stream::parse_request(headers, Some(query))
 }
 
 /// Returns whether the body is a valid acknowledgement.
@@ -85,7 +85,7 @@ pub fn read_refusal(body: &[u8]) -> ClientError {
 pub fn deliver(event: Event<'_>) -> (Bytes, Vec<u8>) {
     let mut page = Batch::new(1, usize::MAX, EventIds::default());
     let _ = page.add(Found::Event(event));
-    (follow::message::encode_event(&event, EventIds::default()), page.finish())
+    (stream::message::encode_event(&event, EventIds::default()), page.finish())
 }
 
 /// Parses a stream that arrives in these pieces. Returns `None` if it is invalid.

@@ -23,7 +23,6 @@ use crate::backend::Backend;
 use crate::body::Bodies;
 use crate::compact;
 use crate::connections::Shutdown;
-use crate::follow::{self, MessageCache, Pace, Streams, subscriptions};
 use crate::guard::{self, Gate, Guard};
 use crate::observe::{self, DiskMeasures, Metrics, RecentShortage};
 use crate::origin::{self, Origin};
@@ -31,6 +30,7 @@ use crate::page;
 use crate::problem::Problem;
 use crate::publish::{self, Published};
 use crate::store::{self, service::StoreService};
+use crate::stream::{self, MessageCache, Pace, Streams, subscriptions};
 use crate::transport::BoxFuture;
 
 /// The settings of a [`Server`].
@@ -257,7 +257,7 @@ fn routes<S: Backend>(shared: Arc<ServerState<S>>) -> Router {
     let host = middleware::from_fn_with_state(Arc::clone(&shared.gate), guard::check_host);
     let count = middleware::from_fn_with_state(Arc::clone(&shared), count_refusals::<S>);
     Router::new()
-        .route(EVENTS, get(follow::subscribe::<S>).head(follow::check_subscription))
+        .route(EVENTS, get(stream::subscribe::<S>).head(stream::check_subscription))
         .route("/v1/subscriptions", get(subscriptions::list::<S>))
         .route("/v1/subscriptions/{name}", delete(subscriptions::remove::<S>))
         .route("/v1/subscriptions/{name}/ack", post(subscriptions::acknowledge::<S>))

@@ -13,12 +13,12 @@ use strandline::core::store::{
 };
 use strandline_wire as wire;
 
-use crate::contact::{Contact, patience_of};
+use crate::client_state::{ClientState, call_timeout_of};
 use crate::failure::{Failure, Kind};
 use crate::pages::{batch_ends_of, linked_in, parse_position, positions_in};
+use crate::progress::{Seen, number_request};
 use crate::request::{Draft, Item, checked, query_of};
 use crate::rows::Rows;
-use crate::standing::{Seen, number_request};
 
 /// A position, or a number.
 #[derive(FromPyObject)]
@@ -72,7 +72,7 @@ pub struct Exchange {
     request: Request,
     number: u64,
     state: remote::Exchange,
-    contact: Py<Contact>,
+    client_state: Py<ClientState>,
 }
 
 #[pymethods]
@@ -82,7 +82,7 @@ impl Exchange {
     fn new(
         fields: RequestFields,
         id: u128,
-        contact: Py<Contact>,
+        client_state: Py<ClientState>,
         timeout: f64,
         waited: f64,
     ) -> Result<Self, Failure> {
@@ -93,18 +93,18 @@ impl Exchange {
             turn: turn.map(CallId),
             is_fresh,
             wait_ms,
-            store: contact.get().step(|contact, _| contact.binding.member()),
+            store: client_state.get().step(|client, _| client.binding.member()),
         };
         request.check().map_err(|error| Kind::ValueError.with(format!("query: {error}")))?;
-        let patience = patience_of(timeout, waited);
+        let call_timeout = call_timeout_of(timeout, waited);
         let state =
-            contact.get().step(|contact, now| remote::Exchange::new(contact, &request, patience, now));
-        Ok(Self { request, number: number_request(), state, contact })
+            client_state.get().step(|client, now| remote::Exchange::new(client, &request, call_timeout, now));
+        Ok(Self { request, number: number_request(), state, client_state })
     }
 
     /// Returns the next step, or raises the error of the call.
     fn next_step(&mut self) -> Result<Step, Failure> {
-        match self.contact.get().step(|contact, now| self.state.next(contact, now)) {
+        match self.client_state.get().step(|client, now| self.state.next(client, now)) {
             Next::End(unanswered) => Err(self.failure_of(unanswered)),
             Next::Pause(ms) => Ok(Step::Pause(ms as f64 / 1000.0)),
             Next::Send { address, expectation, wait_ms, .. } => {
@@ -122,7 +122,7 @@ impl Exchange {
     /// Returns whether the current attempt continues, with these bytes so far.
     fn continues(&mut self, sent: u64, received: u64) -> bool {
         let traffic = Traffic { sent, received };
-        let check = self.contact.get().step(|contact, now| self.state.check(contact, traffic, now));
+        let check = self.client_state.get().step(|client, now| self.state.check(client, traffic, now));
         matches!(check, Check::Wait(_))
     }
 
@@ -131,7 +131,7 @@ impl Exchange {
         let ResponseFields(status, body, identity, seconds, content_type) = response;
         let pause = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         if let Some(asked) = pause.and_then(|pause| AskedPause::of_response(status, &content_type, pause)) {
-            self.contact.get().step(|contact, now| self.state.note_pause(contact, asked, now));
+            self.client_state.get().step(|client, now| self.state.note_pause(client, asked, now));
         }
         let reply = Reply { answer: answer_in(status, &body), statement: identity.parse().ok() };
         self.hear(reply).map(|answer| fields_of(answer, self.number))
@@ -152,7 +152,7 @@ impl Exchange {
     fn hear(&mut self, reply: Reply) -> Option<StoreAnswer> {
         // A fork has the random keys of its parent.
         let random = || strandline::random_seed() ^ u64::from(std::process::id());
-        self.contact.get().step(|contact, now| self.state.hear(contact, &self.request, reply, now, random))
+        self.client_state.get().step(|client, now| self.state.hear(client, &self.request, reply, now, random))
     }
 
     fn failure_of(&self, unanswered: Unanswered) -> Failure {

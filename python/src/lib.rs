@@ -2,7 +2,7 @@
 
 mod binding;
 mod calls;
-mod contact;
+mod client_state;
 mod envelope;
 mod events;
 mod exchange;
@@ -12,6 +12,7 @@ mod matcher;
 mod named;
 mod notices;
 mod pages;
+mod progress;
 mod reader;
 mod receipts;
 mod request;
@@ -19,7 +20,6 @@ mod response;
 mod rows;
 #[cfg(unix)]
 mod server;
-mod standing;
 
 #[pyo3::pymodule]
 mod _native {
@@ -34,7 +34,7 @@ mod _native {
     use crate::binding::{check_store_id, lone_warning};
     use crate::calls::Calls;
     #[pymodule_export]
-    use crate::contact::{Contact, Outage, parse_addresses};
+    use crate::client_state::{ClientState, Outage, parse_addresses};
     #[pymodule_export]
     use crate::envelope::{pack, unpack};
     #[pymodule_export]
@@ -48,6 +48,8 @@ mod _native {
     #[pymodule_export]
     use crate::named::{FollowerSettings, FollowerTask};
     #[pymodule_export]
+    use crate::progress::{DecisionProgress, Seen};
+    #[pymodule_export]
     use crate::reader::Reader;
     #[pymodule_export]
     use crate::receipts::{clock_offset, is_stored};
@@ -56,8 +58,6 @@ mod _native {
     use crate::request::{Request, decode};
     #[pymodule_export]
     use crate::response::usual_response;
-    #[pymodule_export]
-    use crate::standing::{Seen, Standing};
 
     #[pymodule_export]
     const BOOKKEEPING_TYPES: [&str; 2] = strandline::core::store::named::BOOKKEEPING_TYPES;

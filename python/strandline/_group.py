@@ -33,7 +33,7 @@ from typing import Any, Generic, TypeVar, cast
 from . import _arguments as check
 from ._errors import Closed, Conflict, Error, unconfirmed
 from ._loading import Caught, Slot
-from ._native import Matcher, Standing
+from ._native import DecisionProgress, Matcher
 from ._states import Entry, Folded, State
 from ._store import Draft, Moment, Store
 from ._turns import Turn
@@ -76,7 +76,7 @@ class Call:
         self.store = store
         self.rule = rule
         # Counts its defeats, and knows which answers of a server are recent enough for it.
-        self.standing = Standing()
+        self.progress = DecisionProgress()
         # The timeout of a server counts from this time.
         self.since = time.monotonic()
         # Keeps its states between attempts, even if the cache does not.
@@ -407,13 +407,13 @@ class Group(ABC, Generic[S]):
     def _count_conflict(self, is_fresh: bool = True, cause: Error | None = None) -> None:
         """Counts a conflict for each pending call. It will try again, alone after many conflicts, until it fails."""
         for call in self._pending:
-            standing = call.standing
-            standing.note_conflict(is_fresh)
-            if standing.defeats >= GROUPED_ATTEMPTS_MAX:
+            progress = call.progress
+            progress.note_conflict(is_fresh)
+            if progress.defeats >= GROUPED_ATTEMPTS_MAX:
                 call.is_alone = True
-            if standing.is_defeated:
+            if progress.is_defeated:
                 call.outcome = cause or Conflict(
-                    f"the state changed during {standing.defeats} attempts in a row, so nothing was appended; "
+                    f"the state changed during {progress.defeats} attempts in a row, so nothing was appended; "
                     "use decide_on for all appends to this entity, or make the rule faster"
                 )
 

@@ -7,7 +7,7 @@ use clap::Args;
 use serde::Serialize;
 use strandline::bus::EVENT_JOURNAL;
 use strandline::tools::{
-    CopyKind, CopyOutcome, CopyRequest, known_journals, manifest_of, read_membership, served_at, sight_log,
+    CopyKind, CopyOutcome, CopyRequest, known_journals, manifest_of, observe_log, read_membership, served_at,
 };
 use strandline::{BackupError, JournalBackup, ReadStep, open_to_read};
 use strandline_core::cluster::Membership;
@@ -96,7 +96,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     request.verify = flags.verify.into();
     // A node that is ready has all events that the stream had before the copy began.
     let node = membership_of(&flags.directory).filter(|membership| membership.left_at.is_none());
-    let log = node.as_ref().map(sight_log);
+    let log = node.as_ref().map(observe_log);
     let outcome = copy(&request, &flags.directory, &flags.to)?;
 
     let end = membership_of(&flags.to).and_then(|copy| copy.left_at);

@@ -5,7 +5,7 @@ use std::path::Path;
 #[cfg(not(feature = "nats"))]
 use strandline::tools::connected_nodes as running_nodes;
 use strandline::tools::{
-    check_not_renamed, lift_node_refusal, read_membership, rival_nodes, sight_log, write_membership,
+    check_not_renamed, lift_node_refusal, observe_log, read_membership, rival_nodes, write_membership,
 };
 use strandline::{Directory, EventJournal, Seq, random_seed};
 #[cfg(feature = "nats")]
@@ -68,7 +68,7 @@ pub(crate) fn leave_cluster(
         check_not_renamed(&stored).map_err(refused)?;
         let running = rival_nodes(&stored, running_nodes(&stored.address));
         let left = match writes == Writes::Events && Membership::covers(journal.name()) {
-            true => stored.go_alone(running, &sight_log(&stored), end, random_seed()),
+            true => stored.go_alone(running, &observe_log(&stored), end, random_seed()),
             false => stored.leave(running, end),
         };
         let warning = left.map_err(refused)?;

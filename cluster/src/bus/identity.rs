@@ -26,7 +26,7 @@ pub(super) async fn find_entry(
     log: &impl SharedLog,
     network: &impl Network,
     bus: &EventBus,
-    Attempt { first, standing }: Attempt,
+    Attempt { first, stored_seat }: Attempt,
 ) -> Result<Entry, ClusterOpenError> {
     let applicant = applicant_of(bus)?;
     let earlier = applicant.lineage.identity;
@@ -45,7 +45,7 @@ pub(super) async fn find_entry(
 
     let label = read_label(network).await.map_err(PositionError::from)?;
     let candidate = Candidate {
-        standing: &standing,
+        stored_seat: &stored_seat,
         label: label.as_ref(),
         position: joining.position(),
         is_from_other_log: earlier.zip(identity).is_some_and(|(earlier, logged)| earlier != logged),

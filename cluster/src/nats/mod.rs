@@ -28,7 +28,7 @@ use async_nats::connection::State;
 use async_nats::jetstream::stream;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use strandline_core::cluster::{ClusterAddress, Contact};
+use strandline_core::cluster::{ClusterAddress, LogConnection};
 use tokio::time::timeout;
 
 use self::address::Addresses;
@@ -232,12 +232,12 @@ impl Network for NatsNetwork {
         NatsReceiver { network: self.clone(), messages }
     }
 
-    fn contact(&self) -> Contact {
+    fn connection(&self) -> LogConnection {
         if self.client.connection_state() != State::Connected {
-            return Contact::Closed;
+            return LogConnection::Closed;
         }
         let received_bytes = self.client.statistics().in_bytes.load(Ordering::Relaxed);
-        Contact::Open { received_bytes }
+        LogConnection::Open { received_bytes }
     }
 
     fn address(&self) -> Option<ClusterAddress> {

@@ -44,7 +44,7 @@ impl Subscription {
         let end = self.connection.as_mut()?.dropped_end.take()?;
         let gap = SubscriptionGap::of_dropped(events.origin(), end)?;
         self.delivered = self.delivered.max(gap.to);
-        self.given.note_gap(&gap);
+        self.deliveries.note_gap(&gap);
         Some(gap)
     }
 

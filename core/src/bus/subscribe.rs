@@ -409,7 +409,7 @@ impl Subscription {
             let count = events.possible_matches(&self.filter, gap.from, gap.end).exact();
             gap.count = if resume_from <= gap.end { count } else { None };
         }
-        self.given.note_new_filter();
+        self.deliveries.note_new_filter();
         self.touch(Unrecorded::Everything);
     }
 
@@ -526,7 +526,7 @@ impl Subscription {
         self.latest_connection = number;
         let was_open = self.connection.is_some();
         let last = if undelivered.is_none() { Some(from.previous()) } else { None };
-        self.given.note_connection(was_open, last);
+        self.deliveries.note_connection(was_open, last);
         self.connection =
             Some(Connection { number, cursor, phase, awaits_acks, undelivered, dropped_end: None });
     }

@@ -5,9 +5,9 @@ use alloc::sync::Arc;
 use core::fmt;
 use core::ops::Range;
 
+use super::deliveries::Deliveries;
 use super::event_cursor::EventCursor;
 use super::gap::{GapReason, RecordedGap, SubscriptionGap};
-use super::given::Given;
 use super::lifecycle::{SubscriptionState, Trigger, next_state};
 use super::position::{Passed, ResumePoint};
 use super::record::{Presence, Record, Recorded};
@@ -81,7 +81,7 @@ pub(super) struct Subscription {
     /// The number of the newest connection, which may have ended. 0 if no subscriber has connected since the
     /// bus was opened.
     pub(super) latest_connection: u64,
-    pub(super) given: Given,
+    pub(super) deliveries: Deliveries,
     /// The dropped events at the end of the gap that did not match the filter.
     pub(super) unmatched: Range<Seq>,
     /// The exclusive end of the events that were dropped before the subscriber requested all, until it acknowledges
@@ -159,7 +159,7 @@ impl Subscription {
             reported_gap: None,
             connection: None,
             latest_connection: 0,
-            given: Given::default(),
+            deliveries: Deliveries::default(),
             dropped_end: None,
             unmatched: Range::default(),
             history: None,
@@ -340,7 +340,7 @@ impl Subscription {
                 connection.undelivered = None;
             }
         }
-        self.given.note_acknowledged(sequence);
+        self.deliveries.note_acknowledged(sequence);
 
         if !resumes {
             return Acknowledged::Stored;
@@ -370,7 +370,7 @@ impl Subscription {
         let report = RecordedGap { from, count, ..gap }.report(end, more);
         assert!(report.resume_after.next() >= gap.end, "a report reaches the end of the recorded gap");
 
-        self.given.note_gap(&report);
+        self.deliveries.note_gap(&report);
         self.known_end = end;
         connection.cursor = EventCursor::new(report.resume_after.next());
         connection.undelivered = Some(Undelivered { from, lost: count, reported: Some(report.resume_after) });

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use bytes::{BufMut as _, Bytes, BytesMut};
 
 use super::record::{SCHEMA, checksum};
-use super::{Lineage, Standing};
+use super::{Lineage, StoredSeat};
 use crate::base::sbe::{Template, put_data};
 use crate::bus::record::{group, put_group};
 use crate::directory::{EVENT_JOURNAL, INPUT};
@@ -48,8 +48,8 @@ pub struct Membership {
     pub left_at: Option<Seq>,
     /// The store of a bus.
     pub lineage: Lineage,
-    /// The stored seat and register. Read them with [`standing`](Self::standing).
-    pub standing: Standing,
+    /// The stored seat and register. Read them with [`stored_seat`](Self::stored_seat).
+    pub stored_seat: StoredSeat,
 }
 
 impl Membership {
@@ -60,13 +60,13 @@ impl Membership {
     #[must_use]
     pub const fn new(address: ClusterAddress) -> Self {
         let lineage = Lineage { identity: None, restored_end: None };
-        Self { address, left_at: None, lineage, standing: Standing::NONE }
+        Self { address, left_at: None, lineage, stored_seat: StoredSeat::NONE }
     }
 
-    /// Whether the membership has only a standing. Nobody can ask such a cluster, so it blocks no writer.
+    /// Whether the membership has only a stored seat. Nobody can ask such a cluster, so it blocks no writer.
     #[must_use]
     pub fn is_of_custom_log(&self) -> bool {
-        self.address == ClusterAddress::default() && self.standing != Standing::NONE
+        self.address == ClusterAddress::default() && self.stored_seat != StoredSeat::NONE
     }
 
     /// Whether the log of a cluster numbers the records of this journal.
@@ -79,7 +79,11 @@ impl Membership {
     /// refused only while nodes are seen.
     #[must_use]
     pub fn of_copy(&self, end: Seq) -> Self {
-        Self { left_at: Some(self.first_own(end)), standing: self.standing_of_copy(end), ..self.clone() }
+        Self {
+            left_at: Some(self.first_own(end)),
+            stored_seat: self.stored_seat_of_copy(end),
+            ..self.clone()
+        }
     }
 
     /// Checks that the directory is a copy, or has left its cluster. A writer then only needs [stopped](Self::check_stopped)
@@ -193,7 +197,7 @@ impl Membership {
         let have_all_answered = running.is_ok() && !streams.is_empty() && streams.iter().all(Option::is_some);
         if have_all_answered {
             let others = format!("the other directories of the cluster `{name}`");
-            let doubt = match self.standing.is_claimed() {
+            let doubt = match self.stored_seat.is_claimed() {
                 true => "",
                 false => {
                     "ACKNOWLEDGED EVENTS MAY BE LOST. This directory has not taken over, so the cluster will lack any later events of its other nodes. Keep their directories until `strandline stat` shows that none has more events than this one had; if you have run `strandline cluster takeover` on another directory, erase there instead. Also, "
@@ -227,12 +231,12 @@ impl Membership {
             put_group(addresses.iter().map(String::as_str), &mut out);
         }
         put_data(self.address.name.as_bytes(), &mut out);
-        let has_standing = self.standing != Standing::NONE;
-        if has_standing || self.lineage != Lineage::default() {
+        let has_stored_seat = self.stored_seat != StoredSeat::NONE;
+        if has_stored_seat || self.lineage != Lineage::default() {
             self.lineage.encode(&mut out);
         }
-        if has_standing {
-            self.standing.encode(&mut out);
+        if has_stored_seat {
+            self.stored_seat.encode(&mut out);
         }
         out.put_u32_le(checksum(&out));
         out.freeze()
@@ -255,8 +259,8 @@ impl Membership {
         let monitors = group(&mut rest, "monitors").ok()?;
         let name = rest.text("name").ok()?.into();
         let (lineage, rest) = Lineage::decode(rest.rest).ok()?;
-        let standing = if rest.is_empty() { Standing::NONE } else { Standing::decode(rest).ok()? };
-        Some(Self { address: ClusterAddress { name, servers, monitors }, left_at, lineage, standing })
+        let stored_seat = if rest.is_empty() { StoredSeat::NONE } else { StoredSeat::decode(rest).ok()? };
+        Some(Self { address: ClusterAddress { name, servers, monitors }, left_at, lineage, stored_seat })
     }
 }
 

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 
-use super::contact::{Contact, Silence};
+use super::connection::{LogConnection, Silence};
 use super::health::{CUT_OFF, Condition, Health};
 use super::log::{AppendFailure, LogState, LogUnavailable};
 use super::peers::Peers;
@@ -122,9 +122,9 @@ impl Monitor {
     }
 
     /// Takes the state of the connection. Returns whether the health needs a new [assessment](Self::assess).
-    pub fn handle_contact(&mut self, now: Monotonic, contact: Contact) -> bool {
+    pub fn handle_connection(&mut self, now: Monotonic, connection: LogConnection) -> bool {
         let was_cut_off = self.silence.is_cut_off();
-        self.silence.handle_contact(now, contact);
+        self.silence.handle_connection(now, connection);
         self.silence.is_cut_off() != was_cut_off
     }
 

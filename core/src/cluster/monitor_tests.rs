@@ -1,7 +1,9 @@
 //! A node that is cut off says so, and one that is only slow stays ready.
 
 use crate::Monotonic;
-use crate::cluster::{Activity, AppendFailure, Checked, Contact, Health, LogState, Monitor, Role, Status};
+use crate::cluster::{
+    Activity, AppendFailure, Checked, Health, LogConnection, LogState, Monitor, Role, Status,
+};
 
 /// The progress of a log in which each record has one event.
 #[derive(Clone, Copy, Default)]
@@ -40,22 +42,22 @@ fn first_trouble(observe: impl Fn(&mut Monitor, u64) -> Progress) -> Option<u64>
 
 #[test]
 fn a_node_is_cut_off_while_its_connection_is_closed_or_has_been_silent_for_a_second() {
-    let open = |received_bytes| Contact::Open { received_bytes };
+    let open = |received_bytes| LogConnection::Open { received_bytes };
     let mut monitor = Monitor::default();
     monitor.handle_echo();
     let mut was_cut_off = false;
-    for (times, contact, is_cut_off) in [
+    for (times, connection, is_cut_off) in [
         (0..1_000, open(1), false),
         (1_000..2_000, open(1), true),
         (2_000..2_200, open(2), false),
         // The node itself has not run meanwhile.
         (9_000..9_600, open(2), false),
-        (9_600..9_800, Contact::Closed, true),
+        (9_600..9_800, LogConnection::Closed, true),
         (9_800..10_000, open(3), false),
-        (10_000..15_000, Contact::Unknown, false),
+        (10_000..15_000, LogConnection::Unknown, false),
     ] {
         for ms in times.step_by(100) {
-            let has_changed = monitor.handle_contact(Monotonic::from_millis(ms), contact);
+            let has_changed = monitor.handle_connection(Monotonic::from_millis(ms), connection);
             let health = assess(&mut monitor, ms, Progress::default());
             assert_eq!(health.is_cut_off(), is_cut_off, "{ms}");
             assert_eq!(health.trouble().is_some(), is_cut_off, "{ms}");
@@ -68,7 +70,7 @@ fn a_node_is_cut_off_while_its_connection_is_closed_or_has_been_silent_for_a_sec
 #[test]
 fn a_connection_without_an_echo_may_be_silent() {
     let trouble = first_trouble(|monitor, ms| {
-        monitor.handle_contact(Monotonic::from_millis(ms), Contact::Open { received_bytes: 1 });
+        monitor.handle_connection(Monotonic::from_millis(ms), LogConnection::Open { received_bytes: 1 });
         Progress::default()
     });
     assert_eq!(trouble, None);

@@ -137,7 +137,7 @@ fn ids_offsets_and_lengths_match_the_schema() {
         ("TaggedEvent", super::super::bus_record::TAGGED_EVENT),
         ("Lineage", super::super::lineage::LINEAGE),
         ("Register", super::super::register::REGISTER),
-        ("Standing", super::super::register::STANDING),
+        ("StoredSeat", super::super::register::STORED_SEAT),
         ("Mark", super::super::register::MARK),
         ("Answer", super::super::register::ANSWER),
         ("Closed", super::super::register::CLOSED),

@@ -6,7 +6,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{ClusterAddress, Label, LogLabel, Membership, OtherLog, Sighting};
+use super::{ClusterAddress, Label, LogLabel, LogObservation, Membership, OtherLog};
 use crate::base::content::json::{Value, for_each_member};
 
 /// The account of a server without accounts. A list of connections does not name it.
@@ -85,13 +85,13 @@ impl Membership {
 
     /// Returns what such answers show of this cluster's log. Each server reports its own copy, and the longest one counts.
     #[must_use]
-    pub fn sighting_in(&self, answers: &[String]) -> Sighting {
+    pub fn observation_in(&self, answers: &[String]) -> LogObservation {
         let all = answers.iter().flat_map(|answer| streams(answer)).map(Value::json);
         let copies = all.filter(|stream| self.has_name_of(stream) && self.owns(stream));
         match copies.max_by_key(|stream| last_record(stream)) {
-            Some(stream) if last_record(stream) > Some(0) => Sighting::Found(label_of(stream)),
-            _ if answers.iter().any(|answer| self.streams_in(answer).is_some()) => Sighting::Lost,
-            _ => Sighting::Unknown,
+            Some(stream) if last_record(stream) > Some(0) => LogObservation::Found(label_of(stream)),
+            _ if answers.iter().any(|answer| self.streams_in(answer).is_some()) => LogObservation::Lost,
+            _ => LogObservation::Unknown,
         }
     }
 

@@ -87,7 +87,7 @@ impl Tried {
 pub struct Attempts {
     limits: Limits,
     purpose: Purpose,
-    /// The start of the timeout. For a follower, that is the end of its wait.
+    /// The start of the timeout. For a feed, that is the end of its wait.
     start: Monotonic,
     /// The latest time at which a running client calls again.
     due: Monotonic,
@@ -266,7 +266,7 @@ impl Attempts {
         self.is_over |= (has_tried_all || is_paused) && !self.is_uncertain();
     }
 
-    /// Lets the timeout of a follower begin earlier.
+    /// Lets the timeout of a feed begin earlier.
     pub(super) const fn shorten_wait(&mut self, ms: u64) {
         self.start = Monotonic::from_millis(self.start.as_millis().saturating_sub(ms));
     }

@@ -29,7 +29,7 @@ pub struct Binding {
     current: Option<StoreIdentity>,
     /// The newest event that `current` is known to have.
     seen: Option<Position>,
-    left: Vec<Left>,
+    former_servers: Vec<FormerServer>,
     /// The member `store` of the answers.
     member: StoreId,
     has_several_addresses: bool,
@@ -37,7 +37,7 @@ pub struct Binding {
 
 /// A mark by which a handle recognises what it has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Left {
+enum FormerServer {
     /// One process of a server. If it answers after another one, then the two have separate copies.
     Run(u64),
     History(HistoryId),
@@ -62,7 +62,7 @@ impl From<Failure> for Reply {
 
 /// What a [`Reply`] means for its request.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum ReplyOutcome {
     /// The store of the handle has answered.
     Answer(StoreAnswer),
     /// The attempt has failed.
@@ -126,9 +126,9 @@ impl Binding {
     #[must_use]
     pub fn expectation(&self) -> Option<Expectation> {
         let Some(identity) = self.current else { return self.store.map(Expectation::Store) };
-        let left_events = self.left.iter().rev().filter_map(|left| match left {
-            Left::Event(_, cursor) => Some(*cursor),
-            Left::Run(_) | Left::History(_) => None,
+        let left_events = self.former_servers.iter().rev().filter_map(|former| match former {
+            FormerServer::Event(_, cursor) => Some(*cursor),
+            FormerServer::Run(_) | FormerServer::History(_) => None,
         });
         let cursors = self.seen.into_iter().chain(left_events).take(CURSORS_MAX).collect();
         Some(Expectation::Exactly { identity, cursors })
@@ -143,7 +143,7 @@ impl Binding {
     }
 
     /// Takes the reply to an attempt that had the header `sent`.
-    pub fn hear(&mut self, sent: Option<&Expectation>, reply: Reply) -> Heard {
+    pub fn hear(&mut self, sent: Option<&Expectation>, reply: Reply) -> ReplyOutcome {
         let failure = match reply.answer {
             Ok(answer) => {
                 let stated = reply.statement.map(|statement| statement.identity);
@@ -151,26 +151,28 @@ impl Binding {
             }
             Err(failure) => failure,
         };
-        let Some((sent, statement)) = sent.zip(reply.statement) else { return Heard::Failure(failure) };
+        let Some((sent, statement)) = sent.zip(reply.statement) else {
+            return ReplyOutcome::Failure(failure);
+        };
         if sent.is_met_by(&statement.identity) {
-            return Heard::Failure(failure);
+            return ReplyOutcome::Failure(failure);
         }
 
         let may_take_effect = failure.may_take_effect;
-        match self.follow(sent, &statement) {
-            Ok(warning) => Heard::Moved { warning, may_take_effect },
-            Err(refusal) => Heard::Failure(Failure { may_take_effect, ..refusal }),
+        match self.move_to(sent, &statement) {
+            Ok(warning) => ReplyOutcome::Moved { warning, may_take_effect },
+            Err(refusal) => ReplyOutcome::Failure(Failure { may_take_effect, ..refusal }),
         }
     }
 
-    fn hear_answer(&mut self, stated: Option<StoreIdentity>, answer: StoreAnswer) -> Heard {
+    fn hear_answer(&mut self, stated: Option<StoreIdentity>, answer: StoreAnswer) -> ReplyOutcome {
         let checked = match stated {
             Some(identity) => self.check_stated(identity),
             None if self.has_identity(answer.store) => Err(Failure::new(Cause::Refused, NO_HEADER)),
             None => Ok(()),
         };
         if let Err(failure) = checked {
-            return Heard::Failure(Failure { may_take_effect: answer.stored.is_some(), ..failure });
+            return ReplyOutcome::Failure(Failure { may_take_effect: answer.stored.is_some(), ..failure });
         }
 
         // A late answer of a single server must not replace the cluster that it has become.
@@ -181,7 +183,7 @@ impl Binding {
         if is_newest && stated.is_some() {
             self.seen = Some(answer.cursor);
         }
-        Heard::Answer(answer)
+        ReplyOutcome::Answer(answer)
     }
 
     /// Checks a server that has executed a request. The first one becomes the current one.
@@ -204,7 +206,7 @@ impl Binding {
     }
 
     /// Moves to a server that has refused an expectation, if that is allowed. Returns the warning.
-    fn follow(&mut self, sent: &Expectation, statement: &Statement) -> Result<Option<String>, Failure> {
+    fn move_to(&mut self, sent: &Expectation, statement: &Statement) -> Result<Option<String>, Failure> {
         let new = statement.identity;
         let old = match sent {
             Expectation::Store(store) => return check_store(*store, Some(new.store)).map(|()| None),
@@ -235,10 +237,10 @@ impl Binding {
     }
 
     fn has_left(&self, Statement { identity, has, .. }: &Statement) -> bool {
-        self.left.iter().any(|left| match left {
-            Left::Run(run) => *run == identity.run,
-            Left::History(history) => *history == identity.history,
-            Left::Event(history, cursor) => *history == identity.history && has.contains(cursor),
+        self.former_servers.iter().any(|former| match former {
+            FormerServer::Run(run) => *run == identity.run,
+            FormerServer::History(history) => *history == identity.history,
+            FormerServer::Event(history, cursor) => *history == identity.history && has.contains(cursor),
         })
     }
 
@@ -253,11 +255,11 @@ impl Binding {
             return;
         }
 
-        self.left.push(Left::Run(old.run));
+        self.former_servers.push(FormerServer::Run(old.run));
         if old.history != new.history && old.host == StoreHost::Single {
-            self.left.push(Left::History(old.history));
+            self.former_servers.push(FormerServer::History(old.history));
         } else if let Some(lost) = lost {
-            self.left.push(Left::Event(old.history, lost));
+            self.former_servers.push(FormerServer::Event(old.history, lost));
         }
     }
 }

@@ -6,15 +6,15 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{
-    AskedPause, Attempts, Binding, Check, Ending, Expectation, Heard, Limits, Outage, Peer, Probed, Purpose,
-    Reply, Routing, StoreHost, StoreIdentity, Traffic, Verdict,
+    AskedPause, Attempts, Binding, Check, Ending, Expectation, Limits, Outage, Peer, Probed, Purpose, Reply,
+    ReplyOutcome, Routing, StoreHost, StoreIdentity, Traffic, Verdict,
 };
 use crate::store::{After, Cause, Failure, Read, Request, StoreAnswer, StoreId, is_cursor};
 use crate::{Monotonic, Seq};
 
 /// The longest pause without a look at whether the handle is closed.
 const PAUSE_MS_MAX: u64 = 500;
-/// A failure cuts the wait of a follower to this length. Its timeout then begins, and its next attempt succeeds even if
+/// A failure cuts the wait of a feed to this length. Its timeout then begins, and its next attempt succeeds even if
 /// a proxy ends all long requests. Without any wait, such a proxy could cause a busy loop.
 const FAILED_WAIT_MS: u64 = 500;
 /// A call that has lost all but this much of its timeout behind others makes no attempt of its own.
@@ -22,10 +22,10 @@ const USEFUL_MS_MIN: u64 = 50;
 
 /// What the requests of one handle share.
 #[derive(Debug)]
-pub struct Contact {
+pub struct ClientState {
     /// The store that has answered so far.
     pub binding: Binding,
-    /// The state of the addresses, and the chores.
+    /// The state of the addresses, and the background tasks.
     pub routing: Routing,
     /// The time for which no request has got an answer.
     pub outage: Outage,
@@ -38,7 +38,7 @@ pub struct Contact {
 
 /// How long a call may take.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
+pub struct CallTimeout {
     /// The longest time without an answer.
     pub timeout_ms: u64,
     /// How long the call has waited behind others. That counts towards the timeout if they have had no answer either.
@@ -82,7 +82,7 @@ pub enum Next {
     End(Unanswered),
 }
 
-impl Contact {
+impl ClientState {
     /// Creates the state of a handle with these addresses, which must have no secrets.
     #[must_use]
     pub fn new(names: Vec<String>) -> Self {
@@ -101,9 +101,9 @@ impl Contact {
     ///
     /// # Errors
     /// Fails if an outage has used up its timeout.
-    pub fn check_patience(&self, patience: Patience, now: Monotonic) -> Result<(), Failure> {
-        let spent_ms = self.spent_ms(patience, now);
-        if spent_ms < patience.timeout_ms {
+    pub fn check_timeout(&self, call_timeout: CallTimeout, now: Monotonic) -> Result<(), Failure> {
+        let spent_ms = self.spent_ms(call_timeout, now);
+        if spent_ms < call_timeout.timeout_ms {
             return Ok(());
         }
         Err(gave_up(spent_ms, &self.nothing_sent()))
@@ -125,10 +125,10 @@ impl Contact {
         self.routing.note_probe(address, probed, now);
     }
 
-    fn spent_ms(&self, patience: Patience, now: Monotonic) -> u64 {
-        let lost_ms = self.outage.part_of(patience.waited_ms, now);
-        let is_used_up = lost_ms > 0 && patience.timeout_ms.saturating_sub(lost_ms) < USEFUL_MS_MIN;
-        if is_used_up { patience.timeout_ms } else { lost_ms }
+    fn spent_ms(&self, call_timeout: CallTimeout, now: Monotonic) -> u64 {
+        let lost_ms = self.outage.part_of(call_timeout.waited_ms, now);
+        let is_used_up = lost_ms > 0 && call_timeout.timeout_ms.saturating_sub(lost_ms) < USEFUL_MS_MIN;
+        if is_used_up { call_timeout.timeout_ms } else { lost_ms }
     }
 
     fn nothing_sent(&self) -> Failure {
@@ -158,22 +158,23 @@ pub struct Exchange {
 impl Exchange {
     /// Begins a request.
     #[must_use]
-    pub fn new(contact: &Contact, request: &Request, patience: Patience, now: Monotonic) -> Self {
+    pub fn new(client: &ClientState, request: &Request, call_timeout: CallTimeout, now: Monotonic) -> Self {
         let only_ends_turn = request.turn.is_some() && request.append.is_none() && request.reads.is_empty();
-        let limits = if only_ends_turn { Limits::END_OF_TURN } else { Limits::of_store(patience.timeout_ms) };
+        let limits =
+            if only_ends_turn { Limits::END_OF_TURN } else { Limits::of_store(call_timeout.timeout_ms) };
         let purpose = Purpose {
             has_effect: request.append.is_some(),
             has_history: request.reads.iter().any(has_history),
             wait_ms: request.wait_ms,
-            spent_ms: contact.spent_ms(patience, now),
+            spent_ms: client.spent_ms(call_timeout, now),
         };
-        let address = contact.routing.preferred(now);
-        let attempts = Attempts::new(&contact.routing, address, limits, purpose, now);
+        let address = client.routing.preferred(now);
+        let attempts = Attempts::new(&client.routing, address, limits, purpose, now);
         Self {
             attempts,
             began: now,
             purpose,
-            timeout_ms: patience.timeout_ms,
+            timeout_ms: call_timeout.timeout_ms,
             received: 0,
             sent: None,
             reported: None,
@@ -183,14 +184,14 @@ impl Exchange {
     }
 
     /// Returns the next step.
-    pub fn next(&mut self, contact: &mut Contact, now: Monotonic) -> Next {
-        if contact.is_closed {
-            self.attempts.hurry(&contact.routing, now);
+    pub fn next(&mut self, client: &mut ClientState, now: Monotonic) -> Next {
+        if client.is_closed {
+            self.attempts.hurry(&client.routing, now);
         }
-        let may_be_stored = match self.attempts.verdict(&contact.routing, now) {
-            Verdict::Send => return self.begin_attempt(contact, now),
+        let may_be_stored = match self.attempts.verdict(&client.routing, now) {
+            Verdict::Send => return self.begin_attempt(client, now),
             Verdict::Pause(ms) => {
-                contact.outage.note_waiting(self.due(), now);
+                client.outage.note_waiting(self.due(), now);
                 return Next::Pause(ms.min(PAUSE_MS_MAX));
             }
             Verdict::Fail => false,
@@ -198,12 +199,12 @@ impl Exchange {
         };
         assert!(self.purpose.has_effect || !may_be_stored, "a read stores nothing");
 
-        let mut failure = self.reported.take().unwrap_or_else(|| contact.nothing_sent());
-        if is_outage(&failure, contact) {
-            contact.outage.note_waiting(self.due(), now);
+        let mut failure = self.reported.take().unwrap_or_else(|| client.nothing_sent());
+        if is_outage(&failure, client) {
+            client.outage.note_waiting(self.due(), now);
             failure = gave_up(now.since(self.due()).saturating_add(self.purpose.spent_ms), &failure);
         } else if !self.attempts.has_timed_out(now) {
-            contact.outage.note_answer(now);
+            client.outage.note_answer(now);
         }
         if self.is_wrong_store {
             failure.cause = Cause::Foreign;
@@ -225,28 +226,28 @@ impl Exchange {
     }
 
     /// Returns whether the current attempt continues.
-    pub fn check(&mut self, contact: &mut Contact, traffic: Traffic, now: Monotonic) -> Check {
+    pub fn check(&mut self, client: &mut ClientState, traffic: Traffic, now: Monotonic) -> Check {
         let is_arriving = (1..traffic.received).contains(&self.received);
         self.received = traffic.received;
         if is_arriving {
-            contact.outage.note_answer(now);
+            client.outage.note_answer(now);
         } else {
-            contact.outage.note_waiting(self.due(), now);
+            client.outage.note_waiting(self.due(), now);
         }
-        self.attempts.check(&mut contact.routing, traffic, now)
+        self.attempts.check(&mut client.routing, traffic, now)
     }
 
     /// Takes the pause that the current attempt was asked for, before its reply.
-    pub fn note_pause(&self, contact: &mut Contact, asked: AskedPause, now: Monotonic) {
+    pub fn note_pause(&self, client: &mut ClientState, asked: AskedPause, now: Monotonic) {
         // The page of a proxy often asks for much longer than its server is away.
         let asked = asked.at_most(self.timeout_ms / 2);
-        contact.routing.note_pause(self.attempts.address(), asked, now);
+        client.routing.note_pause(self.attempts.address(), asked, now);
     }
 
     /// Takes the result of the current attempt. Without an answer, the request has a [next](Self::next) step.
     pub fn hear(
         &mut self,
-        contact: &mut Contact,
+        client: &mut ClientState,
         request: &Request,
         mut reply: Reply,
         now: Monotonic,
@@ -258,37 +259,37 @@ impl Exchange {
         }
         let peer = self.peer_of(&reply);
         let is_unexpected = self.is_unexpected(&reply);
-        let name = &contact.names[self.attempts.address()];
-        match contact.binding.hear(self.sent.as_ref(), reply) {
-            Heard::Answer(answer) => {
+        let name = &client.names[self.attempts.address()];
+        match client.binding.hear(self.sent.as_ref(), reply) {
+            ReplyOutcome::Answer(answer) => {
                 if answer.store == StoreId::Cluster {
-                    contact.routing.note_cluster();
+                    client.routing.note_cluster();
                 }
-                contact.is_failing = false;
-                contact.outage.note_answer(now);
-                self.attempts.note_answer(&mut contact.routing, now);
+                client.is_failing = false;
+                client.outage.note_answer(now);
+                self.attempts.note_answer(&mut client.routing, now);
                 return Some(answer);
             }
-            Heard::Moved { warning, may_take_effect } => {
+            ReplyOutcome::Moved { warning, may_take_effect } => {
                 self.attempts.note_doubt(may_take_effect, peer);
                 if let Some(warning) = warning {
-                    contact.routing.warn(format!("{name}: {warning}"));
+                    client.routing.warn(format!("{name}: {warning}"));
                 }
             }
             // A server of 0.7.0 cannot parse a position of version 2, but can still check its history.
-            Heard::Failure(Failure { cause: Cause::Invalid, may_take_effect, .. })
+            ReplyOutcome::Failure(Failure { cause: Cause::Invalid, may_take_effect, .. })
                 if !self.needs_version_1 && request.reads.iter().any(has_digest) =>
             {
                 self.needs_version_1 = true;
                 self.attempts.note_doubt(may_take_effect, peer);
             }
-            Heard::Failure(failure) => {
+            ReplyOutcome::Failure(failure) => {
                 let failure = failure.at(name);
                 let has_moved = self.attempts.ending() == Some(Ending::HandleMoved);
-                self.attempts.note(&mut contact.routing, &failure, peer, now, random());
+                self.attempts.note(&mut client.routing, &failure, peer, now, random());
                 if !has_moved {
                     self.cut_wait(now);
-                    self.report(contact, failure, is_unexpected);
+                    self.report(client, failure, is_unexpected);
                 }
             }
         }
@@ -307,13 +308,13 @@ impl Exchange {
         self.attempts.shorten_wait(saved_ms);
     }
 
-    fn begin_attempt(&mut self, contact: &mut Contact, now: Monotonic) -> Next {
+    fn begin_attempt(&mut self, client: &mut ClientState, now: Monotonic) -> Next {
         self.received = 0;
-        self.sent = contact.binding.expectation();
+        self.sent = client.binding.expectation();
         // The clock can have ticked within less than a millisecond.
         let passed_ms = now.since(self.began).saturating_sub(1);
         let wait_ms = self.purpose.wait_ms.saturating_sub(passed_ms);
-        let nap_ms = self.attempts.begin(&mut contact.routing, wait_ms, now);
+        let nap_ms = self.attempts.begin(&mut client.routing, wait_ms, now);
         Next::Send { address: self.attempts.address(), expectation: self.sent.clone(), wait_ms, nap_ms }
     }
 
@@ -338,12 +339,12 @@ impl Exchange {
     }
 
     /// Logs the first failure of an outage, and keeps the failure that says most.
-    fn report(&mut self, contact: &mut Contact, failure: Failure, is_unexpected: bool) {
-        let is_outage = is_outage(&failure, contact);
-        if is_outage && !contact.is_failing {
-            contact.routing.warn(format!("{}; trying again", failure.message));
+    fn report(&mut self, client: &mut ClientState, failure: Failure, is_unexpected: bool) {
+        let is_outage = is_outage(&failure, client);
+        if is_outage && !client.is_failing {
+            client.routing.warn(format!("{}; trying again", failure.message));
         }
-        contact.is_failing = is_outage;
+        client.is_failing = is_outage;
         if !is_outage || !self.attempts.is_refused_somewhere() {
             self.is_wrong_store = is_unexpected && failure.cause == Cause::Refused;
             self.reported = Some(failure);
@@ -352,8 +353,8 @@ impl Exchange {
 }
 
 /// Whether the caller should take a failure for an absent server.
-fn is_outage(failure: &Failure, contact: &Contact) -> bool {
-    failure.cause == Cause::Temporary || (failure.cause == Cause::Foreign && contact.routing.has_worked())
+fn is_outage(failure: &Failure, client: &ClientState) -> bool {
+    failure.cause == Cause::Temporary || (failure.cause == Cause::Foreign && client.routing.has_worked())
 }
 
 fn gave_up(waited_ms: u64, last: &Failure) -> Failure {

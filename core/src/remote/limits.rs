@@ -4,7 +4,7 @@ use super::KeptTurns;
 
 /// The default timeout of a call. It outlasts an election among the NATS servers.
 pub const TIMEOUT_MS: u64 = 60_000;
-/// The longest wait of one request of a follower. Some proxies end a request after 10 s.
+/// The longest wait of one request of a feed. Some proxies end a request after 10 s.
 pub const FOLLOW_WAIT_MS: u64 = 8_000;
 /// The time for the answer to a probe, including a new connection.
 pub const PROBE_MS: u64 = 1_000;

@@ -6,7 +6,7 @@
 
 use crate::Monotonic;
 
-/// An older proof is not shared, so that a follower soon leaves a node that is cut off.
+/// An older proof is not shared, so that a feed soon leaves a node that is cut off.
 const AGE_MS_MAX: u64 = 1_000;
 
 /// The newest proof of a node.

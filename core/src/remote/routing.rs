@@ -27,7 +27,7 @@ const USUAL_PAUSE_MS: u64 = 1_000;
 #[derive(Debug)]
 pub struct Routing {
     addresses: Vec<Record>,
-    chores: Vec<Chore>,
+    tasks: Vec<BackgroundTask>,
     has_worked: bool,
     is_cluster: bool,
 }
@@ -51,7 +51,7 @@ struct Record {
 
 /// Work that a client does without waiting for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Chore {
+pub enum BackgroundTask {
     /// Request `/readyz` at this address, and report to [`Routing::note_probe`] within [`PROBE_MS`].
     Probe(usize),
     /// Close the idle connections to this address, and begin with the next IP address of its name. They may be dead, or
@@ -119,7 +119,7 @@ impl Routing {
         assert!(addresses > 0, "a client has an address");
         Self {
             addresses: vec![Record::default(); addresses],
-            chores: Vec::new(),
+            tasks: Vec::new(),
             has_worked: false,
             is_cluster: false,
         }
@@ -174,7 +174,7 @@ impl Routing {
         record.paused_until = record.paused_until.max(now.after(ms));
     }
 
-    /// Takes the result of a [`Chore::Probe`].
+    /// Takes the result of a [`BackgroundTask::Probe`].
     pub fn note_probe(&mut self, address: usize, probed: Probed, now: Monotonic) {
         let record = &mut self.addresses[address];
         let Some(began) = record.probing_since.take() else { return };
@@ -192,9 +192,9 @@ impl Routing {
         }
     }
 
-    /// Returns the chores that are due. A client asks before each attempt, and after each check.
-    pub fn take_chores(&mut self) -> Vec<Chore> {
-        core::mem::take(&mut self.chores)
+    /// Returns the background tasks that are due. A client asks before each attempt, and after each check.
+    pub fn take_tasks(&mut self) -> Vec<BackgroundTask> {
+        core::mem::take(&mut self.tasks)
     }
 
     pub(super) const fn count(&self) -> usize {
@@ -202,7 +202,7 @@ impl Routing {
     }
 
     pub(super) fn warn(&mut self, warning: String) {
-        self.chores.push(Chore::Warn(warning));
+        self.tasks.push(BackgroundTask::Warn(warning));
     }
 
     pub(super) fn failed_at(&self, address: usize) -> Option<Monotonic> {
@@ -238,7 +238,7 @@ impl Routing {
         let record = &mut self.addresses[address];
         if began >= record.reconnected_at {
             record.reconnected_at = now;
-            self.chores.push(Chore::Reconnect(address));
+            self.tasks.push(BackgroundTask::Reconnect(address));
         }
     }
 
@@ -267,7 +267,7 @@ impl Routing {
         let is_recent = record.probed.is_some_and(|(_, at)| now.since(at) < interval_ms);
         if !is_running && !is_recent && now >= record.paused_until {
             record.probing_since = Some(now);
-            self.chores.push(Chore::Probe(address));
+            self.tasks.push(BackgroundTask::Probe(address));
         }
     }
 

@@ -65,7 +65,7 @@ pub enum Ending {
     Overdue,
     /// The node has failed a probe, and another one has passed.
     Unready,
-    /// The request of a follower starts again where its handle is now.
+    /// The request of a feed starts again where its handle is now.
     HandleMoved,
 }
 

@@ -1,6 +1,8 @@
 //! Which servers a handle accepts after its first answer.
 
-use strandline_core::remote::{Binding, Expectation, Heard, Reply, Statement, StoreHost, StoreIdentity};
+use strandline_core::remote::{
+    Binding, Expectation, Reply, ReplyOutcome, Statement, StoreHost, StoreIdentity,
+};
 use strandline_core::store::{Cause, Failure, StoreAnswer, StoreId};
 use strandline_core::{HistoryId, Position, Seq};
 
@@ -57,10 +59,10 @@ impl Server {
         for _ in 0..2 {
             let sent = binding.expectation().map(|sent| sent.to_string().parse().unwrap());
             match binding.hear(sent.as_ref(), self.reply(sent.as_ref())) {
-                Heard::Answer(_) => return result,
-                Heard::Moved { warning: Some(_), .. } => result = "warns",
-                Heard::Moved { warning: None, .. } => {}
-                Heard::Failure(failure) => {
+                ReplyOutcome::Answer(_) => return result,
+                ReplyOutcome::Moved { warning: Some(_), .. } => result = "warns",
+                ReplyOutcome::Moved { warning: None, .. } => {}
+                ReplyOutcome::Failure(failure) => {
                     assert_eq!((failure.cause, failure.may_take_effect), (Cause::Refused, false));
                     return "refuses";
                 }
@@ -136,7 +138,9 @@ fn a_late_reply_of_an_ended_process_does_not_lead_the_handle_back() {
     binding.hear(sent.as_ref(), ended.reply(sent.as_ref()));
     // The running server may be a copy that lacks the events of a late answer.
     for (sent, server) in [(sent.as_ref(), first), (None, ended)] {
-        let Heard::Failure(late) = binding.hear(sent, server.reply(sent)) else { panic!("it is believed") };
+        let ReplyOutcome::Failure(late) = binding.hear(sent, server.reply(sent)) else {
+            panic!("it is believed")
+        };
         assert_eq!((late.cause, late.may_take_effect), (Cause::Temporary, true));
     }
     assert_eq!(binding.current(), Some(running.identity));
@@ -153,7 +157,7 @@ fn an_answer_is_refused_if_a_proxy_has_removed_its_identity() {
         let before = binding.expectation();
         for event in [None, Some(Seq::new(6))] {
             let answer = StoreAnswer { stored: event, ..stored(6, member) };
-            let Heard::Failure(failure) = hear_unstated(&mut binding, answer) else {
+            let ReplyOutcome::Failure(failure) = hear_unstated(&mut binding, answer) else {
                 panic!("it is believed")
             };
             assert_eq!((failure.cause, failure.may_take_effect), (Cause::Refused, event.is_some()));
@@ -166,7 +170,7 @@ fn an_answer_is_refused_if_a_proxy_has_removed_its_identity() {
 #[test]
 fn a_cluster_with_another_log_than_nats_needs_no_identity() {
     for mut binding in [Binding::new(1), bound_to(server(Single, 1, 1, &[5]))] {
-        assert!(matches!(hear_unstated(&mut binding, stored(6, StoreId::Cluster)), Heard::Answer(_)));
+        assert!(matches!(hear_unstated(&mut binding, stored(6, StoreId::Cluster)), ReplyOutcome::Answer(_)));
     }
 }
 
@@ -178,13 +182,13 @@ fn bound_to(server: Server) -> Binding {
 }
 
 /// Makes one attempt.
-fn attempt(binding: &mut Binding, server: Server) -> Heard {
+fn attempt(binding: &mut Binding, server: Server) -> ReplyOutcome {
     let sent = binding.expectation();
     binding.hear(sent.as_ref(), server.reply(sent.as_ref()))
 }
 
 /// Takes an answer without the header.
-fn hear_unstated(binding: &mut Binding, answer: StoreAnswer) -> Heard {
+fn hear_unstated(binding: &mut Binding, answer: StoreAnswer) -> ReplyOutcome {
     binding.hear(binding.expectation().as_ref(), Reply { answer: Ok(answer), statement: None })
 }
 
@@ -204,9 +208,9 @@ fn a_warning_or_a_refusal_says_what_has_changed() {
         (alone, Server { events: &[4], ..cluster }, "has stored alone"),
     ] {
         let message = match attempt(&mut bound_to(from), to) {
-            Heard::Moved { warning, .. } => warning.unwrap(),
-            Heard::Failure(failure) => failure.message,
-            Heard::Answer(_) => panic!("another server has executed the request"),
+            ReplyOutcome::Moved { warning, .. } => warning.unwrap(),
+            ReplyOutcome::Failure(failure) => failure.message,
+            ReplyOutcome::Answer(_) => panic!("another server has executed the request"),
         };
         assert!(message.contains(expected), "{message}");
     }
@@ -250,8 +254,8 @@ fn a_handle_moves_only_to_a_server_that_has_looked_for_its_newest_event() {
     let mut binding = bound_to(first);
     let sent = binding.expectation();
     Server { events: &[5, 6], ..first }.ask(&mut binding);
-    let heard = binding.hear(sent.as_ref(), server(Single, 1, 2, &[5]).reply(sent.as_ref()));
-    assert!(matches!(heard, Heard::Failure(failure) if failure.cause == Cause::Temporary));
+    let outcome = binding.hear(sent.as_ref(), server(Single, 1, 2, &[5]).reply(sent.as_ref()));
+    assert!(matches!(outcome, ReplyOutcome::Failure(failure) if failure.cause == Cause::Temporary));
     assert_eq!(binding.current(), Some(first.identity));
 }
 
@@ -263,11 +267,14 @@ fn an_unknown_outcome_stays_unknown_whichever_server_reports_it() {
         let reply = Reply { statement: Some(stated.into()), ..Failure::uncertain("").into() };
         binding.hear(binding.expectation().as_ref(), reply)
     };
-    assert_eq!(hear(own.identity), Heard::Failure(Failure::uncertain("")));
+    assert_eq!(hear(own.identity), ReplyOutcome::Failure(Failure::uncertain("")));
     let restarted = hear(StoreIdentity { run: 2, ..own.identity });
-    assert!(matches!(restarted, Heard::Moved { may_take_effect: true, .. }));
+    assert!(matches!(restarted, ReplyOutcome::Moved { may_take_effect: true, .. }));
     let foreign = hear(StoreIdentity { store: id(2), ..own.identity });
-    assert!(matches!(foreign, Heard::Failure(Failure { cause: Cause::Refused, may_take_effect: true, .. })));
+    assert!(matches!(
+        foreign,
+        ReplyOutcome::Failure(Failure { cause: Cause::Refused, may_take_effect: true, .. })
+    ));
 }
 
 #[test]

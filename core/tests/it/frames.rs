@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 
 use bytes::{Bytes, BytesMut};
-use strandline_core::directory::follow::{Files, Follow, FollowStep};
+use strandline_core::directory::tail::{Files, Follow, FollowStep};
 use strandline_core::side::StoredIndex;
 use strandline_core::verdict::{Diagnosis, VERDICTS};
 use strandline_core::{

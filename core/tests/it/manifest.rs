@@ -1,6 +1,6 @@
 //! The files with which a directory describes itself.
 
-use strandline_core::directory::Keeper;
+use strandline_core::directory::ManifestState;
 use strandline_core::directory::copy::Switch;
 use strandline_core::manifest::{Erasure, Manifest, ManifestError, ManifestFile};
 use strandline_core::{SegmentId, Seq, Timestamp};
@@ -87,19 +87,19 @@ fn a_manifest_has_the_documented_bytes() {
 #[test]
 fn a_torn_change_leaves_the_earlier_manifest() {
     let mut file = sample().encode_file();
-    let mut keeper = Keeper::new(sample(), ManifestFile::decode(&file).ok(), [].into_iter());
+    let mut state = ManifestState::new(sample(), ManifestFile::decode(&file).ok(), [].into_iter());
     for trimmed in [20, 30, 40].map(Seq::new) {
         let before = decode(&file).unwrap().trimmed;
-        keeper.note_trim(trimmed);
+        state.note_trim(trimmed);
         let mut writes = 0..3;
-        while !keeper.is_stored() {
+        while !state.is_stored() {
             writes.next().expect("the writes do not end");
-            let write = keeper.next_write(true);
+            let write = state.next_write(true);
             for (at, byte) in (usize::try_from(write.offset.unwrap()).unwrap()..).zip(&write.bytes) {
                 file[at] = *byte;
                 assert!([before, trimmed].contains(&decode(&file).unwrap().trimmed));
             }
-            keeper.handle_written(write);
+            state.handle_written(write);
         }
         assert_eq!(decode(&file).unwrap().trimmed, trimmed);
     }
@@ -127,14 +127,14 @@ fn a_switch_changes_only_the_files_of_journals() {
 fn a_corrupt_slot_does_not_bring_back_an_earlier_limit() {
     let (mut file, mut raised) = (sample().encode_file(), sample());
     raised.limits.size = Some((90, 100));
-    let mut keeper = Keeper::new(raised.clone(), ManifestFile::decode(&file).ok(), [].into_iter());
+    let mut state = ManifestState::new(raised.clone(), ManifestFile::decode(&file).ok(), [].into_iter());
     let mut writes = 0..3;
-    while !keeper.is_stored() {
+    while !state.is_stored() {
         writes.next().expect("the writes do not end");
-        let write = keeper.next_write(true);
+        let write = state.next_write(true);
         file[usize::try_from(write.offset.unwrap()).unwrap()..][..write.bytes.len()]
             .copy_from_slice(&write.bytes);
-        keeper.handle_written(write);
+        state.handle_written(write);
     }
     for at in 0..file.len() {
         let mut corrupt = file.clone();

@@ -1,7 +1,7 @@
-//! The standing of a client of a store, and the bounds of a server. `http/tests` and the simulator run both together.
+//! The progress of a client's decision, and the bounds of a server. `http/tests` and the simulator run both together.
 
 use strandline_core::decide::{Caller, Seen, Turns};
-use strandline_core::remote::{KeptTurns, ServedStore, Serving, Standing, Step};
+use strandline_core::remote::{DecisionProgress, KeptTurns, ServedStore, Serving, Step};
 use strandline_core::store::{
     After, Append, Cause, Failure, LookedUp, Page, Place, Read, Request, StoreAnswer, StoreId,
 };
@@ -47,12 +47,12 @@ fn an_answer_must_have_the_outcome_and_the_pages_of_its_request() {
 #[test]
 fn a_decision_may_lose_to_other_nodes_far_more_often_than_on_one_server() {
     for (is_fresh, limit) in [(true, 32), (false, 1_024)] {
-        let mut standing = Standing::new(0);
+        let mut progress = DecisionProgress::new(0);
         for _ in 0..limit {
-            assert!(!standing.is_defeated());
-            standing.note(&StoreAnswer { is_fresh, ..answer(None, Some(1)) });
+            assert!(!progress.is_defeated());
+            progress.note(&StoreAnswer { is_fresh, ..answer(None, Some(1)) });
         }
-        assert!(standing.is_defeated());
+        assert!(progress.is_defeated());
     }
 }
 

@@ -1,7 +1,7 @@
 //! What scans and searches may skip, and how much they read and copy.
 
 use bytes::Bytes;
-use strandline_core::directory::follow::{Files, Follow, FollowStep};
+use strandline_core::directory::tail::{Files, Follow, FollowStep};
 use strandline_core::manifest::Manifest;
 use strandline_core::side::StoredIndex;
 use strandline_core::{

@@ -17,7 +17,7 @@ use super::{Client, Reuse};
 use crate::Gap;
 use crate::cloud_event::{CloudEvent, text};
 use crate::fetch::{BATCH, GAP_SOURCE, GAP_TYPE, SEQUENCE, page_url, sequence_member};
-use crate::follow::message_type;
+use crate::stream::message_type;
 
 /// The maximum length of a page in bytes. It is enough for the longest event in Base64.
 const PAGE_BYTES_MAX: usize = 48 << 20;

@@ -164,7 +164,7 @@ impl Node {
         })
     }
 
-    /// Does a [`Chore::Reconnect`](strandline_core::remote::Chore::Reconnect).
+    /// Runs a [`BackgroundTask::Reconnect`](strandline_core::remote::BackgroundTask::Reconnect).
     pub(super) fn reconnect(&self) {
         self.rotation.fetch_add(1, Ordering::Relaxed);
         self.pool.clear();

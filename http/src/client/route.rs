@@ -7,7 +7,9 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use fastrand::Rng;
 use strandline_core::Monotonic;
-use strandline_core::remote::{Attempts, Chore, Limits, Peer, Probed, Purpose, Routing, Traffic, Verdict};
+use strandline_core::remote::{
+    Attempts, BackgroundTask, Limits, Peer, Probed, Purpose, Routing, Traffic, Verdict,
+};
 use strandline_core::store::{Cause, Failure};
 use tokio::time::{Instant, sleep};
 
@@ -219,27 +221,27 @@ impl Client {
         Route::new(self).run(repeats, request).await
     }
 
-    /// Runs a step of the routing, and then does the chores that are due.
+    /// Runs a step of the routing, and then runs the background tasks that are due.
     pub(super) fn step<R>(&self, step: impl FnOnce(&mut Routing, Monotonic) -> R) -> R {
-        let (result, chores) =
-            self.nodes.with_routing(|routing, now| (step(routing, now), routing.take_chores()));
-        for chore in chores {
-            self.do_chore(chore);
+        let (result, tasks) =
+            self.nodes.with_routing(|routing, now| (step(routing, now), routing.take_tasks()));
+        for task in tasks {
+            self.run_task(task);
         }
         result
     }
 
-    fn do_chore(&self, chore: Chore) {
-        match chore {
-            Chore::Probe(node) => {
+    fn run_task(&self, task: BackgroundTask) {
+        match task {
+            BackgroundTask::Probe(node) => {
                 let client = self.clone();
                 tokio::spawn(async move {
                     let probed = Probed::of_status(client.probe(node).await.status);
                     client.nodes.with_routing(|routing, now| routing.note_probe(node, probed, now));
                 });
             }
-            Chore::Reconnect(node) => self.nodes.list[node].reconnect(),
-            Chore::Warn(warning) => tracing::warn!("{warning}"),
+            BackgroundTask::Reconnect(node) => self.nodes.list[node].reconnect(),
+            BackgroundTask::Warn(warning) => tracing::warn!("{warning}"),
         }
     }
 

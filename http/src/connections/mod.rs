@@ -23,11 +23,11 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::follow::Streams;
 use crate::observe::Metrics;
 use crate::platform::TOO_MANY_FILES_REMEDY;
 use crate::problem::Problem;
 use crate::server::{Routes, Server};
+use crate::stream::Streams;
 use crate::transport::Stream;
 
 pub use listener::{Listener, OwnSocket};

@@ -7,7 +7,7 @@ use strandline_core::Seq;
 use strandline_core::store::EventIds;
 
 use crate::cloud_event::{CloudEvent, Envelope, with_member};
-use crate::follow::{Gap, to_json};
+use crate::stream::{Gap, to_json};
 
 /// The maximum length of a page in bytes. A longer event has a page for itself.
 pub(crate) const BYTES_MAX: usize = 4 << 20;

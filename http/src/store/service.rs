@@ -20,7 +20,7 @@ use crate::backend::Backend;
 use crate::connections::Shutdown;
 use crate::publish::BatchError;
 
-/// The longest time for which a follower waits for the barrier of another one.
+/// The longest time for which a feed waits for the barrier of another one.
 const OTHER_BARRIER_WAIT: Duration = Duration::from_millis(200);
 
 /// The clock of the current runtime.
@@ -52,7 +52,7 @@ pub(crate) struct StoreService<S> {
     turns: SharedTurns,
     clock: RuntimeClock,
     proofs: Mutex<Proofs>,
-    /// Held by the follower whose barrier is outstanding.
+    /// Held by the feed whose barrier is outstanding.
     follower_barrier: Semaphore,
 }
 
@@ -240,7 +240,7 @@ impl<S: Backend> Call<'_, S> {
     async fn prove(&self) -> Result<(), Failure> {
         let service = self.service;
         let is_proven = || service.proofs().covers(self.arrived, service.clock.now());
-        // A follower has arrived long ago, so an outstanding barrier probably covers it.
+        // A feed has arrived long ago, so an outstanding barrier probably covers it.
         let _permit = match self.request.wait_ms > 0 && !is_proven() {
             true => timeout(OTHER_BARRIER_WAIT, service.follower_barrier.acquire()).await.ok(),
             false => None,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use strandline_core::bus::{Restore, SizeRules};
 use strandline_core::directory::copy::Split;
 use strandline_core::directory::{
-    Accepts, Budget, BusRefusal, EVENT_JOURNAL, Intent, Keeper, LimitsFrom, SUBSCRIPTIONS, check_bus,
+    Accepts, Budget, BusRefusal, EVENT_JOURNAL, Intent, LimitsFrom, ManifestState, SUBSCRIPTIONS, check_bus,
     keeps_all,
 };
 use strandline_core::manifest::BusLimits;
@@ -104,7 +104,7 @@ pub fn open_bus(
     restore.set_own_manifest(&records_opening.manifest);
     let records = records.recover(records_opening)?;
     let mut events = events.recover(opening)?;
-    let noted = unless_short(events.performer.note(Keeper::note_subscriptions));
+    let noted = unless_short(events.performer.note(ManifestState::note_subscriptions));
     noted.map_err(step_failed(&name, "write the manifest for", SegmentId(events.report.end)))?;
 
     let splits = Split::for_bus(events.core.view(), &budget);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use strandline_core::Scope;
 
 use super::error::StoreError;
-use super::remote::following::Following;
+use super::remote::feed::RemoteFeed;
 use super::remote::{Remote, block_on};
 use crate::journal::decide::running::Waits;
 use crate::journal::read::feed::Feed;
@@ -31,7 +31,7 @@ pub struct StoreFeed {
 
 enum FeedSource {
     Local(Box<Feed>),
-    Remote(Box<Following>),
+    Remote(Box<RemoteFeed>),
 }
 
 impl StoreFeed {
@@ -40,7 +40,7 @@ impl StoreFeed {
     }
 
     pub(super) fn remote(remote: Arc<Remote>, scope: Scope) -> Self {
-        Self { source: FeedSource::Remote(Box::new(Following::new(remote, scope))) }
+        Self { source: FeedSource::Remote(Box::new(RemoteFeed::new(remote, scope))) }
     }
 
     /// Returns the next batch. If there is none, blocks until there is one, or returns an empty batch after `timeout`.
@@ -53,7 +53,7 @@ impl StoreFeed {
     pub fn next_batch(&mut self, timeout: Option<Duration>) -> Result<Option<Loaded>, StoreError> {
         match &mut self.source {
             FeedSource::Local(feed) => feed.next_batch(timeout).map_err(StoreError::of_read),
-            FeedSource::Remote(following) => block_on(following.next_batch(timeout, Waits::AsThread)),
+            FeedSource::Remote(feed) => block_on(feed.next_batch(timeout, Waits::AsThread)),
         }
     }
 
@@ -65,7 +65,7 @@ impl StoreFeed {
     pub async fn next_batch_async(&mut self) -> Result<Option<Loaded>, StoreError> {
         match &mut self.source {
             FeedSource::Local(feed) => feed.next_batch_async().await.map_err(StoreError::of_read),
-            FeedSource::Remote(following) => following.next_batch(None, Waits::AsTask).await,
+            FeedSource::Remote(feed) => feed.next_batch(None, Waits::AsTask).await,
         }
     }
 }

@@ -153,7 +153,7 @@ impl<F: Framing> Journal<F> {
         state.check_poison()?;
         drop(state);
 
-        let Err(failure) = shared.performer.note(|keeper| keeper.note_trim(first)) else {
+        let Err(failure) = shared.performer.note(|state| state.note_trim(first)) else {
             // The manifest is released without this trim if the journal has stopped meanwhile.
             let mut state = shared.lock();
             state.check_poison()?;

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from .._connection import check_cancellation
 from .._errors import Broken, Closed, Unavailable, unconfirmed
-from .._native import PROBE_MS, Contact, Exchange, Outage
+from .._native import PROBE_MS, ClientState, Exchange, Outage
 from .._notices import start_thread
 from .._store import Draft, Item, Page
 from .addresses import Address
@@ -74,23 +74,23 @@ class Client:
         self.name = ",".join(address.name for address in addresses)
         self.is_closed = False
         outage = _outages.setdefault((addresses, store_id), Outage())
-        self.contact = Contact([address.name for address in addresses], store_id, outage)
+        self.state = ClientState([address.name for address in addresses], store_id, outage)
         self._timeout = timeout
         self._pools = [Pool(address) for address in addresses]
 
     def close(self) -> None:
         self.is_closed = True
-        self.contact.close()
+        self.state.close()
         for pool in self._pools:
             pool.close()
 
-    def check_patience(self, waited: float) -> None:
+    def check_timeout(self, waited: float) -> None:
         """Raises `Unavailable` if an outage has used up the timeout of a call that has waited behind others."""
-        self.contact.check_patience(self._timeout, waited)
+        self.state.check_timeout(self._timeout, waited)
 
     def patience(self, waited: float) -> float:
         """Returns the rest of the timeout of such a call."""
-        return self._timeout - self.contact.lost_of(waited)
+        return self._timeout - self.state.lost_of(waited)
 
     def timed_out(self) -> Unavailable:
         """Returns the error of such a call."""
@@ -107,7 +107,7 @@ class Client:
         During each wait, `check` can end the request with an exception.
         """
         self.check_open()
-        exchange = Exchange(request, new_id(), self.contact, self._timeout, waited)
+        exchange = Exchange(request, new_id(), self.state, self._timeout, waited)
         try:
             fields = self._repeat(exchange, check)
         except Closed as error:
@@ -126,14 +126,14 @@ class Client:
         def watch(sent: int, received: int) -> bool:
             check()
             continues = exchange.continues(sent, received)
-            self._do_chores()
+            self._run_tasks()
             return continues
 
         while True:
             try:
                 step = exchange.next_step()
             finally:
-                self._do_chores()
+                self._run_tasks()
             if not isinstance(step, tuple):
                 check()
                 time.sleep(min(step, SLICE))
@@ -152,8 +152,8 @@ class Client:
             finally:
                 pool.put_back(connection)
 
-    def _do_chores(self) -> None:
-        for kind, address, warning in self.contact.take_chores():
+    def _run_tasks(self) -> None:
+        for kind, address, warning in self.state.take_tasks():
             if kind == "probe":
                 # No call may wait for a probe of a node that it does not need.
                 start_thread(functools.partial(self._probe, address), "strandline-probe")
@@ -170,8 +170,8 @@ class Client:
         try:
             response = connection.ask(pool.address.probe, lambda *_: next(slices, None) is not None)
         except Broken:
-            self.contact.note_probe(address, None, "")
+            self.state.note_probe(address, None, "")
         else:
-            self.contact.note_probe(address, response.status, response.identity)
+            self.state.note_probe(address, response.status, response.identity)
         finally:
             pool.put_back(connection)

@@ -14,7 +14,7 @@ from .._errors import Error, Unavailable, Unconfirmed
 from .._group import Answer as RuleAnswer
 from .._group import Call, Group
 from .._loading import Caught, Slot
-from .._native import Standing
+from .._native import DecisionProgress
 from .._notices import SLICE
 from .._states import Folded, News
 from .._store import IS_ERASED, PAYLOAD, SEQ, Draft, Moment, Page
@@ -66,7 +66,7 @@ class ServerGroup(Group[ServerStore]):
             return False
         if any(slot.entry.news for slot in self._slots):
             return False
-        return Standing.are_aligned([folded.moment.seen for folded in cached])
+        return DecisionProgress.are_aligned([folded.moment.seen for folded in cached])
 
     def _load(self) -> bool:
         if self.guess():
@@ -95,7 +95,7 @@ class ServerGroup(Group[ServerStore]):
             end_own_turn.reset(token)
 
     def _is_fresh_for(self, call: Call) -> bool:
-        return call.standing.are_fresh([seen_of(slot) for slot in self._slots_of[call]])
+        return call.progress.are_fresh([seen_of(slot) for slot in self._slots_of[call]])
 
     def _end_without_events(self) -> None:
         """Reads the states again if an answer depends on them. That request also ends the turn."""

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 from .._errors import Corrupt, MissingEvents, StalePosition
 from .._loading import Catchup, Caught, Loader, Slot
-from .._native import Seen, Standing
+from .._native import DecisionProgress, Seen
 from .._states import News
 from .._store import Moment, Page
 from .client import Read, Request
@@ -44,12 +44,12 @@ class ServerLoader(Loader):
         self._since = since
         self._is_fresh = is_fresh
         self._may_guess = may_guess
-        self._standings: defaultdict[Catchup, Standing] = defaultdict(Standing)
+        self._progress: defaultdict[Catchup, DecisionProgress] = defaultdict(DecisionProgress)
         self._news: dict[Slot, News] = {}
 
     def _check_wait(self) -> None:
         super()._check_wait()
-        self._store.client.check_patience(time.monotonic() - self._since)
+        self._store.client.check_timeout(time.monotonic() - self._since)
 
     def _take_original(self, slot: Slot) -> Catchup:
         original = super()._take_original(slot)
@@ -94,7 +94,7 @@ class ServerLoader(Loader):
         return [catchup for catchup in self._taken if not catchup.slot.has_failed]
 
     def _are_aligned(self) -> bool:
-        return Standing.are_aligned([seen_of(catchup) for catchup in self._working()])
+        return DecisionProgress.are_aligned([seen_of(catchup) for catchup in self._working()])
 
     def _fold_news(self) -> bool:
         """Folds the pages that the last attempt has got. Returns whether one of them has ended early."""
@@ -126,9 +126,9 @@ class ServerLoader(Loader):
         try:
             self._read([catchup])
         except STALE as error:
-            standing = self._standings[catchup]
-            discards = standing.discards_states(type(error).__name__, are_cold=not catchup.moment)
-            if discards and not standing.is_defeated:
+            progress = self._progress[catchup]
+            discards = progress.discards_states(type(error).__name__, are_cold=not catchup.moment)
+            if discards and not progress.is_defeated:
                 catchup.restart()
             elif isinstance(error, self._caught):
                 catchup.slot.fail(error)

@@ -53,7 +53,7 @@ class ServerStore(Store):
 
     def has_server_of(self, other: Store) -> bool:
         assert isinstance(other, ServerStore)
-        return other is self or other.client.contact.run == self.client.contact.run
+        return other is self or other.client.state.run == self.client.state.run
 
     @property
     def notices(self) -> Notices:
@@ -72,7 +72,7 @@ class ServerStore(Store):
     def has_lost_time(self, since: float) -> bool:
         """Whether a call has spent a noticeable part of its timeout behind others."""
         waited = time.monotonic() - since
-        return waited > SLICE and self.client.contact.lost_of(waited) > SLICE
+        return waited > SLICE and self.client.state.lost_of(waited) > SLICE
 
     def send(self, request: Request, since: float | None = None) -> Answer:
         since = since or step_began()

@@ -89,7 +89,7 @@ async def _wait(job: Future[Any], client: Client, since: float) -> None:
 
         awake.clear()
         try:
-            client.check_patience(time.monotonic() - since)
+            client.check_timeout(time.monotonic() - since)
         except Unavailable:
             # A step that has begun ends by itself. Only that step knows whether its events may be stored.
             if job.cancel():

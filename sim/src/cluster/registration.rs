@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use strandline_core::cluster::{
-    Activity, Admitted, Beginning, Candidate, Health, LogState, LogUnavailable, Registrar, Report, Standing,
-    Status,
+    Activity, Admitted, Beginning, Candidate, Health, LogState, LogUnavailable, Registrar, Report, Status,
+    StoredSeat,
 };
 use strandline_core::{Monotonic, Seq};
 
@@ -11,13 +11,13 @@ use strandline_core::{Monotonic, Seq};
 pub(super) struct Registration {
     registrar: Registrar,
     /// Survives a crash.
-    stored: Standing,
+    stored: StoredSeat,
 }
 
 impl Registration {
     /// Returns that of an empty directory, or of a copy that has lost its membership.
     pub(super) fn new() -> Self {
-        Self { registrar: Registrar::new("", Standing::default(), 0, 0), stored: Standing::default() }
+        Self { registrar: Registrar::new("", StoredSeat::default(), 0, 0), stored: StoredSeat::default() }
     }
 
     /// Begins a process. No two processes have the same `instance`.
@@ -47,7 +47,12 @@ impl Registration {
     }
 
     pub(super) fn candidate(&self, position: Seq) -> Candidate<'_> {
-        Candidate { standing: self.registrar.standing(), label: None, position, is_from_other_log: false }
+        Candidate {
+            stored_seat: self.registrar.stored_seat(),
+            label: None,
+            position,
+            is_from_other_log: false,
+        }
     }
 
     pub(super) fn join(&mut self, now: Monotonic, admitted: Admitted, end: Seq) {
@@ -80,7 +85,7 @@ impl Registration {
 
     fn store(&mut self) {
         if self.registrar.is_unstored() {
-            self.stored = self.registrar.standing().clone();
+            self.stored = self.registrar.stored_seat().clone();
             self.registrar.handle_stored();
         }
     }

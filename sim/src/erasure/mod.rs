@@ -9,7 +9,7 @@
 //! | E4 | the backup can always be restored, to its earlier events or to the erased ones |
 //! | E5 | after a full or quick update, no file has an erased payload, unless the update reports it |
 //! | E6 | an unerased original never overwrites an erased backup |
-//! | E7 | an open follower continues without an error, and neither skips nor repeats an event |
+//! | E7 | an open file follower continues without an error, and neither skips nor repeats an event |
 //! | E8 | a cached state is refused, or equals a fresh fold |
 
 mod backups;

@@ -232,7 +232,7 @@ impl Run {
             if self.choice.random() {
                 journal
                     .performer
-                    .note(|keeper| keeper.note_trim(journal.core.view().trimmed()))
+                    .note(|state| state.note_trim(journal.core.view().trimmed()))
                     .map_err(text)?;
                 self.dropped_at = Some(self.disk.steps());
             }

@@ -154,11 +154,11 @@ pub(super) fn records(folder: &Path) -> Outcome {
     let subscription = message(7301, 2, 58, &filter);
     let clients = message(7303, 6, 48, &[b"\x20\0\x01\0", &[1; 32], text, text]);
     let register = message(7303, 18, 0, &[b"\x11\0\x01\0", &[1; 17], b"\x18\0\x01\0", &[1; 24], text]);
-    let standing = message(7303, 19, 8, &[&register]);
+    let stored_seat = message(7303, 19, 8, &[&register]);
     let health = message(7303, 12, 9, &[one, text, text, text]);
-    let answer = message(7303, 21, 8, &[&standing]);
+    let answer = message(7303, 21, 8, &[&stored_seat]);
     let features = message(7303, 15, 8, &[&answer]);
-    let lineage = message(7303, 17, 40, &[&standing]);
+    let lineage = message(7303, 17, 40, &[&stored_seat]);
     let exchange = b"exchange: time 5, open, closes 9, trades 12, rules 1";
     let market = b"market 1: reference 1000, last 1010, halted false";
     let order = b"order 17: buy 10 at 995, instrument 1, arrival 20, day, trader ann";

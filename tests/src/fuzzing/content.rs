@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::value::RawValue;
 use strandline::core::OwnedDraft;
-use strandline::core::cluster::{ClusterAddress, Membership, OtherLog, Sighting, next_page};
+use strandline::core::cluster::{ClusterAddress, LogObservation, Membership, OtherLog, next_page};
 use strandline::core::content::content_of;
 use strandline::core::side::repeats_cloud_event;
 use strandline_http::cloud_event::{CloudEvent, Members};
@@ -41,7 +41,7 @@ fn check_connections(text: &str) {
     let cluster = ClusterAddress::default();
     let membership = Membership::new(cluster.clone());
     assert!(membership.foreign_accounts_in(&streams).len() <= text.len());
-    let is_found = matches!(membership.sighting_in(&[streams]), Sighting::Found(_));
+    let is_found = matches!(membership.observation_in(&[streams]), LogObservation::Found(_));
     assert!(!is_found || text.contains("last_seq") || text.contains('\\'));
     for list in [text, &format!(r#"[{{"subscriptions_list":[".nodes"],{text}}}]"#)] {
         let nodes = cluster.nodes_in(&format!(r#"{{"connections":{list}}}"#));

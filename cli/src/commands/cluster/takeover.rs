@@ -51,7 +51,7 @@ pub(super) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     })?;
     let directory = Directory::open(path)?;
 
-    let node = membership.standing.seat().map_or("takeover", |seat| seat.name);
+    let node = membership.stored_seat.seat().map_or("takeover", |seat| seat.name);
     let login = flags.nats.node_login(&flags.servers)?.name(node);
     let cluster = strandline_cluster::nats::attach(&flags.servers, login, membership.address.clone(), node)?;
     let taken = cluster.take_over(&directory, flags.force).map_err(|error| refused(error.to_string()))?;

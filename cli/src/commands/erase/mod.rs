@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use clap::Args;
 use strandline::tools::{
-    EraseError, ErasePreview, check_cluster_gone, manifest_of, read_membership, read_standing, write_standing,
+    EraseError, ErasePreview, check_cluster_gone, manifest_of, read_membership, read_stored_seat,
+    write_stored_seat,
 };
 use strandline::{Config, Directory, DirectoryError, Disk, random_seed, timestamp};
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
@@ -132,9 +133,9 @@ fn claim_cluster(path: &Path, disk: &dyn Disk, journal: &JournalName, end: Seq) 
         return Ok(());
     }
     let refused = |why| refusal(path, why);
-    let Some(mut standing) = read_standing(disk).map_err(refused)? else { return Ok(()) };
-    standing.claim(end, random_seed());
-    write_standing(disk, &standing).map_err(refused)
+    let Some(mut stored_seat) = read_stored_seat(disk).map_err(refused)? else { return Ok(()) };
+    stored_seat.claim(end, random_seed());
+    write_stored_seat(disk, &stored_seat).map_err(refused)
 }
 
 fn lock(path: &Path) -> Result<Directory, Failure> {

@@ -1,6 +1,6 @@
 //! Nodes never serve different payloads after an erasure.
 
-use strandline::tools::{ErasePreview, read_standing, write_standing};
+use strandline::tools::{ErasePreview, read_stored_seat, write_stored_seat};
 use strandline::{Config, Directory, Filter, OwnedDraft, Timestamp, random_seed, restore_directory};
 use strandline_core::JournalName;
 use strandline_core::store::erase::Choice;
@@ -33,9 +33,9 @@ impl Nodes {
         let journal = JournalName::parse("event-journal").unwrap();
         let choice = Choice::new(Filter::all().into(), [Seq::new(2)]).unwrap();
         let preview = ErasePreview::search(directory.disk(), &journal, choice).unwrap();
-        if let Some(mut standing) = read_standing(&**directory.disk()).unwrap() {
-            standing.claim(preview.end, random_seed());
-            write_standing(&**directory.disk(), &standing).unwrap();
+        if let Some(mut stored_seat) = read_stored_seat(&**directory.disk()).unwrap() {
+            stored_seat.claim(preview.end, random_seed());
+            write_stored_seat(&**directory.disk(), &stored_seat).unwrap();
         }
 
         let config = Config::new(random_seed(), Timestamp::from_millis(2_000_000_000_000));

@@ -10,7 +10,7 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::chain::{Chain, Epoch, Origin};
-use super::messages::{Label, Register, Standing, split_closing};
+use super::messages::{Label, Register, StoredSeat, split_closing};
 use crate::Seq;
 use crate::cluster::join::{JoinError, OwnBus, compare_record};
 use crate::cluster::join_session::{OwnCommands, compare_block};
@@ -91,8 +91,8 @@ fn register_in_start(record: &Bytes) -> Option<Register> {
 /// A directory that has found its position in a log.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
-    /// Its [standing](super::Registrar::standing).
-    pub standing: &'a Standing,
+    /// Its [stored seat](super::Registrar::stored_seat).
+    pub stored_seat: &'a StoredSeat,
     /// The label of the log, if its servers can keep one.
     pub label: Option<&'a Label>,
     /// The record after which it would read.
@@ -142,10 +142,10 @@ impl Candidate<'_> {
 
     /// Returns the permission, and the events that must first equal those in the log.
     async fn admit<L: SharedLog>(&self, log: &L, end: Seq) -> Result<(Admitted, Range<Seq>), JoinError> {
-        let own = &self.standing.register.chain;
+        let own = &self.stored_seat.register.chain;
         let survey = Survey::of(log, self.label, own, self.position).await?;
         survey.check_not_older(own).map_err(JoinError::Refused)?;
-        if let Some(seat) = survey.closed_by().filter(|seat| *seat != self.standing.seat) {
+        if let Some(seat) = survey.closed_by().filter(|seat| *seat != self.stored_seat.seat) {
             return Err(JoinError::Refused(taken_over(&survey.register, seat)));
         }
 

@@ -10,13 +10,13 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::admission::taken_over;
-use super::messages::{Label, Register, Standing};
+use super::messages::{Label, Register, StoredSeat};
 use crate::Seq;
 use crate::cluster::membership::{ClusterAddress, Membership};
 
 /// What the monitors show of the log that a directory has last followed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Sighting {
+pub enum LogObservation {
     /// No monitor answers.
     Unknown,
     /// The log is missing or empty.
@@ -26,56 +26,56 @@ pub enum Sighting {
 }
 
 impl Membership {
-    /// Returns the standing of the directory. Earlier releases note their own events only in `left_at`.
+    /// Returns the stored seat of the directory. Earlier releases note their own events only in `left_at`.
     #[must_use]
-    pub fn standing(&self) -> Standing {
-        let mut standing = self.standing.clone();
+    pub fn stored_seat(&self) -> StoredSeat {
+        let mut stored_seat = self.stored_seat.clone();
         if let Some(left_at) = self.left_at
-            && standing.register.chain.lone().is_empty()
+            && stored_seat.register.chain.lone().is_empty()
         {
-            standing.register.chain.push_own(left_at);
+            stored_seat.register.chain.push_own(left_at);
         }
-        standing
+        stored_seat
     }
 
-    /// Returns the standing of a copy that ends at `end`. It has the past of its original, but no seat.
-    pub(in crate::cluster) fn standing_of_copy(&self, end: Seq) -> Standing {
-        if self.standing == Standing::NONE {
-            return Standing::NONE;
+    /// Returns the stored seat of a copy that ends at `end`. It has the past of its original, but the id 0.
+    pub(in crate::cluster) fn stored_seat_of_copy(&self, end: Seq) -> StoredSeat {
+        if self.stored_seat == StoredSeat::NONE {
+            return StoredSeat::NONE;
         }
-        let mut chain = self.standing().register.chain;
+        let mut chain = self.stored_seat().register.chain;
         chain.push_own(end);
-        Standing { seat: 0, register: Register { chain, ..Register::default() } }
+        StoredSeat { seat: 0, register: Register { chain, ..Register::default() } }
     }
 
     /// Notes that a log has refused the directory, because its events differ from this number on.
     pub fn note_difference(&mut self, number: Seq) {
-        self.standing = self.standing();
-        self.standing.register.chain.push_own(number);
+        self.stored_seat = self.stored_seat();
+        self.stored_seat.register.chain.push_own(number);
         self.left_at = Some(self.first_own(number));
     }
 
     /// Whether a label is known to belong to another cluster.
     pub(in crate::cluster) fn is_foreign(&self, label: &Label) -> bool {
-        self.standing.register.chain.is_foreign_to(&label.register.chain)
+        self.stored_seat.register.chain.is_foreign_to(&label.register.chain)
     }
 
     /// Whether the connected nodes can only wait or be refused, because this directory continues their cluster.
     #[must_use]
-    pub fn has_shut_out(&self, log: &Sighting) -> bool {
+    pub fn has_shut_out(&self, log: &LogObservation) -> bool {
         let is_shut = match log {
-            Sighting::Unknown => false,
-            Sighting::Lost => true,
-            Sighting::Found(label) => label.closed_by != 0 && label.closed_by == self.standing.seat,
+            LogObservation::Unknown => false,
+            LogObservation::Lost => true,
+            LogObservation::Found(label) => label.closed_by != 0 && label.closed_by == self.stored_seat.seat,
         };
-        is_shut && self.standing.register.chain.is_claimed()
+        is_shut && self.stored_seat.register.chain.is_claimed()
     }
 
     /// Returns the events that the log is known to have, and that a directory with this end lacks.
     #[must_use]
-    pub fn lacking_from(&self, log: &Sighting, end: Seq) -> Option<Range<Seq>> {
-        let Sighting::Found(label) = log else { return None };
-        let end = end.min(self.standing().register.chain.shared_end(&label.register.chain));
+    pub fn lacking_from(&self, log: &LogObservation, end: Seq) -> Option<Range<Seq>> {
+        let LogObservation::Found(label) = log else { return None };
+        let end = end.min(self.stored_seat().register.chain.shared_end(&label.register.chain));
         (end < label.mark).then_some(end..label.mark)
     }
 
@@ -83,12 +83,12 @@ impl Membership {
     ///
     /// # Errors
     /// Returns the refusal, unless a restore has left out the later events on purpose.
-    pub fn check_departure(&self, log: &Sighting, end: Seq) -> Result<(), String> {
-        let Sighting::Found(label) = log else { return Ok(()) };
+    pub fn check_departure(&self, log: &LogObservation, end: Seq) -> Result<(), String> {
+        let LogObservation::Found(label) = log else { return Ok(()) };
         if self.lineage.restored_end.is_some() {
             return Ok(());
         }
-        if label.closed_by != 0 && label.closed_by != self.standing.seat {
+        if label.closed_by != 0 && label.closed_by != self.stored_seat.seat {
             return Err(taken_over(&label.register, label.closed_by));
         }
         let Some(lacking) = self.lacking_from(log, end) else { return Ok(()) };
@@ -108,26 +108,29 @@ impl Membership {
     pub fn go_alone(
         &mut self,
         running: Result<Vec<Box<str>>, String>,
-        log: &Sighting,
+        log: &LogObservation,
         end: Seq,
         random: u64,
     ) -> Result<String, String> {
         self.check_stopped(running.as_deref().unwrap_or_default())?;
         self.check_departure(log, end)?;
-        if *log == Sighting::Lost && self.waits_for_seats() && self.standing.register.seats().count() > 1 {
+        if *log == LogObservation::Lost
+            && self.waits_for_seats()
+            && self.stored_seat.register.seats().count() > 1
+        {
             return Err(format!(
                 "the stream `{}` is lost, so another node may have acknowledged later events; start all nodes with `--servers`, which begin it again. Only if a directory is lost for good, run `strandline cluster takeover --force` on the furthest one",
                 self.address.name.escape_debug()
             ));
         }
-        self.standing = self.standing();
-        self.standing.claim(end, random);
+        self.stored_seat = self.stored_seat();
+        self.stored_seat.claim(end, random);
         self.leave(running, end)
     }
 
     /// Whether the directory would hold a roll call before it begins a log.
     fn waits_for_seats(&self) -> bool {
-        self.standing.seat().is_some() && !self.standing.is_claimed()
+        self.stored_seat.seat().is_some() && !self.stored_seat.is_claimed()
     }
 
     /// Checks a node that finds an empty log at another address. Returns whether its cluster only gets a new name.
@@ -139,15 +142,15 @@ impl Membership {
     pub fn check_move(
         &self,
         joined: &ClusterAddress,
-        old: &Sighting,
+        old: &LogObservation,
         old_end: Option<Seq>,
         end: Seq,
     ) -> Result<bool, String> {
-        let chain = &self.standing.register.chain;
+        let chain = &self.stored_seat.register.chain;
         if let Err(refusal) = self.check_departure(old, end) {
             return if self.waits_for_seats() { Ok(false) } else { Err(refusal) };
         }
-        let has_followed = matches!(old, Sighting::Found(label) if label.register.chain.log() == chain.log())
+        let has_followed = matches!(old, LogObservation::Found(label) if label.register.chain.log() == chain.log())
             && chain.lone().is_empty()
             && old_end.is_some_and(|old_end| old_end <= end);
         Ok(has_followed && self.address.shares_server(joined) && self.lineage.identity.is_some())

@@ -26,8 +26,8 @@ mod roster;
 mod takeover;
 
 pub use admission::{Admitted, Candidate};
-pub use departure::Sighting;
-pub use messages::{Label, Register, Report, Standing};
+pub use departure::LogObservation;
+pub use messages::{Label, Register, Report, StoredSeat};
 pub use registrar::Registrar;
 pub use roll_call::Beginning;
 pub use roster::Seat;
@@ -35,7 +35,7 @@ pub use takeover::{Claim, Takeover};
 
 pub(super) use messages::split_closing;
 #[cfg(test)]
-pub(super) use messages::{ANSWER, CLOSED, MARK, REGISTER, STANDING};
+pub(super) use messages::{ANSWER, CLOSED, MARK, REGISTER, STORED_SEAT};
 
 #[cfg(test)]
 mod tests;

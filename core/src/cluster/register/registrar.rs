@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::admission::Admitted;
-use super::messages::{Label, Report, Standing, put_answer, split_closing};
+use super::messages::{Label, Report, StoredSeat, put_answer, split_closing};
 use super::roll_call::{Answer, Beginning, RollCall};
 use super::roster::Seat;
 use crate::cluster::health::Health;
@@ -33,9 +33,9 @@ pub struct Registrar {
     /// The start of the process, in microseconds.
     started: u64,
     random: u64,
-    own: Standing,
+    own: StoredSeat,
     /// What the directory has. The others rely on a report, so it states nothing else.
-    stored: Standing,
+    stored: StoredSeat,
     /// Whether the seat is new, and may still replace a silent one.
     is_new: bool,
     /// Whether this process may begin a log without the missing seats, after a claim or under a new name.
@@ -44,7 +44,7 @@ pub struct Registrar {
     listening_since: Option<Monotonic>,
     empty_log: Option<EmptyLog>,
     /// The newest report of each other node, by its name and its seat.
-    heard: BTreeMap<(Box<str>, u64), Heard>,
+    peers: BTreeMap<(Box<str>, u64), PeerReport>,
     joined: Option<Joined>,
 }
 
@@ -55,12 +55,12 @@ struct EmptyLog {
 }
 
 #[derive(Debug)]
-struct Heard {
+struct PeerReport {
     report: Report,
     at: Monotonic,
 }
 
-impl Heard {
+impl PeerReport {
     fn is_running(&self, now: Monotonic) -> bool {
         now < self.at.after(RUNNING_FOR)
     }
@@ -94,7 +94,7 @@ struct Replacement {
 impl Registrar {
     /// Creates the registrar of a process that has started at this time, in microseconds.
     #[must_use]
-    pub fn new(node: &str, stored: Standing, started: u64, random: u64) -> Self {
+    pub fn new(node: &str, stored: StoredSeat, started: u64, random: u64) -> Self {
         let mut own = stored.clone();
         own.take_seat(random);
         Self {
@@ -107,7 +107,7 @@ impl Registrar {
             stored,
             listening_since: None,
             empty_log: None,
-            heard: BTreeMap::new(),
+            peers: BTreeMap::new(),
             joined: None,
         }
     }
@@ -117,13 +117,13 @@ impl Registrar {
         self.skips_missing = true;
     }
 
-    /// Returns the standing that the directory should have.
+    /// Returns the stored seat that the directory should have.
     #[must_use]
-    pub const fn standing(&self) -> &Standing {
+    pub const fn stored_seat(&self) -> &StoredSeat {
         &self.own
     }
 
-    /// Whether the directory lacks a part of the [standing](Self::standing).
+    /// Whether the directory lacks a part of the [stored seat](Self::stored_seat).
     #[must_use]
     pub fn is_unstored(&self) -> bool {
         self.own != self.stored
@@ -135,7 +135,7 @@ impl Registrar {
         self.own.seat != self.stored.seat || self.own.register.chain != self.stored.register.chain
     }
 
-    /// Notes that the standing is durable.
+    /// Notes that the stored seat is durable.
     pub fn handle_stored(&mut self) {
         self.stored = self.own.clone();
     }
@@ -173,22 +173,22 @@ impl Registrar {
 
     /// Takes the report of another node.
     pub fn handle_report(&mut self, now: Monotonic, report: Report) {
-        let key = (report.status.node.clone(), report.standing.seat);
+        let key = (report.status.node.clone(), report.stored_seat.seat);
         // The journal of a process never gets shorter.
-        let is_late = |known: &Heard| {
+        let is_late = |known: &PeerReport| {
             report.status.instance <= known.report.status.instance && report.end() < known.report.end()
         };
-        if self.heard.get(&key).is_some_and(is_late) {
+        if self.peers.get(&key).is_some_and(is_late) {
             return;
         }
         // A process can get its seat between two reports.
-        self.heard.retain(|(node, _), known| {
+        self.peers.retain(|(node, _), known| {
             *node != key.0 || known.report.status.instance != report.status.instance
         });
         if self.joined.is_some() && report.waits_for.is_none() {
             self.learn_seats(&report);
         }
-        self.heard.insert(key, Heard { report, at: now });
+        self.peers.insert(key, PeerReport { report, at: now });
     }
 
     /// Whether the replica must get this report. A node with events that this log has given up can join only after
@@ -202,10 +202,10 @@ impl Registrar {
 
     fn learn_seats(&mut self, report: &Report) {
         if self.shares_log(report) {
-            self.own.register.roster.merge(&report.standing.register.roster);
+            self.own.register.roster.merge(&report.stored_seat.register.roster);
         }
         // One of the two directories is a raw copy of the other.
-        if report.standing.seat == self.own.seat && report.status.node < self.node {
+        if report.stored_seat.seat == self.own.seat && report.status.node < self.node {
             self.own.seat = Seat::draw(self.random);
         }
         self.keep_listed();
@@ -237,23 +237,23 @@ impl Registrar {
     }
 
     fn roll_call<'a>(&'a self, now: Monotonic, own: &'a Report, empty: EmptyLog) -> RollCall<'a> {
-        let answer = |heard: &'a Heard| {
-            let is_running = heard.is_running(now);
-            let waits = heard.report.waits_for == Some(empty.created);
-            Answer { report: &heard.report, is_running, is_waiting: is_running && waits }
+        let answer = |peer: &'a PeerReport| {
+            let is_running = peer.is_running(now);
+            let waits = peer.report.waits_for == Some(empty.created);
+            Answer { report: &peer.report, is_running, is_waiting: is_running && waits }
         };
-        RollCall { own, answers: self.heard.values().map(answer).collect() }
+        RollCall { own, answers: self.peers.values().map(answer).collect() }
     }
 
-    /// Returns the first record with which this node may begin an empty log. Store the standing before you append it.
+    /// Returns the first record with which this node may begin an empty log. Store the seat before you append it.
     ///
     /// # Errors
     /// Returns the reason to wait.
     pub fn beginning(&mut self, now: Monotonic, status: &Status) -> Result<Beginning, LogUnavailable> {
         let empty = self.empty_log.ok_or_else(LogUnavailable::empty)?;
         let own = self.own_report(status);
-        let knows_past = |heard: &Heard| heard.report.has_past() || heard.report.end() > Seq::new(1);
-        let may_replace_log = own.has_past() || self.heard.values().any(knows_past);
+        let knows_past = |peer: &PeerReport| peer.report.has_past() || peer.report.end() > Seq::new(1);
+        let may_replace_log = own.has_past() || self.peers.values().any(knows_past);
         let listen_for = if may_replace_log { LISTEN_AFTER_LOSS } else { LISTEN_FOR };
         if now < empty.since.after(listen_for) {
             return Err(LogUnavailable::empty());
@@ -274,7 +274,7 @@ impl Registrar {
         Ok(self.roll_call(now, &own, empty).beginning(created))
     }
 
-    /// Follows a log with a journal that ends at `end`. Store the standing, send a report, and wait until the node
+    /// Follows a log with a journal that ends at `end`. Store the seat, send a report, and wait until the node
     /// [may serve](Self::may_serve). Returns the label to write.
     pub fn join(&mut self, now: Monotonic, admitted: Admitted, end: Seq) -> Option<Label> {
         let mut register = admitted.register.clone();
@@ -305,10 +305,10 @@ impl Registrar {
     #[must_use]
     pub fn may_serve(&self, now: Monotonic) -> bool {
         let Some(joined) = &self.joined else { return false };
-        let entry = |standing: &Standing| standing.register.roster.0.get(&self.own.seat).cloned();
-        let is_witness = |report: &Report| entry(&report.standing) == entry(&self.stored);
-        let mut running = self.heard.values().filter(|heard| heard.is_running(now));
-        let is_known = running.all(|heard| is_witness(&heard.report) || heard.report.waits_for.is_some());
+        let entry = |stored_seat: &StoredSeat| stored_seat.register.roster.0.get(&self.own.seat).cloned();
+        let is_witness = |report: &Report| entry(&report.stored_seat) == entry(&self.stored);
+        let mut running = self.peers.values().filter(|peer| peer.is_running(now));
+        let is_known = running.all(|peer| is_witness(&peer.report) || peer.report.waits_for.is_some());
         self.has_listened(now) && is_known || now >= joined.since.after(RUNNING_FOR)
     }
 
@@ -318,7 +318,7 @@ impl Registrar {
 
     fn silent_seats(&self, now: Monotonic) -> Vec<Seat<'_>> {
         let is_running = |seat: &Seat<'_>| {
-            self.heard.values().any(|heard| heard.is_running(now) && heard.report.standing.seat == seat.id)
+            self.peers.values().any(|peer| peer.is_running(now) && peer.report.stored_seat.seat == seat.id)
         };
         let others = self.own.register.seats().filter(|seat| seat.id != self.own.seat);
         others.filter(|seat| self.has_listened(now) && !is_running(seat)).collect()
@@ -339,7 +339,7 @@ impl Registrar {
 
     /// Takes the progress of the node. Call this before each report.
     pub fn handle_progress(&mut self, now: Monotonic, status: &Status, activity: &Activity) {
-        let lagging = self.heard.values().filter(|heard| heard.is_running(now) && heard.report.lags);
+        let lagging = self.peers.values().filter(|peer| peer.is_running(now) && peer.report.lags);
         let slow_seats = self.silent_seats(now).len() + lagging.count();
         let replaced = self.replaced_seat(now);
         let has_listened = self.has_listened(now);
@@ -367,7 +367,7 @@ impl Registrar {
             self.is_new = false;
         }
         // While the log does not answer, it may be lost, and the last report of a silent node is evidence.
-        self.heard.retain(|_, heard| heard.is_running(now) || !has_listened || self.empty_log.is_some());
+        self.peers.retain(|_, peer| peer.is_running(now) || !has_listened || self.empty_log.is_some());
     }
 
     /// Returns the message for the other nodes. While the log is empty, adds the missing seats to the health.

@@ -67,10 +67,10 @@ pub(super) struct RollCall<'a> {
 impl RollCall<'_> {
     /// Returns all seats that may have events. A roster from an earlier log has been replaced.
     pub(super) fn roster(&self) -> Roster {
-        let mut roster = self.own.standing.register.roster.clone();
+        let mut roster = self.own.stored_seat.register.roster.clone();
         for Answer { report, .. } in &self.answers {
             if report.chain().log().is_none_or(|log| Some(log) >= self.own.chain().log()) {
-                roster.merge(&report.standing.register.roster);
+                roster.merge(&report.stored_seat.register.roster);
             }
         }
         roster
@@ -86,7 +86,7 @@ impl RollCall<'_> {
         let holds_seat = |report: &Report| match seat.is_provisional() {
             // Only the name is known, so only an empty directory can be recognised as the wrong one.
             true => *report.status.node == *seat.name && (report.has_events() || !self.own.has_events()),
-            false => report.standing.seat == seat.id,
+            false => report.stored_seat.seat == seat.id,
         };
         holds_seat(self.own)
             || self.answers.iter().any(|answer| answer.is_waiting && holds_seat(answer.report))
@@ -160,7 +160,7 @@ impl RollCall<'_> {
         chain.push(Epoch { id: created.max(previous.saturating_add(1)), first: end, origin: Origin::Log });
 
         let mut roster = self.roster();
-        roster.list(Seat { id: self.own.standing.seat, name: &self.own.status.node });
+        roster.list(Seat { id: self.own.stored_seat.seat, name: &self.own.status.node });
         Beginning { first, register: Register { chain, roster } }
     }
 }
@@ -178,7 +178,7 @@ struct Rank {
 
 impl Report {
     pub(super) const fn chain(&self) -> &Chain {
-        &self.standing.register.chain
+        &self.stored_seat.register.chain
     }
 
     pub(super) const fn end(&self) -> Seq {

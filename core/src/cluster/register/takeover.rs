@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use bytes::{BufMut as _, BytesMut};
 
 use super::admission::{Survey, taken_over, unfinished};
-use super::messages::{CLOSED, Label, Report, Standing};
+use super::messages::{CLOSED, Label, Report, StoredSeat};
 use super::roll_call::{Answer, RollCall, quoted};
 use crate::Seq;
 use crate::cluster::bus_record::EventBlock;
@@ -24,8 +24,8 @@ use crate::cluster::record::{Block, Checked, LogRecord, Role, SCHEMA, Status};
 /// A directory that wants to take over.
 #[derive(Clone, Copy, Debug)]
 pub struct Takeover<'a> {
-    /// Its standing, with a stored [seat](Standing::take_seat).
-    pub standing: &'a Standing,
+    /// Its stored seat, which must be [taken](StoredSeat::take_seat).
+    pub stored_seat: &'a StoredSeat,
     /// The end of its events or commands.
     pub end: Seq,
     /// Whether it has a session instead of a bus.
@@ -44,7 +44,7 @@ pub struct Takeover<'a> {
 #[derive(Clone, Debug)]
 pub struct Claim {
     /// What the directory must store.
-    pub standing: Standing,
+    pub stored_seat: StoredSeat,
     /// The label to write afterwards.
     pub label: Option<Label>,
 }
@@ -59,7 +59,7 @@ impl Takeover<'_> {
             return Err("the stream is lost, so any node may be the only one with its last events; start all nodes, which begin it again. If the cluster has moved to another stream, give this node its flags, or a copy of another node. Only if a directory is lost for good, add `--force`".into());
         }
         let status = Status {
-            node: self.standing.seat().map_or("", |seat| seat.name).into(),
+            node: self.stored_seat.seat().map_or("", |seat| seat.name).into(),
             instance: 0,
             epoch: 0,
             role: Role::Follower,
@@ -67,7 +67,7 @@ impl Takeover<'_> {
             journal_end: self.end,
             checked: Checked::default(),
         };
-        let own = Report::of(status, self.standing.clone());
+        let own = Report::of(status, self.stored_seat.clone());
         let answers = self.heard.iter().map(|report| Answer { report, is_running: true, is_waiting: true });
         let roll_call = RollCall { own: &own, answers: answers.collect() };
         if let Some(other) = roll_call.with_more_events() {
@@ -79,14 +79,14 @@ impl Takeover<'_> {
         }
 
         let roster = roll_call.roster();
-        let mut standing = self.standing.clone();
-        standing.register.roster = roster.clone();
-        standing
+        let mut stored_seat = self.stored_seat.clone();
+        stored_seat.register.roster = roster.clone();
+        stored_seat
             .register
             .roster
             .retire(|id| roster.find(id).is_some_and(|seat| !roll_call.has_answered(seat)));
-        standing.claim(self.end, self.random);
-        Ok((Claim { standing, label: None }, roll_call.missing().into_iter().collect()))
+        stored_seat.claim(self.end, self.random);
+        Ok((Claim { stored_seat, label: None }, roll_call.missing().into_iter().collect()))
     }
 
     /// Checks a log that has records. Afterwards, the directory may catch up as a node, and then [close](Self::close) it.
@@ -108,7 +108,7 @@ impl Takeover<'_> {
             return Err(format!("the stream is unfinished: {}", unfinished(&register.chain)));
         }
 
-        if let Some(seat) = survey.closed_by().filter(|seat| *seat != self.standing.seat) {
+        if let Some(seat) = survey.closed_by().filter(|seat| *seat != self.stored_seat.seat) {
             if !self.is_forced {
                 return Err(taken_over(register, seat));
             }
@@ -117,9 +117,9 @@ impl Takeover<'_> {
         }
 
         // Once the closed log is deleted, only their rosters keep the other nodes from beginning a new one.
-        let mut roster = self.standing.register.roster.clone();
+        let mut roster = self.stored_seat.register.roster.clone();
         roster.merge(&register.roster);
-        let is_known = roster.find(self.standing.seat).is_some();
+        let is_known = roster.find(self.stored_seat.seat).is_some();
         if !self.is_forced && (!is_known || roster.listed().any(|seat| seat.is_provisional())) {
             return Err("the other nodes would not wait for this directory, because it is a copy or was replaced, or because a node has not stored the roster yet; first run all nodes together, until `strandline cluster status` lists them as protected. If the others stay stopped for good, add `--force`".into());
         }
@@ -132,7 +132,7 @@ impl Takeover<'_> {
     /// Returns the refusal.
     pub async fn close<L: SharedLog>(&self, log: &L) -> Result<Claim, String> {
         let survey = self.survey(log).await?;
-        let own = &self.standing.register.chain;
+        let own = &self.stored_seat.register.chain;
         let chain = &survey.register.chain;
         let needed = survey.end.next_command.max(chain.floor());
         let has_missed_log = own.log().is_some() && own.log() < chain.log();
@@ -143,32 +143,32 @@ impl Takeover<'_> {
             ));
         }
         match survey.closed_by() {
-            Some(seat) if seat == self.standing.seat => {}
+            Some(seat) if seat == self.stored_seat.seat => {}
             Some(seat) => return Err(taken_over(&survey.register, seat)),
             None => self.append_closing(log, survey.end).await?,
         }
 
-        let mut standing = self.standing.clone();
-        standing.register.roster.merge(&survey.register.roster);
+        let mut stored_seat = self.stored_seat.clone();
+        stored_seat.register.roster.merge(&survey.register.roster);
         if self.is_forced {
-            standing.register.roster.retire(|seat| seat != self.standing.seat);
+            stored_seat.register.roster.retire(|seat| seat != self.stored_seat.seat);
         }
-        standing.claim(self.end, self.random);
+        stored_seat.claim(self.end, self.random);
 
         let mut register = survey.register;
-        register.roster = standing.register.roster.clone();
+        register.roster = stored_seat.register.roster.clone();
         let mark = survey.end.next_command;
         let label = self.label.map(|label| Label {
             created: label.created,
             mark,
-            closed_by: standing.seat,
+            closed_by: stored_seat.seat,
             register,
         });
-        Ok(Claim { standing, label })
+        Ok(Claim { stored_seat, label })
     }
 
     async fn survey<L: SharedLog>(&self, log: &L) -> Result<Survey, String> {
-        let own = &self.standing.register.chain;
+        let own = &self.stored_seat.register.chain;
         let survey = Survey::of(log, self.label, own, Seq::ZERO).await.map_err(|error| error.to_string())?;
         survey.check_not_older(own)?;
         if own.is_foreign_to(&survey.register.chain) {
@@ -200,7 +200,7 @@ impl Takeover<'_> {
         };
         let mut record = BytesMut::new();
         SCHEMA.put_header(CLOSED, &mut record);
-        record.put_u64_le(self.standing.seat);
+        record.put_u64_le(self.stored_seat.seat);
         record.put(empty.encode());
         let appended = log.append(after.id(), vec![record.freeze()]).await;
         appended

@@ -106,7 +106,7 @@ pub struct Confirmation {
 
 /// Counts how often other writers have defeated a decision.
 #[derive(Debug, Default)]
-pub struct Defeats {
+pub struct ConflictCount {
     count: u32,
     commit: CommitId,
     /// The further defeats during this commit.
@@ -124,7 +124,7 @@ pub enum Retry {
     Never,
 }
 
-impl Defeats {
+impl ConflictCount {
     /// The number of defeats after which a decision fails.
     pub const MAX: u32 = 32;
     /// The number of further defeats during one commit after which a decision waits for the next commit.

@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Caller, CallerId, Defeats, Retry, Turns};
+use super::{Caller, CallerId, ConflictCount, Retry, Turns};
 use crate::{CommitId, Filter, Monotonic, OwnedDraft, Query};
 
 const fn at(ms: u64) -> Monotonic {
@@ -258,9 +258,9 @@ fn callers_that_only_append_to_an_entity_do_not_wait_for_each_other() {
 
 #[test]
 fn the_defeats_during_one_commit_count_once() {
-    let mut defeats = Defeats::default();
+    let mut conflicts = ConflictCount::default();
     let commits = core::iter::successors(Some(CommitId::default().next()), |commit| Some(commit.next()));
-    let retries: Vec<_> = commits.take(32).map(|commit| [(); 17].map(|()| defeats.note(commit))).collect();
+    let retries: Vec<_> = commits.take(32).map(|commit| [(); 17].map(|()| conflicts.note(commit))).collect();
     let expected = core::array::from_fn(|n| if n < 16 { Retry::Now } else { Retry::AfterCommit });
     assert_eq!(retries.split_last(), Some((&[Retry::Never; 17], &[expected; 31][..])));
 }

@@ -12,10 +12,10 @@ use alloc::vec::Vec;
 use super::checkpoint::{Checkpoint, Place, State};
 use super::deadline::Deadline;
 use super::lock::LockId;
-use super::look::{Sight, Stored, check_after, first_pending, may_be_outdated, stranded};
+use super::look::{LatestCheckpoint, Stored, check_after, first_pending, may_be_outdated, stranded};
 use super::names::NameList;
-use super::patient::{Patient, may_pass};
 use super::results::Results;
+use super::retrying_host::{RetryingHost, may_pass};
 use super::settings::Settings;
 use super::store::{Handler, Notice};
 use super::work;
@@ -30,15 +30,15 @@ const DOUBTS_MAX: usize = 16;
 /// # Errors
 /// Fails if the instance cannot continue without an operator, or if it was closed and could not release the name.
 pub async fn run(host: &mut impl Handler, settings: &Settings, holder: String) -> Result<(), Failure> {
-    let store = Patient::new(host, settings);
+    let store = RetryingHost::new(host, settings);
     let results = Results::default();
     let mut instance = Instance { store, settings, holder, may_hold: false, standby: None, results };
-    let mut sight = None;
+    let mut latest = None;
     let mut doubted: Vec<Failure> = Vec::new();
     while !instance.is_over() {
-        match instance.round(sight.take()).await {
+        match instance.round(latest.take()).await {
             Ok(next) => {
-                sight = Some(next);
+                latest = Some(next);
                 doubted.clear();
             }
             Err(_) if instance.is_over() => {}
@@ -60,7 +60,7 @@ fn deserves_another_look(failure: &Failure, doubted: &[Failure]) -> bool {
 }
 
 struct Instance<'a, H> {
-    store: Patient<'a, H>,
+    store: RetryingHost<'a, H>,
     settings: &'a Settings,
     holder: String,
     /// Whether the newest checkpoint may name this instance.
@@ -94,83 +94,83 @@ impl<H: Handler> Instance<'_, H> {
     }
 
     /// Takes one step that suits the newest checkpoint, and returns the name as it is afterwards.
-    async fn round(&mut self, known: Option<Sight>) -> Result<Sight, Failure> {
+    async fn round(&mut self, known: Option<LatestCheckpoint>) -> Result<LatestCheckpoint, Failure> {
         let name = &self.settings.name;
-        let mut sight = match known {
-            Some(sight) => sight,
+        let mut latest = match known {
+            Some(latest) => latest,
             None => {
                 self.standby = None;
-                let sight = Sight::take(&mut self.store, name).await?;
+                let latest = LatestCheckpoint::take(&mut self.store, name).await?;
                 self.results.check_store(&mut self.store).await?;
-                sight
+                latest
             }
         };
-        let holder = sight.newest.as_ref().and_then(|stored| stored.checkpoint.holder.as_ref());
+        let holder = latest.newest.as_ref().and_then(|stored| stored.checkpoint.holder.as_ref());
         self.set_may_hold(holder == Some(&self.holder));
-        match &sight.newest {
+        match &latest.newest {
             Some(stored) if self.may_hold => {
-                self.results.note_checkpoint(stored.checkpoint.through, sight.end);
+                self.results.note_checkpoint(stored.checkpoint.through, latest.end);
             }
             _ => self.results = Results::default(),
         }
 
-        let end = sight.end;
-        match sight.newest.clone() {
+        let end = latest.end;
+        match latest.newest.clone() {
             _ if self.is_over() => {}
-            None => self.register(&sight).await?,
-            Some(stored) if self.is_ending() => self.release(&sight, &stored).await?,
-            Some(stored) => self.follow(&mut sight, &stored).await?,
+            None => self.register(&latest).await?,
+            Some(stored) if self.is_ending() => self.release(&latest, &stored).await?,
+            Some(stored) => self.follow(&mut latest, &stored).await?,
         }
-        let is_renewed = sight.end != end;
+        let is_renewed = latest.end != end;
         if !is_renewed && !self.is_over() {
-            sight.renew(&mut self.store, name).await?;
+            latest.renew(&mut self.store, name).await?;
         }
-        Ok(sight)
+        Ok(latest)
     }
 
-    async fn follow(&mut self, sight: &mut Sight, stored: &Stored) -> Result<(), Failure> {
+    async fn follow(&mut self, latest: &mut LatestCheckpoint, stored: &Stored) -> Result<(), Failure> {
         let Settings { name, query, patience_ms, .. } = self.settings;
         let checkpoint = &stored.checkpoint;
         self.settings.admit(checkpoint)?;
         let any_news = || name.checkpoints().or(query).hiding_bookkeeping();
         if checkpoint.state == State::Moved || !self.settings.has_query_of(checkpoint) {
             // The claim settles the query. Without it, no command could compute the lag, or renew the name.
-            return self.claim(sight, stored, *patience_ms).await;
+            return self.claim(latest, stored, *patience_ms).await;
         }
         if checkpoint.state == State::Held && self.may_hold {
-            let had_work = work::work(&mut self.store, sight, stored, &mut self.results).await?;
-            return if had_work { Ok(()) } else { self.store.wait(&any_news(), sight.end).await };
+            let had_work = work::work(&mut self.store, latest, stored, &mut self.results).await?;
+            return if had_work { Ok(()) } else { self.store.wait(&any_news(), latest.end).await };
         }
 
         let waited_for = self.standby.take().filter(|standby| standby.checkpoint == stored.landmark.seq);
         let standby = match waited_for {
             Some(standby) => standby,
             None => {
-                let found = first_pending(&mut self.store, query, checkpoint.through, sight.end).await;
+                let found = first_pending(&mut self.store, query, checkpoint.through, latest.end).await;
                 let Some(pending) = found.map_err(|failure| stranded(name, checkpoint.through, failure))?
                 else {
-                    return self.store.wait(&any_news(), sight.end).await;
+                    return self.store.wait(&any_news(), latest.end).await;
                 };
                 let since = self.store.host.now();
                 Standby { checkpoint: stored.landmark.seq, pending, waited_ms: 0, since }
             }
         };
         if checkpoint.state == State::Released {
-            return self.claim(sight, stored, *patience_ms).await;
+            return self.claim(latest, stored, *patience_ms).await;
         }
         if !self.may_hold && LockId::has_ended(checkpoint.lock, self.store.host.lock()) {
             let holder = checkpoint.holder.as_deref().unwrap_or_default();
             let message =
                 format!("it takes over from {holder:?}, whose process has lost the lock of the directory");
             self.store.log(Notice::Warning, &message);
-            return self.claim(sight, stored, *patience_ms).await;
+            return self.claim(latest, stored, *patience_ms).await;
         }
-        self.stand_by(sight, stored, standby).await
+        self.stand_by(latest, stored, standby).await
     }
 
     async fn stand_by(
         &mut self,
-        sight: &Sight,
+        latest: &LatestCheckpoint,
         stored: &Stored,
         mut standby: Standby,
     ) -> Result<(), Failure> {
@@ -201,36 +201,41 @@ impl<H: Handler> Instance<'_, H> {
         }
         // If the handler is only slow, all instances would otherwise take over from each other without progress.
         let longer_ms = self.settings.patience_near(2 * patience_ms);
-        self.claim(sight, stored, longer_ms).await
+        self.claim(latest, stored, longer_ms).await
     }
 
-    async fn register(&mut self, sight: &Sight) -> Result<(), Failure> {
+    async fn register(&mut self, latest: &LatestCheckpoint) -> Result<(), Failure> {
         let Settings { name, patience_ms, .. } = self.settings;
-        let start = check_after(&mut self.store, self.settings, sight.end).await?;
+        let start = check_after(&mut self.store, self.settings, latest.end).await?;
         let mut first = self.held(start.place, *patience_ms);
         first.landmarks.extend(start.landmark);
         self.set_may_hold(true);
-        if sight.append(&mut self.store, name, vec![NameList::one(name)], &first).await? {
-            sight.confirm(&mut self.store, name, &first).await?;
+        if latest.append(&mut self.store, name, vec![NameList::one(name)], &first).await? {
+            latest.confirm(&mut self.store, name, &first).await?;
         }
         Ok(())
     }
 
-    async fn claim(&mut self, sight: &Sight, stored: &Stored, patience_ms: u64) -> Result<(), Failure> {
+    async fn claim(
+        &mut self,
+        latest: &LatestCheckpoint,
+        stored: &Stored,
+        patience_ms: u64,
+    ) -> Result<(), Failure> {
         let mut claim = self.held(stored.place(), patience_ms);
         claim.failed = stored.checkpoint.failed;
         claim.landmarks.push(stored.landmark);
         self.set_may_hold(true);
-        sight.append(&mut self.store, &self.settings.name, Vec::new(), &claim).await?;
+        latest.append(&mut self.store, &self.settings.name, Vec::new(), &claim).await?;
         Ok(())
     }
 
-    async fn release(&mut self, sight: &Sight, stored: &Stored) -> Result<(), Failure> {
+    async fn release(&mut self, latest: &LatestCheckpoint, stored: &Stored) -> Result<(), Failure> {
         let mut release = stored.successor();
         release.state = State::Released;
         release.holder = None;
         release.lock = None;
-        let is_released = sight.append(&mut self.store, &self.settings.name, Vec::new(), &release).await?;
+        let is_released = latest.append(&mut self.store, &self.settings.name, Vec::new(), &release).await?;
         self.set_may_hold(!is_released);
         Ok(())
     }

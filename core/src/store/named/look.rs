@@ -19,9 +19,9 @@ const PROBE_EVENTS: usize = 8;
 /// Counting the pending events reads them, so it ends with the page that reaches this size.
 const COUNTED_BYTES: usize = 2 << 20;
 
-/// A name at one moment.
+/// The newest checkpoint of a name at one moment, if it has one.
 #[derive(Clone, Debug)]
-pub(super) struct Sight {
+pub(super) struct LatestCheckpoint {
     pub(super) newest: Option<Stored>,
     /// The end of the store at that moment. Only the events up to it may be handled, and it is the position in the
     /// condition of the next checkpoint. So that checkpoint fails if a restore has replaced any of those events.
@@ -87,7 +87,7 @@ impl Stored {
     }
 }
 
-impl Sight {
+impl LatestCheckpoint {
     /// Reads a name without any knowledge of it.
     pub(super) async fn take(store: &mut impl Store, name: &Name) -> Result<Self, Failure> {
         let search = Search::newest(name.checkpoints(), Seq::ZERO);
@@ -297,7 +297,7 @@ pub(super) fn last_of(page: &Matches) -> Result<Seq, Failure> {
 }
 
 /// Whether a failure can have come from a restore or a trim between two steps. It is final only if it happens again
-/// after a new [`Sight::take`].
+/// after a new [`LatestCheckpoint::take`].
 pub(super) fn may_be_outdated(failure: &Failure) -> bool {
     matches!(failure.cause, Cause::StalePosition | Cause::MissingEvents)
 }

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::checkpoint::{Checkpoint, Name, State};
-use super::look::{Sight, may_be_outdated, pending, stranded};
+use super::look::{LatestCheckpoint, may_be_outdated, pending, stranded};
 use super::names::Names;
 use super::store::{Search, Store};
 use crate::store::{Cause, Failure};
@@ -66,7 +66,7 @@ pub struct Listed {
     /// Whether more events may be pending than were counted.
     pub may_have_more: bool,
     /// `None` if the checkpoint is missing or unusable.
-    pub(super) sight: Option<Sight>,
+    pub(super) latest: Option<LatestCheckpoint>,
 }
 
 /// Returns `None` if the name is retired, or has never had a checkpoint.
@@ -86,21 +86,21 @@ async fn inspect_once(
     count_max: usize,
 ) -> Result<Option<Listed>, Failure> {
     let mut status = Status { name: name.clone(), checkpoint: None, pending: None, problem: None };
-    let sight = match Sight::take(store, name).await {
-        Ok(sight) => sight,
+    let latest = match LatestCheckpoint::take(store, name).await {
+        Ok(latest) => latest,
         Err(failure) => {
             status.problem = Some(problem_of_name(failure)?);
-            return Ok(Some(Listed { status, may_have_more: false, sight: None }));
+            return Ok(Some(Listed { status, may_have_more: false, latest: None }));
         }
     };
-    let checkpoint = sight.newest.as_ref().map(|stored| &stored.checkpoint);
+    let checkpoint = latest.newest.as_ref().map(|stored| &stored.checkpoint);
     let Some(checkpoint) = checkpoint.filter(|checkpoint| checkpoint.state != State::Retired) else {
         return Ok(None);
     };
 
     let mut counted = None;
     if let Some(query) = &checkpoint.query {
-        let search = Search::between(query.clone(), checkpoint.through, sight.end);
+        let search = Search::between(query.clone(), checkpoint.through, latest.end);
         match pending(store, search, count_max).await {
             Ok(found) => counted = found,
             Err(failure) => {
@@ -111,7 +111,7 @@ async fn inspect_once(
     status.checkpoint = Some(checkpoint.clone());
     status.pending = counted.map(|counted| counted.pending);
     let may_have_more = counted.is_some_and(|counted| counted.may_be_more);
-    Ok(Some(Listed { status, may_have_more, sight: Some(sight) }))
+    Ok(Some(Listed { status, may_have_more, latest: Some(latest) }))
 }
 
 /// Returns a failure that concerns one name as a value, and one that concerns the store as an error. A store that refuses

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::num::NonZeroU64;
 
 use super::checkpoint::{Checkpoint, Name, REPEATS, State};
-use super::look::{Sight, Stored, check_start};
+use super::look::{LatestCheckpoint, Stored, check_start};
 use super::names::NameList;
 use super::status::problem_of_name;
 use super::store::{Search, Store};
@@ -54,23 +54,23 @@ async fn steer(
     loop {
         // The end comes first, so that the condition notices any checkpoint that the failed read has not seen.
         let end = store.search(&Search::end()).await?.end;
-        let (sight, problem) = match Sight::take(store, name).await {
-            Ok(sight) => (sight, None),
-            Err(failure) => (Sight { newest: None, end }, Some(problem_of_name(failure)?)),
+        let (latest, problem) = match LatestCheckpoint::take(store, name).await {
+            Ok(latest) => (latest, None),
+            Err(failure) => (LatestCheckpoint { newest: None, end }, Some(problem_of_name(failure)?)),
         };
 
-        let mut checkpoint = sight.newest.as_ref().map_or_else(without_place, Stored::successor);
+        let mut checkpoint = latest.newest.as_ref().map_or_else(without_place, Stored::successor);
         checkpoint.state = state;
         checkpoint.holder = None;
         checkpoint.lock = None;
         checkpoint.failed = None;
-        match (through, &sight.newest, &problem) {
+        match (through, &latest.newest, &problem) {
             (Some(through), ..) => {
                 if problem.is_some() {
                     checkpoint.checkpoint_every = last_known_setting(store, name).await?;
                 }
                 let splits_batches = checkpoint.checkpoint_every.is_some();
-                let start = check_start(store, through, sight.end, splits_batches).await?;
+                let start = check_start(store, through, latest.end, splits_batches).await?;
                 checkpoint.move_to(start.place);
                 checkpoint.landmarks.extend(start.landmark);
             }
@@ -83,10 +83,10 @@ async fn steer(
         }
 
         let registration = Vec::from_iter((state == State::Moved).then(|| NameList::one(name)));
-        if sight.append(store, name, registration, &checkpoint).await? {
+        if latest.append(store, name, registration, &checkpoint).await? {
             // The change has taken effect, even if this fails.
-            _ = sight.confirm(store, name, &checkpoint).await;
-            return Ok(Steered { before: sight.newest.map(|stored| stored.checkpoint), after: checkpoint });
+            _ = latest.confirm(store, name, &checkpoint).await;
+            return Ok(Steered { before: latest.newest.map(|stored| stored.checkpoint), after: checkpoint });
         }
     }
 }

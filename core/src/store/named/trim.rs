@@ -5,7 +5,7 @@
 use alloc::vec::Vec;
 
 use super::checkpoint::{Checkpoint, Name, Place, State};
-use super::look::Sight;
+use super::look::LatestCheckpoint;
 use super::names::{NameList, Names};
 use super::status::{Listed, inspect};
 use super::store::Store;
@@ -39,7 +39,7 @@ pub struct TrimPlan {
 #[derive(Debug)]
 struct Renewal {
     name: Name,
-    sight: Sight,
+    latest: LatestCheckpoint,
     successor: Checkpoint,
 }
 
@@ -80,8 +80,8 @@ impl TrimPlan {
     /// Fails if the store does. The caller can repeat the call, also after the trim if a full disk needs that first.
     pub async fn renew(&mut self, store: &mut impl Store) -> Result<(), Failure> {
         loop {
-            while let Some(Renewal { name, sight, successor }) = self.due.last() {
-                let is_stored = sight.append(store, name, Vec::new(), successor).await?;
+            while let Some(Renewal { name, latest, successor }) = self.due.last() {
+                let is_stored = latest.append(store, name, Vec::new(), successor).await?;
                 let name = name.clone();
                 let index = self.due.len() - 1;
                 if is_stored {
@@ -120,9 +120,9 @@ impl TrimPlan {
 
     /// Decides what the trim means for one name. Returns false if it is retired.
     async fn add(&mut self, store: &mut impl Store, name: &Name) -> Result<bool, Failure> {
-        let Some(Listed { status, sight, .. }) = inspect(store, name, 1).await? else { return Ok(false) };
-        let stored = sight.as_ref().and_then(|sight| sight.newest.clone());
-        let (Some(sight), Some(stored), None) = (sight, stored, &status.problem) else {
+        let Some(Listed { status, latest, .. }) = inspect(store, name, 1).await? else { return Ok(false) };
+        let stored = latest.as_ref().and_then(|latest| latest.newest.clone());
+        let (Some(latest), Some(stored), None) = (latest, stored, &status.problem) else {
             self.stranded.push(Stranded { name: name.clone(), event: None });
             return Ok(true);
         };
@@ -134,7 +134,7 @@ impl TrimPlan {
         // A moved name may get another query, which may match other events.
         let has_final_query = checkpoint.query.is_some() && checkpoint.state != State::Moved;
         let through = match oldest_pending {
-            None if has_final_query => sight.end.seq(),
+            None if has_final_query => latest.end.seq(),
             // A checkpoint comes after its place, so the trim keeps it too.
             _ if keeps_its_events => return Ok(true),
             Some(event) if event > last_dropped && has_final_query => last_dropped,
@@ -147,7 +147,7 @@ impl TrimPlan {
         assert!(oldest_pending.is_none_or(|event| through < event), "a renewal passes no match");
         let mut successor = stored.successor();
         successor.move_to(Place::after_batch(through));
-        self.due.push(Renewal { name: name.clone(), sight, successor });
+        self.due.push(Renewal { name: name.clone(), latest, successor });
         Ok(true)
     }
 }

@@ -1,7 +1,7 @@
 //! Waits until a name has caught up, without writing.
 
 use super::deadline::Deadline;
-use super::look::{Sight, check_after, first_pending, may_be_outdated, stranded};
+use super::look::{LatestCheckpoint, check_after, first_pending, may_be_outdated, stranded};
 use super::settings::Settings;
 use super::store::Host;
 use crate::Monotonic;
@@ -47,15 +47,15 @@ impl<H: Host> Watch<'_, H> {
     async fn run(&mut self) -> Result<bool, Failure> {
         let Settings { name, query, after, .. } = self.settings;
         self.begin_look();
-        let mut sight = Sight::take(self.host, name).await?;
-        let goal = sight.end;
-        if sight.newest.is_none() {
+        let mut latest = LatestCheckpoint::take(self.host, name).await?;
+        let goal = latest.end;
+        if latest.newest.is_none() {
             check_after(self.host, self.settings, goal).await?;
         }
         let mut pause_ms_min = 0;
         loop {
             let mut through = after.seq();
-            if let Some(stored) = &sight.newest {
+            if let Some(stored) = &latest.newest {
                 self.settings.admit(&stored.checkpoint)?;
                 through = stored.checkpoint.through;
             }
@@ -71,10 +71,10 @@ impl<H: Host> Watch<'_, H> {
             if self.host.now() >= self.timeout {
                 return Ok(false);
             }
-            self.wait_for_checkpoint(&sight, pause_ms_min).await?;
+            self.wait_for_checkpoint(&latest, pause_ms_min).await?;
             pause_ms_min = BACKLOG_PAUSE_MS;
             self.begin_look();
-            sight.renew(self.host, name).await?;
+            latest.renew(self.host, name).await?;
         }
     }
 
@@ -83,14 +83,18 @@ impl<H: Host> Watch<'_, H> {
         self.host.set_deadline(Deadline::at(end));
     }
 
-    async fn wait_for_checkpoint(&mut self, sight: &Sight, pause_ms_min: u64) -> Result<(), Failure> {
+    async fn wait_for_checkpoint(
+        &mut self,
+        latest: &LatestCheckpoint,
+        pause_ms_min: u64,
+    ) -> Result<(), Failure> {
         let now = self.host.now();
         let pause_ms = (now.since(self.began) / PAUSE_DIVISOR).clamp(pause_ms_min, PAUSE_MS_MAX);
         let next_look = now.after(pause_ms).min(self.timeout);
 
         self.host.set_deadline(Deadline::at(self.timeout.after(LOOK_MS)));
         let checkpoints = self.settings.name.checkpoints();
-        self.host.wait(&checkpoints, sight.end, Some(self.timeout.since(now))).await?;
+        self.host.wait(&checkpoints, latest.end, Some(self.timeout.since(now))).await?;
         let rest_ms = next_look.since(self.host.now());
         if rest_ms > 0 {
             self.host.sleep(rest_ms).await;

@@ -15,10 +15,10 @@ use core::ops::Range;
 
 use super::checkpoint::{Checkpoint, Landmark, Place, State, is_work, may_match_own_events};
 use super::deadline::Deadline;
-use super::look::{Sight, Stored, event_at, last_of, pending, stranded};
-use super::patient::Patient;
+use super::look::{LatestCheckpoint, Stored, event_at, last_of, pending, stranded};
 use super::progress::{Outcome, Progress, Reaction};
 use super::results::Results;
+use super::retrying_host::RetryingHost;
 use super::store::{Handled, Handler, Last, Matches, Notice, Search, Store as _};
 use crate::store::erase::notices;
 use crate::store::{Cause, Failure};
@@ -35,25 +35,25 @@ const PAGE_EVENTS: usize = 1_000;
 /// With `checkpoint_every`, returned events of this size are stored at once. That is far below the limit of any store.
 const RETURNED_BYTES: usize = 64 * 1024;
 
-/// Handles the events between the holder's checkpoint and the end of a sight. Returns earlier if the name is lost, the
+/// Handles the events between the holder's checkpoint and the end that `latest` has seen. Returns earlier if the name is lost, the
 /// handler fails, or the follower is closed. Returns whether there was anything to do.
 pub(super) async fn work(
-    store: &mut Patient<'_, impl Handler>,
-    sight: &mut Sight,
+    store: &mut RetryingHost<'_, impl Handler>,
+    latest: &mut LatestCheckpoint,
     stored: &Stored,
     results: &mut Results,
 ) -> Result<bool, Failure> {
-    results.drop_erased(store, sight.end).await?;
+    results.drop_erased(store, latest.end).await?;
     let through = stored.checkpoint.through;
     let limit = store.settings.splits_batches().then_some(PAGE_EVENTS);
-    let search = Search { limit, ..Search::between(store.settings.query.clone(), through, sight.end) };
-    let page = Matches { frames: Vec::new(), batch_ends: Vec::new(), has_more: true, end: sight.end };
+    let search = Search { limit, ..Search::between(store.settings.query.clone(), through, latest.end) };
+    let page = Matches { frames: Vec::new(), batch_ends: Vec::new(), has_more: true, end: latest.end };
     let since = store.host.now();
     let progress = Progress::new(through);
-    let end = sight.end.seq();
+    let end = latest.end.seq();
     let stored = stored.clone();
     let mut work =
-        Work { store, sight, results, stored, search, page, index: 0, erasures_known: end, since, progress };
+        Work { store, latest, results, stored, search, page, index: 0, erasures_known: end, since, progress };
     if work.next_event().await?.is_none() {
         return Ok(false);
     }
@@ -68,8 +68,8 @@ enum Flow {
 }
 
 struct Work<'a, 'host, H> {
-    store: &'a mut Patient<'host, H>,
-    sight: &'a mut Sight,
+    store: &'a mut RetryingHost<'host, H>,
+    latest: &'a mut LatestCheckpoint,
     results: &'a mut Results,
     /// The newest checkpoint, which names this instance.
     stored: Stored,
@@ -269,11 +269,11 @@ impl<H: Handler> Work<'_, '_, H> {
         assert!(may_share, "returned events are stored before the next batch begins");
         let mut batch_end = self.page.batch_end(self.index - 1);
         if batch_end.is_none() {
-            let found = event_at(self.store, seq, self.sight.end).await?;
+            let found = event_at(self.store, seq, self.latest.end).await?;
             batch_end = found.map(|(_, batch_end)| batch_end);
         }
         let trimmed = || self.stranded(Failure::new(Cause::MissingEvents, "a handled event is gone"));
-        self.progress.open = batch_end.filter(|end| *end <= self.sight.end.seq()).ok_or_else(trimmed)?;
+        self.progress.open = batch_end.filter(|end| *end <= self.latest.end.seq()).ok_or_else(trimmed)?;
         Ok(())
     }
 
@@ -284,7 +284,7 @@ impl<H: Handler> Work<'_, '_, H> {
             before: self.progress.last.map(|last| last.seq),
             limit: Some(EVENTS_AT_ONCE),
             is_backwards: true,
-            ..Search::between(self.search.query.clone(), through, self.sight.end)
+            ..Search::between(self.search.query.clone(), through, self.latest.end)
         };
         loop {
             let found = self.store.search(&search).await;
@@ -323,7 +323,7 @@ impl<H: Handler> Work<'_, '_, H> {
     async fn keep_progress(&mut self) -> Result<(), Failure> {
         let Some(after_last) = self.progress.after_last() else { return Ok(()) };
         let open = self.progress.open;
-        let unread = Search::between(self.search.query.clone(), after_last.through, self.sight.end);
+        let unread = Search::between(self.search.query.clone(), after_last.through, self.latest.end);
         let rest_of_batch = pending(self.store, Search { before: Some(open.next()), ..unread }, 1).await;
         match rest_of_batch {
             Ok(None) => self.complete(Place::after_batch(open)).await.map(drop),
@@ -478,19 +478,19 @@ impl<H: Handler> Work<'_, '_, H> {
         let name = &self.store.settings.name;
         assert!(checkpoint.through >= self.stored.checkpoint.through, "a holder never moves back");
         loop {
-            let is_stored = self.sight.append(self.store, name, returned.clone(), checkpoint).await?;
-            self.sight.renew(self.store, name).await?;
+            let is_stored = self.latest.append(self.store, name, returned.clone(), checkpoint).await?;
+            self.latest.renew(self.store, name).await?;
             self.since = self.store.host.now();
             let is_own = |newest: &Stored| newest.checkpoint.holder == checkpoint.holder;
-            let Some(newest) = self.sight.newest.clone().filter(is_own) else { return Ok(Flow::Stop) };
+            let Some(newest) = self.latest.newest.clone().filter(is_own) else { return Ok(Flow::Stop) };
 
             let Checkpoint { through, state, .. } = newest.checkpoint;
             self.stored = newest;
-            self.results.note_checkpoint(through, self.sight.end);
+            self.results.note_checkpoint(through, self.latest.end);
             if (through, state) == (checkpoint.through, checkpoint.state) {
                 let own_events = if is_stored { returned.len() as u64 + 1 } else { 0 };
-                let known = core::mem::replace(&mut self.erasures_known, self.sight.end.seq());
-                if known.until(self.sight.end.seq()) > own_events {
+                let known = core::mem::replace(&mut self.erasures_known, self.latest.end.seq());
+                if known.until(self.latest.end.seq()) > own_events {
                     self.drop_page_after_erasure(known).await?;
                     self.since = self.store.host.now();
                 }
@@ -507,7 +507,7 @@ impl<H: Handler> Work<'_, '_, H> {
     /// If the notice of an erasure has come after the event `known`, the rest of the page is read again.
     async fn drop_page_after_erasure(&mut self, known: Seq) -> Result<(), Failure> {
         let Some(next) = self.page.get(self.index).map(|event| event.seq) else { return Ok(()) };
-        let all_notices = Search::between(notices(), known, self.sight.end);
+        let all_notices = Search::between(notices(), known, self.latest.end);
         let search = Search { limit: Some(1), is_backwards: true, ..all_notices };
         match self.store.search(&search).await {
             Ok(found) if found.frames.is_empty() && !found.has_more => return Ok(()),

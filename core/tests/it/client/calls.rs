@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use strandline_core::remote::{
-    AskedPause, Check, Chore, Contact, Exchange, Next, Patience, Reply, Statement, StoreIdentity, Traffic,
-    Unanswered,
+    AskedPause, BackgroundTask, CallTimeout, Check, ClientState, Exchange, Next, Reply, Statement,
+    StoreIdentity, Traffic, Unanswered,
 };
 use strandline_core::store::{After, Append, Cause, Failure, Page, Read, Request, StoreAnswer, StoreId};
 use strandline_core::{CallId, Monotonic, OwnedDraft, Position, Query, Seq};
@@ -35,15 +35,15 @@ enum Outcome {
 }
 
 struct Client {
-    contact: Contact,
+    state: ClientState,
     identity: StoreIdentity,
-    patience: Patience,
+    call_timeout: CallTimeout,
     now_ms: u64,
     /// The status of a probe at each address. `None` is silence.
     readiness: Vec<Option<u16>>,
     /// The end and the address of each running probe.
     probes: Vec<(u64, usize)>,
-    chores: Vec<Chore>,
+    tasks: Vec<BackgroundTask>,
     /// The addresses and the length of the last call.
     asked: Vec<usize>,
     took_ms: u64,
@@ -68,13 +68,13 @@ impl Client {
     /// Returns a client that has had no answer yet.
     fn new(identity: &str, addresses: usize) -> Self {
         Self {
-            contact: Contact::new((0..addresses).map(|address| format!("n{address}")).collect()),
+            state: ClientState::new((0..addresses).map(|address| format!("n{address}")).collect()),
             identity: identity.parse::<Statement>().unwrap().identity,
-            patience: Patience { timeout_ms: TIMEOUT_MS, waited_ms: 0 },
+            call_timeout: CallTimeout { timeout_ms: TIMEOUT_MS, waited_ms: 0 },
             now_ms: 0,
             readiness: vec![Some(200); addresses],
             probes: Vec::new(),
-            chores: Vec::new(),
+            tasks: Vec::new(),
             asked: Vec::new(),
             took_ms: 0,
             traffic: |_| Traffic { sent: 99, received: 0 },
@@ -101,11 +101,11 @@ impl Client {
     /// Each address follows its script, and repeats the last act.
     fn call(&mut self, request: &Request, scripts: &[&[Act]]) -> Outcome {
         let began_ms = self.now_ms;
-        let mut exchange = Exchange::new(&self.contact, request, self.patience, self.now());
+        let mut exchange = Exchange::new(&self.state, request, self.call_timeout, self.now());
         self.asked.clear();
         let outcome = loop {
             let now = self.now();
-            match exchange.next(&mut self.contact, now) {
+            match exchange.next(&mut self.state, now) {
                 Next::End(Unanswered { may_be_stored: true, .. }) => break Outcome::Unconfirmed,
                 Next::End(Unanswered { failure, .. }) => break Outcome::Failed(failure.cause),
                 Next::Pause(ms) => self.pass(ms),
@@ -139,13 +139,13 @@ impl Client {
             self.pass(nap_ms);
             age_ms += nap_ms;
             let now = self.now();
-            match exchange.check(&mut self.contact, (self.traffic)(age_ms), now) {
+            match exchange.check(&mut self.state, (self.traffic)(age_ms), now) {
                 Check::Wait(ms) => nap_ms = ms,
                 Check::End(_) => break self.reply(request, Loses),
             }
         };
         let now = self.now();
-        exchange.hear(&mut self.contact, request, reply, now, || 0).is_some()
+        exchange.hear(&mut self.state, request, reply, now, || 0).is_some()
     }
 
     fn reply(&self, request: &Request, act: Act) -> Reply {
@@ -177,19 +177,19 @@ impl Client {
         Reply { answer, statement: Some(self.identity.into()) }
     }
 
-    /// Begins the chores, and lets time pass.
+    /// Begins the background tasks, and lets time pass.
     fn pass(&mut self, ms: u64) {
-        for chore in self.contact.routing.take_chores() {
-            if let Chore::Probe(address) = chore {
+        for task in self.state.routing.take_tasks() {
+            if let BackgroundTask::Probe(address) = task {
                 let delay_ms = if self.readiness[address].is_some() { 1 } else { 1_000 };
                 self.probes.push((self.now_ms + delay_ms, address));
             }
-            self.chores.push(chore);
+            self.tasks.push(task);
         }
         self.now_ms += ms;
         for (end_ms, address) in self.probes.extract_if(.., |(end_ms, _)| *end_ms <= self.now_ms) {
             let end = Monotonic::from_millis(end_ms);
-            self.contact.note_probe(address, self.readiness[address], Some(self.identity), end);
+            self.state.note_probe(address, self.readiness[address], Some(self.identity), end);
         }
     }
 
@@ -265,7 +265,7 @@ fn a_refusal_of_a_node_stands_only_after_enough_tries_for_a_balancer() {
     }
     let mut client = Client::working(NODE, 1);
     assert_eq!(client.call(&append(), &[&[Refuses(Cause::Storage), Answers(1)]]), Outcome::Answered);
-    assert_eq!(client.chores, [Chore::Reconnect(0)]);
+    assert_eq!(client.tasks, [BackgroundTask::Reconnect(0)]);
 }
 
 #[test]
@@ -318,7 +318,7 @@ fn a_slow_answer_is_neither_repeated_nor_sought_elsewhere() {
     for (readiness, timeout_ms) in [(Some(200), 5_000), (Some(404), TIMEOUT_MS), (None, TIMEOUT_MS)] {
         let mut client = Client::working(NODE, 3);
         client.readiness.fill(readiness);
-        client.patience.timeout_ms = timeout_ms;
+        client.call_timeout.timeout_ms = timeout_ms;
         assert_eq!(client.call(&append(), &[&[Answers(3_000)][..]; 3]), Outcome::Answered);
         assert_eq!(client.asked, [0]);
         assert_eq!(client.next_address(), 0);
@@ -330,7 +330,7 @@ fn a_ready_node_gets_a_new_connection_before_it_is_avoided() {
     let mut client = Client::working(NODE, 2);
     assert_eq!(client.call(&append(), &[&[Answers(8_000)], &[]]), Outcome::Answered);
     assert_eq!(client.asked, [0, 0]);
-    assert!(client.chores.contains(&Chore::Reconnect(0)));
+    assert!(client.tasks.contains(&BackgroundTask::Reconnect(0)));
 
     assert_eq!(client.call(&append(), &[&[Mute], &[Answers(1)]]), Outcome::Answered);
     assert_eq!(client.asked, [0, 0, 1]);
@@ -367,7 +367,7 @@ fn a_client_never_returns_to_another_copy_of_its_store() {
         client.call(&append(), &[&[Down], &[Answers(1)]]);
         client.address_after(1_000);
         assert_eq!(client.probes.len(), 1);
-        client.contact.note_probe(0, Some(200), stated, client.now());
+        client.state.note_probe(0, Some(200), stated, client.now());
         assert_eq!(client.next_address(), 1);
     }
 }
@@ -376,15 +376,12 @@ fn a_client_never_returns_to_another_copy_of_its_store() {
 fn a_follower_moves_with_its_handle_and_waits_only_for_the_rest() {
     let mut client = Client::working(NODE, 2);
     let began = client.now();
-    let mut follower = Exchange::new(&client.contact, &follow(), client.patience, began);
-    assert!(matches!(
-        follower.next(&mut client.contact, began),
-        Next::Send { address: 0, wait_ms: 8_000, .. }
-    ));
+    let mut follower = Exchange::new(&client.state, &follow(), client.call_timeout, began);
+    assert!(matches!(follower.next(&mut client.state, began), Next::Send { address: 0, wait_ms: 8_000, .. }));
     client.call(&append(), &[&[Down], &[Answers(1)]]);
     assert!(!client.attempt(&mut follower, &follow(), Mute, 250));
     let now = client.now();
-    let next = follower.next(&mut client.contact, now);
+    let next = follower.next(&mut client.state, now);
     assert!(matches!(next, Next::Send { address: 1, wait_ms: 7_700..7_750, .. }), "{next:?}");
 }
 
@@ -394,7 +391,7 @@ fn a_call_ends_at_its_timeout_after_an_attempt_at_each_address() {
         for act in [Mute, Loses] {
             let mut client = Client::working(NODE, addresses);
             client.readiness.fill(None);
-            client.patience.timeout_ms = timeout_ms;
+            client.call_timeout.timeout_ms = timeout_ms;
             assert_eq!(client.call(&append(), &[&[act][..]; 3]), Outcome::Unconfirmed);
             assert!((timeout_ms..=timeout_ms + 250).contains(&client.took_ms), "{}", client.took_ms);
             assert!(client.asked.len() > addresses);
@@ -409,8 +406,8 @@ fn a_wait_behind_others_counts_only_during_an_outage() {
     client.pass(TIMEOUT_MS);
     for (waited_ms, took_ms) in [(TIMEOUT_MS, TIMEOUT_MS), (50_000, 10_000), (TIMEOUT_MS, 0), (0, TIMEOUT_MS)]
     {
-        client.patience.waited_ms = waited_ms;
-        assert_eq!(client.contact.check_patience(client.patience, client.now()).is_err(), took_ms == 0);
+        client.call_timeout.waited_ms = waited_ms;
+        assert_eq!(client.state.check_timeout(client.call_timeout, client.now()).is_err(), took_ms == 0);
         assert_eq!(client.call(&append(), &[&[Down]]), Outcome::Failed(Cause::Temporary));
         assert_eq!(client.took_ms, took_ms);
     }
@@ -431,8 +428,8 @@ fn a_transfer_outlasts_the_timeout_but_a_trickle_does_not() {
 fn a_suspended_client_does_not_blame_its_server() {
     let mut client = Client::working(NODE, 2);
     let began = client.now();
-    let mut exchange = Exchange::new(&client.contact, &append(), client.patience, began);
-    exchange.next(&mut client.contact, began);
+    let mut exchange = Exchange::new(&client.state, &append(), client.call_timeout, began);
+    exchange.next(&mut client.state, began);
     client.pass(10 * TIMEOUT_MS);
     assert!(client.attempt(&mut exchange, &append(), Answers(300), 50));
 }
@@ -444,9 +441,9 @@ fn a_pause_that_a_proxy_asks_for_ends_with_the_timeout_or_a_close() {
         [(TIMEOUT_MS, false, 30_001), (2_000, false, 2_000), (2_000, true, 0)]
     {
         let mut client = Client::working(SERVER, 1);
-        client.patience.timeout_ms = timeout_ms;
-        client.contact.is_closed = is_closed;
-        client.contact.routing.note_pause(0, asked, client.now());
+        client.call_timeout.timeout_ms = timeout_ms;
+        client.state.is_closed = is_closed;
+        client.state.routing.note_pause(0, asked, client.now());
         client.call(&append(), &[&[Answers(1)]]);
         assert_eq!(client.took_ms, took_ms);
     }

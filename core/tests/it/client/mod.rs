@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use strandline_core::Monotonic;
 use strandline_core::remote::{
-    AskedPause, Check, Chore, Contact, Ending, Exchange, Next, PROBE_MS, Patience, Reply, StoreIdentity,
-    TIMEOUT_MS, Traffic, Unanswered,
+    AskedPause, BackgroundTask, CallTimeout, Check, ClientState, Ending, Exchange, Next, PROBE_MS, Reply,
+    StoreIdentity, TIMEOUT_MS, Traffic, Unanswered,
 };
 use strandline_core::store::{After, Cause, Failure, Read, Request, StoreAnswer};
 
@@ -30,7 +30,7 @@ const SENT: Traffic = Traffic { sent: 1, received: 0 };
 
 /// A client with a clock, and with servers that answer only its probes by themselves.
 struct Handle {
-    contact: Contact,
+    state: ClientState,
     ms: u64,
     timeout_ms: u64,
     /// The status with which each address answers a probe.
@@ -39,7 +39,7 @@ struct Handle {
     stated: Option<StoreIdentity>,
     /// The time at which the running probe of an address ends.
     probe_ends: BTreeMap<usize, u64>,
-    chores: Vec<(u64, Chore)>,
+    tasks: Vec<(u64, BackgroundTask)>,
 }
 
 struct Call {
@@ -52,13 +52,13 @@ impl Handle {
     fn new(statuses: &[Option<u16>]) -> Self {
         let names = (0..statuses.len()).map(|address| format!("node{address}"));
         Self {
-            contact: Contact::new(names.collect()),
+            state: ClientState::new(names.collect()),
             ms: 0,
             timeout_ms: TIMEOUT_MS,
             statuses: statuses.into(),
             stated: None,
             probe_ends: BTreeMap::new(),
-            chores: Vec::new(),
+            tasks: Vec::new(),
         }
     }
 
@@ -71,8 +71,8 @@ impl Handle {
     }
 
     fn call_after(&self, waited_ms: u64, request: Request) -> Call {
-        let patience = Patience { timeout_ms: self.timeout_ms, waited_ms };
-        let exchange = Exchange::new(&self.contact, &request, patience, self.now());
+        let call_timeout = CallTimeout { timeout_ms: self.timeout_ms, waited_ms };
+        let exchange = Exchange::new(&self.state, &request, call_timeout, self.now());
         Call { request, exchange, nap_ms: 0 }
     }
 
@@ -85,8 +85,8 @@ impl Handle {
 
     fn next(&mut self, call: &mut Call) -> Next {
         let now = self.now();
-        let next = call.exchange.next(&mut self.contact, now);
-        self.do_chores();
+        let next = call.exchange.next(&mut self.state, now);
+        self.run_tasks();
         next
     }
 
@@ -108,10 +108,10 @@ impl Handle {
     /// Naps once, and returns the reason to end the attempt, if there is one.
     fn check(&mut self, call: &mut Call, traffic: Traffic) -> Option<Ending> {
         self.ms += call.nap_ms;
-        self.do_chores();
+        self.run_tasks();
         let now = self.now();
-        let check = call.exchange.check(&mut self.contact, traffic, now);
-        self.do_chores();
+        let check = call.exchange.check(&mut self.state, traffic, now);
+        self.run_tasks();
         match check {
             Check::Wait(ms) => call.nap_ms = ms,
             Check::End(ending) => return Some(ending),
@@ -136,8 +136,8 @@ impl Handle {
 
     fn hear(&mut self, call: &mut Call, reply: Reply) -> Option<StoreAnswer> {
         let now = self.now();
-        let answer = call.exchange.hear(&mut self.contact, &call.request, reply, now, || 0);
-        self.do_chores();
+        let answer = call.exchange.hear(&mut self.state, &call.request, reply, now, || 0);
+        self.run_tasks();
         answer
     }
 
@@ -181,38 +181,38 @@ impl Handle {
     }
 
     fn preferred(&self) -> usize {
-        self.contact.routing.preferred(self.now())
+        self.state.routing.preferred(self.now())
     }
 
     fn pause(&mut self, address: usize, ms: u64) {
         let now = self.now();
-        self.contact.routing.note_pause(address, proxy_pause(ms), now);
-        self.do_chores();
+        self.state.routing.note_pause(address, proxy_pause(ms), now);
+        self.run_tasks();
     }
 
-    fn do_chores(&mut self) {
-        for chore in self.contact.routing.take_chores() {
-            if let Chore::Probe(address) = chore {
+    fn run_tasks(&mut self) {
+        for task in self.state.routing.take_tasks() {
+            if let BackgroundTask::Probe(address) = task {
                 let length_ms = if self.statuses[address] == FROZEN { PROBE_MS } else { 0 };
                 self.probe_ends.insert(address, self.ms + length_ms);
             }
-            self.chores.push((self.ms, chore));
+            self.tasks.push((self.ms, task));
         }
         for (address, end) in self.probe_ends.clone() {
             if end <= self.ms {
                 self.probe_ends.remove(&address);
-                self.contact.note_probe(address, self.statuses[address], self.stated, self.now());
+                self.state.note_probe(address, self.statuses[address], self.stated, self.now());
             }
         }
     }
 
-    fn times_of(&self, wanted: &Chore) -> Vec<u64> {
-        self.chores.iter().filter(|(_, chore)| chore == wanted).map(|(ms, _)| *ms).collect()
+    fn times_of(&self, wanted: &BackgroundTask) -> Vec<u64> {
+        self.tasks.iter().filter(|(_, task)| task == wanted).map(|(ms, _)| *ms).collect()
     }
 
     fn warnings(&self) -> Vec<&str> {
-        let warnings = self.chores.iter().filter_map(|(_, chore)| match chore {
-            Chore::Warn(warning) => Some(warning.as_str()),
+        let warnings = self.tasks.iter().filter_map(|(_, task)| match task {
+            BackgroundTask::Warn(warning) => Some(warning.as_str()),
             _ => None,
         });
         warnings.collect()

@@ -1,7 +1,7 @@
 //! How calls end while no server answers.
 
 use strandline_core::CallId;
-use strandline_core::remote::{Ending, Patience, Traffic};
+use strandline_core::remote::{CallTimeout, Ending, Traffic};
 use strandline_core::store::{Cause, Failure, Request};
 
 use super::{Handle, READY, SENT, follow, proxy_pause, read};
@@ -22,16 +22,16 @@ fn an_outage_is_logged_once_and_ends_a_call_with_its_last_failure() {
     let mut handle = Handle::new(&[READY]);
     let (_, end) = handle.fail_all(&mut handle.call(read()), &[Cause::Temporary]);
     assert_eq!(end.failure.message, "gave up after 60s, because no server could answer: node0: failed");
-    assert!(handle.contact.is_failing());
+    assert!(handle.state.is_failing());
     handle.succeed();
-    assert!(!handle.contact.is_failing());
+    assert!(!handle.state.is_failing());
     assert_eq!(handle.warnings(), ["node0: failed; trying again"]);
 }
 
 #[test]
 fn a_wait_behind_other_calls_counts_only_during_an_outage() {
-    let patience = Patience { timeout_ms: 700, waited_ms: 5_000 };
-    let has_time = |handle: &Handle| handle.contact.check_patience(patience, handle.now()).is_ok();
+    let call_timeout = CallTimeout { timeout_ms: 700, waited_ms: 5_000 };
+    let has_time = |handle: &Handle| handle.state.check_timeout(call_timeout, handle.now()).is_ok();
     let mut handle = Handle::new(&[READY]);
     let mut follower = handle.begin(follow());
     handle.check(&mut follower, SENT);
@@ -52,7 +52,7 @@ fn a_wait_behind_other_calls_counts_only_during_an_outage() {
 #[test]
 fn a_closed_handle_gives_up_early_unless_events_may_be_stored() {
     let mut handle = Handle::new(&[READY]);
-    handle.contact.is_closed = true;
+    handle.state.is_closed = true;
     let mut uncertain = handle.begin(appending(Vec::new()));
     handle.hear(&mut uncertain, Failure::uncertain("").into());
     handle.fail_all(&mut uncertain, &[Cause::Temporary]);
@@ -90,13 +90,13 @@ fn a_silent_attempt_is_an_outage_before_it_ends() {
     let mut handle = Handle::new(&[READY]);
     let mut call = handle.begin(read());
     handle.check(&mut call, SENT);
-    let patience = Patience { timeout_ms: handle.ms, waited_ms: handle.ms };
-    assert!(handle.contact.check_patience(patience, handle.now()).is_err());
+    let call_timeout = CallTimeout { timeout_ms: handle.ms, waited_ms: handle.ms };
+    assert!(handle.state.check_timeout(call_timeout, handle.now()).is_err());
 }
 
 #[test]
 fn an_outage_grows_only_while_a_request_waits_and_no_other_gets_an_answer() {
-    let length_ms = |handle: &Handle| handle.contact.outage.part_of(u64::MAX, handle.now());
+    let length_ms = |handle: &Handle| handle.state.outage.part_of(u64::MAX, handle.now());
     let mut handle = Handle::new(&[READY]);
     let mut stuck = handle.begin(read());
     handle.check(&mut stuck, SENT);
@@ -111,7 +111,7 @@ fn an_outage_grows_only_while_a_request_waits_and_no_other_gets_an_answer() {
     }
     handle.ms += 9_000;
     assert_eq!(length_ms(&handle), 50);
-    assert_eq!(handle.contact.outage.part_of(9_020, handle.now()), 20);
+    assert_eq!(handle.state.outage.part_of(9_020, handle.now()), 20);
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn a_long_pause_leaves_half_of_the_timeout_for_attempts() {
     let mut handle = Handle::new(&[READY]);
     let call = handle.begin(read());
     let now = handle.now();
-    call.exchange.note_pause(&mut handle.contact, proxy_pause(3_600_000), now);
+    call.exchange.note_pause(&mut handle.state, proxy_pause(3_600_000), now);
     handle.succeed();
     assert_eq!(handle.ms, 30_000);
 }
@@ -156,8 +156,8 @@ fn even_a_timeout_of_zero_allows_one_attempt() {
 #[test]
 fn a_call_that_has_lost_nearly_all_of_its_timeout_makes_no_attempt() {
     let has_time = |handle: &Handle, timeout_ms| {
-        let patience = Patience { timeout_ms, waited_ms: handle.ms };
-        handle.contact.check_patience(patience, handle.now()).is_ok()
+        let call_timeout = CallTimeout { timeout_ms, waited_ms: handle.ms };
+        handle.state.check_timeout(call_timeout, handle.now()).is_ok()
     };
     let mut handle = Handle::new(&[READY]);
     assert!(has_time(&handle, 1), "a short timeout is not used up without an outage");

@@ -1,6 +1,6 @@
 //! When a refusal ends a call, and whether its events may be stored then.
 
-use strandline_core::remote::{Chore, Next, StoreHost, StoreIdentity, TIMEOUT_MS};
+use strandline_core::remote::{BackgroundTask, Next, StoreHost, StoreIdentity, TIMEOUT_MS};
 use strandline_core::store::Cause::{
     Corrupt, Foreign, Invalid, MissingEvents, Refused, StalePosition, Storage, Temporary, TooLong, Untrusted,
 };
@@ -260,6 +260,6 @@ fn the_call_after_the_page_of_another_program_begins_at_another_ip_address() {
     for (cause, reconnects) in [(Foreign, 1), (Invalid, 0)] {
         let mut handle = Handle::new(&[READY]);
         handle.fail_all(&mut handle.call(read()), &[cause]);
-        assert_eq!(handle.times_of(&Chore::Reconnect(0)).len(), reconnects);
+        assert_eq!(handle.times_of(&BackgroundTask::Reconnect(0)).len(), reconnects);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use strandline_core::remote::{AskedPause, Chore, Ending, Next, StoreHost, StoreIdentity};
+use strandline_core::remote::{AskedPause, BackgroundTask, Ending, Next, StoreHost, StoreIdentity};
 use strandline_core::store::{Cause, Failure, StoreAnswer, StoreId};
 
 use super::{FROZEN, HIDDEN, Handle, NOT_READY, READY, SENT, proxy_pause, read};
@@ -33,7 +33,7 @@ fn a_handle_probes_an_earlier_address_every_second_until_it_is_ready() {
         let mut handle = Handle::new(&[status, READY]);
         handle.fail_once();
         assert_eq!(time_to_return(&mut handle), None);
-        assert_eq!(handle.times_of(&Chore::Probe(0))[..3], [1_000, 2_000, 3_000]);
+        assert_eq!(handle.times_of(&BackgroundTask::Probe(0))[..3], [1_000, 2_000, 3_000]);
         handle.statuses[0] = READY;
         assert!(time_to_return(&mut handle).unwrap() <= 1_000);
     }
@@ -109,7 +109,7 @@ fn a_silent_probe_does_not_count_if_the_node_has_answered_another_call_meanwhile
                 handle.succeed();
             }
         }
-        assert_eq!(handle.times_of(&Chore::Probe(0)), [400]);
+        assert_eq!(handle.times_of(&BackgroundTask::Probe(0)), [400]);
         assert_eq!(handle.preferred(), preferred);
     }
 }
@@ -124,7 +124,7 @@ fn a_probe_waits_for_an_asked_pause_and_is_repeated_if_its_result_is_lost() {
         handle.probe_ends.clear();
         handle.succeed();
     }
-    assert_eq!(handle.times_of(&Chore::Probe(0)), [3_000, 5_000]);
+    assert_eq!(handle.times_of(&BackgroundTask::Probe(0)), [3_000, 5_000]);
 }
 
 #[test]
@@ -145,15 +145,15 @@ fn attempts_that_fail_together_replace_the_connections_once() {
     }
     handle.ms = 30;
     handle.fail_once();
-    assert_eq!(handle.times_of(&Chore::Reconnect(0)), [10, 30]);
+    assert_eq!(handle.times_of(&BackgroundTask::Reconnect(0)), [10, 30]);
 }
 
 #[test]
 fn an_asked_pause_holds_up_all_calls_at_its_address_for_at_most_a_minute() {
     let mut handle = Handle { timeout_ms: 140_000, ..Handle::new(&[READY; 2]) };
     let now = handle.now();
-    handle.begin(read()).exchange.note_pause(&mut handle.contact, proxy_pause(70_000), now);
-    assert_eq!(handle.contact.routing.pause_ms(0, now), 60_000);
+    handle.begin(read()).exchange.note_pause(&mut handle.state, proxy_pause(70_000), now);
+    assert_eq!(handle.state.routing.pause_ms(0, now), 60_000);
     for ms in [1_000, 2_000, 500] {
         handle.pause(1, ms);
     }
@@ -178,8 +178,8 @@ fn the_usual_pause_of_a_server_does_not_delay_a_failover() {
         answer_for(&mut handle, store);
         let asked = AskedPause::of_response(503, content_type, Duration::from_secs(seconds)).unwrap();
         let now = handle.now();
-        handle.contact.routing.note_pause(0, asked, now);
-        assert_eq!(handle.contact.routing.pause_ms(0, now), pause_ms);
+        handle.state.routing.note_pause(0, asked, now);
+        assert_eq!(handle.state.routing.pause_ms(0, now), pause_ms);
     }
 }
 

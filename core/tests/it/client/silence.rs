@@ -1,7 +1,7 @@
 //! How long an attempt waits for its answer.
 
 use strandline_core::remote::Ending::{Deadline, HandleMoved, Overdue, Unready};
-use strandline_core::remote::{Chore, Next, Traffic};
+use strandline_core::remote::{BackgroundTask, Next, Traffic};
 use strandline_core::store::Cause;
 
 use super::{FROZEN, HIDDEN, Handle, NOT_READY, READY, SENT, follow, read};
@@ -23,7 +23,7 @@ fn a_short_timeout_leaves_time_for_a_new_connection_and_for_each_doubtful_node()
     for (statuses, ms) in [(&[HIDDEN][..], 800), (&[READY; 3], 800), (&[HIDDEN; 3], 300)] {
         let mut handle = Handle { timeout_ms: 1_200, ..Handle::new(statuses) };
         assert_eq!(handle.stall(&mut handle.call(read())), (0, Overdue, ms));
-        assert_eq!(handle.times_of(&Chore::Probe(0)).first(), (statuses.len() > 1).then_some(&150));
+        assert_eq!(handle.times_of(&BackgroundTask::Probe(0)).first(), (statuses.len() > 1).then_some(&150));
     }
 }
 
@@ -51,7 +51,7 @@ fn a_ready_node_gets_a_second_attempt_if_time_remains_for_another_node() {
         let mut handle = Handle { timeout_ms, ..Handle::new(&[status, READY]) };
         let mut call = handle.call(read());
         assert_eq!(handle.stall(&mut call), (0, Overdue, 5_000));
-        assert_eq!(handle.times_of(&Chore::Probe(0))[..3], [400, 800, 1_200]);
+        assert_eq!(handle.times_of(&BackgroundTask::Probe(0))[..3], [400, 800, 1_200]);
         assert_eq!(handle.preferred(), second);
         assert_eq!(handle.send(&mut call), Ok(second));
     }
@@ -131,7 +131,7 @@ fn a_waiting_follower_moves_once_its_handle_has_an_answer_elsewhere() {
     assert_eq!(handle.check(&mut receiving, Traffic { received: 1, ..SENT }), None);
 
     assert_eq!(handle.wait(&mut follower, |_| SENT), HandleMoved);
-    assert!(!handle.contact.is_failing());
+    assert!(!handle.state.is_failing());
     assert_eq!(handle.ms, 800);
     assert_eq!(
         handle.next(&mut follower),

@@ -1,8 +1,8 @@
 //! Tests of the decisions about a whole directory.
 
 mod faults;
-mod keeper;
 mod limits;
+mod manifest_state;
 mod notation;
 mod opening;
 mod parts;

@@ -13,8 +13,8 @@ use super::{SILENCE_MAX, Subscriber};
 use crate::client::ClientError;
 use crate::client::nodes::Holder;
 use crate::client::sse::{Message, Parser};
-use crate::follow::message::BEFORE_FIRST;
 use crate::parameters::write_filter;
+use crate::stream::message::BEFORE_FIRST;
 
 /// An open stream of events.
 #[derive(Debug)]

@@ -113,7 +113,7 @@ pub(super) fn find(disk: &Arc<dyn Disk>, request: &CopyRequest) -> Option<Common
     None
 }
 
-/// Returns a follower at the end of each journal of events.
+/// Returns a file follower at the end of each journal of events.
 fn follow_from_ends(disk: &Arc<dyn Disk>, request: &CopyRequest) -> Option<Followers> {
     let listed = listed_once(disk);
     let mut followers = Followers::new();

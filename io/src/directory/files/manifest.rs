@@ -1,6 +1,6 @@
 //! Reads the manifest of a journal, and performs the writes that keep it current.
 
-use strandline_core::directory::Keeper;
+use strandline_core::directory::ManifestState;
 use strandline_core::manifest::{Manifest, ManifestError, ManifestFile};
 use strandline_core::{Framing, IoCause, IoFailure, JournalName, View};
 
@@ -11,7 +11,7 @@ use crate::sync::Locked;
 
 /// The manifest of an open journal.
 pub(crate) struct OpenManifest {
-    keeper: Keeper,
+    state: ManifestState,
     /// It stays open, so that a trim needs no free file descriptor.
     file: Option<DiskFile>,
 }
@@ -50,24 +50,24 @@ pub(crate) fn unless_short(result: Result<(), IoFailure>) -> Result<(), IoFailur
 #[doc(hidden)]
 impl Performer {
     /// Stores a manifest, and keeps it current from now on.
-    pub(crate) fn keep_manifest(&self, keeper: Keeper) -> Result<(), IoFailure> {
+    pub(crate) fn keep_manifest(&self, state: ManifestState) -> Result<(), IoFailure> {
         // A file that cannot be opened for writing is replaced.
         let name = Manifest::file_name(&self.journal);
         let file =
-            if keeper.stored().is_some() { self.disk.open(&name, Access::ReadWrite).ok() } else { None };
-        *self.manifest.locked() = Some(OpenManifest { keeper, file });
+            if state.stored().is_some() { self.disk.open(&name, Access::ReadWrite).ok() } else { None };
+        *self.manifest.locked() = Some(OpenManifest { state, file });
         self.note(|_| {})
     }
 
     /// Changes the manifest, and blocks until the change is durable.
-    pub fn note(&self, change: impl FnOnce(&mut Keeper)) -> Result<(), IoFailure> {
+    pub fn note(&self, change: impl FnOnce(&mut ManifestState)) -> Result<(), IoFailure> {
         let mut open = self.manifest.locked();
-        let Some(OpenManifest { keeper, file }) = &mut *open else { return Ok(()) };
-        change(keeper);
+        let Some(OpenManifest { state, file }) = &mut *open else { return Ok(()) };
+        change(state);
 
         let disk = &*self.disk;
         let name = Manifest::file_name(&self.journal);
-        while !keeper.is_stored() {
+        while !state.is_stored() {
             // A file that has lost its name, or is shared through a link, is replaced and not changed in place.
             if let Some(current) = file {
                 let is_own = matches!(disk.look_up(&name, current), Ok(Some(named)) if !named.is_linked);
@@ -76,33 +76,33 @@ impl Performer {
                 }
             }
 
-            let write = keeper.next_write(file.is_some());
+            let write = state.next_write(file.is_some());
             match file.as_ref().zip(write.offset) {
                 Some((file, offset)) => write_synced(disk, file, offset, &write.bytes)?,
                 None => replace_open(disk, &name, &write.bytes, file)?,
             }
-            keeper.handle_written(write);
+            state.handle_written(write);
         }
         Ok(())
     }
 
     /// Stores the start and the end of a journal that was closed.
     pub fn note_closed<F: Framing>(&self, view: &View<F>) -> Result<(), IoFailure> {
-        unless_short(self.note(|keeper| {
-            keeper.note_trim(view.trimmed());
-            keeper.note_end(view.durable_end());
+        unless_short(self.note(|state| {
+            state.note_trim(view.trimmed());
+            state.note_end(view.durable_end());
         }))
     }
 
     /// Notes in the manifest that a gap is now durable for each subscription that reused numbers affect.
     pub fn note_gaps_recorded(&self) -> Result<(), IoFailure> {
         let is_due = self.stored_manifest().is_some_and(|manifest| manifest.reused_from.is_some());
-        if is_due { self.note(Keeper::note_gaps_recorded) } else { Ok(()) }
+        if is_due { self.note(ManifestState::note_gaps_recorded) } else { Ok(()) }
     }
 
     /// Returns the manifest as it is stored.
     pub fn stored_manifest(&self) -> Option<Manifest> {
-        self.manifest.locked().as_ref()?.keeper.stored().cloned()
+        self.manifest.locked().as_ref()?.state.stored().cloned()
     }
 
     /// Ends all changes of the manifest and the side files, because another writer may open the journal next.

@@ -1,11 +1,11 @@
 //! The file in which a directory remembers its cluster.
 
-use strandline_core::cluster::{Lineage, Membership, Standing};
+use strandline_core::cluster::{Lineage, Membership, StoredSeat};
 use strandline_core::directory::EVENT_JOURNAL;
 use strandline_core::{HistoryId, IoFailure, JournalName, Seq};
 
 use crate::directory::files::manifest::{manifest_of, unless_short};
-use crate::directory::files::monitors::{check_not_renamed, connected_nodes, rival_nodes, sight_log};
+use crate::directory::files::monitors::{check_not_renamed, connected_nodes, observe_log, rival_nodes};
 use crate::disk::Disk;
 use crate::disk::whole_file::{read_whole, replace_whole, sync_directory};
 
@@ -19,21 +19,21 @@ pub fn read_membership(disk: &dyn Disk) -> Result<Option<Membership>, String> {
     Ok(read_any(disk)?.filter(|membership| !membership.is_of_custom_log()))
 }
 
-/// Returns the standing of a directory, also on a custom log. `None` if it has never had a cluster.
+/// Returns the stored seat of a directory, also on a custom log. `None` if it has never had a cluster.
 ///
 /// # Errors
 /// Returns a message if the file cannot be read.
-pub fn read_standing(disk: &dyn Disk) -> Result<Option<Standing>, String> {
-    Ok(read_any(disk)?.map(|membership| membership.standing()))
+pub fn read_stored_seat(disk: &dyn Disk) -> Result<Option<StoredSeat>, String> {
+    Ok(read_any(disk)?.map(|membership| membership.stored_seat()))
 }
 
-/// Stores the standing of a directory, unless it has never had a cluster.
+/// Stores the seat and the register of a directory, unless it has never had a cluster.
 ///
 /// # Errors
 /// Returns a message if the file cannot be written.
-pub fn write_standing(disk: &dyn Disk, standing: &Standing) -> Result<(), String> {
+pub fn write_stored_seat(disk: &dyn Disk, stored_seat: &StoredSeat) -> Result<(), String> {
     let Some(mut membership) = read_any(disk)? else { return Ok(()) };
-    membership.standing = standing.clone();
+    membership.stored_seat = stored_seat.clone();
     replace_membership(disk, &membership)
 }
 
@@ -103,7 +103,7 @@ pub fn check_no_node(disk: &dyn Disk) -> Result<(), String> {
 /// Checks that the log of a directory's cluster has no events after `end`, and that no other directory has closed it.
 pub(crate) fn check_not_behind(disk: &dyn Disk, end: Seq) -> Result<(), String> {
     let Some(membership) = read_membership(disk)? else { return Ok(()) };
-    membership.check_departure(&sight_log(&membership), end)
+    membership.check_departure(&observe_log(&membership), end)
 }
 
 /// Stores the cluster of a directory. A full disk is ignored if the file already has the same address.

@@ -6,7 +6,7 @@ use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
 use strandline_core::HistoryId;
-use strandline_core::cluster::{ClusterAddress, Membership, OtherLog, Sighting, next_page};
+use strandline_core::cluster::{ClusterAddress, LogObservation, Membership, OtherLog, next_page};
 
 /// The time for a connection, and for each part of an answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ pub fn rival_nodes(
         return Ok(running);
     }
     let pages = pages_of_streams(&membership.address);
-    if membership.has_shut_out(&membership.sighting_in(&pages)) {
+    if membership.has_shut_out(&membership.observation_in(&pages)) {
         return Ok(Vec::new());
     }
 
@@ -70,8 +70,8 @@ pub fn rival_nodes(
 
 /// Returns what the monitors show of the log that a directory has last followed.
 #[must_use]
-pub fn sight_log(membership: &Membership) -> Sighting {
-    membership.sighting_in(&pages_of_streams(&membership.address))
+pub fn observe_log(membership: &Membership) -> LogObservation {
+    membership.observation_in(&pages_of_streams(&membership.address))
 }
 
 fn pages_of_streams(cluster: &ClusterAddress) -> Vec<String> {

@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
 
-use strandline_core::directory::Keeper;
+use strandline_core::directory::ManifestState;
 use strandline_core::names::FileName;
 use strandline_core::{Effect, IoCause, IoFailure, IoOperation, JournalName, ReadRequest, SegmentId};
 
@@ -90,7 +90,7 @@ impl Performer {
             Effect::Open { segment } => self.open_to_recover(*segment, 0..u64::MAX),
             Effect::Create { segment, head, file_len } => {
                 self.create(*segment, head, *file_len)?;
-                unless_short(self.note(|keeper| keeper.note_creation(*segment)))
+                unless_short(self.note(|state| state.note_creation(*segment)))
             }
             Effect::Preallocate { segment, from, to } => self.preallocate(*segment, *from, *to),
             Effect::Write { segment, offset, data } => self.write(*segment, *offset, data),
@@ -98,9 +98,9 @@ impl Performer {
             Effect::Truncate { segment, len } => self.truncate(*segment, *len),
             Effect::SetAside { segment, offset, len } => self.set_aside(*segment, *offset, *len),
             Effect::Remove { segment, keep } => {
-                unless_short(self.note(|keeper| keeper.note_removal(*segment)))?;
+                unless_short(self.note(|state| state.note_removal(*segment)))?;
                 self.remove(*segment, *keep)?;
-                unless_short(self.note(Keeper::note_removed))
+                unless_short(self.note(ManifestState::note_removed))
             }
             Effect::SyncDirectory => self.sync_directory(),
             Effect::RemoveTemporaries => {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use strandline_core::directory::follow::{Files, Follow, FollowStep, Obstacle};
+use strandline_core::directory::tail::{Files, Follow, FollowStep, Obstacle};
 use strandline_core::manifest::Manifest;
 use strandline_core::{
     Batch, EventFraming, Framing, InvalidName, IoFailure, JournalName, Listing, Position, ReadRequest,

@@ -10,7 +10,7 @@ mod verify_ahead;
 
 use std::sync::Arc;
 
-use strandline_core::directory::{DirectoryUse, Fault, Intent, Keeper, Opening, Survey, partners};
+use strandline_core::directory::{DirectoryUse, Fault, Intent, ManifestState, Opening, Survey, partners};
 use strandline_core::manifest::ManifestFile;
 use strandline_core::{
     Completion, Config, Framing, History, IoFailure, IoOperation, Journal as Core, JournalName, Output,
@@ -192,8 +192,8 @@ impl<F: Framing> Examined<F> {
         let newest = opening.manifest.newest.unwrap_or(SegmentId(opening.manifest.end));
         let segments =
             self.survey.files.iter().map(|file| file.id).filter(|id| !opening.emptied.contains(id));
-        let keeper = Keeper::new(opening.manifest.clone(), self.file.clone(), segments);
-        let stored = self.performer.keep_manifest(keeper);
+        let state = ManifestState::new(opening.manifest.clone(), self.file.clone(), segments);
+        let stored = self.performer.keep_manifest(state);
         let stored = if opening.needs_manifest { stored } else { unless_short(stored) };
         stored.map_err(step_failed(name, "write the manifest for", newest))?;
 
@@ -210,7 +210,7 @@ impl<F: Framing> Examined<F> {
         let seed = config.salt_seed;
         let (mut core, report) = run_recovery(&performer, opening.recover(config, view, report))
             .map_err(|source| OpenError::Recovery { journal: survey.name.clone(), source })?;
-        let noted = unless_short(performer.note(|keeper| keeper.note_end(report.end)));
+        let noted = unless_short(performer.note(|state| state.note_end(report.end)));
         noted.map_err(step_failed(&survey.name, "write the manifest for", SegmentId(report.end)))?;
         indexes.keep();
         core.set_index_home(policy.home);

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use strandline_core::decide::{Caller, Seen};
-use strandline_core::remote::Standing;
+use strandline_core::remote::DecisionProgress;
 use strandline_core::store::{Append, Request, StoreAnswer};
 use strandline_core::{CallId, OwnedDraft, Position, Seq};
 
@@ -45,7 +45,7 @@ impl Remote {
         let member = Member::new(state, self.id);
         let takes_turns = member.is_shared && !is_in_rule();
         let mut decision = RemoteDecision::begin(self, vec![member], takes_turns, waits).await;
-        if !decision.standing.are_fresh(decision.states()) {
+        if !decision.progress.are_fresh(decision.states()) {
             decision.catch_up(Freshness::Needed).await?;
         }
         Ok((decision.members[0].value::<S>().clone(), decision.position()))
@@ -67,7 +67,7 @@ struct RemoteDecision<'a> {
     turn: SharedTurn<'a>,
     /// The name of the turn on the server. `None` if the caller takes no turns.
     turn_id: Option<CallId>,
-    standing: Standing,
+    progress: DecisionProgress,
     waits: Waits,
     /// How long the caller has waited for its turn, until its first request.
     waited_ms: u64,
@@ -80,7 +80,7 @@ struct RemoteDecision<'a> {
 impl<'a> RemoteDecision<'a> {
     /// Waits for the turns of this process, and fetches the cached states.
     async fn begin(remote: &'a Remote, members: Vec<Member>, takes_turns: bool, waits: Waits) -> Self {
-        let standing = Standing::new(remote.next_number.load(Ordering::SeqCst));
+        let progress = DecisionProgress::new(remote.next_number.load(Ordering::SeqCst));
         let mut caller = Caller::default();
         if takes_turns {
             for member in &members {
@@ -98,7 +98,7 @@ impl<'a> RemoteDecision<'a> {
             members,
             turn,
             turn_id,
-            standing,
+            progress,
             waits,
             waited_ms: waited_ms(),
             is_behind: false,
@@ -150,7 +150,7 @@ impl<'a> RemoteDecision<'a> {
         let reads = self.members.iter().map(|member| member.seen.next_read(member.state.query().clone()));
         let is_fresh = freshness == Freshness::Needed;
         // A fresh read means that the rule has nothing to append, so it ends the turn. Other reads leave it alone.
-        let ends_turn = is_fresh && self.standing.end_turn();
+        let ends_turn = is_fresh && self.progress.end_turn();
         let turn = if append.is_some() || ends_turn { self.turn_id } else { None };
         let request = Request { append, turn, is_fresh, ..Request::reading(reads.collect()) };
 
@@ -164,7 +164,7 @@ impl<'a> RemoteDecision<'a> {
 
         let are_cold = self.states().all(|seen| seen.is_cold());
         let starts_again = match unanswered.certain_cause() {
-            Some(cause) => self.standing.discards_states(cause, are_cold),
+            Some(cause) => self.progress.discards_states(cause, are_cold),
             None => false,
         };
         if !starts_again {
@@ -176,7 +176,7 @@ impl<'a> RemoteDecision<'a> {
     }
 
     fn fold(&mut self, mut answer: StoreAnswer, number: u64) -> Result<Asked, StoreError> {
-        self.standing.note(&answer);
+        self.progress.note(&answer);
         self.is_behind = answer.pages.iter().any(|page| page.has_more);
         let has_changed = answer.pages.iter().any(|page| !page.frames.is_empty());
         for (member, page) in self.members.iter_mut().zip(std::mem::take(&mut answer.pages)) {
@@ -198,7 +198,7 @@ impl<'a> RemoteDecision<'a> {
     }
 
     fn check_defeats(&self) -> Result<(), StoreError> {
-        if self.standing.is_defeated() {
+        if self.progress.is_defeated() {
             Err(StoreError::of_decision(DecideError::Contended))
         } else {
             Ok(())
@@ -220,7 +220,7 @@ impl Steps for RemoteDecision<'_> {
     }
 
     async fn prepare(&mut self) -> Result<(), StoreError> {
-        let needs_read = self.is_behind || !Standing::are_aligned(self.states());
+        let needs_read = self.is_behind || !DecisionProgress::are_aligned(self.states());
         if needs_read && let Err(error) = self.catch_up(Freshness::Optional).await {
             self.has_failed = true;
             return Err(error);
@@ -254,8 +254,8 @@ impl Steps for RemoteDecision<'_> {
         if self.has_failed {
             return Ok(Some(self.position()));
         }
-        if self.standing.are_fresh(self.states()) {
-            if self.standing.end_turn() {
+        if self.progress.are_fresh(self.states()) {
+            if self.progress.end_turn() {
                 self.end_turn().await;
             }
             return Ok(Some(self.position()));

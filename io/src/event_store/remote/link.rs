@@ -29,10 +29,10 @@ pub trait Link: Timer + 'static {
     /// Sends a request to one address.
     fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Attempted>;
 
-    /// Begins a [probe](strandline_core::remote::Chore::Probe). A link with one address needs none.
+    /// Begins a [probe](strandline_core::remote::BackgroundTask::Probe). A link with one address needs none.
     fn probe(&self, _address: usize, _report: ProbeReport) {}
 
-    /// [Replaces](strandline_core::remote::Chore::Reconnect) the connections to an address.
+    /// [Replaces](strandline_core::remote::BackgroundTask::Reconnect) the connections to an address.
     fn reconnect(&self, _address: usize) {}
 }
 

@@ -1,7 +1,7 @@
 //! A store on a server or a cluster. [`strandline_core::remote`] has the rules that make its calls safe.
 
 mod decision;
-pub(super) mod following;
+pub(super) mod feed;
 pub(crate) mod link;
 mod sending;
 pub(crate) mod turns;
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
-use strandline_core::remote::{Contact, Unanswered};
+use strandline_core::remote::{ClientState, Unanswered};
 use strandline_core::store::{After, Append, Cause, Failure, Read, Request, StoreAnswer};
 use strandline_core::{CallId, HistoryId, OwnedDraft, Position, Seq};
 
@@ -44,7 +44,7 @@ pub(super) struct Remote {
     /// The end of the store in the last answer.
     cursor: Mutex<Option<Position>>,
     /// Probes share this, because they can outlive a call.
-    contact: Arc<Mutex<Contact>>,
+    client_state: Arc<Mutex<ClientState>>,
     is_closed: AtomicBool,
     /// The feeds that a close has to wake, by their numbers.
     feeds: Mutex<BTreeMap<u64, Waker>>,
@@ -76,7 +76,7 @@ impl From<Unanswered> for StoreError {
 
 /// Returns a store that sends its requests over a link. `first_id` must be random, because it names the requests.
 pub fn store_on(link: impl Link, timeout: Duration, first_id: u128) -> EventStore {
-    let contact = Contact::new(link.addresses());
+    let client_state = ClientState::new(link.addresses());
     let remote = Remote {
         link: Arc::new(link),
         timeout_ms: millis(timeout),
@@ -86,7 +86,7 @@ pub fn store_on(link: impl Link, timeout: Duration, first_id: u128) -> EventStor
         next_number: AtomicU64::new(0),
         turns: SharedTurns::default(),
         cursor: Mutex::new(None),
-        contact: Arc::new(Mutex::new(contact)),
+        client_state: Arc::new(Mutex::new(client_state)),
         is_closed: AtomicBool::new(false),
         feeds: Mutex::new(BTreeMap::new()),
     };
@@ -108,7 +108,7 @@ impl Remote {
     }
 
     pub(super) fn expect(&self, store: HistoryId) -> Result<(), Failure> {
-        self.contact.locked().binding.expect(store).map_err(|failure| failure.at(&self.address()))
+        self.client_state.locked().binding.expect(store).map_err(|failure| failure.at(&self.address()))
     }
 
     pub(super) async fn read(&self, request: Request, waits: Waits) -> Result<StoreAnswer, StoreError> {
@@ -172,7 +172,7 @@ impl Remote {
 
     pub(super) fn close(&self) -> Result<(), StoreError> {
         self.check_process()?;
-        self.contact.locked().is_closed = true;
+        self.client_state.locked().is_closed = true;
         self.is_closed.store(true, Ordering::SeqCst);
         let feeds = std::mem::take(&mut *self.feeds.locked());
         feeds.into_values().for_each(Waker::wake);

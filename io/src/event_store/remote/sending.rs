@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use strandline_core::remote::{Chore, Contact, Exchange, Next, Patience, Unanswered};
+use strandline_core::remote::{BackgroundTask, CallTimeout, ClientState, Exchange, Next, Unanswered};
 use strandline_core::store::{Cause, Failure, Request, StoreAnswer};
 use strandline_core::{Monotonic, Position};
 
@@ -34,12 +34,12 @@ impl Remote {
 
         // A close must be able to end the wait of a feed.
         let may_block = waits == Waits::AsThread && request.wait_ms == 0;
-        let store = self.contact.locked().binding.member();
+        let store = self.client_state.locked().binding.member();
         let mut request = Arc::new(Request { store, ..request });
-        let patience = Patience { timeout_ms: self.timeout_ms, waited_ms };
-        let mut exchange = self.step(|contact, now| Exchange::new(contact, &request, patience, now));
+        let call_timeout = CallTimeout { timeout_ms: self.timeout_ms, waited_ms };
+        let mut exchange = self.step(|client, now| Exchange::new(client, &request, call_timeout, now));
         loop {
-            let attempted = match self.step(|contact, now| exchange.next(contact, now)) {
+            let attempted = match self.step(|client, now| exchange.next(client, now)) {
                 Next::End(unanswered) => return Err(unanswered),
                 Next::Pause(ms) => {
                     self.link.sleep(ms).await;
@@ -48,8 +48,7 @@ impl Remote {
                 Next::Send { address, expectation, wait_ms, nap_ms } => {
                     exchange.prepare(Arc::make_mut(&mut request), wait_ms);
                     let expectation = expectation.as_ref();
-                    let check =
-                        &mut |traffic| self.step(|contact, now| exchange.check(contact, traffic, now));
+                    let check = &mut |traffic| self.step(|client, now| exchange.check(client, traffic, now));
                     let attempt =
                         Attempt { request: &request, expectation, address, nap_ms, check, may_block };
                     self.link.attempt(attempt).await
@@ -63,16 +62,16 @@ impl Remote {
 
     /// Whether a caller should stop waiting behind others, because they have no answer.
     pub(super) fn is_waiting_in_vain(&self, waited_ms: u64) -> bool {
-        let patience = Patience { timeout_ms: self.timeout_ms, waited_ms };
-        self.step(|contact, now| contact.is_failing() || contact.check_patience(patience, now).is_err())
+        let call_timeout = CallTimeout { timeout_ms: self.timeout_ms, waited_ms };
+        self.step(|client, now| client.is_failing() || client.check_timeout(call_timeout, now).is_err())
     }
 
     fn hear(&self, exchange: &mut Exchange, request: &Request, attempted: Attempted) -> Option<StoreAnswer> {
-        let answer = self.step(|contact, now| {
+        let answer = self.step(|client, now| {
             if let Some(asked) = attempted.pause {
-                exchange.note_pause(contact, asked, now);
+                exchange.note_pause(client, asked, now);
             }
-            exchange.hear(contact, request, attempted.reply, now, || self.random())
+            exchange.hear(client, request, attempted.reply, now, || self.random())
         })?;
         if answer.cursor != Position::START {
             *self.cursor.locked() = Some(answer.cursor);
@@ -80,28 +79,28 @@ impl Remote {
         Some(answer)
     }
 
-    /// Runs a step under the lock, and then does the chores that are due.
-    fn step<R>(&self, step: impl FnOnce(&mut Contact, Monotonic) -> R) -> R {
+    /// Runs a step under the lock, and then runs the background tasks that are due.
+    fn step<R>(&self, step: impl FnOnce(&mut ClientState, Monotonic) -> R) -> R {
         let now = self.link.now();
-        let mut contact = self.contact.locked();
-        let result = step(&mut contact, now);
-        let chores = contact.routing.take_chores();
-        drop(contact);
+        let mut client = self.client_state.locked();
+        let result = step(&mut client, now);
+        let tasks = client.routing.take_tasks();
+        drop(client);
 
-        for chore in chores {
-            match chore {
-                Chore::Probe(address) => self.probe(address),
-                Chore::Reconnect(address) => self.link.reconnect(address),
-                Chore::Warn(warning) => tracing::warn!("{warning}"),
+        for task in tasks {
+            match task {
+                BackgroundTask::Probe(address) => self.probe(address),
+                BackgroundTask::Reconnect(address) => self.link.reconnect(address),
+                BackgroundTask::Warn(warning) => tracing::warn!("{warning}"),
             }
         }
         result
     }
 
     fn probe(&self, address: usize) {
-        let contact = Arc::clone(&self.contact);
+        let client = Arc::clone(&self.client_state);
         let report = move |ProbeAnswer { status, identity }, now| {
-            contact.locked().note_probe(address, status, identity, now);
+            client.locked().note_probe(address, status, identity, now);
         };
         self.link.probe(address, Box::new(report));
     }

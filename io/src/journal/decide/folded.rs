@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use strandline_core::decide::{Caller, Defeats, Retry, Seen};
+use strandline_core::decide::{Caller, ConflictCount, Retry, Seen};
 use strandline_core::{EventFraming, Framing as _, OwnedDraft, Position, Seq};
 
 use super::host::{CallerTurn, Host, Performed, Wait, perform};
@@ -83,7 +83,7 @@ struct FoldedDecision<'a, H: Host> {
     /// The `Seen` of the state with the newest event. An answer that appends nothing waits only for that event, because
     /// events are acknowledged in order.
     basis: Seen,
-    defeats: Defeats,
+    conflicts: ConflictCount,
 }
 
 impl<H: Host> Steps for FoldedDecision<'_, H> {
@@ -111,7 +111,7 @@ impl<H: Host> Steps for FoldedDecision<'_, H> {
 
     async fn note_defeat(&mut self) -> Result<(), DecideError> {
         let note = perform(self.turn.host, |journal| {
-            match self.defeats.note(journal.core.last_commit()) {
+            match self.conflicts.note(journal.core.last_commit()) {
                 Retry::Now => {}
                 Retry::AfterCommit => journal.wait_for_next_commit(),
                 Retry::Never => return Err(DecideError::Contended),
@@ -132,7 +132,7 @@ impl<'a, H: Host> FoldedDecision<'a, H> {
         }
 
         let decision =
-            Self { members, turn, basis: Seen::after(Position::START), defeats: Defeats::default() };
+            Self { members, turn, basis: Seen::after(Position::START), conflicts: ConflictCount::default() };
         (decision, shape)
     }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use strandline_core::cluster::{
-    ClusterAddress, Label, LogPlace, LogRecord, Membership, OwnBus, OwnCommands, Sighting, Standing,
+    ClusterAddress, Label, LogObservation, LogPlace, LogRecord, Membership, OwnBus, OwnCommands, StoredSeat,
 };
 use strandline_core::{ReadError, Seq};
 
@@ -39,13 +39,13 @@ impl Directory {
         Seq::new(self.events.len() as u64 + 1)
     }
 
-    pub(super) fn standing(&self) -> Standing {
-        self.membership.as_ref().map(Membership::standing).unwrap_or_default()
+    pub(super) fn stored_seat(&self) -> StoredSeat {
+        self.membership.as_ref().map(Membership::stored_seat).unwrap_or_default()
     }
 
-    pub(super) fn store(&mut self, standing: &Standing) {
+    pub(super) fn store(&mut self, stored_seat: &StoredSeat) {
         if let Some(membership) = &mut self.membership {
-            membership.standing = standing.clone();
+            membership.stored_seat = stored_seat.clone();
         }
     }
 
@@ -131,8 +131,8 @@ impl Site {
         self.log.end() == Seq::ZERO
     }
 
-    pub(super) fn sighting(&self) -> Sighting {
-        self.label().filter(|_| !self.is_lost()).map_or(Sighting::Lost, Sighting::Found)
+    pub(super) fn observation(&self) -> LogObservation {
+        self.label().filter(|_| !self.is_lost()).map_or(LogObservation::Lost, LogObservation::Found)
     }
 
     /// Returns the number after the last event.

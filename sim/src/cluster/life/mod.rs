@@ -119,7 +119,7 @@ impl<'a> World<'a> {
     }
 
     fn send(&mut self, from: usize, site: usize, bytes: &Bytes) {
-        let is_from_holder = self.directories[from].standing().seat().is_some();
+        let is_from_holder = self.directories[from].stored_seat().seat().is_some();
         for to in (0..NODES).filter(|to| *to != from) {
             let longest = if self.in_storm(0.01) { 5_000 } else { TICK };
             let delay = self.random.random_range(0..=longest);

@@ -3,7 +3,7 @@
 use rand::Rng as _;
 use rand::seq::SliceRandom as _;
 use strandline_core::Seq;
-use strandline_core::cluster::{Claim, Registrar, Report, Sighting, Takeover};
+use strandline_core::cluster::{Claim, LogObservation, Registrar, Report, Takeover};
 
 use super::directory::Refusal;
 use super::process::{Phase, Process};
@@ -37,9 +37,9 @@ impl World<'_> {
         self.sites[site].created.get_or_insert(instance);
 
         let directory = &self.directories[node];
-        let standing = directory.standing();
-        let is_holder = standing.seat().is_some();
-        let mut registrar = Registrar::new(&directory.name, standing, instance, self.random.random());
+        let stored_seat = directory.stored_seat();
+        let is_holder = stored_seat.seat().is_some();
+        let mut registrar = Registrar::new(&directory.name, stored_seat, instance, self.random.random());
         match self.check_move(node, site) {
             Err(refusal) => return self.refuse(node, Refusal::Other(refusal)),
             Ok(true) => registrar.allow_new_name(),
@@ -65,23 +65,23 @@ impl World<'_> {
         if !stored.is_left_for(&joined.address, joined.is_lost()) {
             return Ok(false);
         }
-        let sighting = self.sites[old].sighting();
-        if !stored.has_shut_out(&sighting) {
+        let observation = self.sites[old].observation();
+        if !stored.has_shut_out(&observation) {
             stored.check_stopped(&self.running_at(old))?;
         }
         if !joined.is_lost() {
             return Ok(false);
         }
-        stored.check_move(&joined.address, &sighting, self.sites[old].end(), directory.end())
+        stored.check_move(&joined.address, &observation, self.sites[old].end(), directory.end())
     }
 
     /// Whether the other directories list a seat, or could learn of it from a node that they list.
     pub(super) fn could_be_known(&self, node: usize, site: usize) -> bool {
-        let standing = self.directories[node].standing();
+        let stored_seat = self.directories[node].stored_seat();
         let others = || (0..NODES).filter(|other| *other != node);
         let lists_it = |other: usize| {
-            let theirs = self.directories[other].standing();
-            theirs.seat().is_none() || theirs.register.seats().any(|seat| Some(seat) == standing.seat())
+            let theirs = self.directories[other].stored_seat();
+            theirs.seat().is_none() || theirs.register.seats().any(|seat| Some(seat) == stored_seat.seat())
         };
         let is_witness = |other: usize| {
             self.processes[other].as_ref().is_some_and(|it| it.site == site && it.has_served_for_a_while())
@@ -142,14 +142,14 @@ impl World<'_> {
     /// Starts a directory without its cluster, and sells there unless it is refused.
     pub(super) fn sell_alone(&mut self, node: usize) -> Result<bool, String> {
         let Some(site) = self.site_of(node) else { return Ok(false) };
-        let sighting: Sighting = self.sites[site].sighting();
+        let observation: LogObservation = self.sites[site].observation();
         let mut running = self.running_at(site);
         let end = self.directories[node].end();
         let membership = self.directories[node].membership.as_mut().expect("the directory has a site");
-        if membership.has_shut_out(&sighting) {
+        if membership.has_shut_out(&observation) {
             running.clear();
         }
-        if let Err(refusal) = membership.go_alone(Ok(running), &sighting, end, self.random.random()) {
+        if let Err(refusal) = membership.go_alone(Ok(running), &observation, end, self.random.random()) {
             self.note(node, format_args!("may not run alone: {refusal}"));
             return Ok(false);
         }
@@ -163,9 +163,9 @@ impl World<'_> {
     pub(super) fn erase(&mut self, node: usize) -> Result<(), String> {
         self.note(node, "erases");
         let directory = &mut self.directories[node];
-        let mut standing = directory.standing();
-        standing.claim(directory.end(), self.random.random());
-        directory.store(&standing);
+        let mut stored_seat = directory.stored_seat();
+        stored_seat.claim(directory.end(), self.random.random());
+        directory.store(&stored_seat);
         directory.notice = Some(directory.end());
         directory.events.push("notice".into());
         self.acknowledge(node)
@@ -202,11 +202,11 @@ impl World<'_> {
         heard: &[Report],
         act: impl FnOnce(Takeover<'_>) -> T,
     ) -> T {
-        let mut standing = self.directories[node].standing();
-        standing.take_seat(self.random.random());
-        self.directories[node].store(&standing);
+        let mut stored_seat = self.directories[node].stored_seat();
+        stored_seat.take_seat(self.random.random());
+        self.directories[node].store(&stored_seat);
         act(Takeover {
-            standing: &standing,
+            stored_seat: &stored_seat,
             end: self.directories[node].end(),
             is_session: self.is_session,
             is_forced,
@@ -217,7 +217,7 @@ impl World<'_> {
     }
 
     fn store_claim(&mut self, node: usize, claim: Claim) {
-        self.directories[node].store(&claim.standing);
+        self.directories[node].store(&claim.stored_seat);
         self.sites[self.home].write_label(claim.label);
     }
 

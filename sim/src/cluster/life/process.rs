@@ -187,7 +187,7 @@ impl World<'_> {
     fn store(&mut self, node: usize, process: &mut Process) -> Result<(), Ended> {
         if process.registrar.is_unstored() {
             self.may_crash(0.05)?;
-            self.directories[node].store(process.registrar.standing());
+            self.directories[node].store(process.registrar.stored_seat());
             process.registrar.handle_stored();
             self.may_crash(0.05)?;
         }
@@ -244,8 +244,8 @@ impl World<'_> {
         };
 
         let label = site.label();
-        let standing = process.registrar.standing();
-        let candidate = Candidate { standing, label: label.as_ref(), position, is_from_other_log: false };
+        let stored_seat = process.registrar.stored_seat();
+        let candidate = Candidate { stored_seat, label: label.as_ref(), position, is_from_other_log: false };
         let admitted = match self.is_session {
             true => run(candidate.admit_session(&site.log, own)),
             false => run(candidate.admit_bus(&site.log, own)),
@@ -263,7 +263,7 @@ impl World<'_> {
 
         process.phase = Phase::Entering;
         let label = process.registrar.join(self.now(), admitted, self.directories[node].end());
-        membership.standing = process.registrar.standing().clone();
+        membership.stored_seat = process.registrar.stored_seat().clone();
         self.directories[node].membership = Membership::decode(&membership.encode());
         process.registrar.handle_stored();
         self.may_crash(0.05)?;

@@ -220,7 +220,7 @@ impl<'a, F: SimFraming> Running<'a, F> {
         self.journal.request_sync();
         // The oracle must know the trims before a crash can show them.
         self.pump()?;
-        let noted = self.performer.note(|keeper| keeper.note_trim(self.journal.view().trimmed()));
+        let noted = self.performer.note(|state| state.note_trim(self.journal.view().trimmed()));
         if !self.trim_stored(noted)? {
             self.stopped = Some(Stopped::Poisoned);
         }

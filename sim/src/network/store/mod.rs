@@ -16,8 +16,8 @@
 //! | R2 | the events of a rule or a condition directly follow the state that it has seen |
 //! | R3 | a refusal, an empty answer, a state or a selection results from the events up to some point, which include all that were durable when the call began |
 //! | R4 | a call fails only for a true reason; in particular, it gives up only after its timeout, and not while a server works |
-//! | R5 | a follower gets every match once, in whole batches, or `StalePosition` if a restore has removed its position |
-//! | R6 | once all faults have ended, every call ends, and every follower gets every match |
+//! | R5 | a feed gets every match once, in whole batches, or `StalePosition` if a restore has removed its position |
+//! | R6 | once all faults have ended, every call ends, and every feed gets every match |
 //! | R7 | if [its server is replaced](replacement), a handle appends nothing to another store, another cluster or a history that it has left; it continues after a restart, and with a warning after a restore |
 //! | R8 | once all faults have ended, the clients with a list meet at its first node |
 //!

@@ -31,11 +31,11 @@ fn open(place: &Place, directory: &str) -> EventBus {
 fn each_node_has_its_seat_and_the_roster_and_a_copy_has_neither() {
     let place = Place::with_data(WRITER_OF_ROSTERS);
     for node in NODES {
-        let standing = membership(&place, node).standing;
-        assert_eq!(standing.seat().unwrap().name, node);
-        assert_eq!(names(&standing.register), NODES);
+        let stored_seat = membership(&place, node).stored_seat;
+        assert_eq!(stored_seat.seat().unwrap().name, node);
+        assert_eq!(names(&stored_seat.register), NODES);
     }
-    let copy = membership(&place, "cluster-copy").standing;
+    let copy = membership(&place, "cluster-copy").stored_seat;
     assert!(copy.seat().is_none());
     assert_eq!(names(&copy.register), [""; 0]);
 }

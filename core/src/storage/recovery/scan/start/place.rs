@@ -1,4 +1,4 @@
-//! The parts of a scan that a follower uses, because it reads on where a scan would end.
+//! The parts of a scan that a file follower uses, because it reads on where a scan would end.
 
 use super::StartPoint;
 use crate::storage::files::Naming;

@@ -31,18 +31,18 @@ impl Seen {
 
 /// The progress of one decision, or of the load of one value.
 #[pyclass]
-pub struct Standing(remote::Standing);
+pub struct DecisionProgress(remote::DecisionProgress);
 
 #[pymethods]
-impl Standing {
+impl DecisionProgress {
     #[new]
     fn new() -> Self {
-        Self(remote::Standing::new(NEXT_REQUEST.load(Ordering::SeqCst)))
+        Self(remote::DecisionProgress::new(NEXT_REQUEST.load(Ordering::SeqCst)))
     }
 
     #[staticmethod]
     fn are_aligned(states: Vec<Option<Seen>>) -> bool {
-        remote::Standing::are_aligned(unwrapped(states))
+        remote::DecisionProgress::are_aligned(unwrapped(states))
     }
 
     fn are_fresh(&self, states: Vec<Option<Seen>>) -> bool {
@@ -69,7 +69,7 @@ impl Standing {
     }
 }
 
-/// The start of a value stays in Python, because it can be a number. No rule of a standing depends on it.
+/// The start of a value stays in Python, because it can be a number. No rule of `DecisionProgress` depends on it.
 fn cold() -> decide::Seen {
     decide::Seen::after(Position::START)
 }

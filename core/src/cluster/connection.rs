@@ -12,7 +12,7 @@ const SILENCE_MAX: u64 = 1_000;
 
 /// The state of a node's connection to the servers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Contact {
+pub enum LogConnection {
     /// The network does not report its state.
     #[default]
     Unknown,
@@ -28,7 +28,7 @@ pub enum Contact {
 /// The time for which a connection has brought nothing.
 #[derive(Debug, Default)]
 pub(super) struct Silence {
-    contact: Contact,
+    connection: LogConnection,
     observed: Monotonic,
     length_ms: u64,
     /// Whether the node has received a report of its own. An option of the connection can prevent that.
@@ -36,11 +36,12 @@ pub(super) struct Silence {
 }
 
 impl Silence {
-    pub(super) fn handle_contact(&mut self, now: Monotonic, contact: Contact) {
+    pub(super) fn handle_connection(&mut self, now: Monotonic, connection: LogConnection) {
         // A node that does not run sends no reports, so a pause of its own counts only as one of them.
         let passed_ms = now.as_millis().saturating_sub(self.observed.as_millis()).min(STATUS_EVERY);
-        self.length_ms = if contact == self.contact { self.length_ms.saturating_add(passed_ms) } else { 0 };
-        self.contact = contact;
+        self.length_ms =
+            if connection == self.connection { self.length_ms.saturating_add(passed_ms) } else { 0 };
+        self.connection = connection;
         self.observed = now;
     }
 
@@ -49,10 +50,10 @@ impl Silence {
     }
 
     pub(super) const fn is_cut_off(&self) -> bool {
-        match self.contact {
-            Contact::Unknown => false,
-            Contact::Closed => true,
-            Contact::Open { .. } => self.has_echo && self.length_ms >= SILENCE_MAX,
+        match self.connection {
+            LogConnection::Unknown => false,
+            LogConnection::Closed => true,
+            LogConnection::Open { .. } => self.has_echo && self.length_ms >= SILENCE_MAX,
         }
     }
 }

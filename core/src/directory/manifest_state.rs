@@ -9,7 +9,7 @@ use crate::{SegmentId, Seq};
 
 /// The manifest of an open journal, and the state of its file.
 #[derive(Debug)]
-pub struct Keeper {
+pub struct ManifestState {
     manifest: Manifest,
     file: Option<ManifestFile>,
     /// Whether the newer slot is certainly durable. After a process kill, only the page cache may have it.
@@ -29,7 +29,7 @@ pub struct ManifestWrite {
     result: ManifestFile,
 }
 
-impl Keeper {
+impl ManifestState {
     /// Starts to keep `manifest`, for a journal with these segments. `file` is the stored manifest.
     pub fn new(
         manifest: Manifest,

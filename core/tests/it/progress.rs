@@ -1,7 +1,7 @@
 //! When a client may use the states that it has cached.
 
-use strandline_core::decide::{Defeats, Seen};
-use strandline_core::remote::Standing;
+use strandline_core::decide::{ConflictCount, Seen};
+use strandline_core::remote::DecisionProgress;
 use strandline_core::store::{After, Cause, Page, Read, StoreAnswer};
 use strandline_core::{Position, Seq};
 
@@ -37,7 +37,7 @@ fn a_state_continues_after_its_last_page_and_remembers_its_start() {
 #[test]
 fn a_rule_sees_only_served_states_with_the_same_cursor() {
     let served = |last, request| cold().with_page(&page(last), false, request);
-    let are_aligned = |states: &[Seen]| Standing::are_aligned(states.iter().copied());
+    let are_aligned = |states: &[Seen]| DecisionProgress::are_aligned(states.iter().copied());
     assert!(are_aligned(&[]));
     assert!(are_aligned(&[served(5, 1), served(5, 2)]));
     assert!(!are_aligned(&[served(5, 1), served(5, 1), served(6, 1)]));
@@ -47,26 +47,26 @@ fn a_rule_sees_only_served_states_with_the_same_cursor() {
 
 #[test]
 fn a_fresh_state_has_a_complete_and_fresh_answer_to_a_request_since_the_call_began() {
-    let standing = Standing::new(7);
+    let progress = DecisionProgress::new(7);
     let fresh = [7, 8].map(|request| cold().with_page(&page(5), true, request));
-    assert!(standing.are_fresh(fresh.into_iter()));
+    assert!(progress.are_fresh(fresh.into_iter()));
 
     let early = cold().with_page(&page(5), true, 6);
     let unconfirmed = cold().with_page(&page(5), false, 7);
     let partial = cold().with_page(&Page { has_more: true, ..page(5) }, true, 7);
     for other in [cold(), early, unconfirmed, partial] {
-        assert!(!standing.are_fresh([fresh[0], other].into_iter()), "{other:?}");
+        assert!(!progress.are_fresh([fresh[0], other].into_iter()), "{other:?}");
     }
 }
 
 #[test]
 fn a_turn_that_the_server_keeps_outlasts_a_read_and_ends_once() {
     for has_turn in [false, true] {
-        let mut standing = Standing::new(0);
-        standing.note(&StoreAnswer { conflict: Some(Seq::new(1)), has_turn, ..answer(Vec::new()) });
-        standing.note(&answer(Vec::new()));
-        assert_eq!(standing.end_turn(), has_turn);
-        assert!(!standing.end_turn());
+        let mut progress = DecisionProgress::new(0);
+        progress.note(&StoreAnswer { conflict: Some(Seq::new(1)), has_turn, ..answer(Vec::new()) });
+        progress.note(&answer(Vec::new()));
+        assert_eq!(progress.end_turn(), has_turn);
+        assert!(!progress.end_turn());
     }
 }
 
@@ -78,19 +78,19 @@ fn a_refusal_discards_the_states_if_they_may_have_caused_it() {
         (Cause::Corrupt, true, false),
         (Cause::Storage, false, false),
     ] {
-        let mut standing = Standing::new(0);
-        assert!(!standing.discards_states(cause, true), "initial values are not cached");
-        assert_eq!(standing.discards_states(cause, false), first_time, "{cause:?}");
-        assert_eq!(standing.discards_states(cause, false), second_time, "{cause:?}");
+        let mut progress = DecisionProgress::new(0);
+        assert!(!progress.discards_states(cause, true), "initial values are not cached");
+        assert_eq!(progress.discards_states(cause, false), first_time, "{cause:?}");
+        assert_eq!(progress.discards_states(cause, false), second_time, "{cause:?}");
     }
 }
 
 #[test]
 fn each_new_start_counts_as_a_defeat() {
-    let mut standing = Standing::new(0);
-    for _ in 0..Defeats::MAX {
-        assert!(!standing.is_defeated());
-        standing.discards_states(Cause::StalePosition, false);
+    let mut progress = DecisionProgress::new(0);
+    for _ in 0..ConflictCount::MAX {
+        assert!(!progress.is_defeated());
+        progress.discards_states(Cause::StalePosition, false);
     }
-    assert!(standing.is_defeated());
+    assert!(progress.is_defeated());
 }

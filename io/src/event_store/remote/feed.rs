@@ -18,7 +18,7 @@ use crate::journal::read::loaded::Loaded;
 use crate::journal::read::record_iter::OwnedEvent;
 use crate::sync::Locked as _;
 
-pub(in crate::event_store) struct Following {
+pub(in crate::event_store) struct RemoteFeed {
     remote: Arc<Remote>,
     /// The key of this feed among those that a close wakes.
     number: u64,
@@ -41,7 +41,7 @@ struct Reply {
     is_after_close: bool,
 }
 
-impl Following {
+impl RemoteFeed {
     pub(in crate::event_store) fn new(remote: Arc<Remote>, scope: Scope) -> Self {
         let (query, after) = scope.into_parts();
         let number = remote.new_number();
@@ -125,7 +125,7 @@ impl Following {
     }
 }
 
-impl Drop for Following {
+impl Drop for RemoteFeed {
     fn drop(&mut self) {
         if self.remote.check_process().is_err() {
             // The connection belongs to the parent.

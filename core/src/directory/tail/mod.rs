@@ -1,4 +1,5 @@
-//! Follows a journal that another process writes. The caller lists and reads the files, and waits.
+//! The file follower, which reads a journal that another process writes.
+//! The caller lists and reads the files, and waits.
 //!
 //! The files can change between any two reads. These rules keep the results right:
 //!

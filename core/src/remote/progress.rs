@@ -1,6 +1,6 @@
 //! Decides whether a client may run a rule on its cached states, and whether it may return an answer without an append.
 
-use crate::storage::decide::{Defeats, Seen, Served};
+use crate::storage::decide::{ConflictCount, Seen, Served};
 use crate::store::{After, Cause, Page, Read, StoreAnswer};
 use crate::{Position, Query, Seq};
 
@@ -40,7 +40,7 @@ impl Seen {
 
 /// The progress of one decision or read on a server.
 #[derive(Debug)]
-pub struct Standing {
+pub struct DecisionProgress {
     /// The number of the first request that any caller sends after this call has begun.
     first_request: u64,
     has_turn: bool,
@@ -49,7 +49,7 @@ pub struct Standing {
     defeats: u32,
 }
 
-impl Standing {
+impl DecisionProgress {
     /// Begins a call. The next request of the client will have the number `first_request`.
     #[must_use]
     pub const fn new(first_request: u64) -> Self {
@@ -117,6 +117,6 @@ impl Standing {
     /// Whether the decision has lost too often.
     #[must_use]
     pub const fn is_defeated(&self) -> bool {
-        self.defeats() >= Defeats::MAX
+        self.defeats() >= ConflictCount::MAX
     }
 }

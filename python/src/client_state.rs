@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use pyo3::prelude::*;
 use strandline::core::Monotonic;
-use strandline::core::remote::{self, Chore, Endpoint, Patience, ServerAddress, Statement};
+use strandline::core::remote::{self, BackgroundTask, CallTimeout, Endpoint, ServerAddress, Statement};
 
 use crate::binding;
 use crate::failure::{Failure, Kind};
@@ -55,35 +55,35 @@ impl Outage {
 
 /// What the requests of a handle share. Only a holder of the GIL takes the lock, so a fork finds it free.
 #[pyclass(frozen)]
-pub struct Contact {
-    state: Mutex<remote::Contact>,
+pub struct ClientState {
+    state: Mutex<remote::ClientState>,
     outage: Py<Outage>,
 }
 
-impl Contact {
+impl ClientState {
     /// Runs a step under the lock.
-    pub fn step<R>(&self, step: impl FnOnce(&mut remote::Contact, Monotonic) -> R) -> R {
+    pub fn step<R>(&self, step: impl FnOnce(&mut remote::ClientState, Monotonic) -> R) -> R {
         let shared = self.outage.get();
         let now = Monotonic::from_millis(shared.created.elapsed().as_millis() as u64);
-        let mut contact = locked(&self.state);
+        let mut client = locked(&self.state);
         let mut outage = locked(&shared.state);
-        contact.outage = *outage;
-        let result = step(&mut contact, now);
-        *outage = contact.outage;
+        client.outage = *outage;
+        let result = step(&mut client, now);
+        *outage = client.outage;
         result
     }
 }
 
 #[pymethods]
-impl Contact {
+impl ClientState {
     #[new]
     fn new(names: Vec<String>, store_id: Option<&str>, outage: Py<Outage>) -> Result<Self, Failure> {
-        let mut contact = remote::Contact::new(names);
+        let mut client = remote::ClientState::new(names);
         if let Some(text) = store_id {
-            let expected = contact.binding.expect(binding::parse(text)?);
+            let expected = client.binding.expect(binding::parse(text)?);
             expected.map_err(|refusal| Kind::Refused.with(refusal.message))?;
         }
-        Ok(Self { state: Mutex::new(contact), outage })
+        Ok(Self { state: Mutex::new(client), outage })
     }
 
     /// A number that tells the current server or log from all others. `None` before the first answer.
@@ -98,35 +98,35 @@ impl Contact {
     }
 
     /// Fails if an outage has used up the timeout of a call that waits behind others.
-    fn check_patience(&self, timeout: f64, waited: f64) -> Result<(), Failure> {
-        let checked = self.step(|contact, now| contact.check_patience(patience_of(timeout, waited), now));
+    fn check_timeout(&self, timeout: f64, waited: f64) -> Result<(), Failure> {
+        let checked = self.step(|client, now| client.check_timeout(call_timeout_of(timeout, waited), now));
         checked.map_err(|failure| Kind::Unavailable.with(failure.message))
     }
 
     /// Returns how many of the last `waited` seconds count towards such a timeout.
     fn lost_of(&self, waited: f64) -> f64 {
-        let lost_ms = self.step(|contact, now| contact.outage.part_of((1000.0 * waited) as u64, now));
+        let lost_ms = self.step(|client, now| client.outage.part_of((1000.0 * waited) as u64, now));
         lost_ms as f64 / 1000.0
     }
 
     fn note_probe(&self, address: usize, status: Option<u16>, identity: &str) {
         let stated = identity.parse::<Statement>().ok().map(|statement| statement.identity);
-        self.step(|contact, now| contact.note_probe(address, status, stated, now));
+        self.step(|client, now| client.note_probe(address, status, stated, now));
     }
 
-    /// Returns the kind of each chore that is due, and its address or its warning.
-    fn take_chores(&self) -> Vec<(&'static str, usize, String)> {
-        let chores = locked(&self.state).routing.take_chores();
-        let fields_of = |chore| match chore {
-            Chore::Probe(address) => ("probe", address, String::new()),
-            Chore::Reconnect(address) => ("reconnect", address, String::new()),
-            Chore::Warn(warning) => ("warn", 0, warning),
+    /// Returns the kind of each background task that is due, and its address or its warning.
+    fn take_tasks(&self) -> Vec<(&'static str, usize, String)> {
+        let tasks = locked(&self.state).routing.take_tasks();
+        let fields_of = |task| match task {
+            BackgroundTask::Probe(address) => ("probe", address, String::new()),
+            BackgroundTask::Reconnect(address) => ("reconnect", address, String::new()),
+            BackgroundTask::Warn(warning) => ("warn", 0, warning),
         };
-        chores.into_iter().map(fields_of).collect()
+        tasks.into_iter().map(fields_of).collect()
     }
 }
 
 /// Converts from seconds.
-pub fn patience_of(timeout: f64, waited: f64) -> Patience {
-    Patience { timeout_ms: (1000.0 * timeout) as u64, waited_ms: (1000.0 * waited) as u64 }
+pub fn call_timeout_of(timeout: f64, waited: f64) -> CallTimeout {
+    CallTimeout { timeout_ms: (1000.0 * timeout) as u64, waited_ms: (1000.0 * waited) as u64 }
 }

@@ -29,7 +29,7 @@ const fn is_wrong_server(cause: Cause) -> bool {
 }
 
 /// A host whose calls outlast the failures that may pass, until the follower is closed.
-pub(super) struct Patient<'a, H> {
+pub(super) struct RetryingHost<'a, H> {
     pub(super) host: &'a mut H,
     pub(super) settings: &'a Settings,
     /// Whether a call has failed since this was last cleared.
@@ -42,7 +42,7 @@ pub(super) struct Patient<'a, H> {
     wrong_since: Option<Monotonic>,
 }
 
-impl<'a, H: Host> Patient<'a, H> {
+impl<'a, H: Host> RetryingHost<'a, H> {
     pub(super) fn new(host: &'a mut H, settings: &'a Settings) -> Self {
         Self {
             host,
@@ -107,7 +107,7 @@ impl<'a, H: Host> Patient<'a, H> {
     }
 }
 
-impl<H: Host> Store for Patient<'_, H> {
+impl<H: Host> Store for RetryingHost<'_, H> {
     async fn search(&mut self, search: &Search) -> Result<Matches, Failure> {
         loop {
             match self.host.search(search).await {

@@ -40,7 +40,7 @@ impl EventBus {
     #[doc(hidden)]
     pub fn handle_connected_elsewhere(&mut self, name: &str) {
         if let Some(subscription) = self.find(name).and_then(|id| self.subscriptions.get_mut(&id)) {
-            subscription.given.is_elsewhere = true;
+            subscription.deliveries.is_elsewhere = true;
         }
     }
 }
@@ -54,7 +54,7 @@ struct UnsettledGaps {
 
 /// The deliveries to the newest connection of a subscription, which may have ended.
 #[derive(Debug, Default)]
-pub(super) struct Given {
+pub(super) struct Deliveries {
     /// Whether another node may have a newer connection.
     is_elsewhere: bool,
     /// Whether the connection replaced one that may still have been open.
@@ -67,7 +67,7 @@ pub(super) struct Given {
     gaps: Option<UnsettledGaps>,
 }
 
-impl Given {
+impl Deliveries {
     /// Starts a connection whose subscriber has the events up to `last`. `None` if it starts with a gap.
     pub(super) fn note_connection(&mut self, was_open: bool, last: Option<Seq>) {
         let took_over = was_open || self.is_elsewhere;
@@ -110,7 +110,7 @@ impl Subscription {
     /// Checks an acknowledgement without a connection. The rules for all acknowledgements apply too.
     pub(super) fn check_given(&self, sequence: Seq) -> Result<(), AcknowledgeError> {
         let subscription = self.id;
-        let Given { is_elsewhere, took_over, last, ref events, gaps } = self.given;
+        let Deliveries { is_elsewhere, took_over, last, ref events, gaps } = self.deliveries;
         if is_elsewhere {
             return Err(AcknowledgeError::NotGiven { subscription, sequence });
         }
