@@ -1,7 +1,8 @@
 //! Opens the private parsers to the fuzz targets. This module is not a part of the stable API.
 
-use strandline_core::{Event, EventFraming, OwnedDraft, Seq, Timestamp};
-use strandline_http::time::TimeParser;
+use strandline_core::storage::{Event, OwnedDraft};
+use strandline_core::{EventFraming, Seq, Timestamp};
+use strandline_http::tools::time::TimeParser;
 
 use crate::commands::erase::numbers::Listed;
 use crate::commands::import::line::Fields;

@@ -6,10 +6,12 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use strandline::bus::BusOpenError;
-use strandline::{DirectoryError, InspectError, ListingError, OpenError};
+use strandline::disk::ListingError;
+use strandline::{DirectoryError, InspectError, OpenError};
+use strandline_core::base::IoCause;
 use strandline_core::directory::Missing;
+use strandline_core::storage::{RecoveryError, Refusal};
 use strandline_core::store::{self, Cause};
-use strandline_core::{IoCause, RecoveryError, Refusal};
 
 use crate::output::log_queue;
 use crate::output::terminal::printable;

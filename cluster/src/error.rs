@@ -77,7 +77,6 @@ pub enum ClusterOpenError {
     },
 }
 
-#[doc(hidden)]
 impl From<JoinError> for ClusterOpenError {
     fn from(error: JoinError) -> Self {
         match error {

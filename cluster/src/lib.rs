@@ -78,12 +78,10 @@ pub use bus::{EventTicket, ReplicatedBus};
 pub use clients::Ticket;
 pub use error::{ClusterOpenError, SubmitError};
 #[cfg(feature = "nats")]
-#[doc(hidden)]
 pub use membership::running_nodes;
-pub use network::{Network, Receiver};
+pub use network::{Labels, Network, Receiver};
 pub use session::{COMMAND_BYTES_MAX, ReplicatedSession};
 /// The state machines, and the interface of the shared log.
-// Otherwise, the documentation would also show the hidden items of this module.
 #[doc(no_inline)]
 pub use strandline_core::cluster as core;
 pub use takeover::TakenOver;
@@ -165,7 +163,6 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     }
 
     /// Returns the reason why a bus or a session is not open yet.
-    #[doc(hidden)]
     #[must_use]
     pub fn waiting_reason(&self) -> Option<Box<str>> {
         self.waiting.lock().ok()?.clone()

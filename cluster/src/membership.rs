@@ -15,7 +15,6 @@ pub(crate) fn refused(why: String) -> ClusterOpenError {
 }
 
 /// Returns the running nodes of a cluster, or the reason why they are unknown. Blocks for some seconds.
-#[doc(hidden)]
 #[cfg(feature = "nats")]
 pub fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
     let runtime = crate::Background::new().map_err(|error| error.to_string())?;

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use strandline_core::HistoryId;
 use strandline_core::cluster::{ClusterAddress, Label, LogConnection, LogLabel, LogUnavailable, OtherLog};
 use strandline_core::remote::StoreIdentity;
+use strandline_core::storage::HistoryId;
 
 /// Sends messages to all other nodes. Messages may get lost, or arrive late or twice.
 pub trait Network: Clone + Send + Sync + 'static {
@@ -18,19 +18,16 @@ pub trait Network: Clone + Send + Sync + 'static {
     fn receive(&self) -> impl Future<Output = Self::Receiver> + Send;
 
     /// Returns the state of the connection to the servers of the log.
-    #[doc(hidden)]
     fn connection(&self) -> LogConnection {
         LogConnection::Unknown
     }
 
     /// Returns the address that the directory of a node remembers.
-    #[doc(hidden)]
     fn address(&self) -> Option<ClusterAddress> {
         None
     }
 
     /// Returns the labels of the logs on the same servers. Without them, the nodes state no identity.
-    #[doc(hidden)]
     fn labels(&self) -> Option<&dyn Labels> {
         None
     }

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use strandline::session::{Session, SessionJournal, SessionOpenError, SessionSettings, Setup};
-use strandline::tools::read_membership;
-use strandline::{Directory, Engine, NodeGuard, RecordFraming, Seq};
-use strandline_core::Monotonic;
+use strandline::tools::{NodeGuard, read_membership};
+use strandline::{Directory, Engine, RecordFraming, Seq};
+use strandline_core::base::Monotonic;
 use strandline_core::cluster::{
     CLIENT_BYTES_MAX, Health, LogEnd, LogRecord, Numbered, NumberedCommand, Replica, SharedLog, Status,
 };

@@ -4,13 +4,15 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use strandline::tools::{manifest_of, observe_log, read_membership, read_stored_seat, write_stored_seat};
-use strandline::{
-    Directory, Disk, EventFraming, RecordFraming, ScanOptions, Seq, Target, inspect_on, random_seed,
+use strandline::maintenance::Target;
+use strandline::tools::{
+    inspect_on, manifest_of, observe_log, read_membership, read_stored_seat, write_stored_seat,
 };
+use strandline::{Directory, Disk, EventFraming, RecordFraming, ScanOptions, Seq, random_seed};
+use strandline_core::base::Verify;
 use strandline_core::cluster::{Claim, Label, LogObservation, Report, SharedLog, StoredSeat, Takeover};
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
-use strandline_core::{Framing, JournalName, Verify};
+use strandline_core::{Framing, JournalName};
 use tokio::time::{Instant, timeout_at};
 
 use crate::membership::refused;

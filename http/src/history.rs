@@ -1,7 +1,7 @@
 //! Exchanges the history to which the numbers of events belong.
 
 use axum::http::{HeaderMap, HeaderValue};
-use strandline_core::HistoryId;
+use strandline_core::storage::HistoryId;
 
 use crate::parameters::{Parameters, header};
 use crate::problem::Problem;

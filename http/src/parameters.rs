@@ -3,7 +3,8 @@
 
 use axum::http::HeaderMap;
 use form_urlencoded::Serializer;
-use strandline_core::{Filter, Seq};
+use strandline_core::Seq;
+use strandline_core::storage::Filter;
 
 use crate::problem::Problem;
 

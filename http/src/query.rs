@@ -3,7 +3,7 @@
 use form_urlencoded::{Serializer, byte_serialize};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use strandline_core::{Filter, Query};
+use strandline_core::storage::{Filter, Query};
 use strandline_wire::request::check_not_emptied;
 
 use crate::parameters::{Parameters, write_filter};

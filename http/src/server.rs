@@ -218,12 +218,6 @@ impl Server {
         Ok(())
     }
 
-    /// Shows the state of the files with the tokens and the certificate in the metrics.
-    #[doc(hidden)]
-    pub fn set_security_state(&self, state: observe::SecurityState) {
-        self.streams.metrics.security.set(state);
-    }
-
     /// Lets the web pages of these origins use all routes (CORS). They still need the token, if the server has
     /// one. By default, the server refuses pages of other origins than its own.
     #[must_use]
@@ -249,6 +243,14 @@ impl Server {
     /// Informs all clients that the server ends, and ends their streams.
     pub fn end(&self) {
         self.streams.shutdown.begin();
+    }
+}
+
+#[doc(hidden)]
+impl Server {
+    /// Shows the state of the files with the tokens and the certificate in the metrics.
+    pub fn set_security_state(&self, state: observe::SecurityState) {
+        self.streams.metrics.security.set(state);
     }
 }
 

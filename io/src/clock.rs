@@ -3,7 +3,8 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, SystemTime};
 
-use strandline_core::{Config, Monotonic, Timestamp};
+use strandline_core::base::Monotonic;
+use strandline_core::{Config, Timestamp};
 
 use crate::sync::Instant;
 
@@ -40,7 +41,7 @@ pub fn timestamp() -> Timestamp {
 }
 
 /// Returns an unpredictable seed, for [`Config::salt_seed`](strandline_core::Config::salt_seed) and
-/// [`ScanOptions::index_events`](strandline_core::ScanOptions::index_events).
+/// [`ScanOptions::index_events`](strandline_core::storage::ScanOptions::index_events).
 ///
 /// The seed is a hash with the random keys that the standard library creates for its hash maps. This is
 /// random enough, because the salts that the core derives from the seed are not secret. The marks of a

@@ -1,6 +1,6 @@
 //! The error of a journal that has stopped.
 
-use strandline_core::Poison;
+use strandline_core::storage::Poison;
 
 /// The error of a journal that stopped after a failure with an unknown outcome. Durable records can still be
 /// read. To append again, reopen the journal: recovery then finds out which records are on disk.
@@ -24,6 +24,6 @@ pub enum Poisoned {
     #[error("this process was forked after the journal was opened; open the journal after the fork")]
     Forked,
     /// The journal belongs to a backup, which cannot be trimmed. It can still be read.
-    #[error("{}", strandline_core::DraftError::Backup)]
+    #[error("{}", strandline_core::storage::DraftError::Backup)]
     Backup,
 }

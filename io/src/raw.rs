@@ -1,4 +1,4 @@
-//! The log below an [`EventStore`](crate::EventStore). The crate's root has these names too.
+//! The log below an [`EventStore`](crate::EventStore). The crate's root has its handles and readers.
 //!
 //! Use a [`Journal`] directly for a write-ahead log of opaque records, for several journals in one directory, for bulk
 //! loads and weaker sync policies, and to trim or back up a store.
@@ -27,24 +27,34 @@
 //! | `Never` | written | no acknowledged record | records since the last flush or the last new segment |
 //!
 //! Under every policy, readers receive only durable records unless they ask for [`ReadUpTo::Written`]. The
-//! exceptions are [`VerifyingReader`](crate::VerifyingReader) and [`JournalSalvage`](crate::JournalSalvage), which
+//! exceptions are [`VerifyingReader`](crate::VerifyingReader) and [`JournalSalvage`](crate::maintenance::JournalSalvage), which
 //! return all valid records of the files.
+//!
+//! [`Journal`]: crate::Journal
+//! [`EventJournal::open`]: crate::EventJournal::open
+//! [`RecordJournal::open`]: crate::RecordJournal::open
+//! [`Journal::open_with`]: crate::Journal::open_with
+//! [`Journal::append`]: crate::Journal::append
+//! [`Journal::append_all`]: crate::Journal::append_all
+//! [`Journal::append_nowait`]: crate::Journal::append_nowait
+//! [`Journal::append_atomic`]: crate::Journal::append_atomic
+//! [`Journal::append_tagged`]: crate::Journal::append_tagged
+//! [`Condition`]: crate::Condition
+//! [`Journal::flush`]: crate::Journal::flush
+//! [`Journal::trim_to`]: crate::Journal::trim_to
+//! [`Journal::backup`]: crate::Journal::backup
+//! [`Journal::events`]: crate::Journal::events
+//! [`Journal::records`]: crate::Journal::records
+//! [`Journal::reader`]: crate::Journal::reader
+//! [`Follower`]: crate::Follower
+//! [`SyncPolicy`]: crate::SyncPolicy
+//! [`ReadUpTo::Written`]: crate::ReadUpTo::Written
 
-pub use strandline_core::{
-    Batch, Condition, DraftError, Event, EventDraft, EventFraming, Framing, JournalName, OpaqueRecord,
-    ReadError, ReadUpTo, RecordFraming, RecoveryPolicy, Report, SyncPolicy, Unmet,
-};
+pub use strandline_core::Framing;
+pub use strandline_core::storage::{Batch, OpaqueRecord, TAG_BYTES_MAX, TAGS_MAX, Unmet};
 
-pub use crate::directory::inspect::follower::{FollowError, Follower};
-pub use crate::directory::inspect::step::ReadStep;
-pub use crate::directory::open::error::OpenError;
 pub use crate::journal::append::all::AppendAllError;
-pub use crate::journal::commit::CommitCounts;
-pub use crate::journal::error::{AppendError, DecideError, FlushError};
+pub use crate::journal::error::{DecideError, FlushError};
 pub use crate::journal::read::feed::Feed;
-pub use crate::journal::read::reader::Reader;
 pub use crate::journal::read::record_iter::RecordIter;
-pub use crate::journal::read::selection::Selection;
 pub use crate::journal::ticket::Ticket;
-pub use crate::journal::{EventJournal, Journal, RecordJournal};
-pub use crate::poisoned::Poisoned;

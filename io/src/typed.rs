@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
-use strandline_core::{DecodeError, Event, OwnedDraft, Seq, Tags, Timestamp};
+use strandline_core::storage::{DecodeError, Event, OwnedDraft, Tags};
+use strandline_core::{Seq, Timestamp};
 
 use crate::{OwnedEvent, StoreError};
 

@@ -19,12 +19,14 @@ use std::{io, thread};
 
 use fork::Fork;
 use strandline::bus::{BusSettings, EventBus, Filter, Received, SubscribeRequest, Subscriber, TrimLimits};
-use strandline::core::Monotonic;
+use strandline::core::base::Monotonic;
+use strandline::disk::{DiskFile, DiskLayer, StdDisk};
+use strandline::raw::{DecideError, Ticket};
 use strandline::session::{Session, SessionJournal, SessionSettings};
 use strandline::tools::{Attempt, Attempted, Boxed, Link, Timer, store_on};
 use strandline::{
-    AppendError, Condition, Config, DecideError, Directory, Disk, DiskFile, DiskLayer, Engine, EventDraft,
-    Events, OwnedDraft, OwnedEvent, Poisoned, ReadUpTo, Seq, StdDisk, StoreError, Ticket,
+    AppendError, Condition, Config, Directory, Disk, Engine, EventDraft, Events, OwnedDraft, OwnedEvent,
+    Poisoned, ReadUpTo, Seq, StoreError,
 };
 use strandline_testkit::{PATIENCE, signal, wait_until};
 

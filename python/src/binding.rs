@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use pyo3::prelude::*;
+use strandline::core::JournalName;
 use strandline::core::remote::{check_store, parse_store_id};
-use strandline::core::{HistoryId, JournalName};
-use strandline::open_to_read;
-use strandline::tools::{read_membership, store_id_of};
+use strandline::core::storage::HistoryId;
+use strandline::tools::{open_to_read, read_membership, store_id_of};
 
 use crate::failure::{Failure, Kind};
 
@@ -22,7 +22,7 @@ pub fn check_store_id(path: PathBuf, name: &str, store_id: &str) -> Result<(), F
 /// Returns the warning for a directory that can be written without its cluster.
 #[pyfunction]
 pub fn lone_warning(path: PathBuf) -> Option<String> {
-    let disk = strandline::StdDisk::open(path).ok()?;
+    let disk = strandline::disk::StdDisk::open(path).ok()?;
     read_membership(&disk).ok()??.lone_warning()
 }
 

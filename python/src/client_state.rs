@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::time::Instant;
 
 use pyo3::prelude::*;
-use strandline::core::Monotonic;
+use strandline::core::base::Monotonic;
 use strandline::core::remote::{self, BackgroundTask, CallTimeout, Endpoint, ServerAddress, Statement};
 
 use crate::binding;

@@ -3,9 +3,9 @@
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
-use strandline::core::content::content_of;
+use strandline::core::base::content::content_of;
+use strandline::core::storage::{CallId, DraftError, EventDraft};
 use strandline::core::store::{self, InvalidRequest, erase};
-use strandline::core::{CallId, DraftError, EventDraft};
 
 /// Returns the data of a CloudEvent, or any other payload without copying it.
 #[pyfunction]

@@ -6,8 +6,8 @@ use std::time::Duration;
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
 use strandline::Seq;
-use strandline::core::CallId;
 use strandline::core::remote::{self, AskedPause, Check, Next, Reply, STORE_HEADER, Traffic, Unanswered};
+use strandline::core::storage::CallId;
 use strandline::core::store::{
     After, Append, Cause, Failure as Refusal, InvalidRequest, Page, Read, Request, StoreAnswer,
 };

@@ -27,8 +27,9 @@ mod _native {
     use std::sync::Arc;
 
     use pyo3::prelude::*;
+    use strandline::Directory;
     use strandline::core::remote;
-    use strandline::{Directory, StdDisk};
+    use strandline::disk::StdDisk;
 
     #[pymodule_export]
     use crate::binding::{check_store_id, lone_warning};

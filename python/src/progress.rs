@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use pyo3::prelude::*;
 use strandline::Position;
-use strandline::core::decide;
 use strandline::core::remote;
+use strandline::core::storage::decide;
 use strandline::core::store::Page;
 
 use crate::failure::Kind;

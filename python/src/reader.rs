@@ -5,12 +5,10 @@ use std::sync::{Arc, Mutex};
 
 use pyo3::prelude::*;
 use strandline::core::directory::Fault;
+use strandline::core::storage::{History, Verdict};
 use strandline::core::store::{self, After, Cause, LookedUp};
-use strandline::core::{History, Verdict};
-use strandline::tools::{IndexedInspection, faults_after, faults_of, others_if_absent};
-use strandline::{
-    Disk, InspectError, JournalName, OpenError, Position, ReadError, Seq, Verify, open_to_read, random_seed,
-};
+use strandline::tools::{IndexedInspection, faults_after, faults_of, open_to_read, others_if_absent};
+use strandline::{Disk, InspectError, JournalName, OpenError, Position, ReadError, Seq, Verify, random_seed};
 
 use crate::failure::{Failure, Kind};
 use crate::journals::{check_first, locked, verify_of};

@@ -1,10 +1,10 @@
-//! A guest's side of [`strandline::core::receipt`].
+//! A guest's side of [`strandline::core::storage::receipt`].
 
 use std::sync::LazyLock;
 use std::time::{Instant, UNIX_EPOCH};
 
 use pyo3::prelude::*;
-use strandline::core::receipt::{CLOCK_PRECISION, Fate, Receipt};
+use strandline::core::storage::receipt::{CLOCK_PRECISION, Fate, Receipt};
 use strandline::{EventDraft, OwnedDraft, Seq, Timestamp};
 
 use crate::request::{Draft, Row};

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use pyo3::prelude::*;
 use pyo3::types::{PyList, PyString, PyTuple};
 use serde::{Deserialize, Serialize, Serializer};
-use strandline::{EventFraming, Framing as _, Tags};
+use strandline::raw::Framing as _;
+use strandline::{EventFraming, Tags};
 
 use crate::request::Row;
 

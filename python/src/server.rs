@@ -16,7 +16,7 @@ use rustix::fs::{Mode, chmod, fchmod};
 use rustix::io::retry_on_intr;
 use rustix::net::SendFlags;
 use socket2::{Domain, SockAddr, Socket, Type};
-use strandline::core::receipt::Receipt;
+use strandline::core::storage::receipt::Receipt;
 
 use crate::calls::Calls;
 use crate::failure::Kind;

@@ -4,9 +4,10 @@
 
 use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
+use strandline_core::storage::Position;
 use strandline_core::store::erase::erased_id;
 use strandline_core::store::{EventPositions, Page, StoreAnswer};
-use strandline_core::{EventFraming, Framing as _, Position, Seq};
+use strandline_core::{EventFraming, Framing as _, Seq};
 
 use super::{Form, ReceivedEvent, SentEvent};
 

@@ -13,7 +13,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Serialize, Serializer};
 use std::borrow::Cow;
-use strandline_core::{EventDraft, OwnedDraft, Tags, Timestamp};
+use strandline_core::Timestamp;
+use strandline_core::storage::{EventDraft, OwnedDraft, Tags};
 
 /// An event to send. A new one has no number, and does not state its batch.
 #[derive(Serialize)]

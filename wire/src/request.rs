@@ -9,8 +9,9 @@ use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
+use strandline_core::Seq;
+use strandline_core::storage::{CallId, Filter, OwnedDraft, Query};
 use strandline_core::store::{After, Append, InvalidRequest, Read, Request, StoreId};
-use strandline_core::{CallId, Filter, OwnedDraft, Query, Seq};
 
 use super::{Form, ReceivedEvent, SentEvent};
 

@@ -7,8 +7,8 @@ use clap::Args;
 use strandline::bus::SUBSCRIPTIONS;
 use strandline::tools::{accept_faults, accept_lost_events};
 use strandline::{Config, Directory, OpenError, random_seed, timestamp};
-use strandline_core::RecoveryError;
 use strandline_core::directory::{Fault, describe_records};
+use strandline_core::storage::RecoveryError;
 
 use crate::input::directory::{journals_of, open_disk};
 use crate::outcome::{Failure, Outcome, is_denied};

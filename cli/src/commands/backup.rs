@@ -5,14 +5,18 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
+use strandline::ReadStep;
 use strandline::bus::EVENT_JOURNAL;
+use strandline::maintenance::{BackupError, JournalBackup};
 use strandline::tools::{
-    CopyKind, CopyOutcome, CopyRequest, known_journals, manifest_of, observe_log, read_membership, served_at,
+    CopyKind, CopyOutcome, CopyRequest, known_journals, manifest_of, observe_log, open_to_read,
+    read_membership, served_at,
 };
-use strandline::{BackupError, JournalBackup, ReadStep, open_to_read};
+use strandline_core::base::IoCause;
 use strandline_core::cluster::Membership;
 use strandline_core::directory::copy::Cut;
-use strandline_core::{EventFraming, FramingKind, IoCause, Seq, Timestamp, Verdict};
+use strandline_core::storage::{FramingKind, Verdict};
+use strandline_core::{EventFraming, Seq, Timestamp};
 
 use crate::input::filter_flags::ZoneFlag;
 use crate::input::source::Source;

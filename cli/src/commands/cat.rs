@@ -4,12 +4,12 @@ use std::io::{self, Write};
 use std::ops::Range;
 
 use clap::Args;
+use strandline::ReadStep;
+use strandline::maintenance::Inspection;
 use strandline::tools::IndexedInspection;
-use strandline::{Inspection, ReadStep};
 use strandline_core::directory::Missing;
-use strandline_core::{
-    EventFraming, Framing, FramingKind, OPEN_END, Query, RecordFraming, SelectionCursor, SelectionEnd, Seq,
-};
+use strandline_core::storage::{FramingKind, OPEN_END, Query, SelectionCursor, SelectionEnd};
+use strandline_core::{EventFraming, Framing, RecordFraming, Seq};
 
 use crate::input::filter_flags::{RangeFlags, Selection, SelectionFlags, selects_all};
 use crate::input::source::Source;

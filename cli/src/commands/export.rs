@@ -3,7 +3,8 @@
 use std::io::Write as _;
 
 use clap::Args;
-use strandline_core::{EventFraming, FramingKind};
+use strandline_core::EventFraming;
+use strandline_core::storage::FramingKind;
 
 use crate::commands::cat::print_range;
 use crate::input::exported::ExportedEvent;

@@ -6,10 +6,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
-use strandline::{Inspection, ReadStep};
+use strandline::ReadStep;
+use strandline::maintenance::Inspection;
 use strandline_core::bus::{BusConfig, GapReason, SubscriptionGap};
 use strandline_core::directory::Missing;
-use strandline_core::{Event, EventFraming, Framing as _, Query, ReadUpTo, Seq, Verdict, View};
+use strandline_core::storage::{Event, Query, Verdict};
+use strandline_core::{EventFraming, Framing as _, ReadUpTo, Seq, View};
 
 use crate::input::filter_flags::{QueryFlags, TimeFlags};
 use crate::input::source::Source;

@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde::Serialize;
 use strandline::bus::SUBSCRIPTIONS;
+use strandline::maintenance::BackupError;
 use strandline::tools::{Destination, SalvageNote, SalvageSource};
-use strandline::{BackupError, Config, random_seed, timestamp};
+use strandline::{Config, random_seed, timestamp};
+use strandline_core::JournalName;
 use strandline_core::directory::copy::SalvageSummary;
 use strandline_core::directory::{Missing, describe_records};
-use strandline_core::{CorrectedBit, JournalName};
+use strandline_core::storage::CorrectedBit;
 
 use super::accept_loss::RESUBSCRIBE;
 use crate::input::directory::{journals_of, open_disk};

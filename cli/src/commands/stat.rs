@@ -6,11 +6,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
+use strandline::maintenance::Inspection;
 use strandline::tools::store_id_of;
-use strandline::{Inspection, IoCause, ReadError, ReadStep};
-use strandline_core::{
-    EventFraming, FramingKind, JournalName, ReadUpTo, RecordFraming, RecoveryPolicy, Report, Seq, Timestamp,
-};
+use strandline::{IoCause, ReadError, ReadStep};
+use strandline_core::base::RecoveryPolicy;
+use strandline_core::storage::FramingKind;
+use strandline_core::{EventFraming, JournalName, ReadUpTo, RecordFraming, Report, Seq, Timestamp};
 
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};

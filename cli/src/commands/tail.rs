@@ -4,9 +4,11 @@ use std::collections::VecDeque;
 use std::io::Write;
 
 use clap::Args;
+use strandline::maintenance::Inspection;
 use strandline::tools::faults_after;
-use strandline::{FollowError, InspectError, Inspection, ReadStep, VerifyingReader};
-use strandline_core::{EventFraming, FramingKind, ReadUpTo, RecordFraming, Report, Seq, Verdict};
+use strandline::{FollowError, InspectError, ReadStep, VerifyingReader};
+use strandline_core::storage::{FramingKind, Verdict};
+use strandline_core::{EventFraming, ReadUpTo, RecordFraming, Report, Seq};
 
 use crate::input::filter_flags::{Selection, SelectionFlags, selects_all};
 use crate::input::following::Following;

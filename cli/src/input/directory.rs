@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline::tools::known_journals;
-use strandline::{Disk, open_to_read};
+use strandline::Disk;
+use strandline::tools::{known_journals, open_to_read};
 use strandline_core::JournalName;
 
 use crate::outcome::Failure;

@@ -6,8 +6,9 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use strandline_core::{Event, OwnedDraft, Timestamp};
-use strandline_http::time::TimeParser;
+use strandline_core::Timestamp;
+use strandline_core::storage::{Event, OwnedDraft};
+use strandline_http::tools::time::TimeParser;
 
 use crate::output::records::rfc3339;
 

@@ -5,9 +5,10 @@ use std::sync::Once;
 
 use clap::Args;
 use jiff::tz::TimeZone;
-use strandline_core::{DraftError, Filter, FramingKind, Query, Timestamp};
+use strandline_core::Timestamp;
+use strandline_core::storage::{DraftError, Filter, FramingKind, Query};
 use strandline_http::cloud_event::encode_tags;
-use strandline_http::time::{Doubt, Reading, TimeParser, parse_zone};
+use strandline_http::tools::time::{Doubt, Reading, TimeParser, parse_zone};
 
 use crate::input::source::Source;
 use crate::input::units::read_time;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use strandline::{FollowError, Follower, ReadStep};
-use strandline_core::{Framing, Seq, TornTail};
+use strandline_core::storage::TornTail;
+use strandline_core::{Framing, Seq};
 
 use crate::input::source::Source;
 use crate::outcome::{Failure, warn};

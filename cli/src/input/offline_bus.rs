@@ -4,15 +4,16 @@
 use std::path::Path;
 
 use strandline::Directory;
+use strandline::OpenError;
 use strandline::bus::{BusConfig, BusOpenError, BusSettings, SubscriptionStatus};
-use strandline::tools::{LimitsFrom, faults_of, read_subscriptions, reread};
-use strandline::{Inspection, OpenError, open_to_read};
+use strandline::maintenance::Inspection;
+use strandline::tools::{LimitsFrom, faults_of, open_to_read, read_subscriptions, reread};
+use strandline_core::base::{Monotonic, RecoveryPolicy};
 use strandline_core::bus::{EventBus, Restore};
 use strandline_core::directory::{EVENT_JOURNAL, Fault, FaultKind, SUBSCRIPTIONS};
-use strandline_core::manifest::BusLimits;
-use strandline_core::{
-    EventFraming, Framing, Monotonic, ReadUpTo, RecordFraming, RecoveryPolicy, Seq, Verdict, View,
-};
+use strandline_core::storage::Verdict;
+use strandline_core::storage::manifest::BusLimits;
+use strandline_core::{EventFraming, Framing, ReadUpTo, RecordFraming, Seq, View};
 
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome, warn};

@@ -5,10 +5,12 @@ use std::path::Path;
 use strandline::bus::{EVENT_JOURNAL, EventBus, EventBusError};
 use strandline::tools::{IndexedInspection, append_failure, faults_after};
 use strandline::{AppendError, Config, Directory, EventJournal, OpenError, random_seed};
+use strandline_core::base::Verify;
 use strandline_core::directory::Accepts;
+use strandline_core::storage::{Condition, History, OwnedDraft, Position, Query, Verdict};
 use strandline_core::store::named::{Matches, Search, Store};
 use strandline_core::store::{self, Cause, LookedUp, Place};
-use strandline_core::{Condition, History, JournalName, OwnedDraft, Position, Query, Seq, Verdict, Verify};
+use strandline_core::{JournalName, Seq};
 
 use crate::input::directory::open_disk;
 use crate::input::offline_bus::open_to_maintain;

@@ -15,7 +15,8 @@ use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use strandline::{Directory, DirectoryError, Disk, DiskFile, StdDisk};
+use strandline::disk::{DiskFile, StdDisk};
+use strandline::{Directory, DirectoryError, Disk};
 use strandline_http::client::{Client, ClientError};
 
 use crate::input::secret_file::TokenSource;
@@ -25,9 +26,9 @@ use crate::platform::{OwnerProof, identity, read_own};
 use crate::tls::client_of_own_server;
 
 /// The name of the file with the server's address. No file of a journal can have this name.
-const FILE: &str = strandline_core::names::SERVER;
+const FILE: &str = strandline_core::storage::names::SERVER;
 /// The name of the file with the secret of a server that has no tokens.
-const SECRET_FILE: &str = strandline_core::names::SERVER_SECRET;
+const SECRET_FILE: &str = strandline_core::storage::names::SERVER_SECRET;
 /// The maximum number of bytes to read from [`FILE`].
 const FILE_BYTES_MAX: u64 = 64 << 10;
 

@@ -7,18 +7,19 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use strandline::bus::{EVENT_JOURNAL, SUBSCRIPTIONS};
-use strandline::tools::{IndexedInspection, faults_after, faults_of, known_journals, list, manifest_of};
-use strandline::{
-    Disk, FollowError, Follower, InspectError, Inspection, JournalFiles, ListingError, StdDisk, Target,
-    VerifyingReader, detect, detect_file, files_of, inspect_on, io_failure, journals, open_to_read,
+use strandline::disk::{ListingError, StdDisk};
+use strandline::maintenance::{Inspection, Target};
+use strandline::tools::{
+    IndexedInspection, JournalFiles, detect, detect_file, faults_after, faults_of, files_of, inspect_on,
+    io_failure, journals, known_journals, list, manifest_of, open_to_read,
 };
+use strandline::{Disk, FollowError, Follower, InspectError, VerifyingReader};
+use strandline_core::base::{IoCause, IoOperation, RecoveryPolicy, Verify};
 use strandline_core::directory::{Fault, Missing};
-use strandline_core::manifest::Manifest;
-use strandline_core::side::SideFile;
-use strandline_core::{
-    Framing, FramingKind, IoCause, IoOperation, JournalName, Listing, OPEN_END, ReadError, ReadUpTo,
-    RecoveryPolicy, ScanOptions, SegmentId, Seq, Timestamp, Verdict, Verify,
-};
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::side::SideFile;
+use strandline_core::storage::{FramingKind, OPEN_END, ScanOptions, Verdict};
+use strandline_core::{Framing, JournalName, Listing, ReadError, ReadUpTo, SegmentId, Seq, Timestamp};
 
 use crate::outcome::{Failure, Outcome, is_denied, warn};
 use crate::output::progress::WatchedDisk;

@@ -1,7 +1,7 @@
 //! Parses sizes such as `64KiB`, durations such as `50ms` and `30d`, and times.
 
 use strandline_core::Timestamp;
-use strandline_http::time::{self, Reading, TimeError, TimeParser};
+use strandline_http::tools::time::{self, Reading, TimeError, TimeParser};
 
 /// The units of sizes, in bytes. A single letter means a power of two, as in the command `split`.
 const SIZES: [(&str, u64); 14] = [

@@ -1,7 +1,7 @@
 //! The values of the flag `--verify`.
 
 use clap::ValueEnum;
-use strandline_core::Verify;
+use strandline_core::base::Verify;
 
 /// The events that a command verifies besides those that it uses.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]

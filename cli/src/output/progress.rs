@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use strandline::{Disk, DiskFile, DiskLayer, StdDisk};
+use strandline::Disk;
+use strandline::disk::{DiskFile, DiskLayer, StdDisk};
 
 /// The time after which a progress bar appears.
 const LONG: Duration = Duration::from_millis(700);

@@ -9,15 +9,14 @@ use clap::ValueEnum;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use strandline_core::directory::Missing;
-use strandline_core::manifest::Manifest;
-use strandline_core::{
-    Event, EventFraming, Framing, LOST_TYPE, OpaqueRecord, Query, RecordFraming, Seq, Timestamp,
-};
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::{Event, LOST_TYPE, OpaqueRecord, Query};
+use strandline_core::{EventFraming, Framing, RecordFraming, Seq, Timestamp};
 use strandline_http::cloud_event::{Attributes, CloudEvent};
 
 use crate::outcome::Outcome;
 use crate::output::terminal::Output;
-use strandline_http::time::EPOCH;
+use strandline_http::tools::time::EPOCH;
 
 /// The output format of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -3,7 +3,8 @@
 use std::fmt::Display;
 
 use strandline::ReadStep;
-use strandline_core::{EventFraming, Framing as _, Query, Seq, Timestamp};
+use strandline_core::storage::Query;
+use strandline_core::{EventFraming, Framing as _, Seq, Timestamp};
 
 use crate::input::filter_flags::selects_all;
 use crate::input::source::Source;

@@ -33,8 +33,8 @@ use strandline::session::{
     Boundary, CheckOptions, Checked, Difference, ExecutionError, ReplayCheckError, replay_check_with,
     with_archive, withdraw_snapshot,
 };
-use strandline::tools::{faults_of, provenance};
-use strandline::{Directory, Disk, Engine, InspectError, Seq, open_to_read};
+use strandline::tools::{faults_of, open_to_read, provenance};
+use strandline::{Directory, Disk, Engine, InspectError, Seq};
 use strandline_core::directory::{EVENTS, Fault};
 use strandline_core::session::CheckError;
 

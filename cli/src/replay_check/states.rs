@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use strandline::session::{Applied, EventDigest, FIRST_EVENT, check_snapshot};
-use strandline::tools::apply_commands_of_any_engine;
+use strandline::session::{Applied, EventDigest, FIRST_EVENT};
+use strandline::tools::{apply_commands_of_any_engine, check_snapshot};
 use strandline::{Disk, Engine, Part};
 use strandline_core::session::StateDigest;
 

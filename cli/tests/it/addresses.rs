@@ -3,9 +3,11 @@
 use std::fs;
 
 use strandline::bus::EventBus;
+use strandline::disk::StdDisk;
+use strandline::maintenance::restore_directory;
+use strandline::tools::{detect_file, open_to_read};
 use strandline::{
-    Directory, DirectoryError, EventFraming, EventJournal, Follower, ReadUpTo, Seq, StdDisk,
-    backup_directory, detect_file, open_to_read, restore_directory,
+    Directory, DirectoryError, EventFraming, EventJournal, Follower, ReadUpTo, Seq, backup_directory,
 };
 
 use crate::program::{Place, feed, program};

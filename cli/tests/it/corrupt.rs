@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use strandline::{Config, Directory, EventDraft, EventJournal, FramingKind, RecordJournal, SyncPolicy};
-use strandline_core::manifest::Manifest;
-use strandline_core::names::FileName;
+use strandline::{Config, Directory, EventDraft, EventJournal, RecordJournal, SyncPolicy};
+use strandline_core::storage::FramingKind;
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::names::FileName;
 
 use crate::program::{NO_IDLE_MARK, segments_of};
 

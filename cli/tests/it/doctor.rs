@@ -3,9 +3,12 @@ use std::io;
 use std::sync::Arc;
 
 use serde_json::json;
+use strandline::disk::{DiskFile, DiskLayer, StdDisk};
+use strandline::maintenance::JournalSalvage;
 use strandline::tools::write_membership;
-use strandline::{Disk, DiskFile, DiskLayer, FramingKind, JournalName, JournalSalvage, Seq, StdDisk};
+use strandline::{Disk, JournalName, Seq};
 use strandline_core::cluster::{ClusterAddress, Membership};
+use strandline_core::storage::FramingKind;
 
 use crate::corrupt::{Fault, Random, sample, write};
 use crate::program::Place;

@@ -247,7 +247,7 @@ fn a_backup_with_swapped_arguments_does_not_change_the_original() {
     let (place, _) = backed_up();
     let before = place.files();
     let restored = place.sibling("restored");
-    strandline::restore_directory(place.sibling("copy"), &restored, None).unwrap();
+    strandline::maintenance::restore_directory(place.sibling("copy"), &restored, None).unwrap();
     trim(&restored, 401);
     feed(program("backup").arg(restored).arg("--to").arg(&place.journal), b"")
         .fails(2, &["order of the arguments"]);

@@ -3,11 +3,11 @@
 use std::fs;
 
 use strandline::bus::{BusSettings, EventBus, Retention};
+use strandline::raw::DecideError;
 use strandline::{
-    AppendError, Condition, Config, DecideError, Directory, DraftError, EventDraft, EventStore, OwnedDraft,
-    Query, Seq,
+    AppendError, Condition, Config, Directory, DraftError, EventDraft, EventStore, OwnedDraft, Query, Seq,
 };
-use strandline_core::manifest::{BusLimits, ManifestFile};
+use strandline_core::storage::manifest::{BusLimits, ManifestFile};
 
 use crate::http::serve;
 use crate::program::{Place, feed, let_events_age, program};

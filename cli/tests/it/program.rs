@@ -13,7 +13,7 @@ use std::thread;
 
 use serde_json::Value;
 use strandline::{Config, Directory, EventDraft, EventJournal};
-use strandline_core::manifest::ManifestFile;
+use strandline_core::storage::manifest::ManifestFile;
 use strandline_testkit::{PATIENCE, wait_until};
 use tempfile::TempDir;
 

@@ -6,12 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, io};
 
 use strandline::bus::{BusSettings, EventBus, SubscribeRequest};
+use strandline::disk::{DiskFile, DiskLayer};
 use strandline::session::{Session, SessionSettings};
 use strandline::tools::{CopyKind, CopyRequest};
-use strandline::{
-    Config, Directory, Disk, DiskFile, DiskLayer, EventDraft, EventJournal, RecordJournal, Seq,
-};
-use strandline_core::Verify;
+use strandline::{Config, Directory, Disk, EventDraft, EventJournal, RecordJournal, Seq};
+use strandline_core::base::Verify;
 
 use crate::echo::Echo;
 use crate::program::{Place, Ran};

@@ -7,7 +7,7 @@ use strandline::bus::{BusSettings, EventBus, EventBusError, SubscribeRequest};
 use strandline::{
     Config, Directory, EventJournal, EventStore, OpenError, OwnedDraft, Query, Seq, StoreError,
 };
-use strandline_core::manifest::ManifestFile;
+use strandline_core::storage::manifest::ManifestFile;
 
 use crate::http::serve;
 use crate::program::{Place, feed, program};

@@ -7,10 +7,11 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use strandline::bus::{EventBus, EventQuery, Found, Received, SubscribeRequest};
-use strandline::core::LOST_TYPE;
+use strandline::core::storage::LOST_TYPE;
+use strandline::raw::DecideError;
 use strandline::{
-    Condition, Config, DecideError, Directory, EventFraming, EventJournal, Filter, Follower, OwnedDraft,
-    OwnedEvent, Position, Query, ReadError, ReadStep, ReadUpTo, Seq, States, SyncPolicy,
+    Condition, Config, Directory, EventFraming, EventJournal, Filter, Follower, OwnedDraft, OwnedEvent,
+    Position, Query, ReadError, ReadStep, ReadUpTo, Seq, States, SyncPolicy,
 };
 
 use crate::program::{Place, Running, program};

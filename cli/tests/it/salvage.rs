@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use strandline::bus::{EventBus, Received, SubscribeRequest, Subscriber};
-use strandline::{Config, Directory, EventDraft, EventJournal, FramingKind, Seq};
+use strandline::{Config, Directory, EventDraft, EventJournal, Seq};
 use strandline_core::directory::copy::Switch;
-use strandline_core::names::{self, FileName};
+use strandline_core::storage::names::FileName;
+use strandline_core::storage::{FramingKind, names};
 
 use crate::corrupt::{Fault, Files, Random, frames, sample, write};
 use crate::program::{Place, Ran, feed, files_of, program};

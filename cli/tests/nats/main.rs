@@ -78,8 +78,12 @@ fn a_relay_notices_reused_numbers_although_the_last_event_is_equal() {
     };
     assert_eq!(publish("bus", &["1", "2", "3"]), Some(0));
     for (name, second, code) in [("other", "7", 1), ("same", "2", 0)] {
-        strandline::restore_directory(root.path().join("bus"), root.path().join(name), Some(Seq::new(2)))
-            .unwrap();
+        strandline::maintenance::restore_directory(
+            root.path().join("bus"),
+            root.path().join(name),
+            Some(Seq::new(2)),
+        )
+        .unwrap();
         assert_eq!(publish(name, &[second, "3", "4"]), Some(code));
     }
 }

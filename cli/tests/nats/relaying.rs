@@ -195,7 +195,8 @@ async fn without_the_right_to_update_a_relay_leaves_no_wrong_history_in_a_stream
     let (servers, root) = (Servers::start_with(need!(Nats), 1, &[("", users)]), directory());
     let restricted = |name| format!("{name} --nats-user app --nats-password-file secret");
     relay(&servers, &root, (&restricted("bus"), "s"), 0, "from event 1 on");
-    strandline::restore_directory(root.path().join("bus"), root.path().join("copy"), None).unwrap();
+    strandline::maintenance::restore_directory(root.path().join("bus"), root.path().join("copy"), None)
+        .unwrap();
     record(&root, "copy", "A");
     relay(&servers, &root, (&restricted("copy"), "s"), 2, "allow $JS.API.STREAM.UPDATE.s,");
     assert_eq!(api(&servers, "INFO.s", json!({})).await["state"]["last_seq"], 1);

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use strandline::bus::{EventBus, EventBusError};
-use strandline::{AppendError, DraftError, EventFraming, NodeGuard, Seq, timestamp};
+use strandline::tools::NodeGuard;
+use strandline::{AppendError, DraftError, EventFraming, Seq, timestamp};
 use strandline_core::cluster::{
     ChangeRefused, EventBlock, GroupStep, ReadBlock, Token, batches, compare, decode_event,
 };

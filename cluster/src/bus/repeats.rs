@@ -6,7 +6,8 @@ use bytes::Bytes;
 use strandline::bus::EventBus;
 use strandline::{AppendError, OwnedDraft, Seq};
 use strandline_core::cluster::{Token, decode_event};
-use strandline_http::{BatchError, Repeat, first_different};
+use strandline_http::BatchError;
+use strandline_http::tools::{Repeat, first_different};
 use tokio::task::JoinSet;
 
 use super::requests::Requests;

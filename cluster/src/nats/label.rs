@@ -5,9 +5,10 @@ use std::sync::Arc;
 use async_nats::jetstream::stream::Info;
 use futures_util::future::BoxFuture;
 use strandline::tools::other_logs;
+use strandline_core::Seq;
 use strandline_core::cluster::{Label, LogLabel, LogRecord, LogUnavailable, OtherLog};
 use strandline_core::remote::StoreIdentity;
-use strandline_core::{HistoryId, Seq};
+use strandline_core::storage::HistoryId;
 use tokio::task::spawn_blocking;
 
 use super::NatsNetwork;

@@ -41,7 +41,6 @@ use crate::{Background, Cluster};
 pub use error::NatsError;
 pub use log::JetStreamLog;
 pub use presence::NodeReport;
-#[doc(hidden)]
 pub use presence::running_nodes;
 pub use reader::JetStreamReader;
 pub use relay::{Relay, RelayedEvent};
@@ -158,7 +157,6 @@ pub async fn open(
 ///
 /// # Errors
 /// Returns a [`NatsError`] if no server answers.
-#[doc(hidden)]
 pub fn attach(
     servers: &str,
     options: ConnectOptions,

@@ -30,7 +30,6 @@ pub struct NodeReport {
     /// The health of the node. `None` if its release reports none.
     pub health: Option<Health>,
     /// The seat and the register of the node.
-    #[doc(hidden)]
     pub report: Option<Report>,
 }
 

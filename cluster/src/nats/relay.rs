@@ -6,7 +6,8 @@ use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::{self, ErrorCode, stream};
 use async_nats::{ConnectOptions, HeaderMap};
 use bytes::Bytes;
-use strandline_core::{HistoryId, Seq};
+use strandline_core::Seq;
+use strandline_core::storage::HistoryId;
 
 use super::address::Addresses;
 use super::api::{ApiError, StreamApi};
@@ -70,7 +71,6 @@ impl Relay {
     ///
     /// # Errors
     /// Returns the errors of [`open`](Self::open).
-    #[doc(hidden)]
     pub async fn open_in(
         servers: &str,
         options: ConnectOptions,
@@ -113,14 +113,12 @@ impl Relay {
     }
 
     /// Returns the number with which the stream has begun. It never had an earlier event.
-    #[doc(hidden)]
     #[must_use]
     pub const fn origin(&self) -> Seq {
         self.origin
     }
 
     /// Returns the history that the stream named when it was opened. Unlike a header, it outlives the messages.
-    #[doc(hidden)]
     #[must_use]
     pub const fn history(&self) -> Option<HistoryId> {
         self.history
@@ -130,7 +128,6 @@ impl Relay {
     ///
     /// # Errors
     /// Returns a [`NatsError`] if the stream cannot be changed.
-    #[doc(hidden)]
     pub async fn set_history(&self, history: HistoryId) -> Result<(), NatsError> {
         self.api
             .set_metadata(HISTORY, |_| Some(history.to_string()))

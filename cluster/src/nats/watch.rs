@@ -36,7 +36,6 @@ pub struct ClusterReport {
     /// The problems of the stream, each with its remedy.
     pub problems: Vec<String>,
     /// The register in the stream's metadata.
-    #[doc(hidden)]
     pub label: Option<Label>,
 }
 

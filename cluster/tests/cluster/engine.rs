@@ -12,7 +12,7 @@ use strandline_cluster::core::{
     AppendFailure, Health, LogRecord, LogUnavailable, RecordId, Registrar, SharedLog, Status, StoredSeat,
 };
 use strandline_cluster::{Network, Receiver};
-use strandline_core::Monotonic;
+use strandline_core::base::Monotonic;
 use strandline_sim::cluster::ModelLog;
 use strandline_testkit::PATIENCE;
 use tokio::sync::broadcast;

@@ -74,13 +74,14 @@ pub enum Verify {
 /// without the crate `strandline`, start with [`Config::new`] and pass a random seed.
 ///
 /// ```
-/// use strandline_core::{Config, SyncPolicy};
+/// use strandline_core::base::SyncPolicy;
+/// use strandline_core::Config;
 /// let config = Config { sync: SyncPolicy::Interval { ms: 50 }, ..Config::default() };
 /// assert_eq!(config.segment_bytes, 64 * 1024 * 1024);
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The format version of new segments: 1, 2 or 3. Version 2 adds [marks](crate::Mark), which prove that
+    /// The format version of new segments: 1, 2 or 3. Version 2 adds [marks](crate::storage::Mark), which prove that
     /// records were durable. Version 3 adds atomic batches, and a journal of version 2 changes to it with
     /// its first batch. The first tag changes it to version 4. Default 2.
     pub version: u8,

@@ -6,7 +6,8 @@
 
 use bytes::Bytes;
 
-use crate::{IoFailure, SegmentId};
+use crate::SegmentId;
+use crate::base::IoFailure;
 
 /// A disk operation. Each variant describes the state after its success.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,10 +9,15 @@
 //! | `content` | the data inside a CloudEvent |
 
 pub(crate) mod config;
-#[doc(hidden)]
 pub mod content;
 pub(crate) mod effect;
 pub(crate) mod failure;
 pub mod sbe;
 pub(crate) mod seq;
 pub(crate) mod time;
+
+pub use config::{LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX, RecoveryPolicy, SyncPolicy, Verify};
+pub use effect::EffectId;
+pub use failure::{IoCause, IoFailure, IoOperation, Shortage};
+pub use seq::CommitId;
+pub use time::Monotonic;

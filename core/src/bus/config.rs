@@ -1,6 +1,6 @@
 //! The settings and limits of a bus.
 
-use crate::Retention;
+use crate::bus::Retention;
 
 /// The settings of a bus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

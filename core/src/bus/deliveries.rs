@@ -27,7 +27,6 @@ impl AckRequest {
     }
 
     /// Returns false for a request of [`without_connection`](Self::without_connection).
-    #[doc(hidden)]
     #[must_use]
     pub const fn names_connection(&self) -> bool {
         self.connection.number != UNNAMED
@@ -37,7 +36,6 @@ impl AckRequest {
 impl EventBus {
     /// Reports that the newest connection of a subscription may be on another node. Until a subscriber connects
     /// here again, the bus refuses acknowledgements that name no connection. The next connection is a takeover.
-    #[doc(hidden)]
     pub fn handle_connected_elsewhere(&mut self, name: &str) {
         if let Some(subscription) = self.find(name).and_then(|id| self.subscriptions.get_mut(&id)) {
             subscription.deliveries.is_elsewhere = true;

@@ -59,7 +59,6 @@ impl Subscription {
 
 impl SubscriptionGap {
     /// Returns the gap for the events before `end` in a journal that began with `origin`. `None` if it had none.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_dropped(origin: Seq, end: Seq) -> Option<Self> {
         let from = origin.max(EventFraming::FIRST_SEQ);

@@ -4,11 +4,13 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
+use crate::base::{IoCause, IoFailure};
+use crate::storage::SegmentView;
 use crate::storage::cursor::{Cursor, CursorStep, ReadError};
 use crate::storage::framing::Batch;
 use crate::storage::index::ReadSpan;
 use crate::storage::query::Wanted;
-use crate::{EventFraming, IoCause, IoFailure, ReadRequest, SegmentView, Seq, View};
+use crate::{EventFraming, ReadRequest, Seq, View};
 
 /// A cursor over the durable events. It reports events that cannot be read, and continues after them.
 #[derive(Debug)]

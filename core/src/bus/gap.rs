@@ -4,7 +4,8 @@
 use core::fmt;
 use core::ops::Range;
 
-use crate::{EventFraming, EventPlace, Filter, Seq, View};
+use crate::storage::{EventPlace, Filter};
+use crate::{EventFraming, Seq, View};
 
 /// The reason for not delivering a range of events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -193,7 +194,6 @@ impl ReplayWindow {
 
 impl View<EventFraming> {
     /// Counts the written events in `from..to` that the filter may match.
-    #[doc(hidden)]
     #[must_use]
     pub fn possible_matches(&self, filter: &Filter, from: Seq, to: Seq) -> Matches {
         let known = self.count_matches(filter, from, to);

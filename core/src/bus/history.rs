@@ -3,11 +3,11 @@
 use super::gap::{GapReason, RecordedGap};
 use super::subscription::Unrecorded;
 use super::{EventBus, SubscribeRequest, Subscription, SubscriptionId};
-use crate::{EventFraming, History, HistoryId, OPEN_END, Seq, Trims, View};
+use crate::storage::{History, HistoryId, OPEN_END, Trims};
+use crate::{EventFraming, Seq, View};
 
 impl EventBus {
     /// Returns the history to which new events belong. `None` if it is unknown.
-    #[doc(hidden)]
     #[must_use]
     pub fn history(&self) -> Option<HistoryId> {
         self.history.current()
@@ -15,7 +15,6 @@ impl EventBus {
 
     /// Returns whether the events up to `last` are the same in the history `followed` and in the current one.
     /// A bus that does not know its history assumes so.
-    #[doc(hidden)]
     #[must_use]
     pub fn shares_history(&self, followed: HistoryId, last: Seq) -> bool {
         self.history().is_none() || self.history.fits(followed, last)
@@ -24,7 +23,6 @@ impl EventBus {
     /// Stops reporting and checking histories. The nodes of a cluster have the same events in different
     /// directories. A node gets lost events back from the log, so subscribers that had not reached them
     /// need no gap.
-    #[doc(hidden)]
     pub fn ignore_history(&mut self) {
         let history = core::mem::take(&mut self.history);
         if !history.has_new_loss {

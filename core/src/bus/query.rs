@@ -7,14 +7,13 @@ use bytes::Bytes;
 
 use super::event_cursor::{EventCursor, EventStep};
 use super::gap::{GapReason, SubscriptionGap};
+use crate::base::IoFailure;
 use crate::storage::cursor::ReadError;
 use crate::storage::framing::Batch;
 use crate::storage::index::{IndexNeed, Search};
 use crate::storage::query::Wanted;
-use crate::{
-    Event, EventFraming, Filter, IoFailure, OPEN_END, Query, ReadRequest, SelectionEnd, Seq, Timestamp,
-    Trims, View,
-};
+use crate::storage::{Event, Filter, OPEN_END, Query, SelectionEnd, Trims};
+use crate::{EventFraming, ReadRequest, Seq, Timestamp, View};
 
 /// The most events that one search of index files finds.
 const SEARCHED_MAX: usize = 128;
@@ -43,7 +42,6 @@ impl EventQuery {
     ///
     /// # Errors
     /// Returns [`ReadError::Unaccepted`].
-    #[doc(hidden)]
     pub fn check_files(&self, events: &View<EventFraming>) -> Result<(), ReadError> {
         let from = self.after.map_or(events.trimmed(), Seq::next);
         events.check_files(from..self.before.unwrap_or(OPEN_END), Trims::Reported)
@@ -124,14 +122,12 @@ impl QueryCursor {
 
     /// Selects the events with a query in place of the filter. Polls can then return empty batches, and the caller
     /// must ask whether the cursor [needs a search](Self::needs_search).
-    #[doc(hidden)]
     #[must_use]
     pub fn by(self, by: Query) -> Self {
         Self { by, ..self }
     }
 
     /// Whether the next poll makes no progress without a [search](Self::search).
-    #[doc(hidden)]
     #[must_use]
     pub const fn needs_search(&self) -> bool {
         self.needs_search
@@ -142,7 +138,6 @@ impl QueryCursor {
     ///
     /// # Errors
     /// Returns a need that was declined, or an index to rebuild. The caller must then search a newer copy.
-    #[doc(hidden)]
     pub fn search(
         &mut self,
         sealed: &View<EventFraming>,
@@ -157,7 +152,6 @@ impl QueryCursor {
     }
 
     /// Whether an event of a returned batch belongs to the result.
-    #[doc(hidden)]
     #[must_use]
     pub fn selects(&self, event: &Event<'_>) -> bool {
         self.query.is_in_time(event) && self.by.matches(event)

@@ -10,7 +10,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::gap::{GapReason, RecordedGap};
 use super::subscription::SubscriptionId;
 use crate::base::sbe::{Fields, LEN_MAX, SbeError, Schema, Template, put_data};
-use crate::{Filter, HistoryId, Seq, Timestamp};
+use crate::storage::{Filter, HistoryId};
+use crate::{Seq, Timestamp};
 
 pub(crate) const SCHEMA: Schema = Schema { id: 7301, version: 0 };
 /// The version that added the history of a subscription. Only records with a history have this version.

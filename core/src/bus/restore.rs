@@ -10,9 +10,11 @@ use super::retention::{Ages, SnapshotProgress};
 use super::shared::ClusterRelation;
 use super::subscription::{Subscription, SubscriptionId, Unrecorded};
 use super::{BusConfig, EventBus, RecordId, RestoreError};
+use crate::base::Monotonic;
 use crate::base::sbe::SbeError;
+use crate::storage::History;
 use crate::storage::manifest::Manifest;
-use crate::{EventFraming, History, Monotonic, Seq, Timestamp, View};
+use crate::{EventFraming, Seq, Timestamp, View};
 
 /// Builds an [`EventBus`] from the records of the journal `subscriptions`. Pass each record to
 /// [`add_record`](Self::add_record) in order, then call [`start`](Self::start).
@@ -101,7 +103,6 @@ impl Restore {
     /// Sets the history of the events. `reused_from` is the first number that was reused since the
     /// subscriptions were last recorded. A subscription that reaches past it gets a gap, unless its
     /// subscriber has connected in the current history. So the call can be repeated after a crash.
-    #[doc(hidden)]
     pub fn set_history(&mut self, history: History, reused_from: Option<Seq>) {
         self.history = history;
         self.reused_from = reused_from;
@@ -109,7 +110,6 @@ impl Restore {
 
     /// Takes the manifest of the journal `subscriptions`, which shows whether that journal has lost its newest
     /// records. A lost record may have contained a whole subscription, or a gap for reused numbers.
-    #[doc(hidden)]
     pub fn set_own_manifest(&mut self, manifest: &Manifest) {
         self.branched_at = manifest.history.branch_points().last().unwrap_or_default();
         self.has_lost_names = !manifest.unaccepted.is_empty();

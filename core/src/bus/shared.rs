@@ -15,7 +15,8 @@ use super::subscribe::{check_request, record_bytes};
 use super::{
     AckMode, AcknowledgeError, EventBus, SubscribeError, SubscribeRequest, Subscription, Unrecorded,
 };
-use crate::{EventFraming, Filter, History, HistoryId, Seq, Timestamp, View};
+use crate::storage::{Filter, History, HistoryId};
+use crate::{EventFraming, Seq, Timestamp, View};
 
 /// The bus records its place after at most this many records of the log. After a crash, a node reads them again.
 const UNRECORDED_RECORDS_MAX: usize = 32;
@@ -120,7 +121,6 @@ impl ClusterRelation {
 
 impl EventBus {
     /// Returns the newest record of the log whose changes the bus has.
-    #[doc(hidden)]
     #[must_use]
     pub const fn log_place(&self) -> Option<LogPlace> {
         self.shared.place
@@ -128,14 +128,12 @@ impl EventBus {
 
     /// Returns the event number from which a bus without a place must read the changes. A bus without
     /// subscriptions reads all changes, because it may have lost their files.
-    #[doc(hidden)]
     #[must_use]
     pub fn lacks_changes_from(&self) -> Seq {
         if self.names.is_empty() { Seq::ZERO } else { self.events_end }
     }
 
     /// Notes that later changes happen without the cluster.
-    #[doc(hidden)]
     pub const fn detach(&mut self) {
         self.shared.is_attached = false;
     }
@@ -224,7 +222,6 @@ impl EventBus {
     /// Corrects the request of a subscriber whose position comes from a server that ran alone, and so may name
     /// other events. The subscriber continues at the stored position, or gets a gap if there is none. `end` is
     /// the end of the events.
-    #[doc(hidden)]
     pub fn distrust_position(&self, request: &mut SubscribeRequest, end: Seq) {
         let Some(name) = &request.name else { return };
         let Some(position) = stated_position(request) else { return };

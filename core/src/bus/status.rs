@@ -7,7 +7,8 @@ use super::EventBus;
 use super::gap::SubscriptionGap;
 use super::lifecycle::SubscriptionState;
 use super::subscription::{ConnectionId, DeliveryPhase, Subscription, SubscriptionId};
-use crate::{EventFraming, Filter, Seq, Timestamp, View};
+use crate::storage::Filter;
+use crate::{EventFraming, Seq, Timestamp, View};
 
 /// The status of one subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +54,6 @@ pub struct ConnectionStatus {
 
 impl EventBus {
     /// Returns the status of a connection, or `None` if it has ended.
-    #[doc(hidden)]
     #[must_use]
     pub fn connection_status(&self, id: ConnectionId) -> Option<ConnectionStatus> {
         let subscription = self.subscriptions.get(&id.subscription)?;

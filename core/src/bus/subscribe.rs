@@ -10,7 +10,8 @@ use super::position::Passed;
 use super::record::Record;
 use super::subscription::{Connection, DeliveryPhase, Undelivered, Unrecorded};
 use super::{ConnectionId, EventBus, SubscribeError, Subscription, SubscriptionId};
-use crate::{EventFraming, Filter, Framing as _, HistoryId, Seq, Timestamp, View};
+use crate::storage::{Filter, HistoryId};
+use crate::{EventFraming, Framing as _, Seq, Timestamp, View};
 
 /// The longest name of a subscription, in bytes.
 const NAME_BYTES_MAX: usize = 128;
@@ -101,7 +102,6 @@ impl EventBus {
 
     /// Works like [`subscribe`](Self::subscribe) for a subscriber whose position belongs to the history
     /// `followed`. If the current history does not share the position, the subscriber gets a gap.
-    #[doc(hidden)]
     pub fn subscribe_in(
         &mut self,
         wall: Timestamp,

@@ -12,7 +12,8 @@ use super::lifecycle::{SubscriptionState, Trigger, next_state};
 use super::position::{Passed, ResumePoint};
 use super::record::{Presence, Record, Recorded};
 use super::{Acknowledged, RecordId};
-use crate::{EventFraming, Filter, HistoryId, Seq, Timestamp, View};
+use crate::storage::{Filter, HistoryId};
+use crate::{EventFraming, Seq, Timestamp, View};
 
 /// The identity of a subscription. A directory never reuses an identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

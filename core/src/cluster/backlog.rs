@@ -17,7 +17,8 @@ use super::bus_record::{EventBlock, SubscriptionChange, len_in_record};
 use super::changes::ReadBlock;
 use super::outbox::Token;
 use super::tail::BLOCK_BYTES;
-use crate::{Monotonic, Seq};
+use crate::Seq;
+use crate::base::Monotonic;
 
 /// The node stops reading while this number of records waits for its disk.
 const RECORDS_MAX: usize = 1_024;

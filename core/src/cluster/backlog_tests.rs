@@ -2,7 +2,8 @@
 
 use super::super::{BusMember, BusReplica, LogEnd, LogRecord, MemberStep, Status, encode_event};
 use super::*;
-use crate::{EventDraft, Timestamp};
+use crate::Timestamp;
+use crate::storage::EventDraft;
 
 const START: Monotonic = Monotonic::from_millis(0);
 

@@ -9,7 +9,8 @@ use super::super::{
 use super::*;
 
 use crate::bus::{BusConfig, Restore};
-use crate::{CallId, DraftError, EventDraft, Filter, OwnedDraft, Query, ReadError, Timestamp};
+use crate::storage::{CallId, DraftError, EventDraft, Filter, OwnedDraft, Query};
+use crate::{ReadError, Timestamp};
 
 const FIRST: Seq = Seq::new(1);
 const WALL: Timestamp = Timestamp::from_millis(0);

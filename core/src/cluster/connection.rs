@@ -4,7 +4,7 @@
 //! silent for long, however slow the log is.
 
 use super::tail::STATUS_EVERY;
-use crate::Monotonic;
+use crate::base::Monotonic;
 
 /// The silence after which a node is cut off, in milliseconds. It exceeds the time between two reports plus the
 /// longest supported round trip.

@@ -17,9 +17,10 @@ use siphasher::sip::SipHasher13;
 
 use super::Joining;
 use super::record::SCHEMA;
+use crate::Seq;
 use crate::base::sbe::{SbeError, Template};
 use crate::remote::{StoreHost, StoreIdentity};
-use crate::{History, HistoryId, Seq};
+use crate::storage::{History, HistoryId};
 
 pub(super) const LINEAGE: Template = Template { id: 17, block_len: 40 };
 

@@ -112,7 +112,6 @@ pub struct LogUnavailable(pub Box<str>);
 
 impl LogUnavailable {
     /// Returns the error for a log that is empty until a node begins it.
-    #[doc(hidden)]
     #[must_use]
     pub fn empty() -> Self {
         Self("it is empty, and the nodes compare their journals before one begins it".into())

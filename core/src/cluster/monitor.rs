@@ -9,7 +9,8 @@ use super::health::{CUT_OFF, Condition, Health};
 use super::log::{AppendFailure, LogState, LogUnavailable};
 use super::peers::Peers;
 use super::record::{Role, Status};
-use crate::{Monotonic, Seq};
+use crate::Seq;
+use crate::base::Monotonic;
 
 /// The time for which a node can wait for the log and still be ready, in milliseconds.
 const PATIENCE: u64 = 3_000;

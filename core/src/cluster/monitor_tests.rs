@@ -1,6 +1,6 @@
 //! A node that is cut off says so, and one that is only slow stays ready.
 
-use crate::Monotonic;
+use crate::base::Monotonic;
 use crate::cluster::{
     Activity, AppendFailure, Checked, Health, LogConnection, LogState, Monitor, Role, Status,
 };

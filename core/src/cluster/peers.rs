@@ -6,7 +6,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
 use super::record::Status;
-use crate::Monotonic;
+use crate::base::Monotonic;
 
 /// The time after its last message for which a node counts as running, in milliseconds.
 pub(super) const RUNNING_FOR: u64 = 3_000;

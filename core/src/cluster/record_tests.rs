@@ -8,7 +8,8 @@ use super::super::bus_record::{ACKNOWLEDGED, EVENT, EVENTS, REMOVED, SUBSCRIBED,
 use super::super::bus_record::{decode_event, encode_event};
 use super::super::numbered::CLIENTS;
 use super::*;
-use crate::{EventDraft, Filter, Timestamp};
+use crate::Timestamp;
+use crate::storage::{EventDraft, Filter};
 
 const XML: &str = include_str!("../../schema/cluster.xml");
 

@@ -2,7 +2,8 @@
 
 use core::ops::Range;
 
-use crate::{History, HistoryId, Seq};
+use crate::Seq;
+use crate::storage::{History, HistoryId};
 
 /// The number of the newest messages that are compared, if the stream names no history of the journal.
 const NEWEST: u64 = 1_000;

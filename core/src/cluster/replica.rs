@@ -14,7 +14,8 @@ use super::peers::Peers;
 use super::position::LogEnd;
 use super::record::{Block, Checked, LogRecord, NumberedCommand, Role, Status, checksum};
 use super::tail::{BLOCK_BYTES, LogTail, Next, RECORDS_MAX, ReplicaError, STATUS_EVERY};
-use crate::{Monotonic, Seq};
+use crate::Seq;
+use crate::base::Monotonic;
 
 /// A leader drops commands of other nodes while so many bytes wait for the log. The nodes send them again.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
@@ -404,7 +405,6 @@ impl Replica {
     }
 
     /// Returns the message for the other nodes.
-    #[doc(hidden)]
     #[must_use]
     pub fn status(&self) -> Status {
         Status {

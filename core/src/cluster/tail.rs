@@ -13,8 +13,9 @@ use bytes::Bytes;
 use super::log::{AppendFailure, RecordId};
 use super::position::LogEnd;
 use super::record::{LogRecord, Status, checksum};
+use crate::Seq;
+use crate::base::Monotonic;
 use crate::base::sbe::SbeError;
-use crate::{Monotonic, Seq};
 
 /// The length at which a record takes no more commands or events, in bytes. Only a single long one exceeds it.
 /// A log such as JetStream accepts records of 1 MiB by default.
@@ -74,7 +75,6 @@ pub enum ReplicaError {
     #[error("another node with the name `{0}` has started since; give each node its own name")]
     SameName(Box<str>),
     /// A takeover has closed the log with this record. The node may continue only if it can join again.
-    #[doc(hidden)]
     #[error("a takeover has closed the log with record {0}")]
     Closed(Seq),
 }

@@ -4,7 +4,7 @@
 //! records, so only a [restored](super::copy) copy accepts writes.
 
 use super::{Accepts, Intent, Survey};
-use crate::DraftError;
+use crate::storage::DraftError;
 use crate::storage::manifest::Manifest;
 
 /// The use of a directory, as far as its manifests show it.

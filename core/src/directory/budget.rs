@@ -1,7 +1,7 @@
 //! Divides the size limit of a bus between its files.
 
-use crate::bus::{BusConfig, SizeRules};
-use crate::{Config, DiskUsage, Seq};
+use crate::bus::{BusConfig, DiskUsage, SizeRules};
+use crate::{Config, Seq};
 
 /// The size limits of the files of a bus, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

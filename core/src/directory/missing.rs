@@ -8,7 +8,8 @@ use alloc::string::String;
 use core::ops::Range;
 
 use super::Fault;
-use crate::{JournalName, LOST_TYPE, Seq};
+use crate::storage::LOST_TYPE;
+use crate::{JournalName, Seq};
 
 /// Something that the result of an operation lacks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

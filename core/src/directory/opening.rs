@@ -8,8 +8,9 @@ use siphasher::sip::SipHasher13;
 use super::bus::settle_limits;
 use super::{Admits, EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, STATE, SUBSCRIPTIONS, Survey, judge};
 use crate::base::config::tag_of;
+use crate::storage::HistoryId;
 use crate::storage::manifest::{BusLimits, Manifest, ManifestError};
-use crate::{Config, Framing, HistoryId, JournalName, Recovery, RecoveryStep, Report, SegmentId, Seq, View};
+use crate::{Config, Framing, JournalName, Recovery, RecoveryStep, Report, SegmentId, Seq, View};
 
 /// The most losses that a manifest lists. They all need only one acceptance.
 const UNACCEPTED_MAX: usize = 16;

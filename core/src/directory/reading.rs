@@ -3,12 +3,12 @@
 use alloc::vec::Vec;
 
 use super::{Fault, FaultKind, Survey};
+use crate::storage::SegmentView;
 use crate::storage::index::{IndexedPrefix, Summaries};
 use crate::storage::manifest::Manifest;
-use crate::{EventFraming, JournalName, Report, SegmentFile, SegmentView, Seq, View};
+use crate::{EventFraming, JournalName, Report, SegmentFile, Seq, View};
 
 /// The results of a scan that a later one takes over. That scan begins in the segment where this one has ended.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct EarlierScan {
     sealed: Vec<SegmentView>,
@@ -82,7 +82,6 @@ impl EarlierScan {
     }
 }
 
-#[doc(hidden)]
 impl View<EventFraming> {
     /// Takes the losses and the durable end of a manifest that was read before the scan.
     pub fn add_manifest(&mut self, manifest: &Manifest) {
@@ -109,7 +108,6 @@ impl View<EventFraming> {
 
 impl Fault {
     /// Whether a selection in a journal could be incomplete without noticing it.
-    #[doc(hidden)]
     #[must_use]
     pub fn stops_reader_of(&self, journal: &JournalName) -> bool {
         match self.kind {

@@ -5,13 +5,14 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{DirectoryUse, EVENT_JOURNAL, EVENTS, INPUT, STATE, SUBSCRIPTIONS};
+use crate::base::Verify;
 use crate::base::config::tag_of;
 use crate::bus::Restore;
 use crate::session::StoredState;
+use crate::storage::Verdict;
 use crate::storage::manifest::{Manifest, ManifestError, confirmed_trim};
 use crate::{
-    EventFraming, Framing, JournalName, Listing, Report, SegmentFile, SegmentId, Seq, Timestamp, Verdict,
-    Verify, View,
+    EventFraming, Framing, JournalName, Listing, Report, SegmentFile, SegmentId, Seq, Timestamp, View,
 };
 
 /// The observations about one journal.
@@ -193,7 +194,7 @@ impl Survey {
         }
 
         let known = self.manifest().map_or(Some(Manifest::UNCHECKED), |manifest| manifest.understated);
-        let has_skipped_last = view.last().is_some_and(crate::SegmentView::has_stored_index);
+        let has_skipped_last = view.last().is_some_and(crate::storage::SegmentView::has_stored_index);
         let is_whole = verify == Verify::All || self.files.len() == 1 && !has_skipped_last;
         self.extent = Some(Extent {
             oldest: oldest.id.0,
@@ -302,7 +303,7 @@ impl Survey {
             None => self.is_backup || self.files.len() > 1 || implies_manifest(view),
             Some(Err(_)) => true,
             Some(Ok(manifest)) => {
-                let is_foreign = |segment: &crate::SegmentView| {
+                let is_foreign = |segment: &crate::storage::SegmentView| {
                     segment.salt.is_some_and(|salt| manifest.is_foreign(segment.id(), salt))
                 };
                 view.written_end() < manifest.end

@@ -4,8 +4,8 @@ use alloc::string::String;
 use alloc::vec;
 
 use super::{Expectation, Statement, StoreIdentity};
+use crate::storage::{Filter, HistoryId, Position};
 use crate::store::{After, Cause, EventIds, Failure, LookedUp, Place, Read, Request, StoreId};
-use crate::{Filter, HistoryId, Position};
 
 /// What a server knows about its store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl ServedStore {
     /// Fails if the directory is a backup, which may lack events that the handle has seen.
     pub fn check_move(&self, unmet: &Expectation) -> Result<(), Failure> {
         if self.is_backup && matches!(unmet, Expectation::Exactly { .. }) {
-            return Err(Failure::new(Cause::Refused, crate::DraftError::Backup));
+            return Err(Failure::new(Cause::Refused, crate::storage::DraftError::Backup));
         }
         Ok(())
     }

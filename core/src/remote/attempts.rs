@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use super::limits::{ANSWER_MS, Choice};
 use super::silence::Silence;
 use super::{Check, Ending, Limits, Routing, Traffic};
-use crate::Monotonic;
+use crate::base::Monotonic;
 use crate::store::{Cause, Failure};
 
 /// An address can be that of a balancer. So a refusal that may differ between nodes stands only after this many tries.

@@ -18,8 +18,9 @@ use alloc::vec::Vec;
 
 use super::identity::CURSORS_MAX;
 use super::{Expectation, Statement, StoreHost, StoreIdentity};
+use crate::Seq;
+use crate::storage::{HistoryId, Position};
 use crate::store::{Cause, Failure, StoreAnswer, StoreId};
-use crate::{HistoryId, Position, Seq};
 
 /// What a handle knows about its store.
 #[derive(Debug, Default)]

@@ -9,8 +9,9 @@ use super::{
     AskedPause, Attempts, Binding, Check, Ending, Expectation, Limits, Outage, Peer, Probed, Purpose, Reply,
     ReplyOutcome, Routing, StoreHost, StoreIdentity, Traffic, Verdict,
 };
+use crate::Seq;
+use crate::base::Monotonic;
 use crate::store::{After, Cause, Failure, Read, Request, StoreAnswer, StoreId, is_cursor};
-use crate::{Monotonic, Seq};
 
 /// The longest pause without a look at whether the handle is closed.
 const PAUSE_MS_MAX: u64 = 500;

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::str::FromStr;
 
-use crate::{HistoryId, Position};
+use crate::storage::{HistoryId, Position};
 
 /// The name of the header, in requests and in answers.
 pub const STORE_HEADER: &str = "strandline-store";

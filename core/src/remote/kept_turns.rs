@@ -2,9 +2,10 @@
 
 use alloc::collections::BTreeMap;
 
+use crate::base::Monotonic;
+use crate::storage::CallId;
 use crate::storage::decide::{Caller, Turns};
 use crate::store::Request;
-use crate::{CallId, Monotonic};
 
 /// The most entities and tags of all kept turns.
 const WEIGHT_MAX: usize = 65_536;

@@ -1,7 +1,7 @@
 //! Measures how long requests have waited in vain. A call that waits behind them loses that time too, so the timeouts of
 //! many callers do not add up. A wait behind requests that get answers costs nothing.
 
-use crate::Monotonic;
+use crate::base::Monotonic;
 
 /// A request reports more often. So during a longer gap, none has waited, or the process was suspended.
 const GAP_MS_MAX: u64 = 1_000;

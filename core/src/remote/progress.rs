@@ -1,8 +1,9 @@
 //! Decides whether a client may run a rule on its cached states, and whether it may return an answer without an append.
 
+use crate::Seq;
 use crate::storage::decide::{ConflictCount, Seen, Served};
+use crate::storage::{Position, Query};
 use crate::store::{After, Cause, Page, Read, StoreAnswer};
-use crate::{Position, Query, Seq};
 
 /// On a cluster, turns do not protect a decision from the other nodes. So it may lose this many times as often.
 const NODE_PATIENCE: u32 = 32;

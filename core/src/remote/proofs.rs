@@ -4,7 +4,7 @@
 //! when the proof began. So it covers each request that arrived before that. This relies only on the order of calls
 //! in one process, and not on a clock.
 
-use crate::Monotonic;
+use crate::base::Monotonic;
 
 /// An older proof is not shared, so that a feed soon leaves a node that is cut off.
 const AGE_MS_MAX: u64 = 1_000;

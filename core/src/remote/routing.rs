@@ -10,7 +10,7 @@ use core::cmp::Reverse;
 use core::time::Duration;
 
 use super::limits::{ASKED_PAUSE_MS_MAX, PROBE_MS};
-use crate::Monotonic;
+use crate::base::Monotonic;
 use crate::store::Cause;
 
 /// The time between two probes of an address that the handle has left.

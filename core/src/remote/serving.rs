@@ -2,9 +2,11 @@
 
 use alloc::vec::Vec;
 
+use crate::Seq;
+use crate::base::Monotonic;
+use crate::storage::{Condition, Position, Query};
 use crate::store::feed::PROGRESS_MS;
 use crate::store::{Failure, LookedUp, Place, Request, StoreAnswer, StoreId};
-use crate::{Condition, Monotonic, Position, Query, Seq};
 
 /// The progress of one request on a server.
 #[derive(Debug)]

@@ -6,7 +6,7 @@
 
 use super::limits::{Choice, Limits, PROBE_MS, doubled};
 use super::{Probed, Routing};
-use crate::Monotonic;
+use crate::base::Monotonic;
 
 /// How closely an attempt is watched.
 #[derive(Clone, Copy, Debug)]

@@ -7,7 +7,6 @@ use super::state::Snapshot;
 use crate::{Engine, Events, Seq};
 
 /// The digest of the pieces of a saved state.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct StateDigest(Sha256);
 
@@ -33,7 +32,6 @@ impl StateDigest {
 }
 
 /// A snapshot to compare with an engine that started with the setup.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Audit<E> {
     snapshot: Snapshot,

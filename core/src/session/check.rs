@@ -13,7 +13,8 @@ use super::handover::{Boundary, Handover};
 use super::provenance::Provenance;
 use super::restore::Origin;
 use super::source::FromView;
-use crate::{Engine, IoFailure, ReadError, ReadRequest, RecordFraming, Seq, View};
+use crate::base::IoFailure;
+use crate::{Engine, ReadError, ReadRequest, RecordFraming, Seq, View};
 
 /// A running replay check. Its memory use does not grow with the length of the session.
 #[derive(Debug)]
@@ -27,7 +28,6 @@ pub struct ReplayCheck<E, D = EventDigest, S = FromView> {
 }
 
 /// The parts of a check that go beyond the recorded events.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct CheckScope<E> {
     /// The snapshot to compare, if the check starts with the setup.
@@ -164,7 +164,6 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
     }
 
     /// Extends the check. Call this before the first poll.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_scope(mut self, scope: CheckScope<E>) -> Self {
         self.checked.snapshot = scope.audit.as_ref().map(|audit| audit.snapshot().position.command);

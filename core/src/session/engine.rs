@@ -147,7 +147,7 @@ impl Events {
     }
 
     /// The maximum length of an event in bytes: 16 MiB, the limit of a journal.
-    pub const PAYLOAD_BYTES_MAX: usize = crate::PAYLOAD_BYTES_MAX;
+    pub const PAYLOAD_BYTES_MAX: usize = crate::base::PAYLOAD_BYTES_MAX;
 
     /// The number of events.
     #[must_use]

@@ -10,7 +10,8 @@ use super::error::{Difference, ExecutionError, SessionJournal};
 use super::restore::{Origin, start_engine};
 use super::source::{FromView, SourceStep};
 use super::{FIRST_EVENT, SETUP};
-use crate::{Engine, Events, IoFailure, ReadError, ReadRequest, RecordFraming, Seq, View};
+use crate::base::IoFailure;
+use crate::{Engine, Events, ReadError, ReadRequest, RecordFraming, Seq, View};
 
 /// Executes the recorded commands of a session on a new engine.
 ///

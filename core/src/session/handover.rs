@@ -35,7 +35,6 @@ pub struct Boundary {
 }
 
 /// One change of the engine that owns a session.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handover {
     /// The ID of the earlier engine.
@@ -143,7 +142,6 @@ impl Handover {
 
 /// Returns the record of a setup with another engine in it. Returns an invalid record unchanged, so that its
 /// reader reports it.
-#[doc(hidden)]
 #[must_use]
 pub fn setup_for(engine: &str, record: &[u8]) -> Bytes {
     match Setup::decode(record) {
@@ -154,7 +152,6 @@ pub fn setup_for(engine: &str, record: &[u8]) -> Bytes {
 
 /// Brings an engine to the boundary of a handover, without comparing its events with the recorded ones. The
 /// caller reads the commands.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Recomputation<E> {
     /// `None` until the setup was added.

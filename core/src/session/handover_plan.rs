@@ -171,21 +171,18 @@ impl HandoverPlan {
     ///
     /// # Errors
     /// Returns a [`HandoverRefusal`] if one of them is replicated.
-    #[doc(hidden)]
     pub fn check_engines(previous: &str, engine: &str) -> Result<(), HandoverRefusal> {
         let is_replicated = previous.starts_with(REPLICATED_PREFIX) || engine.starts_with(REPLICATED_PREFIX);
         if is_replicated { Err(HandoverRefusal::Replicated) } else { Ok(()) }
     }
 
     /// Returns whether the new engine emits as many events before the boundary as are recorded.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_same_count(&self) -> bool {
         self.emitted == self.boundary.event
     }
 
     /// Returns whether the new engine has another ID than the owner.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_new_id(&self) -> bool {
         self.record.previous != self.record.engine
@@ -212,7 +209,6 @@ impl HandoverPlan {
     ///
     /// # Errors
     /// Returns a [`HandoverRefusal`] if the ID is not new, the runs differ, or a doubt is not accepted.
-    #[doc(hidden)]
     pub fn decide(
         &self,
         again: &Self,
@@ -240,7 +236,6 @@ impl HandoverPlan {
     ///
     /// # Errors
     /// Returns a [`HandoverRefusal`] if they have other `ends`.
-    #[doc(hidden)]
     pub fn check_ends(&self, ends: Boundary) -> Result<(), HandoverRefusal> {
         if ends == self.ends { Ok(()) } else { Err(HandoverRefusal::NotRecorded { ends }) }
     }

@@ -29,7 +29,6 @@ const DIFFERENCES_MAX: usize = 10;
 /// For each of the [`commands`](Self::commands), call [`apply`](Self::apply) and then
 /// [`compare`](Self::compare). Pass the [`standing`](Self::standing) events to
 /// [`add_standing`](Self::add_standing), and call [`finish`](Self::finish).
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct HandoverSurvey<E> {
     run: Recomputation<E>,

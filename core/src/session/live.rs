@@ -7,7 +7,8 @@ use bytes::Bytes;
 use super::error::{ExecutionError, SessionJournal};
 use super::execution::{Execution, ExecutionStep};
 use super::restore::Origin;
-use crate::{Engine, Events, IoFailure, ReadError, ReadRequest, RecordFraming, Seq, View};
+use crate::base::IoFailure;
+use crate::{Engine, Events, ReadError, ReadRequest, RecordFraming, Seq, View};
 
 /// A running session. Its caller lends it views of both journals, performs its reads and appends its events.
 ///

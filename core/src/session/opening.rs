@@ -18,18 +18,32 @@ use crate::Seq;
 use crate::base::sbe::LEN_MAX;
 
 /// The reason why a session cannot be created or opened. `strandline` has an error for each variant.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenRefusal {
+    /// The directory has no session.
     NoSession,
+    /// The journal `input` has no records, but the journal `events` exists.
     InputMissing,
-    AlreadyExists { input: u64 },
-    EventsMissing { commands: u64 },
-    Skip { command: Seq, why: &'static str },
+    /// The directory already has a session.
+    AlreadyExists {
+        /// The number of records in `input`, including the setup.
+        input: u64,
+    },
+    /// All files of the journal `events` are missing.
+    EventsMissing {
+        /// The number of recorded commands.
+        commands: u64,
+    },
+    /// The settings skip a command that cannot be skipped.
+    Skip {
+        /// The command.
+        command: Seq,
+        /// The reason.
+        why: &'static str,
+    },
 }
 
 /// The directory before any journal is opened, and the settings that affect opening.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct OpenRequest {
     /// Whether the journal `input` has a file that is not empty.
@@ -127,7 +141,6 @@ impl StoredState {
 }
 
 /// Decides where a session starts. Call its functions in the order in which they are declared.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Opening {
     request: OpenRequest,
@@ -143,7 +156,6 @@ pub struct Opening {
 }
 
 /// The last changes of opening a session, and the start of its snapshots.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Opened {
     /// The records to append to the journal `state`. They must be durable before the session is used.

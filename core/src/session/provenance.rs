@@ -7,7 +7,6 @@ use super::error::ExecutionError;
 use crate::Seq;
 
 /// The origin of a session's directory.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Provenance {
     /// The records of the journal `input` that a salvage replaced by empty ones.

@@ -115,7 +115,6 @@ impl<E: Engine> Restorer<E> {
     }
 
     /// Sets whether [`finish`](Self::finish) requires that the engine saves the restored pieces again.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_same_pieces(self, is_required: bool) -> Self {
         Self { needs_same_pieces: is_required, ..self }
@@ -148,7 +147,6 @@ impl<E: Engine> Restorer<E> {
     }
 
     /// Saves the engine, and compares its pieces with the restored ones.
-    #[doc(hidden)]
     pub fn resave(&self) -> Resaved {
         let mut saved = Vec::new();
         self.engine.save(&mut |piece| saved.push(hash(piece)));

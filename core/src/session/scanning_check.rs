@@ -8,7 +8,8 @@ use super::error::SessionJournal;
 use super::execution::{Execution, FirstRecords};
 use super::restore::Origin;
 use super::source::FromScan;
-use crate::{Engine, IoFailure, Listing, ReadRequest, RecordFraming, Report, View};
+use crate::base::IoFailure;
+use crate::{Engine, Listing, ReadRequest, RecordFraming, Report, View};
 
 /// A replay check that gets its records from scans of both journals. Each byte is read and verified once.
 /// Both scans run to the end even if the check fails, so the verdict on each journal does not depend on the
@@ -54,7 +55,6 @@ impl<E: Engine, D: Digester> ScanningCheck<E, D> {
     }
 
     /// Extends the check. Call this before the first poll.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_scope(self, scope: CheckScope<E>) -> Self {
         Self { check: self.check.with_scope(scope), ..self }

@@ -21,7 +21,8 @@ use super::execution::{Execution, ExecutionStep};
 use super::handover::Handover;
 use super::restore::{Origin, Restorer};
 use super::state::{Packer, Position, Snapshot};
-use crate::{Engine, IoFailure, ReadError, ReadRequest, RecordFraming, Seq, View};
+use crate::base::IoFailure;
+use crate::{Engine, ReadError, ReadRequest, RecordFraming, Seq, View};
 
 /// Makes the snapshots of a session. Its caller reads and writes the journals.
 #[derive(Debug)]
@@ -117,7 +118,6 @@ pub enum SnapshotError<E> {
 impl<E> SnapshotError<E> {
     /// Returns whether the error shows that saving and restoring changes the engine. The recorded snapshot
     /// then cannot be trusted either.
-    #[doc(hidden)]
     #[must_use]
     pub const fn withdraws_snapshot(&self) -> bool {
         matches!(
@@ -153,14 +153,12 @@ impl<E: Engine> SnapshotMaker<E> {
     }
 
     /// Extends the first test up to this command. A shorter test could pass a withdrawn snapshot again.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_test_until(self, test_until: Seq) -> Self {
         Self { test_until, ..self }
     }
 
     /// Repeats these handovers before each snapshot, so that they survive the trim of the older records.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_handovers(self, handovers: &[Handover]) -> Self {
         Self { handovers: Handover::encode(handovers), ..self }
@@ -356,7 +354,6 @@ impl<E: Engine> SnapshotMaker<E> {
     }
 
     /// Returns the records that [`SnapshotStep::Record`] appends, in order. The last one is the snapshot.
-    #[doc(hidden)]
     #[must_use]
     pub fn records(&self) -> Vec<Bytes> {
         let snapshot = self.snapshot().map(|snapshot| snapshot.encode());

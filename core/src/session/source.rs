@@ -4,9 +4,10 @@
 use bytes::Bytes;
 
 use super::error::{ExecutionError, SessionJournal};
+use crate::base::IoFailure;
+use crate::storage::{Batch, ScanOptions, ScanStep};
 use crate::{
-    Batch, Cursor, CursorStep, IoFailure, Listing, ReadError, ReadRequest, ReadUpTo, RecordFraming, Report,
-    Scan, ScanOptions, ScanStep, Seq, View,
+    Cursor, CursorStep, Listing, ReadError, ReadRequest, ReadUpTo, RecordFraming, Report, Scan, Seq, View,
 };
 
 /// The next step of a source.

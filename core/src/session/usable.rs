@@ -15,7 +15,6 @@ use crate::Seq;
 
 /// The contents of the journal `state`. Unlike a [`SavedState`] alone, it knows the numbers of the records,
 /// so it also rejects a snapshot that has lost a piece.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct StoredState {
     /// The newest usable snapshot, and the skipped commands.
@@ -153,7 +152,6 @@ fn engine_of(setup: &[u8]) -> Option<&str> {
 }
 
 /// The records that a running session may trim: those that a trusted snapshot contains.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TrimLimit {
     newest: Option<(Seq, Seq)>,

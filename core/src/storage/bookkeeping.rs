@@ -5,7 +5,7 @@
 
 use alloc::boxed::Box;
 
-use crate::Filter;
+use crate::storage::Filter;
 
 /// The type of a checkpoint. Servers refuse the types that begin with `strandline.`.
 pub const CHECKPOINT_TYPE: &str = "follower.checkpoint";

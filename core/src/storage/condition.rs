@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
+use crate::base::CommitId;
 use crate::storage::index::{IndexNeed, Search};
-use crate::{
-    AppendError, CommitId, EventFraming, Filter, OPEN_END, Query, ReadError, SelectionEnd, Seq, Trims, View,
-};
+use crate::storage::{AppendError, Filter, OPEN_END, Query, SelectionEnd, Trims};
+use crate::{EventFraming, ReadError, Seq, View};
 
 /// The condition that no event which matches a filter or a query came after a number.
 ///
@@ -121,7 +121,6 @@ impl Condition {
     ///
     /// # Errors
     /// Returns a need that was declined, or an index to rebuild. The caller must then start again.
-    #[doc(hidden)]
     pub fn searched_in(
         &self,
         sealed: &View<EventFraming>,
@@ -142,7 +141,6 @@ impl Condition {
     ///
     /// # Errors
     /// Returns the reason if the condition does not hold, or cannot be checked.
-    #[doc(hidden)]
     pub fn check(&self, events: &View<EventFraming>) -> Result<(), Unmet> {
         let from = self.first().max(events.origin());
         let end = events.written_end();

@@ -4,10 +4,12 @@ use core::marker::PhantomData;
 
 use bytes::Bytes;
 
+use crate::base::{IoCause, IoFailure};
+use crate::storage::Layout;
 use crate::storage::framing::Batch;
 use crate::storage::framing::{Frame, Front, front};
 use crate::storage::index::SegmentView;
-use crate::{Framing, IoCause, IoFailure, Layout, ReadRequest, SegmentId, Seq, View};
+use crate::{Framing, ReadRequest, SegmentId, Seq, View};
 
 /// How far a cursor reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -120,7 +122,7 @@ pub enum ReadError {
     )]
     OtherHistory {
         /// The saved position.
-        position: crate::Position,
+        position: crate::storage::Position,
     },
     /// A selection covers the place where the journal has lost its newest events. Any of them may have matched.
     #[error(
@@ -358,7 +360,6 @@ impl<F: Framing> Cursor<F> {
 
     /// Ignores a failed read if a trim has removed its segment meanwhile. `view` must be from after the read. The
     /// next poll reports the trim.
-    #[doc(hidden)]
     pub fn unless_trimmed(&self, read: Result<(), ReadError>, view: &View<F>) -> Result<(), ReadError> {
         match read {
             Err(ReadError::Failed { failure, .. })

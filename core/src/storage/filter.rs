@@ -3,13 +3,13 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 
-use crate::Event;
+use crate::storage::Event;
 
 /// Selects events by domain, source and type. A field with several values matches the events that have one of
 /// them. An empty field matches every event.
 ///
 /// ```
-/// use strandline_core::Filter;
+/// use strandline_core::storage::Filter;
 ///
 /// let windows = Filter::all().source("compositor").event_type("window.opened").event_type("window.closed");
 /// assert!(windows.selects(1, "compositor", "window.opened"));

@@ -87,14 +87,12 @@ impl Position {
     }
 
     /// The digest that a position of version 2 has besides its history.
-    #[doc(hidden)]
     #[must_use]
     pub fn digest(self) -> Option<HistoryId> {
         self.digest.map(|digest| HistoryId(digest.get()))
     }
 
     /// Returns the position in version 2, or in version 1 if there is no digest.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_digest(self, digest: Option<HistoryId>) -> Self {
         Self { digest: digest.and_then(|digest| NonZeroU64::new(digest.0)), ..self }

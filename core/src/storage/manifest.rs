@@ -8,7 +8,8 @@ use bytes::BufMut as _;
 
 use crate::base::sbe::{Fields, SbeError};
 use crate::storage::files::names::FileName;
-use crate::{History, HistoryId, JournalName, ReadError, SegmentId, Seq, Timestamp};
+use crate::storage::{History, HistoryId};
+use crate::{JournalName, ReadError, SegmentId, Seq, Timestamp};
 
 const MAGIC: [u8; 4] = *b"SLMF";
 /// The newest version. A manifest has the lowest version that can store it.
@@ -88,7 +89,7 @@ pub struct Erasure {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BusLimits {
-    /// `compact_above` and `bytes_max` of the [`Retention`](crate::Retention).
+    /// `compact_above` and `bytes_max` of the [`Retention`](crate::bus::Retention).
     pub size: Option<(u64, u64)>,
     /// `age_ms_max` of the retention.
     pub age_ms_max: Option<Option<u64>>,

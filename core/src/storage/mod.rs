@@ -83,3 +83,23 @@ pub mod receipt;
 pub(crate) mod recovery;
 pub(crate) mod selection;
 pub mod side;
+
+pub use condition::{Condition, ConditionError, Unmet};
+pub use files::{InvalidName, names};
+pub use filter::Filter;
+pub use framing::{
+    Batch, Bounds, CallId, Checksum, DecodeError, DraftError, Event, EventDraft, Frame, FramingKind,
+    LOST_TYPE, Layout, Links, Mark, OpaqueRecord, OwnedDraft, RESERVED_TYPES, Records, TAG_BYTES_MAX,
+    TAGS_MAX, Tags,
+};
+pub use history::{History, HistoryId, InvalidHistory, InvalidPosition, Position};
+pub use index::missing::{OPEN_END, Trims};
+pub use index::{EventPlace, IndexBuilder, SegmentView};
+pub use journal::{Accepted, AppendError, BackupPlan, Poison};
+pub use query::{Query, Scope};
+pub use recovery::{
+    Ahead, Cause, CorrectedBit, InvalidBytes, InvalidRange, Proof, RecoveryError, Refusal, Repair,
+    SalvageStep, SalvagedSegment, ScanOptions, ScanStep, SegmentReport, StartPoint, TornTail, Verdict,
+    cause_of_missing, first_despite_name, newer_version, proven_first, wrong_header,
+};
+pub use selection::{SelectionCursor, SelectionEnd, SelectionStep};

@@ -1,7 +1,7 @@
 //! Recognises an event that is published again, on a server and on a node of a cluster.
 //!
 //! [`RecentIds`] has the identities of the newer events. Those of the older ones are in
-//! [files](crate::side::IdentityFilter), which a publisher searches first. An identity can move to the files after that
+//! [files](crate::storage::side::IdentityFilter), which a publisher searches first. An identity can move to the files after that
 //! search, and the publisher would then find it in neither place. A server therefore searches again if the
 //! [generation](RecentIds::generation) has changed. A node instead gives each waiting event its number before the move.
 
@@ -15,7 +15,7 @@ use hashbrown::HashMap;
 use siphasher::sip::SipHasher13;
 
 use crate::Seq;
-use crate::side::Identity;
+use crate::storage::side::Identity;
 
 /// The identities of the retained events that are not searched in files.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::storage::bookkeeping::{BOOKKEEPING_TYPES, CHECKPOINT_TYPE, is_wide};
-use crate::{Event, Filter, Position, Tags};
+use crate::storage::{Event, Filter, Position, Tags};
 
 /// Selects the events that a read returns, or that a condition covers.
 ///
@@ -12,7 +12,7 @@ use crate::{Event, Filter, Position, Tags};
 /// passes the item's [`Filter`], and has all the item's tags.
 ///
 /// ```
-/// use strandline_core::{Filter, Query};
+/// use strandline_core::storage::{Filter, Query};
 ///
 /// // Every event of the course, and every course that the student has joined.
 /// let joined = Query::of(Filter::all().event_type("joined")).tag("student:s7");
@@ -69,7 +69,6 @@ impl Query {
 
     /// Leaves out the bookkeeping of named followers, except for the items that name its type. An event then ends its
     /// atomic batch if only a hidden checkpoint follows it.
-    #[doc(hidden)]
     #[must_use]
     pub const fn hiding_bookkeeping(mut self) -> Self {
         self.hides_bookkeeping = true;
@@ -77,7 +76,6 @@ impl Query {
     }
 
     /// Whether the query comes from [`hiding_bookkeeping`](Self::hiding_bookkeeping).
-    #[doc(hidden)]
     #[must_use]
     pub const fn hides_bookkeeping(&self) -> bool {
         self.hides_bookkeeping
@@ -101,27 +99,23 @@ impl Query {
     }
 
     /// Whether the query matches events with these fields.
-    #[doc(hidden)]
     #[must_use]
     pub fn selects(&self, domain: u8, source: &str, event_type: &str, tags: Tags<'_>) -> bool {
         Wanted::from(self).selects(domain, source, event_type, tags)
     }
 
     /// Iterates over the filter and the tags of each item.
-    #[doc(hidden)]
     pub fn items(&self) -> impl Iterator<Item = (&Filter, &[Box<str>])> {
         Wanted::from(self).items()
     }
 
     /// Returns the number of tags, sources and types. An item without any counts as one.
-    #[doc(hidden)]
     #[must_use]
     pub fn width(&self) -> usize {
         Wanted::from(self).width()
     }
 
     /// Returns the filter that matches the same events, unless the query has tags or several items, or hides events.
-    #[doc(hidden)]
     #[must_use]
     pub fn as_filter(&self) -> Option<&Filter> {
         let is_plain = self.others.is_empty() && self.first.tags.is_empty() && !self.hides_bookkeeping;
@@ -156,14 +150,12 @@ pub struct Scope {
 
 impl Scope {
     /// Returns the query and the position.
-    #[doc(hidden)]
     #[must_use]
     pub fn into_parts(self) -> (Query, Option<Position>) {
         (self.query, self.after)
     }
 
     /// Applies [`Query::hiding_bookkeeping`].
-    #[doc(hidden)]
     #[must_use]
     pub const fn hiding_bookkeeping(mut self) -> Self {
         self.query.hides_bookkeeping = true;

@@ -7,7 +7,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::{OwnedDraft, Seq, Timestamp};
+use crate::storage::OwnedDraft;
+use crate::{Seq, Timestamp};
 
 /// The pause before numbers are used again. Times have whole milliseconds. After 2 ms the time differs, even if the
 /// clock stepped back 0.5 ms.
@@ -89,7 +90,7 @@ impl Receipt {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::side::Identity;
+    use crate::storage::side::Identity;
 
     #[test]
     fn only_equal_events_with_the_same_time_and_a_steady_clock_count_as_stored() {

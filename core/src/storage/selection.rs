@@ -11,13 +11,12 @@ use core::ops::{ControlFlow, Range};
 
 use bytes::{Buf as _, Bytes};
 
+use crate::base::IoFailure;
 use crate::storage::framing::{Frame, Front, front};
 use crate::storage::index::missing::Absence;
 use crate::storage::index::{EventCache, Hit, IndexNeed, ReadSpan, Search};
-use crate::{
-    EventFraming, History, IoFailure, Layout, OPEN_END, Position, Query, ReadError, ReadRequest, SegmentId,
-    Seq, Trims, View,
-};
+use crate::storage::{History, Layout, OPEN_END, Position, Query, Trims};
+use crate::{EventFraming, ReadError, ReadRequest, SegmentId, Seq, View};
 
 /// The number of events in the first plan. Each later plan has four times as many, up to the maximum. The first
 /// plan of the newest events has only one, because most callers need no more.
@@ -27,7 +26,6 @@ const PLAN_EVENTS: Range<usize> = 16..2_048;
 const CACHED_EVENTS: usize = 16;
 
 /// The end from which a selection takes its next event.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SelectionEnd {
     /// The oldest event.
@@ -55,7 +53,6 @@ impl SelectionEnd {
 }
 
 /// The result of [`SelectionCursor::poll`].
-#[doc(hidden)]
 #[derive(Debug)]
 pub enum SelectionStep {
     /// The verified frame of the next event.
@@ -71,7 +68,6 @@ pub enum SelectionStep {
 }
 
 /// The events of a selection that were not returned yet. It ends after its first error.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct SelectionCursor {
     query: Query,

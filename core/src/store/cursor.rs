@@ -10,10 +10,8 @@ use bytes::Bytes;
 use siphasher::sip::SipHasher13;
 
 use super::{Source, Stop};
-use crate::{
-    Cursor, CursorStep, EventFraming, Filter, Framing as _, HistoryId, LOST_TYPE, Position, ReadError,
-    ReadUpTo, SelectionCursor, SelectionEnd, Seq, View,
-};
+use crate::storage::{Filter, HistoryId, LOST_TYPE, Position, SelectionCursor, SelectionEnd};
+use crate::{Cursor, CursorStep, EventFraming, Framing as _, ReadError, ReadUpTo, Seq, View};
 
 /// The highest 16 bits of each digest. They distinguish it from almost all histories.
 const MARK: u64 = 0xc0de << 48;
@@ -55,7 +53,6 @@ pub fn is_cursor(position: Position) -> bool {
     position.digest().is_none() && position.history().0 & !HASH_BITS == MARK
 }
 
-#[doc(hidden)]
 impl Position {
     /// Adds the digest of the event at this position.
     #[must_use]

@@ -3,7 +3,8 @@
 use alloc::string::{String, ToString as _};
 use core::fmt::Display;
 
-use crate::{ReadError, Refusal, Seq};
+use crate::storage::Refusal;
+use crate::{ReadError, Seq};
 
 const ID_IN_USE: &str = "an append with other events has the same `id`";
 

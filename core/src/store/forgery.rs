@@ -8,7 +8,7 @@
 
 use super::InvalidRequest;
 use super::erase::{NOTICE_TYPE, is_empty_notice};
-use crate::EventDraft;
+use crate::storage::EventDraft;
 use crate::storage::bookkeeping::BOOKKEEPING_TYPES;
 
 /// Checks a new event of a program.

@@ -6,7 +6,7 @@ use core::fmt;
 use core::str::FromStr;
 
 use super::erase::erased_id;
-use crate::{Event, HistoryId, InvalidHistory};
+use crate::storage::{Event, HistoryId, InvalidHistory};
 
 /// Generates the CloudEvent `id` of events that have none. Receivers drop an event whose source and id they know, so
 /// these ids differ between stores, and never change.

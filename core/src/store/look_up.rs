@@ -9,11 +9,9 @@ use bytes::Bytes;
 use super::cursor::{blank_cursor, cursor_of, hash_of_changes, is_cursor, toggle_changes};
 use super::{After, Append, EventPositions, Page, Read, Request, Source, Stop, StoreAnswer, StoreId};
 use crate::storage::published::repeat::repeats_appended;
+use crate::storage::{Event, Filter, Links, OPEN_END, Position, Query, SelectionCursor, SelectionEnd, Trims};
 use crate::store::feed::Part;
-use crate::{
-    Event, EventFraming, Filter, Framing as _, Links, OPEN_END, Position, Query, ReadError, SelectionCursor,
-    SelectionEnd, Seq, Trims, View,
-};
+use crate::{EventFraming, Framing as _, ReadError, Seq, View};
 
 /// The pages of one request have about this many bytes of events.
 const PAGES_BYTES: usize = 1 << 20;

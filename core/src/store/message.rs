@@ -6,10 +6,8 @@ use bytes::{Bytes, BytesMut};
 
 use super::StoreId;
 use super::forgery::check_no_notice;
-use crate::{
-    CallId, DraftError, EventFraming, Filter, Framing as _, Links, OwnedDraft, Position, Query, Seq,
-    TAGS_MAX, Timestamp,
-};
+use crate::storage::{CallId, DraftError, Filter, Links, OwnedDraft, Position, Query, TAGS_MAX};
+use crate::{EventFraming, Framing as _, Seq, Timestamp};
 
 /// Returns the events after some positions. If there are none, it appends new events.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,12 +3,11 @@
 use bytes::Bytes;
 
 use super::cursor::{KnownCursors, add_digest, check_digest};
+use crate::base::IoFailure;
 use crate::storage::index::IndexNeed;
+use crate::storage::{History, Position, SelectionCursor, SelectionEnd, SelectionStep};
 use crate::store::feed::{Part, PartStep};
-use crate::{
-    EventFraming, History, IoFailure, Position, ReadError, ReadRequest, SelectionCursor, SelectionEnd,
-    SelectionStep, Seq, View,
-};
+use crate::{EventFraming, ReadError, ReadRequest, Seq, View};
 
 /// Any step of a selection, such as a read, takes about as long as this many steps of a search.
 const STEPS_OF_A_POLL: usize = 16;

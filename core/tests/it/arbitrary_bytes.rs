@@ -3,10 +3,9 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use strandline_core::{
-    Config, EventDraft, EventFraming, Framing, RecordFraming, RecoveryError, SegmentId, Seq, Verdict,
-    verdict::Diagnosis,
-};
+use strandline_core::storage::{EventDraft, RecoveryError, Verdict};
+use strandline_core::verdict::Diagnosis;
+use strandline_core::{Config, EventFraming, Framing, RecordFraming, SegmentId, Seq};
 
 use crate::disk::{Disk, at, drain, open, scan_all, small};
 

@@ -1,12 +1,15 @@
 //! Atomic batches, and the conditions of appends.
 
+use strandline_core::base::{IoCause, IoFailure, IoOperation, RecoveryPolicy, SyncPolicy, Verify};
 use strandline_core::directory::{Intent, Opening, Survey};
+use strandline_core::storage::{
+    AppendError, Condition, ConditionError, DraftError, EventDraft, Filter, OwnedDraft, ScanOptions, Unmet,
+    Verdict,
+};
 use strandline_core::verdict::Diagnosis;
 use strandline_core::{
-    Answer, AppendError, Condition, ConditionError, Config, Cursor, CursorStep, DraftError, EventDraft,
-    EventFraming, Filter, Framing, IoCause, IoFailure, IoOperation, Journal, JournalName, Output, OwnedDraft,
-    ReadError, ReadUpTo, RecordFraming, RecoveryPolicy, RecoveryStep, ScanOptions, SegmentId, Seq,
-    SyncPolicy, Unmet, Verdict, Verify,
+    Answer, Config, Cursor, CursorStep, EventFraming, Framing, Journal, JournalName, Output, ReadError,
+    ReadUpTo, RecordFraming, RecoveryStep, SegmentId, Seq,
 };
 
 use crate::disk::{Disk, answer, at, close, drain, open, read_from, scan, scan_all, small, take_one};

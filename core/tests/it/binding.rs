@@ -1,10 +1,11 @@
 //! Which servers a handle accepts after its first answer.
 
+use strandline_core::Seq;
 use strandline_core::remote::{
     Binding, Expectation, Reply, ReplyOutcome, Statement, StoreHost, StoreIdentity,
 };
+use strandline_core::storage::{HistoryId, Position};
 use strandline_core::store::{Cause, Failure, StoreAnswer, StoreId};
-use strandline_core::{HistoryId, Position, Seq};
 
 use StoreHost::{Alone, Node, Single};
 

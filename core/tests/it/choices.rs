@@ -1,6 +1,6 @@
 //! Seeded events and queries with few values, so that they often match.
 
-use strandline_core::{Filter, OwnedDraft, Query};
+use strandline_core::storage::{Filter, OwnedDraft, Query};
 
 pub(crate) struct Choices(u64);
 

@@ -1,9 +1,8 @@
 //! Group commit, and the acknowledgement of appended records.
 
-use strandline_core::{
-    AppendError, CommitId, Completion, Config, DraftError, Effect, EventDraft, EventFraming, Monotonic,
-    Output, RecordFraming, Seq, SyncPolicy,
-};
+use strandline_core::base::{CommitId, Monotonic, SyncPolicy};
+use strandline_core::storage::{AppendError, DraftError, EventDraft};
+use strandline_core::{Completion, Config, Effect, EventFraming, Output, RecordFraming, Seq};
 
 use crate::disk::{Disk, at, drain, effects_of, open, small};
 

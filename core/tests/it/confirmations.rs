@@ -2,10 +2,12 @@
 //! the record, so the node must read it.
 
 use bytes::Bytes;
+use strandline_core::base::Monotonic;
 use strandline_core::cluster::{
     BusReplica, BusStep, LogEnd, RecordId, Replica, ReplicaError, ReplicaStep, encode_event,
 };
-use strandline_core::{EventDraft, Monotonic, Seq, Timestamp};
+use strandline_core::storage::EventDraft;
+use strandline_core::{Seq, Timestamp};
 
 const START: LogEnd = LogEnd { position: Seq::new(1), checksum: 7, epoch: 0, next_command: Seq::new(1) };
 const APPENDED: Seq = Seq::new(2);

@@ -3,10 +3,10 @@
 //!
 //! A mark is a frame that states which records were durable when it was written.
 
-use strandline_core::{
-    Config, Effect, EventDraft, EventFraming, Framing, Mark, RecordFraming, RecoveryError, RecoveryPolicy,
-    Refusal, ScanOptions, SegmentId, Seq, Timestamp, Verdict, verdict::Diagnosis,
-};
+use strandline_core::base::RecoveryPolicy;
+use strandline_core::storage::{EventDraft, Mark, RecoveryError, Refusal, ScanOptions, Verdict};
+use strandline_core::verdict::Diagnosis;
+use strandline_core::{Config, Effect, EventFraming, Framing, RecordFraming, SegmentId, Seq, Timestamp};
 
 use crate::disk::{Disk, at, close, drain, idle, open, payloads, scan, scan_all, small};
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use strandline_core::decide::{Caller, Confirmation, Seen, Turns};
-use strandline_core::{
-    Config, DraftError, EventDraft, Monotonic, OwnedDraft, Position, ReadError, SelectionEnd, Seq, SyncPolicy,
-};
+use strandline_core::base::{Monotonic, SyncPolicy};
+use strandline_core::storage::decide::{Caller, Confirmation, Seen, Turns};
+use strandline_core::storage::{DraftError, EventDraft, OwnedDraft, Position, SelectionEnd};
+use strandline_core::{Config, ReadError, Seq};
 
 use crate::disk::{answer, at, small, take_one};
 use crate::store::{Store, indexed, lost, numbers, open_after_loss, source, uncached};

@@ -1,13 +1,12 @@
 //! The conclusions that a scan allows about a directory.
 
 use bytes::BytesMut;
+use strandline_core::base::Verify;
 use strandline_core::directory::copy::{ComparedFile, CopyPlan, Salvage};
 use strandline_core::directory::{Intent, Opening, Survey, judge};
-use strandline_core::manifest::Manifest;
-use strandline_core::{
-    Config, EventDraft, EventFraming, Framing, JournalName, Mark, OpaqueRecord, RecordFraming, SegmentId,
-    Seq, Verify,
-};
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::{EventDraft, Mark, OpaqueRecord};
+use strandline_core::{Config, EventFraming, Framing, JournalName, RecordFraming, SegmentId, Seq};
 
 use crate::disk::{Disk, at, drain, open, scan_all, small};
 

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use strandline_core::base::{EffectId, IoFailure, Monotonic};
+use strandline_core::storage::{RecoveryError, ScanOptions, ScanStep};
 use strandline_core::{
-    Answer, Completion, Config, Cursor, CursorStep, Effect, EffectId, Framing, IoFailure, Journal, Listing,
-    Monotonic, Output, ReadRequest, ReadUpTo, Recovery, RecoveryError, RecoveryStep, Report, Scan,
-    ScanOptions, ScanStep, SegmentFile, SegmentId, Seq, Timestamp, View,
+    Answer, Completion, Config, Cursor, CursorStep, Effect, Framing, Journal, Listing, Output, ReadRequest,
+    ReadUpTo, Recovery, RecoveryStep, Report, Scan, SegmentFile, SegmentId, Seq, Timestamp, View,
 };
 
 /// Returns the failure of an effect, or `None` if the effect succeeds.

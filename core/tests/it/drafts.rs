@@ -1,9 +1,8 @@
 //! Checks and corrections of single events.
 
 use bytes::BytesMut;
-use strandline_core::{
-    Checksum, DraftError, EventDraft, EventFraming, Framing, Layout, OwnedDraft, RecordFraming, Seq,
-};
+use strandline_core::storage::{Checksum, DraftError, EventDraft, Layout, OwnedDraft};
+use strandline_core::{EventFraming, Framing, RecordFraming, Seq};
 
 use crate::disk::{Disk, at, close, open, small};
 

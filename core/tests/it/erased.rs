@@ -2,12 +2,10 @@
 
 use bytes::BytesMut;
 use strandline_core::directory::copy::Copied as _;
-use strandline_core::manifest::Manifest;
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::{AppendError, DraftError, Frame, Links, OwnedDraft};
 use strandline_core::store::erase::{Choice, OldSegment, Plan, Planner, Rewriter, Stamp};
-use strandline_core::{
-    AppendError, Config, Cursor, CursorStep, DraftError, EventFraming, Frame, Framing as _, Links,
-    OwnedDraft, ReadUpTo, Seq,
-};
+use strandline_core::{Config, Cursor, CursorStep, EventFraming, Framing as _, ReadUpTo, Seq};
 
 use crate::disk::at;
 use crate::store::{Store, indexed, source};

@@ -1,8 +1,7 @@
 //! Searches with the index of events. A search must find the same events as a read of the whole journal.
 
-use strandline_core::{
-    Config, EventDraft, EventFraming, EventPlace, Filter, Journal, ReadUpTo, ScanOptions, Seq, View,
-};
+use strandline_core::storage::{EventDraft, EventPlace, Filter, ScanOptions};
+use strandline_core::{Config, EventFraming, Journal, ReadUpTo, Seq, View};
 
 use crate::disk::{Disk, at, drain, open, read_from, scan, small};
 

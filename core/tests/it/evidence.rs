@@ -2,10 +2,9 @@
 //! prove corruption. A block of zeros in the frame shows a torn write: a crash left the frame incomplete.
 //! Without such evidence, the diagnosis is `Unproven`.
 
-use strandline_core::{
-    EventDraft, EventFraming, Framing, Mark, RecordFraming, Refusal, SegmentId, Seq, Verdict,
-    verdict::Diagnosis,
-};
+use strandline_core::storage::{EventDraft, Mark, Refusal, Verdict};
+use strandline_core::verdict::Diagnosis;
+use strandline_core::{EventFraming, Framing, RecordFraming, SegmentId, Seq};
 
 use crate::disk::{Disk, at, drain, open, scan_all, small};
 

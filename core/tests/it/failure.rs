@@ -1,10 +1,9 @@
 //! Failed disk operations. Some of them roll back a commit: its records are discarded, and their numbers are
 //! reused. Others poison the journal, which then stops until it is reopened.
 
-use strandline_core::{
-    AppendError, CommitId, Config, Effect, IoCause, IoFailure, IoOperation, Output, Poison, RecordFraming,
-    Seq, Shortage, SyncPolicy,
-};
+use strandline_core::base::{CommitId, IoCause, IoFailure, IoOperation, Shortage, SyncPolicy};
+use strandline_core::storage::{AppendError, Poison};
+use strandline_core::{Config, Effect, Output, RecordFraming, Seq};
 
 use crate::disk::{Disk, at, close, drain, effects_of, open, payloads, scan_all, small};
 

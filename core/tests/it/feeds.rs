@@ -1,7 +1,9 @@
 //! Readers that follow the source `a` in an open journal.
 
+use strandline_core::base::Monotonic;
+use strandline_core::storage::Position;
 use strandline_core::store::feed::{FeedId, FeedStep, Feeds, Part, PartStep};
-use strandline_core::{Config, Monotonic, Position, ReadError, Seq};
+use strandline_core::{Config, ReadError, Seq};
 
 use crate::disk::small;
 use crate::store::{EVENT_BYTES, Store, indexed, lost, numbers, open_after_loss, source, uncached};

@@ -3,12 +3,13 @@
 use std::marker::PhantomData;
 
 use bytes::{Bytes, BytesMut};
+use strandline_core::base::{IoCause, IoFailure, IoOperation, Verify};
 use strandline_core::directory::tail::{Files, Follow, FollowStep};
-use strandline_core::side::StoredIndex;
+use strandline_core::storage::side::StoredIndex;
+use strandline_core::storage::{Links, Mark, ScanOptions, ScanStep, StartPoint, Verdict};
 use strandline_core::verdict::{Diagnosis, VERDICTS};
 use strandline_core::{
-    EventFraming, IoCause, IoFailure, IoOperation, Links, Listing, Mark, Output, ReadRequest, ReadUpTo,
-    RecordFraming, Report, Scan, ScanOptions, ScanStep, SegmentId, Seq, StartPoint, Verdict, Verify,
+    EventFraming, Listing, Output, ReadRequest, ReadUpTo, RecordFraming, Report, Scan, SegmentId, Seq,
 };
 
 use crate::disk::{Disk, at, drain, open, scan, scan_all, small};
@@ -248,7 +249,7 @@ fn a_follower_returns_the_records_that_a_mark_proves() {
         fn list(&mut self) -> Option<Listing> {
             Some(self.0.listing())
         }
-        fn manifest(&mut self) -> Option<strandline_core::manifest::Manifest> {
+        fn manifest(&mut self) -> Option<strandline_core::storage::manifest::Manifest> {
             None
         }
         fn read(&mut self, request: ReadRequest) -> Result<Bytes, IoFailure> {

@@ -3,11 +3,12 @@
 //!
 //! A mark is a frame that states which records were durable when it was written.
 
-use strandline_core::{
-    Bounds, DraftError, EventDraft, EventFraming, Frame, Framing, FramingKind, LABEL_BYTES_MAX, Listing,
-    Mark, PAYLOAD_BYTES_MAX, RecordFraming, Scan, ScanOptions, ScanStep, SegmentFile, SegmentId, Seq,
-    Verdict, verdict::Diagnosis,
+use strandline_core::base::{LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use strandline_core::storage::{
+    Bounds, DraftError, EventDraft, Frame, FramingKind, Mark, ScanOptions, ScanStep, Verdict,
 };
+use strandline_core::verdict::Diagnosis;
+use strandline_core::{EventFraming, Framing, Listing, RecordFraming, Scan, SegmentFile, SegmentId, Seq};
 
 use crate::disk::{Disk, at, close, open, scan_all, small};
 

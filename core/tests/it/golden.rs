@@ -1,10 +1,8 @@
 //! Encodes and decodes frames, and compares them with hand-written bytes. `core/FORMAT.md` shows the same
 //! bytes.
 
-use strandline_core::{
-    Bounds, Event, EventDraft, EventFraming, Frame, Framing, Links, Mark, OpaqueRecord, RecordFraming, Seq,
-    Timestamp,
-};
+use strandline_core::storage::{Bounds, Event, EventDraft, Frame, Links, Mark, OpaqueRecord};
+use strandline_core::{EventFraming, Framing, RecordFraming, Seq, Timestamp};
 
 const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 const SALT: u64 = 0x1122_3344_5566_7788;
@@ -110,7 +108,7 @@ fn a_version_2_event_has_the_documented_bytes() {
         domain: 3,
         event_type: "tick",
         source: "/a",
-        tags: strandline_core::Tags::NONE,
+        tags: strandline_core::storage::Tags::NONE,
         payload: br#"{"n":1}"#,
     };
     assert_eq!(event, expected);

@@ -1,6 +1,7 @@
 //! Histories, and the positions in them.
 
-use strandline_core::{History, HistoryId, Position, ReadError, RecordFraming, Seq};
+use strandline_core::storage::{History, HistoryId, Position};
+use strandline_core::{ReadError, RecordFraming, Seq};
 
 fn history(branches: &[(u64, u64)]) -> History {
     let mut history = History::default();

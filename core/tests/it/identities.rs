@@ -4,8 +4,8 @@ use std::fmt::{Debug, Display};
 use std::str::FromStr;
 
 use strandline_core::remote::{Expectation, Statement, StoreHost, StoreIdentity};
+use strandline_core::storage::{CallId, HistoryId, Position};
 use strandline_core::store::StoreId;
-use strandline_core::{CallId, HistoryId, Position};
 
 const SINGLE: &str = "0000000000000001/0000000000000002/0000000000000003";
 const CURSOR: &str = "5@c0de000000000001";

@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use strandline_core::base::{Monotonic, SyncPolicy};
+use strandline_core::storage::{EventDraft, LOST_TYPE, OwnedDraft, Query};
 use strandline_core::store::feed::{FeedId, FeedStep, Feeds, PartStep};
-use strandline_core::{Config, Effect, EventDraft, LOST_TYPE, Monotonic, OwnedDraft, Query, Seq, SyncPolicy};
+use strandline_core::{Config, Effect, Seq};
 
 use crate::choices::{Choices, matches};
 use crate::disk::{at, small};

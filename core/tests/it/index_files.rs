@@ -1,13 +1,15 @@
 //! When a journal wants index files, and how it searches an index that is only in its file.
 
 use bytes::Bytes;
-use strandline_core::SelectionEnd::{Newest, Oldest};
-use strandline_core::side::{IndexFile, IndexHome, IndexNeed, SideFile, StoredIndex};
-use strandline_core::store::feed::{FeedStep, Feeds, PartStep};
-use strandline_core::{
-    Condition, Config, EventDraft, EventFraming, Filter, IndexBuilder, Position, ReadRequest, Scan,
-    ScanOptions, ScanStep, SegmentId, SegmentView, SelectionCursor, SelectionStep, Seq, Unmet, Verify, View,
+use strandline_core::base::Verify;
+use strandline_core::storage::SelectionEnd::{Newest, Oldest};
+use strandline_core::storage::side::{IndexFile, IndexHome, IndexNeed, SideFile, StoredIndex};
+use strandline_core::storage::{
+    Condition, EventDraft, Filter, IndexBuilder, Position, ScanOptions, ScanStep, SegmentView,
+    SelectionCursor, SelectionStep, Unmet,
 };
+use strandline_core::store::feed::{FeedStep, Feeds, PartStep};
+use strandline_core::{Config, EventFraming, ReadRequest, Scan, SegmentId, Seq, View};
 
 use crate::disk::{at, small};
 use crate::store::{EVENT_BYTES, Store, indexed, numbers, source, uncached};

@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use strandline_core::directory::Survey;
-use strandline_core::side::StoredIndex;
-use strandline_core::{
-    Condition, Config, EventDraft, EventFraming, Filter, Journal, JournalName, ScanOptions, Seq, Unmet,
-};
+use strandline_core::storage::side::StoredIndex;
+use strandline_core::storage::{Condition, EventDraft, Filter, ScanOptions, Unmet};
+use strandline_core::{Config, EventFraming, Journal, JournalName, Seq};
 
 use crate::disk::{Disk, at, drain, open, scan, small};
 

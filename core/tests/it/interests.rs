@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
+use strandline_core::storage::{Filter, OwnedDraft, Query};
 use strandline_core::store::feed::Interests;
-use strandline_core::{Filter, OwnedDraft, Query};
 
 use crate::choices::{Choices, matches, queries_of_user};
 

@@ -14,7 +14,8 @@ use strandline_core::cluster::{
 };
 use strandline_core::remote::{StoreHost, StoreIdentity};
 use strandline_core::session::Setup;
-use strandline_core::{EventDraft, History, ReadError, Seq, Timestamp};
+use strandline_core::storage::{EventDraft, History};
+use strandline_core::{ReadError, Seq, Timestamp};
 
 /// The events or commands of the node. They are all in the fourth record of the log.
 const RETAINED: Range<u64> = 23..27;

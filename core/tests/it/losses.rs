@@ -2,10 +2,9 @@
 
 use strandline_core::bus::EventQuery;
 use strandline_core::directory::Opening;
-use strandline_core::manifest::Manifest;
-use strandline_core::{
-    Condition, Config, Filter, ReadError, SelectionCursor, SelectionEnd, Seq, Trims, Unmet,
-};
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::{Condition, Filter, SelectionCursor, SelectionEnd, Trims, Unmet};
+use strandline_core::{Config, ReadError, Seq};
 
 use crate::store::{Store, indexed, lost, open_after_loss, open_with, seqs, source};
 

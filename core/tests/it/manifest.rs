@@ -2,7 +2,7 @@
 
 use strandline_core::directory::ManifestState;
 use strandline_core::directory::copy::Switch;
-use strandline_core::manifest::{Erasure, Manifest, ManifestError, ManifestFile};
+use strandline_core::storage::manifest::{Erasure, Manifest, ManifestError, ManifestFile};
 use strandline_core::{SegmentId, Seq, Timestamp};
 
 fn sample() -> Manifest {
@@ -70,7 +70,7 @@ fn a_manifest_has_the_documented_bytes() {
     assert_eq!(decode(&slot(3).repeat(2)), Ok(with_loss.clone()));
 
     let next = strandline_core::JournalName::parse("b").unwrap();
-    with_loss.part = Some(strandline_core::manifest::Part { backup: 22, next });
+    with_loss.part = Some(strandline_core::storage::manifest::Part { backup: 22, next });
     assert_eq!(with_loss.encode_file(), slot(4).repeat(2));
     assert_eq!(decode(&slot(4).repeat(2)), Ok(with_loss.clone()));
 

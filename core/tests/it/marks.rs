@@ -1,10 +1,9 @@
 //! A mark is a frame that states which records were durable when it was written. These tests check when the
 //! journal writes marks, and which records a mark covers.
 
-use strandline_core::{
-    Config, Effect, EventFraming, Framing, IoCause, IoFailure, IoOperation, Mark, Monotonic, Output, Proof,
-    RecordFraming, Seq, SyncPolicy,
-};
+use strandline_core::base::{IoCause, IoFailure, IoOperation, Monotonic, SyncPolicy};
+use strandline_core::storage::{Mark, Proof};
+use strandline_core::{Config, Effect, EventFraming, Framing, Output, RecordFraming, Seq};
 
 use crate::disk::{Disk, at, close, drain, idle, open, scan_all, small};
 
@@ -56,7 +55,7 @@ fn a_commit_that_crosses_a_page_repeats_its_mark() {
 fn an_idle_journal_writes_one_mark() {
     let mut disk = Disk::default();
     let (mut journal, _) = open::<EventFraming>(&mut disk, small(2)).unwrap();
-    let draft = strandline_core::EventDraft::new("t", "s", b"{}");
+    let draft = strandline_core::storage::EventDraft::new("t", "s", b"{}");
     journal.append(at(1), draft).unwrap();
     drain(&mut journal, &mut disk);
     journal.tick(Monotonic::from_millis(10));

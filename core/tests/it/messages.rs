@@ -1,11 +1,10 @@
 //! Which requests a server accepts, and which answers a client believes.
 
+use strandline_core::storage::{CallId, DraftError, Filter, OwnedDraft, Position, Query, TAGS_MAX};
 use strandline_core::store::{
     After, Append, EventPositions, InvalidRequest, Page, Read, Request, StoreAnswer, StoreId,
 };
-use strandline_core::{
-    CallId, DraftError, EventFraming, Filter, Framing as _, OwnedDraft, Position, Query, Seq, TAGS_MAX,
-};
+use strandline_core::{EventFraming, Framing as _, Seq};
 
 use crate::store::{numbers, source};
 

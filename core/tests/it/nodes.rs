@@ -1,10 +1,11 @@
 //! The health of a node, and the cluster of its directory.
 
+use strandline_core::Seq;
+use strandline_core::base::Monotonic;
 use strandline_core::cluster::{
     Activity, AppendFailure, Checked, ClusterAddress, Condition, Health, LogState, LogUnavailable,
     Membership, Monitor, Role, Status,
 };
-use strandline_core::{Monotonic, Seq};
 
 fn status(node: &str, position: u64, end: u64) -> Status {
     Status {

@@ -3,9 +3,10 @@
 //! Recovery writes the records again that no mark proves, because they may be only in the page cache. A mark
 //! is a frame that states which records were durable when it was written.
 
+use strandline_core::base::{IoCause, IoFailure, IoOperation, SyncPolicy};
+use strandline_core::storage::{Mark, RecoveryError, Refusal, Verdict};
 use strandline_core::{
-    Answer, Config, Effect, Framing, IoCause, IoFailure, IoOperation, Mark, Output, RecordFraming, Recovery,
-    RecoveryError, RecoveryStep, Refusal, SegmentId, Seq, SyncPolicy, Verdict,
+    Answer, Config, Effect, Framing, Output, RecordFraming, Recovery, RecoveryStep, SegmentId, Seq,
 };
 
 use crate::disk::{Disk, at, close, drain, effects_of, open, payloads, scan_all, small};

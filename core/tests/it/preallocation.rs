@@ -1,9 +1,8 @@
 //! Preallocation writes zeros after the end of a segment, because overwriting zeros syncs faster than growing
 //! a file. Preallocation runs in parallel with commits and must never overwrite their records.
 
-use strandline_core::{
-    Config, Effect, EffectId, IoCause, IoFailure, IoOperation, Journal, Output, RecordFraming, Seq,
-};
+use strandline_core::base::{EffectId, IoCause, IoFailure, IoOperation};
+use strandline_core::{Config, Effect, Journal, Output, RecordFraming, Seq};
 
 use crate::disk::{Disk, answer, at, close, drain, effects_of, open, payloads, small, take, take_one};
 

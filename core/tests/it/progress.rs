@@ -1,9 +1,10 @@
 //! When a client may use the states that it has cached.
 
-use strandline_core::decide::{ConflictCount, Seen};
+use strandline_core::Seq;
 use strandline_core::remote::DecisionProgress;
+use strandline_core::storage::Position;
+use strandline_core::storage::decide::{ConflictCount, Seen};
 use strandline_core::store::{After, Cause, Page, Read, StoreAnswer};
-use strandline_core::{Position, Seq};
 
 use crate::messages::{answer, empty_page};
 use crate::store::source;

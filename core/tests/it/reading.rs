@@ -1,9 +1,9 @@
 //! Cursors: reading from every position, across segments, and past the end.
 
 use bytes::Bytes;
-use strandline_core::{
-    Config, Cursor, CursorStep, EventDraft, EventFraming, ReadError, ReadUpTo, RecordFraming, Seq, SyncPolicy,
-};
+use strandline_core::base::SyncPolicy;
+use strandline_core::storage::EventDraft;
+use strandline_core::{Config, Cursor, CursorStep, EventFraming, ReadError, ReadUpTo, RecordFraming, Seq};
 
 use crate::disk::{Disk, at, close, drain, open, read_from, scan_all, small};
 

@@ -1,11 +1,13 @@
 //! The progress of a client's decision, and the bounds of a server. `http/tests` and the simulator run both together.
 
-use strandline_core::decide::{Caller, Seen, Turns};
+use strandline_core::Seq;
+use strandline_core::base::Monotonic;
 use strandline_core::remote::{DecisionProgress, KeptTurns, ServedStore, Serving, Step};
+use strandline_core::storage::decide::{Caller, Seen, Turns};
+use strandline_core::storage::{CallId, Filter, OwnedDraft, Position, Query};
 use strandline_core::store::{
     After, Append, Cause, Failure, LookedUp, Page, Place, Read, Request, StoreAnswer, StoreId,
 };
-use strandline_core::{CallId, Filter, Monotonic, OwnedDraft, Position, Query, Seq};
 
 const START: Monotonic = Monotonic::from_millis(0);
 

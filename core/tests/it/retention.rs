@@ -2,10 +2,8 @@
 //! removed first.
 
 use bytes::Bytes;
-use strandline_core::{
-    Config, Cursor, CursorStep, Effect, IoCause, IoFailure, IoOperation, Journal, Monotonic, Output,
-    ReadUpTo, RecordFraming, Seq,
-};
+use strandline_core::base::{IoCause, IoFailure, IoOperation, Monotonic};
+use strandline_core::{Config, Cursor, CursorStep, Effect, Journal, Output, ReadUpTo, RecordFraming, Seq};
 
 use crate::disk::{Disk, answer, at, close, drain, effects_of, idle, open, read_from, scan_all, small, take};
 

@@ -1,6 +1,7 @@
 //! A limit on the size of all segment files. At this limit, a journal behaves as on a full disk.
 
-use strandline_core::{Config, Effect, IoCause, IoFailure, IoOperation, Journal, Output, RecordFraming, Seq};
+use strandline_core::base::{IoCause, IoFailure, IoOperation};
+use strandline_core::{Config, Effect, Journal, Output, RecordFraming, Seq};
 
 use crate::disk::{Disk, at, drain, open, payloads, small};
 

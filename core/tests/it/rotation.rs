@@ -4,10 +4,9 @@
 //! A mark is a frame that states which records were durable when it was written.
 
 use bytes::BytesMut;
-use strandline_core::{
-    Config, Effect, EventDraft, EventFraming, Framing, Mark, RecordFraming, SegmentId, Seq, SyncPolicy,
-    Verdict,
-};
+use strandline_core::base::SyncPolicy;
+use strandline_core::storage::{EventDraft, Mark, Verdict};
+use strandline_core::{Config, Effect, EventFraming, Framing, RecordFraming, SegmentId, Seq};
 
 use crate::disk::{Disk, at, close, drain, effects_of, open, payloads, scan_all, small};
 
@@ -17,7 +16,7 @@ fn a_segment_is_sealed_before_the_next_is_created_under_every_policy() {
         let mut disk = Disk::default();
         let config = Config { sync, segment_bytes: 300, preallocate_bytes: 100, ..small(2) };
         let (mut journal, _) = open::<RecordFraming>(&mut disk, config).unwrap();
-        journal.tick(strandline_core::Monotonic::from_millis(1));
+        journal.tick(strandline_core::base::Monotonic::from_millis(1));
         journal.append(at(1), &[1; 100]).unwrap();
         drain(&mut journal, &mut disk);
         let before = disk.log.len();

@@ -2,7 +2,9 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use strandline_core::{Config, EventDraft, EventFraming, ReadUpTo, RecordFraming, Seq, SyncPolicy, Verdict};
+use strandline_core::base::SyncPolicy;
+use strandline_core::storage::{EventDraft, Verdict};
+use strandline_core::{Config, EventFraming, ReadUpTo, RecordFraming, Seq};
 
 use crate::disk::{Disk, at, close, drain, idle, open, read_from, scan_all, small};
 

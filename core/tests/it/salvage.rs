@@ -3,9 +3,10 @@
 
 use proptest::prelude::{ProptestConfig, Strategy, any, prop, prop_oneof, proptest};
 use proptest::test_runner::RngSeed;
+use strandline_core::base::SyncPolicy;
+use strandline_core::storage::{CorrectedBit, EventDraft, InvalidRange, SalvageStep, SalvagedSegment};
 use strandline_core::{
-    Config, CorrectedBit, EventDraft, EventFraming, Framing, InvalidRange, RecordFraming, SalvageStep,
-    SalvagedSegment, SegmentFile, SegmentId, SegmentSalvage, Seq, SyncPolicy,
+    Config, EventFraming, Framing, RecordFraming, SegmentFile, SegmentId, SegmentSalvage, Seq,
 };
 
 use crate::disk::{Disk, at, close, drain, open, small};

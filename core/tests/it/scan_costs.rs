@@ -1,12 +1,13 @@
 //! What scans and searches may skip, and how much they read and copy.
 
 use bytes::Bytes;
+use strandline_core::base::{IoFailure, Verify};
 use strandline_core::directory::tail::{Files, Follow, FollowStep};
-use strandline_core::manifest::Manifest;
-use strandline_core::side::StoredIndex;
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::side::StoredIndex;
+use strandline_core::storage::{EventDraft, ScanOptions, ScanStep, StartPoint, Verdict};
 use strandline_core::{
-    Config, EventDraft, EventFraming, Framing, IoFailure, Listing, ReadRequest, ReadUpTo, RecordFraming,
-    Report, Scan, ScanOptions, ScanStep, Seq, StartPoint, Verdict, Verify,
+    Config, EventFraming, Framing, Listing, ReadRequest, ReadUpTo, RecordFraming, Report, Scan, Seq,
 };
 
 use crate::disk::{Disk, at, close, drain, open, scan_all, small};

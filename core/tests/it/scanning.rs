@@ -3,10 +3,12 @@
 //! A mark is a frame that states which records were durable when it was written.
 
 use bytes::Bytes;
+use strandline_core::base::{RecoveryPolicy, Verify};
+use strandline_core::storage::{Mark, Proof, Refusal, ScanOptions, ScanStep, StartPoint, Verdict};
+use strandline_core::verdict::Diagnosis;
 use strandline_core::{
-    Config, Cursor, CursorStep, EventFraming, Framing, Mark, Proof, ReadError, ReadRequest, ReadUpTo,
-    RecordFraming, RecoveryPolicy, Refusal, Scan, ScanOptions, ScanStep, SegmentId, Seq, StartPoint, Verdict,
-    Verify, View, verdict::Diagnosis,
+    Config, Cursor, CursorStep, EventFraming, Framing, ReadError, ReadRequest, ReadUpTo, RecordFraming, Scan,
+    SegmentId, Seq, View,
 };
 
 use crate::disk::{Disk, at, drain, open, read_from, scan, scan_all, small};

@@ -1,10 +1,8 @@
 //! Reading from a number or a time, and the batches that readers get.
 
 use bytes::Bytes;
-use strandline_core::{
-    Batch, Config, EventDraft, EventFraming, Framing, RecordFraming, Scan, ScanOptions, ScanStep, Seq,
-    StartPoint, Verdict,
-};
+use strandline_core::storage::{Batch, EventDraft, ScanOptions, ScanStep, StartPoint, Verdict};
+use strandline_core::{Config, EventFraming, Framing, RecordFraming, Scan, Seq};
 
 use crate::disk::{Disk, at, drain, open, small};
 
@@ -106,7 +104,7 @@ fn a_scan_of_the_tail_notices_a_misplaced_last_mark() {
     let verdict = |disk: &Disk| {
         let mut step = Scan::<EventFraming>::start(
             disk.listing(),
-            ScanOptions { verify: strandline_core::Verify::Tail, ..ScanOptions::default() },
+            ScanOptions { verify: strandline_core::base::Verify::Tail, ..ScanOptions::default() },
         );
         loop {
             step = match step {
@@ -141,7 +139,7 @@ fn a_manifest_decides_which_trims_and_times_of_marks_count() {
         (70, 0, 1, 300, false, 50),
         (70, 0, 2, 300, true, 1),
     ] {
-        let mut manifest = strandline_core::manifest::Manifest::default();
+        let mut manifest = strandline_core::storage::manifest::Manifest::default();
         [manifest.trimmed, manifest.undone, manifest.oldest] = [trimmed, undone, oldest].map(Seq::new);
         (manifest.understated, manifest.newest) = (Some(at(understated)), newest.filter(|_| has_newest));
         let read = |request: strandline_core::ReadRequest| {

@@ -7,10 +7,13 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
+use strandline_core::base::{IoCause, IoFailure, IoOperation};
+use strandline_core::storage::{
+    Condition, EventDraft, Filter, History, IndexBuilder, LOST_TYPE, SelectionCursor, SelectionEnd,
+    SelectionStep, Unmet,
+};
 use strandline_core::{
-    Condition, Config, Cursor, CursorStep, EventDraft, EventFraming, Filter, Framing, History, IndexBuilder,
-    IoCause, IoFailure, IoOperation, Journal, LOST_TYPE, ReadError, ReadRequest, ReadUpTo, SelectionCursor,
-    SelectionEnd, SelectionStep, Seq, Unmet,
+    Config, Cursor, CursorStep, EventFraming, Framing, Journal, ReadError, ReadRequest, ReadUpTo, Seq,
 };
 
 use crate::disk::{Disk, at, drain, open, small};

@@ -5,22 +5,20 @@ use std::ops::Range;
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use strandline_core::bus::{BusConfig, Restore, TrimLimits};
-use strandline_core::side::{
+use strandline_core::base::{IoCause, IoFailure, IoOperation, Monotonic, Verify};
+use strandline_core::bus::{BusConfig, DiskUsage, Restore, TrimLimits};
+use strandline_core::storage::side::{
     Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable, SideFile, StoredIndex,
 };
-use strandline_core::{
-    Config, DiskUsage, Effect, EventDraft, EventFraming, Filter, Framing, IoCause, IoFailure, IoOperation,
-    Journal, LOST_TYPE, Monotonic, Report, Scan, ScanOptions, ScanStep, SegmentId, SegmentView, Seq, Verify,
-    View,
-};
+use strandline_core::storage::{EventDraft, Filter, LOST_TYPE, ScanOptions, ScanStep, SegmentView};
+use strandline_core::{Config, Effect, EventFraming, Framing, Journal, Report, Scan, SegmentId, Seq, View};
 
 use crate::disk::{Disk, answer, at, close, drain, open, scan, scan_all, small, take, take_one};
 
 type Events = View<EventFraming>;
 
 const INDEXED: ScanOptions = ScanOptions {
-    policy: strandline_core::RecoveryPolicy::Standard,
+    policy: strandline_core::base::RecoveryPolicy::Standard,
     verify: Verify::All,
     block_bytes: 512,
     index_events: Some(3),

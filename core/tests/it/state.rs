@@ -1,10 +1,9 @@
 //! The state of a journal while effects are outstanding. An effect is a disk operation that the journal
 //! requests.
 
-use strandline_core::{
-    AppendError, Config, Effect, Framing, IoCause, IoFailure, IoOperation, Journal, Output, Poison, Proof,
-    RecordFraming, SegmentId, Seq, SyncPolicy, Verdict,
-};
+use strandline_core::base::{IoCause, IoFailure, IoOperation, SyncPolicy};
+use strandline_core::storage::{AppendError, Poison, Proof, Verdict};
+use strandline_core::{Config, Effect, Framing, Journal, Output, RecordFraming, SegmentId, Seq};
 
 use crate::disk::{Disk, answer, at, close, drain, open, payloads, scan_all, small, take, take_one};
 

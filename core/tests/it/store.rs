@@ -4,11 +4,14 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use strandline_core::base::{CommitId, IoCause, IoFailure, IoOperation, Verify};
 use strandline_core::directory::{Accepts, Intent, Opening, Survey};
+use strandline_core::storage::{
+    EventDraft, Filter, History, Position, Query, ScanOptions, SelectionCursor, SelectionEnd, SelectionStep,
+};
 use strandline_core::{
-    Answer, CommitId, Config, Effect, EventDraft, EventFraming, Filter, Framing, History, IoCause, IoFailure,
-    IoOperation, Journal, JournalName, Position, Query, ReadError, ReadRequest, RecoveryStep, ScanOptions,
-    SelectionCursor, SelectionEnd, SelectionStep, Seq, Verify, View,
+    Answer, Config, Effect, EventFraming, Framing, Journal, JournalName, ReadError, ReadRequest,
+    RecoveryStep, Seq, View,
 };
 
 use crate::disk::{Disk, at, drain, open, scan, small};

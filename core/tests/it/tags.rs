@@ -4,12 +4,12 @@ use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use strandline_core::directory::copy::Copied as _;
-use strandline_core::side::StoredIndex;
-use strandline_core::{
-    AppendError, Condition, ConditionError, Config, DraftError, EventDraft, EventFraming, Filter, Framing,
-    Journal, Links, OwnedDraft, Query, RecordFraming, SelectionCursor, SelectionEnd, SelectionStep, Seq,
-    Unmet, View, newer_version,
+use strandline_core::storage::side::StoredIndex;
+use strandline_core::storage::{
+    AppendError, Condition, ConditionError, DraftError, EventDraft, Filter, Links, OwnedDraft, Query,
+    SelectionCursor, SelectionEnd, SelectionStep, Unmet, newer_version,
 };
+use strandline_core::{Config, EventFraming, Framing, Journal, RecordFraming, Seq, View};
 
 use crate::disk::{Disk, at, drain, open, small};
 

@@ -1,8 +1,8 @@
 //! Version 1 has no marks, so later records have to distinguish corruption from a torn write.
 
+use strandline_core::storage::{EventDraft, ScanOptions, ScanStep, Verdict};
 use strandline_core::{
-    EventDraft, EventFraming, Framing as _, Listing, RecordFraming, Scan, ScanOptions, ScanStep, SegmentFile,
-    SegmentId, Seq, Timestamp, Verdict,
+    EventFraming, Framing as _, Listing, RecordFraming, Scan, SegmentFile, SegmentId, Seq, Timestamp,
 };
 
 use crate::salvage::{Sample, frames, segment};

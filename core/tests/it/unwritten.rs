@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use strandline_core::decide::Seen;
-use strandline_core::{
-    CommitId, Condition, ConditionError, Config, Effect, EffectId, EventDraft, LOST_TYPE, Output, OwnedDraft,
-    Position, Query, Seq, Unmet,
+use strandline_core::base::{CommitId, EffectId};
+use strandline_core::storage::decide::Seen;
+use strandline_core::storage::{
+    Condition, ConditionError, EventDraft, LOST_TYPE, OwnedDraft, Position, Query, Unmet,
 };
+use strandline_core::{Config, Effect, Output, Seq};
 
 use crate::choices::{Choices, matches};
 use crate::disk::{answer, at};

@@ -2,7 +2,8 @@
 //!
 //! Marks need space too. A mark is a frame that states which records were durable when it was written.
 
-use strandline_core::{Config, Effect, Journal, Output, RecordFraming, Seq, Shortage};
+use strandline_core::base::Shortage;
+use strandline_core::{Config, Effect, Journal, Output, RecordFraming, Seq};
 
 use crate::disk::{Disk, answer, at, drain, idle, open, small, take};
 
@@ -63,8 +64,10 @@ fn a_waiting_record_is_kept_while_a_removal_is_pending() {
 fn a_poisoned_journal_does_not_wait_for_space() {
     let mut disk = Disk::default();
     let mut journal = full(&mut disk);
-    let failure =
-        strandline_core::IoFailure::new(strandline_core::IoOperation::Write, strandline_core::IoCause::Other);
+    let failure = strandline_core::base::IoFailure::new(
+        strandline_core::base::IoOperation::Write,
+        strandline_core::base::IoCause::Other,
+    );
     journal.poison_now(failure);
     assert!(!journal.needs_trim());
     assert_eq!(journal.view().first(), Seq::ZERO);

@@ -74,8 +74,23 @@ struct Entry<'a> {
 }
 
 impl Access {
+    /// Returns the access for the secret of a server without tokens. Logs call it `secret`.
+    pub(crate) fn of_secret(secret: &str) -> Result<Self, AccessError> {
+        if !Self::is_token(secret) || Self::is_placeholder(secret) {
+            return Err(AccessError(Fault::Secret));
+        }
+        let grant = Grant { name: "secret".into(), role: Role::Admin };
+        Ok(Self { grants: BTreeMap::from([(Digest::of(secret), grant)]) })
+    }
+
+    pub(super) fn grant(&self, digest: &Digest) -> Option<&Grant> {
+        self.grants.get(digest)
+    }
+}
+
+#[doc(hidden)]
+impl Access {
     /// Returns the access for one token that has all rights. Logs call it `token-file`. A placeholder gets none.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_token(token: &str) -> Self {
         if Self::is_placeholder(token) {
@@ -88,24 +103,13 @@ impl Access {
         Self { grants: BTreeMap::from([(Digest::of(token), grant)]) }
     }
 
-    /// Returns the access for the secret of a server without tokens. Logs call it `secret`.
-    pub(crate) fn of_secret(secret: &str) -> Result<Self, AccessError> {
-        if !Self::is_token(secret) || Self::is_placeholder(secret) {
-            return Err(AccessError(Fault::Secret));
-        }
-        let grant = Grant { name: "secret".into(), role: Role::Admin };
-        Ok(Self { grants: BTreeMap::from([(Digest::of(secret), grant)]) })
-    }
-
     /// Returns whether a server can require this token.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_token(text: &str) -> bool {
         text.len() >= TOKEN_BYTES_MIN && text.bytes().all(|byte| byte.is_ascii_graphic())
     }
 
     /// Returns whether a token looks like the placeholder of a template, which is easy to guess.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_placeholder(token: &str) -> bool {
         let is_variable =
@@ -121,15 +125,10 @@ impl Access {
     ///
     /// # Errors
     /// Returns an [`AccessError`] if the text is not valid.
-    #[doc(hidden)]
     pub fn strongest_token(text: &str) -> Result<&str, AccessError> {
         let entries = entries(text)?;
         let strongest = entries.iter().rev().max_by_key(|entry| entry.grant.role);
         strongest.map(|entry| entry.token).ok_or(AccessError(Fault::Empty))
-    }
-
-    pub(super) fn grant(&self, digest: &Digest) -> Option<&Grant> {
-        self.grants.get(digest)
     }
 }
 

@@ -7,7 +7,7 @@ use axum::http::Response;
 use axum::http::header::ACCEPT;
 use bytes::Bytes;
 use serde_json::value::RawValue;
-use strandline_core::{Filter, HistoryId};
+use strandline_core::storage::{Filter, HistoryId};
 
 use super::error::ClientError;
 use super::refusal::foreign;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use strandline::tools::Timer as _;
-use strandline_core::Monotonic;
+use strandline_core::base::Monotonic;
 use strandline_core::remote::{Endpoint, Routing, ServerAddress, hide_secrets};
 
 use super::connect::{Address, Connect, Host};

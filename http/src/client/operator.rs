@@ -57,7 +57,6 @@ impl Client {
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the server refuses the request or does not answer.
-    #[doc(hidden)]
     pub async fn first_retained(&self) -> Result<u64, ClientError> {
         #[derive(Deserialize)]
         struct Journal {
@@ -70,7 +69,6 @@ impl Client {
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the server refuses the request or does not answer.
-    #[doc(hidden)]
     pub async fn event_ids(&self) -> Result<EventIds, ClientError> {
         #[derive(Deserialize)]
         struct Journal {
@@ -102,7 +100,6 @@ impl Client {
     ///
     /// # Errors
     /// Returns the errors of that call.
-    #[doc(hidden)]
     pub async fn compact_as<T: DeserializeOwned>(&self, request: &CompactRequest) -> Result<T, ClientError> {
         let bad = |error: serde_json::Error| ClientError::Answer(error.to_string());
         let body = serde_json::to_vec(request).map_err(bad)?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use fastrand::Rng;
-use strandline_core::Monotonic;
+use strandline_core::base::Monotonic;
 use strandline_core::remote::{
     Attempts, BackgroundTask, Limits, Peer, Probed, Purpose, Routing, Traffic, Verdict,
 };

@@ -176,7 +176,8 @@ fn with_sequence(json: &str, seq: Seq) -> String {
 
 #[cfg(test)]
 mod tests {
-    use strandline_core::{Event, Timestamp};
+    use strandline_core::Timestamp;
+    use strandline_core::storage::Event;
 
     use super::*;
 

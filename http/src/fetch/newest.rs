@@ -7,8 +7,9 @@
 use std::ops::ControlFlow;
 
 use strandline::bus::{EventQuery, Found};
+use strandline_core::Seq;
+use strandline_core::storage::Query;
 use strandline_core::store::EventIds;
-use strandline_core::{Query, Seq};
 
 use super::batch::{Batch, PageItem, affects_load};
 use super::unreadable;

@@ -3,7 +3,8 @@
 use form_urlencoded::Serializer;
 use jiff::SignedDuration;
 use strandline::bus::EventQuery;
-use strandline_core::{Filter, Query, Seq, Timestamp};
+use strandline_core::storage::{Filter, Query};
+use strandline_core::{Seq, Timestamp};
 
 use crate::parameters::{Parameters, sequence, write_filter};
 use crate::problem::Problem;

@@ -4,8 +4,9 @@ pub(crate) mod own_store;
 pub(crate) mod served_trim;
 mod trim;
 
+use strandline_core::Timestamp;
+use strandline_core::storage::Filter;
 use strandline_core::store::named::{CHECKPOINT_TYPE, NAMES_TYPE};
-use strandline_core::{Filter, Timestamp};
 
 pub use trim::{FollowerEffect, FollowerTrim, StrandedFollower};
 

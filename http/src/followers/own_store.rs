@@ -6,9 +6,10 @@ use std::sync::Arc;
 use strandline::AppendError;
 use strandline::bus::{EventQuery, Found};
 use strandline::tools::append_failure;
+use strandline_core::Seq;
+use strandline_core::storage::{Condition, OwnedDraft, Position, Query};
 use strandline_core::store::named::{Matches, Search, Store};
 use strandline_core::store::{Cause, Failure, LookedUp, Place};
-use strandline_core::{Condition, OwnedDraft, Position, Query, Seq};
 
 use super::events_of_followers;
 use crate::backend::Backend;

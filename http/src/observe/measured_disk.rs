@@ -9,7 +9,8 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-use strandline::{Disk, DiskFile, DiskLayer};
+use strandline::Disk;
+use strandline::disk::{DiskFile, DiskLayer};
 
 /// Histograms of the time of each sync, and of the bytes of each write. A commit is one write and one sync.
 #[derive(Clone, Debug)]

@@ -15,7 +15,7 @@ use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use serde::Serialize;
-use strandline::tools::DiskSpace;
+use strandline::disk::DiskSpace;
 
 use crate::access::{Caller, Role};
 use crate::backend::{Backend, JournalStatus};

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use strandline::AppendError;
-use strandline::tools::DiskSpace;
+use strandline::disk::DiskSpace;
 use tokio::time::Instant;
 
 use crate::problem::Problem;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
-use strandline::tools::DiskSpace;
+use strandline::disk::DiskSpace;
 
 /// The space at the last request for the metrics.
 #[derive(Clone, Debug, Default)]

@@ -8,8 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use futures_util::future::FutureExt as _;
 use sha2::{Digest as _, Sha256};
 use strandline::random_seed;
-use strandline_core::side::{Identity, RecentIds, Repetition};
-use strandline_core::{Condition, OwnedDraft, ReadError, Seq};
+use strandline_core::storage::side::{Identity, RecentIds, Repetition};
+use strandline_core::storage::{Condition, OwnedDraft};
+use strandline_core::{ReadError, Seq};
 use tokio::sync::oneshot;
 
 use super::atomic::{self, BatchError, StoredBatch};

@@ -7,7 +7,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, Uri};
 use strandline::bus::{BusSettings, EventBus, Retention};
 use strandline::{AppendError, Directory};
-use strandline_core::{EventDraft, Filter};
+use strandline_core::storage::{EventDraft, Filter};
 use tempfile::TempDir;
 
 use super::*;

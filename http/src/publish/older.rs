@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use strandline::bus::EventBus;
 use strandline::tools::{Identities, NewIdentities, SharedJournal};
-use strandline_core::side::Identity;
+use strandline_core::storage::side::Identity;
 use strandline_core::{ReadError, Seq};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -24,7 +24,6 @@ pub(super) const RENEWAL: Duration = Duration::from_secs(1);
 const INLINE_MAX: usize = 64;
 
 /// The identities of all retained events before some number, which only rises. A node shares them with its server.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct OlderIds(Arc<SharedIds>);
 

@@ -12,8 +12,9 @@ use serde::de::{Error as _, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use strandline::AppendError;
+use strandline_core::base::PAYLOAD_BYTES_MAX;
+use strandline_core::storage::{DraftError, OwnedDraft};
 use strandline_core::store::check_unforged;
-use strandline_core::{DraftError, OwnedDraft, PAYLOAD_BYTES_MAX};
 
 use super::atomic::Atomic;
 use super::validate;

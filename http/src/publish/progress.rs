@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use strandline::AppendError;
 use strandline_core::Seq;
-use strandline_core::side::Identity;
+use strandline_core::storage::side::Identity;
 use tokio::sync::oneshot;
 
 use super::dedup::Published;

@@ -4,8 +4,9 @@ use std::ops::ControlFlow;
 
 use axum::http::StatusCode;
 use strandline::bus::{EventQuery, Found, GapReason};
-use strandline_core::side::repeats_cloud_event;
-use strandline_core::{Filter, OwnedDraft, Seq};
+use strandline_core::Seq;
+use strandline_core::storage::side::repeats_cloud_event;
+use strandline_core::storage::{Filter, OwnedDraft};
 
 use crate::backend::Backend;
 use crate::fetch::unreadable;

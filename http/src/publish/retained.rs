@@ -3,8 +3,9 @@
 use std::ops::ControlFlow;
 
 use strandline::bus::{EventQuery, Found};
-use strandline_core::side::{Identity, RecentIds};
-use strandline_core::{Event, Filter, ReadError, Seq};
+use strandline_core::storage::side::{Identity, RecentIds};
+use strandline_core::storage::{Event, Filter};
+use strandline_core::{ReadError, Seq};
 
 use super::dedup::event_identity;
 use crate::backend::Backend;

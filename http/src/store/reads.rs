@@ -4,10 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use strandline::bus::EventBus;
-use strandline::tools::DiskSpace;
+use strandline::disk::DiskSpace;
+use strandline_core::Seq;
 use strandline_core::remote::{ServedStore, Wake};
+use strandline_core::storage::Condition;
 use strandline_core::store::{Failure, LookedUp, Place, Request};
-use strandline_core::{Condition, Seq};
 
 use crate::backend::blocking;
 use crate::transport::BoxFuture;

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use strandline::AppendError;
 use strandline::tools::{Boxed, SharedTurn, SharedTurns, Timer, append_failure};
+use strandline_core::Seq;
+use strandline_core::base::Monotonic;
 use strandline_core::cluster::Health;
 use strandline_core::remote::{
     Expectation, KeptTurns, Proofs, Reply, ServedStore, Serving, Stamp, Statement, Step, Wake,
 };
+use strandline_core::storage::{Condition, DraftError};
 use strandline_core::store::{Cause, Failure, Place, Request, StoreAnswer};
-use strandline_core::{Condition, DraftError, Monotonic, Seq};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 

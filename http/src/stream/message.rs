@@ -6,8 +6,9 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use strandline::bus::SubscriptionGap;
+use strandline_core::Seq;
+use strandline_core::storage::{Event, RESERVED_TYPES};
 use strandline_core::store::EventIds;
-use strandline_core::{Event, RESERVED_TYPES, Seq};
 
 use crate::cloud_event::{CloudEvent, ERASED, Envelope, with_member};
 use crate::fetch::GAP_TYPE;

@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use strandline_core::Seq;
+use strandline_core::storage::Event;
 use strandline_core::store::EventIds;
-use strandline_core::{Event, Seq};
 use tokio::time::Instant;
 
 use super::message::encode_event;

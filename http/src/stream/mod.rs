@@ -22,7 +22,8 @@ use futures_util::stream::{self, StreamExt as _};
 use message::{BEFORE_FIRST, Notice};
 use message_cache::{NoRoom, Queue};
 use strandline::bus::{AckMode, Filter, GapReason, Received, SubscribeRequest, SubscriptionGap};
-use strandline_core::{HistoryId, ReadError, Seq};
+use strandline_core::storage::HistoryId;
+use strandline_core::{ReadError, Seq};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde_json::json;
+use strandline::disk::StdDisk;
 use strandline::tools::{Destination, SalvageSource, known_journals};
-use strandline::{Config, Disk, Seq, StdDisk};
+use strandline::{Config, Disk, Seq};
 use strandline_http::client::{ClientError, Unchanged};
 
 use crate::server::{Answer, Running, answered, with_server, with_threads};
@@ -162,7 +163,7 @@ fn a_condition_from_before_a_copy_is_refused_only_if_its_number_was_reused() {
         let (_, undone) = running.client().load(&before).await.unwrap();
         let restore = |path: &Path| {
             std::fs::remove_dir_all(path).unwrap();
-            strandline::restore_directory(backup.path(), path, None).unwrap();
+            strandline::maintenance::restore_directory(backup.path(), path, None).unwrap();
         };
         let running = running.restart_after(restore).await;
         let client = running.client();

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 use serde_json::{Value, json};
 use strandline::bus::EventBus;
+use strandline::disk::{DiskFile, DiskLayer, StdDisk};
 use strandline::tools::codes::{BROKEN_DISK, NO_SPACE};
-use strandline::{Disk, DiskFile, DiskLayer, OwnedDraft, Seq, StdDisk, Timestamp};
+use strandline::{Disk, OwnedDraft, Seq, Timestamp};
 use strandline_core::store::named::{CHECKPOINT_TYPE, Name, NameList};
 use strandline_http::{ConnectionLimits, ServerSettings};
 

@@ -65,7 +65,7 @@ fn numbers_from_before_a_restore_pass_no_condition_and_select_no_page() {
         let (_, old) = running.client().load(&Unchanged::new(&["/a"], 0, None)).await.unwrap();
         let restore = |path: &std::path::Path| {
             std::fs::remove_dir_all(path).unwrap();
-            strandline::restore_directory(backup.path(), path, None).unwrap();
+            strandline::maintenance::restore_directory(backup.path(), path, None).unwrap();
         };
         let running = running.restart_after(restore).await;
         publish(&running, 4);

@@ -49,7 +49,7 @@ fn subscribers_get_a_gap_after_a_restore_although_new_events_have_passed_them() 
 
         let restore = |path: &std::path::Path| {
             std::fs::remove_dir_all(path).unwrap();
-            strandline::restore_directory(backup.path(), path, None).unwrap();
+            strandline::maintenance::restore_directory(backup.path(), path, None).unwrap();
         };
         let server = server.restart_after(restore).await;
         connection.redirect_to(&server);

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use strandline::bus::{BusSettings, EventBus};
-use strandline::{Config, Directory, Disk, StdDisk};
+use strandline::disk::StdDisk;
+use strandline::{Config, Directory, Disk};
 use strandline_http::client::{Client, ClientError};
 use strandline_http::{Backend, BusStopped, ConnectionLimits, Server, ServerSettings};
 use strandline_testkit::{PATIENCE, ReservedPort};

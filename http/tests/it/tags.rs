@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 use strandline::{Filter, OwnedDraft, Query, Seq};
-use strandline_http::client::{Batcher, ClientError, Received, SubscribeRequest, Unchanged};
+use strandline_http::client::{ClientError, Received, SubscribeRequest, Unchanged};
 use strandline_http::cloud_event::{CloudEvent, encode_tags};
+use strandline_http::tools::Batcher;
 
 use crate::fetching::{BATCH, numbers, page};
 use crate::server::{Answer, Running, with_server};

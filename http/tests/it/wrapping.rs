@@ -8,8 +8,8 @@ use strandline::bus::{
     SubscriptionId, SubscriptionStatus, TrimLimits,
 };
 use strandline::{AppendError, Condition, Directory, Event, OwnedDraft, Query, ReadError, Seq};
-use strandline_core::HistoryId;
 use strandline_core::cluster::Health;
+use strandline_core::storage::HistoryId;
 use strandline_http::client::{Client, Unchanged};
 use strandline_http::{
     Backend, BatchError, ConnectionLimits, JournalStatus, Server, ServerSettings, StoreHandle,

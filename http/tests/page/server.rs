@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use strandline::bus::{BusSettings, EventBus};
-use strandline::tools::DiskSpace;
-use strandline::{Directory, Disk, DiskLayer, EventDraft, StdDisk};
+use strandline::disk::{DiskLayer, DiskSpace, StdDisk};
+use strandline::{Directory, Disk, EventDraft};
 use strandline_http::{ConnectionLimits, Guard, Server, ServerSettings};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;

@@ -6,11 +6,12 @@ use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use strandline::core::base::Monotonic;
 use strandline::core::bus::{BusConfig, Delivery, Restore, SubscribeRequest};
-use strandline::core::{Filter, Monotonic};
+use strandline::core::storage::Filter;
+use strandline::maintenance::{Inspection, View};
 use strandline::{
-    Config, Directory, EventDraft, EventFraming, Inspection, Journal, JournalName, ScanOptions, Seq,
-    Timestamp, View, inspect,
+    Config, Directory, EventDraft, EventFraming, Journal, JournalName, ScanOptions, Seq, Timestamp, inspect,
 };
 
 use crate::workloads::{NAME, Sizes, done, megabytes, per_second};

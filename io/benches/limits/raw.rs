@@ -5,7 +5,8 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use strandline::{Access, Disk as _, StdDisk};
+use strandline::disk::StdDisk;
+use strandline::{Access, Disk as _};
 
 const READ_BUFFER: usize = 256 * 1024;
 

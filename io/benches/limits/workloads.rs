@@ -7,7 +7,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use strandline::{Directory, Journal, ReadStep, inspect};
-use strandline_core::{Config, JournalName, ReadUpTo, RecordFraming, ScanOptions, Seq, SyncPolicy};
+use strandline_core::base::SyncPolicy;
+use strandline_core::storage::ScanOptions;
+use strandline_core::{Config, JournalName, ReadUpTo, RecordFraming, Seq};
 
 use crate::Figures;
 use crate::raw;

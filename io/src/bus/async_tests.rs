@@ -9,7 +9,9 @@ use std::sync::mpsc::{Sender, channel};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
-use strandline_core::{Condition, Config, EventFraming, IoCause, OwnedDraft, ReadError, ReadUpTo};
+use strandline_core::base::IoCause;
+use strandline_core::storage::{Condition, OwnedDraft};
+use strandline_core::{Config, EventFraming, ReadError, ReadUpTo};
 
 use super::lifecycle::SubscriptionState;
 use super::tests::{draft, open, open_with};

@@ -1,7 +1,8 @@
 //! The errors of an event bus.
 
 use strandline_core::bus::{AcknowledgeError, RestoreError, SubscribeError};
-use strandline_core::{ReadError, RecoveryError, Refusal, Seq};
+use strandline_core::storage::{RecoveryError, Refusal};
+use strandline_core::{ReadError, Seq};
 
 use crate::directory::open::error::OpenError;
 use crate::journal::error::{AppendError, FlushError};
@@ -40,15 +41,13 @@ pub enum EventBusError {
     #[error("the cluster has not confirmed the request, so send it again, to any node: {0}")]
     Unconfirmed(Box<str>),
     /// A size limit would drop events, but free no space. Nothing was dropped.
-    #[doc(hidden)]
     #[error(transparent)]
     FreesNothing(#[from] strandline_core::bus::FreesNothing),
     /// A limit on the age or size would drop events of a store. Nothing was dropped.
-    #[doc(hidden)]
     #[error(transparent)]
     DropsTagged(#[from] strandline_core::directory::DropsTagged),
     /// The directory is a backup, which stores neither a subscription nor a trim.
-    #[error("{}", strandline_core::DraftError::Backup)]
+    #[error("{}", strandline_core::storage::DraftError::Backup)]
     Backup,
 }
 
@@ -127,7 +126,7 @@ pub enum BusOpenError {
     Thread(std::io::Error),
     /// A segment is much larger than the size limit allows, and cannot be split. No event is lost.
     #[error("journal `event-journal`: a large segment cannot be split: {0}; {next}, or remove the size limit", next = .0.remedy())]
-    Split(strandline_core::IoFailure),
+    Split(strandline_core::base::IoFailure),
 }
 
 impl BusOpenError {

@@ -40,7 +40,7 @@ fn a_backup_of_a_bus_includes_its_subscriptions() {
     bus.publish(draft(b"x")).unwrap();
     assert_eq!(bus.backup(root.path()).unwrap().events.end, Seq::new(12));
     let restored = tempfile::tempdir().unwrap();
-    crate::restore_directory(root.path(), restored.path(), None).unwrap();
+    crate::maintenance::restore_directory(root.path(), restored.path(), None).unwrap();
     let copy = EventBus::open(restored.path()).unwrap();
     let mut billing = copy.subscribe(SubscribeRequest::durable("billing")).unwrap();
     let Received::Events(batch) = billing.recv(Some(Duration::ZERO)).unwrap() else {
@@ -221,5 +221,9 @@ fn manifests_that_a_full_disk_has_delayed_still_belong_together() {
     disk.inject("create", Fault::Error(ENOSPC), 2);
     open(&disk).close().unwrap();
     assert_eq!(disk.names().iter().filter(|name| name.ends_with(".manifest")).count(), 2);
-    assert_eq!(crate::tools::faults_of(&crate::open_to_read(disk.path()).unwrap()).unwrap(), []);
+    assert_eq!(
+        crate::tools::faults_of(&crate::directory::inspect::as_opened::open_to_read(disk.path()).unwrap())
+            .unwrap(),
+        []
+    );
 }

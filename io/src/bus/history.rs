@@ -1,6 +1,6 @@
 //! The history of a bus, which distinguishes events that have the same number.
 
-use strandline_core::HistoryId;
+use strandline_core::storage::HistoryId;
 
 use super::{EventBus, EventBusError, SubscribeRequest, Subscriber};
 

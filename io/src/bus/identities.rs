@@ -6,10 +6,11 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-use strandline_core::side::{
+use strandline_core::storage::SegmentView;
+use strandline_core::storage::side::{
     Fingerprint, Identify, Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable, SideFile,
 };
-use strandline_core::{Cursor, CursorStep, ReadError, ReadUpTo, SegmentView, Seq};
+use strandline_core::{Cursor, CursorStep, ReadError, ReadUpTo, Seq};
 
 use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::directory::open::parallel::for_each_segment;

@@ -3,11 +3,13 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use strandline_core::bus::TrimReason;
 use strandline_core::directory::LimitsFrom;
 use strandline_core::remote::{ServedStore, StoreIdentity};
-use strandline_core::side::Identify;
+use strandline_core::storage::side::Identify;
+use strandline_core::storage::{History, HistoryId, Query};
 use strandline_core::store::EventIds;
-use strandline_core::{EventFraming, History, HistoryId, Query, ReadError, Seq, TrimReason, View};
+use strandline_core::{EventFraming, ReadError, Seq, View};
 
 use super::identities::{Identities, SharedJournal};
 use super::{

@@ -5,10 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use strandline_core::base::SyncPolicy;
 use strandline_core::bus::SizeRules;
 use strandline_core::directory::LimitsFrom;
-use strandline_core::manifest::BusLimits;
-use strandline_core::{JournalName, Report, SyncPolicy};
+use strandline_core::storage::manifest::BusLimits;
+use strandline_core::{JournalName, Report};
 
 use super::opening::{OpenedBus, index_policy, open_bus};
 use super::recording::Records;

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use strandline_core::base::Verify;
 use strandline_core::bus::{Restore, SizeRules};
 use strandline_core::directory::copy::Split;
 use strandline_core::directory::{
     Accepts, Budget, BusRefusal, EVENT_JOURNAL, Intent, LimitsFrom, ManifestState, SUBSCRIPTIONS, check_bus,
     keeps_all,
 };
-use strandline_core::manifest::BusLimits;
-use strandline_core::side::IndexHome;
-use strandline_core::{Config, EventFraming, JournalName, RecordFraming, SegmentId, Seq, Verify};
+use strandline_core::storage::manifest::BusLimits;
+use strandline_core::storage::side::IndexHome;
+use strandline_core::{Config, EventFraming, JournalName, RecordFraming, SegmentId, Seq};
 
 use super::settings::budget;
 use super::{BusOpenError, BusSettings};

@@ -5,7 +5,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use strandline_core::{DiskUsage, JournalName, Seq};
+use strandline_core::bus::DiskUsage;
+use strandline_core::{JournalName, Seq};
 
 use super::open::SUBSCRIPTIONS;
 use super::{EventBusError, SharedBus};

@@ -1,8 +1,8 @@
 //! The settings of a bus.
 
-use strandline_core::bus::{BusConfig, SizeRules};
+use strandline_core::Config;
+use strandline_core::bus::{BusConfig, DiskUsage, Retention, SizeRules};
 use strandline_core::directory::Budget;
-use strandline_core::{Config, DiskUsage, Retention};
 
 use super::BusOpenError;
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use strandline_core::{IoCause, IoFailure, IoOperation};
+use strandline_core::base::{IoCause, IoFailure, IoOperation};
 
 use crate::platform;
 

@@ -14,7 +14,8 @@ use crate::disk::{Access, Disk, DiskFile, DiskSpace, Entry, Named};
 /// use std::io;
 /// use std::sync::atomic::{AtomicU64, Ordering};
 ///
-/// use strandline::{Disk, DiskFile, DiskLayer, StdDisk};
+/// use strandline::disk::{DiskFile, DiskLayer, StdDisk};
+/// use strandline::Disk;
 ///
 /// struct Counting {
 ///     disk: StdDisk,
@@ -103,7 +104,6 @@ pub trait DiskLayer: Send + Sync + 'static {
         self.below().sweep();
     }
 
-    #[doc(hidden)]
     fn disk_space(&self) -> Option<DiskSpace> {
         self.below().disk_space()
     }

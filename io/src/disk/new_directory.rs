@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::Path;
 
-use crate::disk::DirectoryError;
+use crate::directory::files::directory::DirectoryError;
 use crate::disk::address::address_in;
 
 /// Checks that a path exists, or may be created. Needs the path as the user has given it, not an absolute one.

@@ -4,7 +4,7 @@ use std::fs::{File, TryLockError};
 use std::io::Read as _;
 use std::path::Path;
 
-use strandline_core::names::SERVER;
+use strandline_core::storage::names::SERVER;
 
 /// The most bytes to read. The address is the first member of the file.
 const BYTES_MAX: u64 = 4 << 10;

@@ -10,7 +10,7 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use strandline_core::names::{FileName, is_removed_name};
+use strandline_core::storage::names::{FileName, is_removed_name};
 
 /// The number of times that a blocked call is repeated. The pauses add up to 1.4 seconds.
 const RETRIES: u32 = 10;

@@ -11,9 +11,9 @@ use strandline_core::Config;
 use strandline_testkit::wait_until;
 
 use crate::disk::test_disk::ENOSPC;
-use crate::disk::{Access, Disk, DiskFile};
+use crate::disk::{Access, Disk, DiskFile, DiskLayer, StdDisk};
 use crate::platform::identity_of;
-use crate::{AppendError, Directory, DiskLayer, RecordJournal, StdDisk};
+use crate::{AppendError, Directory, RecordJournal};
 
 /// The size of a block in bytes. The disk has `BLOCKS` blocks.
 const BLOCK: u64 = 64 * 1024;

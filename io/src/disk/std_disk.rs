@@ -6,12 +6,13 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
-use strandline_core::names::is_removed_name;
+use strandline_core::storage::names::is_removed_name;
 
+use crate::directory::files::directory::DirectoryError;
 use crate::disk::address::address_in;
 use crate::disk::new_directory::check_new_directory;
 use crate::disk::sharing::{patiently, sweep};
-use crate::disk::{Access, DirectoryError, Disk, DiskFile, DiskSpace, Entry, Named, steady};
+use crate::disk::{Access, Disk, DiskFile, DiskSpace, Entry, Named, steady};
 use crate::platform::{self, Folder, Lock};
 
 /// A directory of the operating system's file system. Opening and listing files follows symbolic links.

@@ -245,7 +245,7 @@ fn the_names_of_devices_of_windows_are_ordinary_names() {
 mod windows {
     use std::os::windows::fs::OpenOptionsExt as _;
 
-    use strandline_core::{IoCause, IoOperation};
+    use strandline_core::base::{IoCause, IoOperation};
 
     use super::*;
 
@@ -265,7 +265,8 @@ mod windows {
         let disk = StdDisk::open(root.path()).unwrap();
         drop(disk.create("file").unwrap());
         let kept = fs::File::options().read(true).share_mode(0).open(root.path().join("file")).unwrap();
-        let failure = crate::io_failure(IoOperation::Remove, &disk.remove("file").unwrap_err());
+        let failure =
+            crate::disk::failure::io_failure(IoOperation::Remove, &disk.remove("file").unwrap_err());
         assert_eq!((failure.cause, names(&disk)), (IoCause::InUse, vec!["file".to_string()]));
         drop(kept);
         disk.remove("file").unwrap();
@@ -277,7 +278,8 @@ mod windows {
         let root = tempfile::tempdir().unwrap();
         let disk = StdDisk::open(root.path()).unwrap();
         let _files = ["old", "new"].map(|name| disk.create(name).unwrap());
-        let failure = crate::io_failure(IoOperation::Rename, &disk.rename("new", "old").unwrap_err());
+        let failure =
+            crate::disk::failure::io_failure(IoOperation::Rename, &disk.rename("new", "old").unwrap_err());
         assert_eq!(
             (failure.cause, names(&disk)),
             (IoCause::InUse, vec!["new".to_string(), "old".to_string()])
@@ -328,7 +330,7 @@ fn writing_through_changes_neither_the_bytes_nor_later_writes() {
 fn the_file_of_a_layer_needs_a_copy_if_a_sector_begins_in_the_range() {
     let root = tempfile::tempdir().unwrap();
     let disk = StdDisk::open(root.path()).unwrap();
-    let wrapped = crate::DiskFile::new(disk.create("file").unwrap());
+    let wrapped = crate::disk::DiskFile::new(disk.create("file").unwrap());
     assert!(disk.write_through(&wrapped, 1..512).is_ok());
     for range in [1..513, 0..u64::MAX] {
         assert_eq!(disk.write_through(&wrapped, range).unwrap_err().kind(), ErrorKind::Unsupported);

@@ -11,8 +11,7 @@ pub(crate) use std::os::unix::fs::symlink;
 #[cfg(windows)]
 pub(crate) use std::os::windows::fs::symlink_file as symlink;
 
-use crate::StdDisk;
-use crate::disk::{Access, Disk, DiskFile, Entry, Named};
+use crate::disk::{Access, Disk, DiskFile, Entry, Named, StdDisk};
 pub(crate) use crate::platform::codes::{BROKEN_DISK as EIO, NO_SPACE as ENOSPC, TOO_MANY_FILES as EMFILE};
 
 /// A fault for operations whose log line starts with a given text.

@@ -2,7 +2,8 @@
 
 use std::io::{self, ErrorKind};
 
-use strandline_core::{IoCause, IoFailure, IoOperation, ReadRequest};
+use strandline_core::ReadRequest;
+use strandline_core::base::{IoCause, IoFailure, IoOperation};
 
 use crate::disk::failure::failed;
 use crate::disk::{Disk, DiskFile};

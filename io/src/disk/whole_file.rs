@@ -2,8 +2,8 @@
 
 use std::io::{self, ErrorKind};
 
-use strandline_core::names::FileName;
-use strandline_core::{IoFailure, IoOperation};
+use strandline_core::base::{IoFailure, IoOperation};
+use strandline_core::storage::names::FileName;
 
 use crate::disk::failure::failed;
 use crate::disk::transfer::{read_up_to, write_all};

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use strandline_core::Scope;
+use strandline_core::storage::Scope;
 
 use super::error::StoreError;
 use super::remote::feed::RemoteFeed;

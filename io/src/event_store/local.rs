@@ -5,10 +5,11 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
+use strandline_core::Seq;
 use strandline_core::remote::check_store;
+use strandline_core::storage::{Condition, HistoryId, OwnedDraft, Scope};
 use strandline_core::store::named::LockId;
 use strandline_core::store::{LookedUp, Place, Request, StoreAnswer, check_own_tags};
-use strandline_core::{Condition, HistoryId, OwnedDraft, Scope, Seq};
 
 use super::error::StoreError;
 use crate::bus::EventBus;

@@ -21,9 +21,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use strandline_core::remote::parse_store_id;
+use strandline_core::storage::{Filter, OwnedDraft, Position, Scope};
 use strandline_core::store::erase::Copies;
 use strandline_core::store::{After, Cause, Failure, Read, Request, StoreAnswer};
-use strandline_core::{Config, Filter, OwnedDraft, Position, Scope, Seq};
+use strandline_core::{Config, Seq};
 
 use crate::bus::EventBus;
 use crate::directory::files::directory::Directory;
@@ -93,7 +94,7 @@ impl EventStore {
     /// Fails if the directory is [locked](StoreError::Locked), corrupt or unusable. No event is changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
         let directory = Directory::open(path).map_err(|error| StoreError::of_opening(&error.into()))?;
-        let journal = EventJournal::open_in(&directory, strandline_core::Verify::Quick);
+        let journal = EventJournal::open_in(&directory, strandline_core::base::Verify::Quick);
         Self::unless_node(journal.map_err(|error| StoreError::of_opening(&error))?)
     }
 

@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::iter::FusedIterator;
 
+use strandline_core::Seq;
+use strandline_core::storage::Position;
 use strandline_core::store::{After, Page, Read, Request};
-use strandline_core::{Position, Seq};
 
 use super::EventStore;
 use super::error::StoreError;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-use strandline_core::{Framing, Monotonic};
+use strandline_core::Framing;
+use strandline_core::base::Monotonic;
 
 use crate::journal::shared::Shared;
 

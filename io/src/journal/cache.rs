@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{PoisonError, RwLock};
 
 use bytes::Bytes;
-use strandline_core::side::{EventCache, IndexHome, TierLoad};
-use strandline_core::{EventFraming, ReadRequest, SelectionCursor, SelectionEnd};
+use strandline_core::storage::side::{EventCache, IndexHome, TierLoad};
+use strandline_core::storage::{SelectionCursor, SelectionEnd};
+use strandline_core::{EventFraming, ReadRequest};
 
 use crate::journal::EventJournal;
 use crate::journal::shared::Shared;

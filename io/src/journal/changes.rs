@@ -2,7 +2,8 @@
 
 use std::sync::PoisonError;
 
-use strandline_core::{Framing, Monotonic, Seq, View};
+use strandline_core::base::Monotonic;
+use strandline_core::{Framing, Seq, View};
 
 use crate::journal::Journal;
 use crate::journal::shared::{JournalState, Resume, Shared};

@@ -17,7 +17,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
 use std::task::Waker;
 
-use strandline_core::{CommitId, Completion, Effect, EffectId, Framing, Seq, Shortage};
+use strandline_core::base::{CommitId, EffectId, Shortage};
+use strandline_core::{Completion, Effect, Framing, Seq};
 
 use crate::journal::error::AppendError;
 use crate::journal::shared::{JournalState, Parked, Shared, Wakes};
@@ -438,7 +439,7 @@ impl<F: Framing> Drop for PoisonOnUnwind<'_, F> {
 }
 
 /// Statistics of the acknowledged commits of an open journal. Each commit is one write, and under
-/// [`SyncPolicy::Always`](strandline_core::SyncPolicy::Always) also one sync.
+/// [`SyncPolicy::Always`](strandline_core::base::SyncPolicy::Always) also one sync.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommitCounts {
     /// The number of commits.

@@ -16,8 +16,10 @@
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
-use strandline_core::side::{IndexHome, SummaryBuilder};
-use strandline_core::{CommitId, Config, Framing, Monotonic, SegmentId, SegmentView};
+use strandline_core::base::{CommitId, Monotonic};
+use strandline_core::storage::SegmentView;
+use strandline_core::storage::side::{IndexHome, SummaryBuilder};
+use strandline_core::{Config, Framing, SegmentId};
 
 use crate::journal::commit::LeadUntil;
 use crate::journal::shared::{JournalState, Parked, Shared};

@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Waker};
 
-use strandline_core::{Config, EventDraft, RecordFraming, ScanOptions, Seq, SyncPolicy};
+use strandline_core::base::SyncPolicy;
+use strandline_core::storage::{EventDraft, ScanOptions};
+use strandline_core::{Config, RecordFraming, Seq};
 use strandline_testkit::wait_until;
 
 use crate::bus::{BusSettings, EventBus, Retention, SubscribeRequest};

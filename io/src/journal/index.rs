@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::bus::QueryCursor;
-use strandline_core::side::IndexNeed;
-use strandline_core::{Condition, EventFraming, IndexBuilder, ReadError, Seq, View};
+use strandline_core::storage::side::IndexNeed;
+use strandline_core::storage::{Condition, IndexBuilder};
+use strandline_core::{EventFraming, ReadError, Seq, View};
 
 use crate::journal::EventJournal;
 use crate::journal::error::AppendError;

@@ -10,12 +10,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use strandline_core::{Condition, Config, Filter, OwnedDraft, Query, Seq, Timestamp, Verify};
+use strandline_core::base::Verify;
+use strandline_core::storage::{Condition, Filter, OwnedDraft, Query};
+use strandline_core::{Config, Seq, Timestamp};
 use tempfile::TempDir;
 
-use crate::disk::{Disk, DiskFile, DiskLayer};
+use crate::disk::{Disk, DiskFile, DiskLayer, StdDisk};
 use crate::event_store::remote::link::block_on;
-use crate::{DecideError, Directory, EventJournal, EventStore, OwnedEvent, States, StdDisk, StoreError};
+use crate::raw::DecideError;
+use crate::{Directory, EventJournal, EventStore, OwnedEvent, States, StoreError};
 
 const ACCOUNTS: u64 = 500;
 /// These events fill two segments, and more than 1 MiB of a third one.

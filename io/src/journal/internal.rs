@@ -1,17 +1,20 @@
 //! The calls on a journal that only the server, the nodes of a cluster, the command line and the Python module need.
 
+use std::iter::once;
 use std::ops::Range;
 use std::sync::Arc;
 
 use strandline_core::Journal as Core;
 use strandline_core::directory::{Accepts, Intent};
-use strandline_core::receipt::Receipt;
+use strandline_core::storage::receipt::Receipt;
+use strandline_core::storage::{Condition, EventDraft, OwnedDraft, Position};
 use strandline_core::store::{Failure, LookedUp, Place, Request};
-use strandline_core::{Condition, Config, Framing, OwnedDraft, Position, Report, Seq};
+use strandline_core::{Config, EventFraming, Framing, Report, Seq};
 
 use crate::clock::timestamp;
 use crate::directory::files::directory::Directory;
 use crate::directory::open::error::OpenError;
+use crate::journal::append::all::{AppendAllError, append_batches};
 use crate::journal::append::batch_range;
 use crate::journal::commit::CommitCounts;
 use crate::journal::error::AppendError;
@@ -27,7 +30,6 @@ use crate::threads::effort::Effort;
 const TASK_VALUES_MAX: usize = 64;
 
 /// Makes a journal refuse local writes until it is dropped. It does not keep the journal open.
-#[doc(hidden)]
 #[must_use = "the journal accepts local writes again when this is dropped"]
 pub struct NodeGuard<F: Framing>(Arc<Shared<F>>);
 
@@ -60,6 +62,44 @@ impl<F: Framing> Journal<F> {
     #[must_use]
     pub fn commit_counts(&self) -> CommitCounts {
         self.shared().try_lock().map(|state| state.counted.counts).unwrap_or_default()
+    }
+
+    /// Checks an atomic batch without appending it.
+    ///
+    /// # Errors
+    /// Returns an [`AppendError`] if the journal can never store the batch, or has stopped.
+    pub fn check<'a>(
+        &self,
+        drafts: impl ExactSizeIterator<Item = F::Draft<'a>> + Clone,
+    ) -> Result<(), AppendError> {
+        self.shared().process.check()?;
+        let mut state = self.shared().lock();
+        state.check_poison()?;
+        Ok(state.core()?.check(drafts)?)
+    }
+
+    /// Works like [`append_all`](Self::append_all), but each item is an atomic batch.
+    ///
+    /// # Errors
+    /// Returns an [`AppendAllError`] with the number of records that were acknowledged before the failure.
+    pub fn append_batches<'a>(
+        &self,
+        batches: impl Iterator<Item = impl ExactSizeIterator<Item = F::Draft<'a>> + Clone>,
+    ) -> Result<Option<Seq>, AppendAllError> {
+        append_batches(self.shared(), batches)
+    }
+
+    /// Appends a record like [`append_nowait`](Self::append_nowait), but only if it gets the sequence number
+    /// `seq`. [`append_if_next`](Self::append_if_next) explains when to use this.
+    ///
+    /// # Errors
+    /// Returns [`AppendError::NotNext`] if the next sequence number is not `seq`. Other errors are those of
+    /// [`append_nowait`](Self::append_nowait).
+    pub fn append_nowait_if_next(&self, seq: Seq, draft: F::Draft<'_>) -> Result<Ticket<F>, AppendError> {
+        self.append_with_ticket(|state| {
+            state.check_next(seq)?;
+            state.append_atomic(once(draft))
+        })
     }
 
     /// Reserves the journal for a node. Blocks until each earlier append is durable or has failed, so that only
@@ -107,6 +147,23 @@ impl<F: Framing> Journal<F> {
 
 #[doc(hidden)]
 impl EventJournal {
+    /// Works like [`append_tagged`](Self::append_tagged) without waiting for the commit. The ticket has the number
+    /// of the last event. If the conflicting event is not durable yet, the ticket reports the conflict. Without
+    /// [`Config::index_events`](crate::Config::index_events), the first condition blocks while it builds the index.
+    ///
+    /// # Errors
+    /// Returns [`AppendError::Full`] where `append_tagged` would block until there is room. Other errors are those
+    /// of `append_tagged`.
+    pub fn append_if_nowait<'a>(
+        &self,
+        condition: Option<&Condition>,
+        drafts: impl ExactSizeIterator<Item = EventDraft<'a>> + Clone,
+    ) -> Result<Ticket<EventFraming>, AppendError> {
+        let searched = self.search_sealed(condition)?;
+        let condition = searched.condition.as_ref().or(condition);
+        self.append_with_ticket(|state| state.append_if(condition, drafts))
+    }
+
     /// Works like [`append_tagged`](Self::append_tagged), and passes a receipt to `announce` before the events can be
     /// written. That runs under the journal's lock. Receipts are exact only if all appends use this call.
     ///

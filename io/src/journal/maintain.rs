@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use strandline_core::{Framing, Poison, SegmentId, Seq, Shortage};
+use strandline_core::base::Shortage;
+use strandline_core::storage::Poison;
+use strandline_core::{Framing, SegmentId, Seq};
 
 use crate::directory::copy::backup::BackupReport;
 use crate::directory::copy::error::BackupError;
@@ -27,7 +29,7 @@ impl<F: Framing> Journal<F> {
 
     /// Trims all durable records before `seq`. Readers see the new start at once. In the background, the
     /// journal then removes each segment that contains only trimmed records, oldest first. Trimming a closed
-    /// journal has no effect. If `seq` is inside an atomic batch, the [whole batch](crate::View::batch_start) stays.
+    /// journal has no effect. If `seq` is inside an atomic batch, the [whole batch](crate::maintenance::View::batch_start) stays.
     ///
     /// The trim is durable after [`flush`](Self::flush) or [`close`](Self::close). Until then, a crash can
     /// undo it, and trimmed records reappear if their segment still exists.

@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use strandline_core::base::Verify;
 use strandline_core::directory::Intent;
-use strandline_core::{Config, Framing, JournalName, Layout, Report, Verify};
+use strandline_core::storage::Layout;
+use strandline_core::{Config, Framing, JournalName, Report};
 
 use crate::clock::seeded;
 use crate::directory::files::directory::{Directory, Lease};

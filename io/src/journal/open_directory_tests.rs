@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use strandline_core::{Config, IoCause, JournalName, RecordFraming, ScanOptions, Seq};
+use strandline_core::base::IoCause;
+use strandline_core::storage::ScanOptions;
+use strandline_core::{Config, JournalName, RecordFraming, Seq};
 use strandline_testkit::wait_until;
 
+use crate::disk::StdDisk;
 use crate::journal::shared::Parked;
-use crate::{AppendError, Directory, Disk as _, Journal, OpenError, Poisoned, StdDisk, inspect};
+use crate::{AppendError, Directory, Disk as _, Journal, OpenError, Poisoned, inspect};
 
 fn open(path: &Path) -> Result<Journal<RecordFraming>, OpenError> {
     // The segments are small, so that the journal gets several files. There are no idle marks, which

@@ -7,12 +7,12 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
-use strandline_core::decide::Turns;
+use strandline_core::base::{CommitId, EffectId, Monotonic};
+use strandline_core::storage::History;
+use strandline_core::storage::decide::Turns;
 use strandline_core::store::KnownCursors;
 use strandline_core::store::feed::Feeds;
-use strandline_core::{
-    CommitId, Config, Effect, EffectId, Framing, History, Journal as Core, Monotonic, Output, Seq, View,
-};
+use strandline_core::{Config, Effect, Framing, Journal as Core, Output, Seq, View};
 
 use crate::clock::Clock;
 use crate::directory::files::directory::Lease;

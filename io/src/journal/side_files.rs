@@ -3,12 +3,11 @@
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use strandline_core::side::{
+use strandline_core::storage::SegmentView;
+use strandline_core::storage::side::{
     IdentityHead, IndexFile, IndexFileId, IndexNeed, SideFile, StoredIndex, SummaryId,
 };
-use strandline_core::{
-    EventFraming, Framing, Journal as Core, ReadError, SegmentFile, SegmentId, SegmentView,
-};
+use strandline_core::{EventFraming, Framing, Journal as Core, ReadError, SegmentFile, SegmentId};
 
 use crate::directory::files::perform::Performer;
 use crate::directory::files::side_files::side_files;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use strandline_core::Framing;
-use strandline_core::side::{SummaryBuilder, SummaryId, SummaryRead};
+use strandline_core::storage::side::{SummaryBuilder, SummaryId, SummaryRead};
 
 use super::side_files::{RunningJournal, ask, store, whole_index};
 

@@ -9,13 +9,13 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
-use strandline_core::{Config, IoOperation, ReadError, ReadUpTo, RecordFraming, Seq, SyncPolicy};
+use strandline_core::base::{IoOperation, SyncPolicy};
+use strandline_core::{Config, ReadError, ReadUpTo, RecordFraming, Seq};
 use strandline_testkit::wait_until;
 
 use crate::disk::test_disk::{EIO, EMFILE, ENOSPC, Fault, TestDisk};
-use crate::{
-    AppendError, Directory, FlushError, Journal, OpenError, Poisoned, ReadStep, Reader, RecordJournal,
-};
+use crate::raw::FlushError;
+use crate::{AppendError, Directory, Journal, OpenError, Poisoned, ReadStep, Reader, RecordJournal};
 
 type TestJournal = Journal<RecordFraming>;
 
@@ -713,7 +713,7 @@ fn opening_fails_if_a_directory_has_the_name_of_a_segment() {
     let in_the_way = disk.path().join("log-00000000000000000007.seg");
     std::fs::create_dir(&in_the_way).unwrap();
     let refused = RecordJournal::open_with(&directory, "log", Config::default()).map(drop).unwrap_err();
-    let listing = OpenError::Listing(crate::ListingError::InTheWay {
+    let listing = OpenError::Listing(crate::disk::ListingError::InTheWay {
         journal: crate::JournalName::parse("log").unwrap(),
         name: "log-00000000000000000007.seg".into(),
     });

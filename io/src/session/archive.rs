@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::names::FileName;
+use strandline_core::storage::names::FileName;
 
 use crate::disk::layer::DiskLayer;
 use crate::disk::std_disk::StdDisk;

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use strandline_core::base::IoFailure;
 use strandline_core::session::SessionJournal;
-use strandline_core::{IoFailure, JournalName, ReadRequest};
+use strandline_core::{JournalName, ReadRequest};
 
 use super::{EVENTS, INPUT};
 use crate::directory::inspect::segment_reader::{SegmentReader, Target};

@@ -4,9 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::{
-    Batch, Config, JournalName, RecordFraming, RecoveryError, Report, ScanOptions, Seq, Verdict, View,
-};
+use strandline_core::storage::{Batch, RecoveryError, ScanOptions, Verdict};
+use strandline_core::{Config, JournalName, RecordFraming, Report, Seq, View};
 
 use super::SessionStopped;
 use super::files::target;

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::session::{FIRST_EVENT, Origin, TrimLimit};
-use strandline_core::{Config, Engine, RecordFraming, Report, ScanOptions, Seq};
+use strandline_core::storage::ScanOptions;
+use strandline_core::{Config, Engine, RecordFraming, Report, Seq};
 
 use super::engine_thread::{EngineStop, EngineThread};
 use super::files::target;
@@ -196,7 +197,6 @@ fn execute<E: Engine>(
     }
 }
 
-#[doc(hidden)]
 impl BlockingJournal for Journal<RecordFraming> {
     type Directory = Directory;
 

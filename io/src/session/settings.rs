@@ -1,6 +1,7 @@
 //! The settings and limits of a session.
 
-use strandline_core::{Config, Seq, SyncPolicy};
+use strandline_core::base::SyncPolicy;
+use strandline_core::{Config, Seq};
 
 /// The maximum length of [`Engine::ID`](strandline_core::Engine::ID), in bytes.
 pub(super) const ENGINE_ID_BYTES_MAX: usize = 255;

@@ -8,7 +8,7 @@ use std::task::{Wake, Waker};
 use shuttle::scheduler::DfsScheduler;
 use shuttle::sync::atomic::{AtomicUsize, Ordering};
 
-use strandline_core::Shortage;
+use strandline_core::base::Shortage;
 
 use super::run;
 use crate::Poisoned;

@@ -3,12 +3,14 @@
 use std::future::Future;
 use std::pin::pin;
 
-use strandline_core::{Condition, Config, Filter, OwnedDraft, Seq};
+use strandline_core::storage::{Condition, Filter, OwnedDraft};
+use strandline_core::{Config, Seq};
 
 use super::memory_disk::MemoryDisk;
 use super::tasks::block_on;
 use super::{explore, small, spawn};
-use crate::{AppendError, Directory, EventJournal, Ticket};
+use crate::raw::Ticket;
+use crate::{AppendError, Directory, EventJournal};
 
 const WRITERS: u8 = 8;
 

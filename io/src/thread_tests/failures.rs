@@ -25,7 +25,7 @@ fn append_until_poisoned(
         let was_reported = reported.load(Ordering::SeqCst);
         let result = match n % 2 {
             0 => journal.append(&payload(thread, n)),
-            _ => journal.append_nowait(&payload(thread, n)).and_then(crate::Ticket::wait),
+            _ => journal.append_nowait(&payload(thread, n)).and_then(crate::raw::Ticket::wait),
         };
         match result {
             Ok(seq) => {

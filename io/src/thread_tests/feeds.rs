@@ -2,12 +2,14 @@
 
 use std::pin::pin;
 
-use strandline_core::{Config, OwnedDraft, Query};
+use strandline_core::Config;
+use strandline_core::storage::{OwnedDraft, Query};
 
 use super::memory_disk::MemoryDisk;
 use super::tasks::block_on;
 use super::{explore, small, spawn};
-use crate::{Directory, EventJournal, Feed, Loaded};
+use crate::raw::Feed;
+use crate::{Directory, EventJournal, Loaded};
 
 fn next(feed: &mut Feed, is_task: bool) -> Option<Loaded> {
     if !is_task {

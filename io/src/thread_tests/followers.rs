@@ -1,6 +1,7 @@
 //! Readers that run at the same time as appends and trims.
 
-use strandline_core::{Config, ReadUpTo, Seq, SyncPolicy};
+use strandline_core::base::SyncPolicy;
+use strandline_core::{Config, ReadUpTo, Seq};
 
 use super::memory_disk::MemoryDisk;
 use super::{explore, open, payload, small, spawn};

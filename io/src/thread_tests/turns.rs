@@ -3,13 +3,15 @@
 use std::pin::pin;
 use std::task::{Context, Waker};
 
-use strandline_core::{Config, OwnedDraft, Query};
+use strandline_core::Config;
+use strandline_core::storage::{OwnedDraft, Query};
 
 use super::memory_disk::{Fault, MemoryDisk};
 use super::tasks::block_on;
 use super::{explore, small, spawn};
 use crate::disk::test_disk::{EIO, ENOSPC};
-use crate::{DecideError, Directory, EventJournal, State, States};
+use crate::raw::DecideError;
+use crate::{Directory, EventJournal, State, States};
 
 const SEATS: usize = 4;
 

@@ -1,6 +1,7 @@
 //! Threads that wait for records, for room or for a close.
 
-use strandline_core::{Config, ReadUpTo, Seq, SyncPolicy};
+use strandline_core::base::SyncPolicy;
+use strandline_core::{Config, ReadUpTo, Seq};
 
 use super::memory_disk::MemoryDisk;
 use super::{Ledger, TestJournal, explore, open, payload, small, spawn};

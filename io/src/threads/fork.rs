@@ -8,7 +8,8 @@
 use std::sync::TryLockError;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use strandline_core::{Framing, Listing, Scan, ScanOptions, ScanStep, Seq, View};
+use strandline_core::storage::{ScanOptions, ScanStep};
+use strandline_core::{Framing, Listing, Scan, Seq, View};
 
 use crate::poisoned::Poisoned;
 use crate::sync::{Locked, Mutex, MutexGuard};

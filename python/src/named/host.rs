@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Instant;
 
 use pyo3::prelude::*;
-use strandline::core::Monotonic;
+use strandline::core::base::Monotonic;
 use strandline::core::store::named::{
     Deadline, Handled, Handler, Host, Last, LockId, Matches, Notice, Search, Store,
 };

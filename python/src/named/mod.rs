@@ -9,10 +9,12 @@ use std::task::{Context, Poll, Waker};
 use bytes::BytesMut;
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
+use strandline::core::Timestamp;
+use strandline::core::storage::EventDraft;
 use strandline::core::store::named::{self, Deadline, Handled, Last, LockId, Matches, Settings};
 use strandline::core::store::{self, After};
-use strandline::core::{EventDraft, Timestamp};
-use strandline::{EventFraming, Framing as _, Seq};
+use strandline::raw::Framing as _;
+use strandline::{EventFraming, Seq};
 
 use crate::failure::{Failure, Kind};
 use crate::journals::locked;

@@ -1,7 +1,7 @@
 //! The promises that the bus made before a crash, and the checks that compare them with what is left.
 
-use strandline_core::EventDraft;
 use strandline_core::bus::{ConnectionId, GapReason, SubscribeRequest, SubscriptionGap};
+use strandline_core::storage::EventDraft;
 
 use super::machine::{Given, Machine};
 use super::scenario::{NAMES, filter, payload, source, wants};

@@ -1,7 +1,7 @@
 //! Checks a subscriber that arrives after a trim, and asks for all events.
 
 use strandline_core::bus::{GapReason, SubscribeRequest, SubscriptionGap};
-use strandline_core::{EventDraft, Filter};
+use strandline_core::storage::{EventDraft, Filter};
 
 use super::machine::{Given, Machine};
 use super::scenario::seq;

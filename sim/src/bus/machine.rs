@@ -11,14 +11,14 @@ use rand_chacha::ChaCha8Rng;
 use strandline::bus::EventBusError;
 use strandline::tools::{Identities, LimitsFrom, OpenedBus, Recorder, Records, open_bus, other_bytes};
 use strandline::{AppendError, Disk};
+use strandline_core::base::{CommitId, Monotonic};
 use strandline_core::bus::{
     AckRequest, BusConfig, ConnectionId, Delivery, EventBus, RecordId, RetentionPlan, SubscribeRequest,
-    SubscriptionGap, SubscriptionStatus, TrimLimits, Urgency,
+    SubscriptionGap, SubscriptionStatus, TrimLimits, TrimReason, Urgency,
 };
 use strandline_core::directory::Budget;
-use strandline_core::{
-    CommitId, EventFraming, Monotonic, Output, OwnedDraft, RecordFraming, Seq, Timestamp, TrimReason, View,
-};
+use strandline_core::storage::OwnedDraft;
+use strandline_core::{EventFraming, Output, RecordFraming, Seq, Timestamp, View};
 
 use super::scenario::Limits;
 use crate::disk::SimDisk;
@@ -274,7 +274,7 @@ impl Machine {
         loop {
             match self.bus.poll_delivery(connection, self.events.journal.view()) {
                 Delivery::Events(batch) => {
-                    let given = |event: strandline_core::Event<'_>| {
+                    let given = |event: strandline_core::storage::Event<'_>| {
                         Given::Event(event.seq.get(), event.payload.to_vec())
                     };
                     return Ok(batch.events().map(given).collect());

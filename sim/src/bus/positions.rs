@@ -5,8 +5,9 @@ use std::ops::Range;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use strandline_core::Seq;
 use strandline_core::bus::{ConnectionId, GapReason, SubscribeRequest, SubscriptionGap};
-use strandline_core::{EventDraft, Filter, Seq};
+use strandline_core::storage::{EventDraft, Filter};
 
 use super::machine::{Given, Machine};
 use super::scenario::{BusScenario, seq};

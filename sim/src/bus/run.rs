@@ -1,8 +1,8 @@
 //! Runs a scenario of the bus, and notes its promises.
 
 use strandline::{Access, Disk};
-use strandline_core::OwnedDraft;
 use strandline_core::bus::{AckRequest, ConnectionId, SubscribeRequest};
+use strandline_core::storage::OwnedDraft;
 
 use super::check::{BusPromise, Check};
 use super::dropped::is_dropped_start;

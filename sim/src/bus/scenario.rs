@@ -5,9 +5,11 @@ use std::fmt;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline::bus::BusSettings;
-use strandline_core::bus::{BusConfig, SizeRules};
+use strandline_core::base::Verify;
+use strandline_core::bus::{BusConfig, Retention, SizeRules};
 use strandline_core::directory::Budget;
-use strandline_core::{Config, Filter, Retention, Seq, Timestamp, Verify};
+use strandline_core::storage::Filter;
+use strandline_core::{Config, Seq, Timestamp};
 
 use super::machine::small_bus;
 

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use sha2::{Digest as _, Sha256};
 use strandline::tools::{Identities, Unshared, serve_index, store_index};
 use strandline::{Access, Disk};
+use strandline_core::Seq;
 use strandline_core::bus::{EventQuery, QueryCursor, QueryStep};
-use strandline_core::side::Identity;
-use strandline_core::{Filter, Query, Seq};
+use strandline_core::storage::side::Identity;
+use strandline_core::storage::{Filter, Query};
 
 use super::machine::Machine;
 use crate::disk::SimDisk;

@@ -5,11 +5,12 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use strandline_core::base::Monotonic;
 use strandline_core::cluster::{
     Block, Checked, JoinError, LogEnd, Numbered, NumberedCommand, OwnCommands, Replica, SharedLog as _,
     Status, begin_session_log, compare_commands, join_session,
 };
-use strandline_core::{Engine, Events, Monotonic, Part, ReadError, Seq};
+use strandline_core::{Engine, Events, Part, ReadError, Seq};
 
 use super::log::ModelLog;
 use super::registration::Registration;

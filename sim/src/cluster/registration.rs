@@ -1,11 +1,12 @@
 //! The register of a node whose log has no label.
 
 use bytes::Bytes;
+use strandline_core::Seq;
+use strandline_core::base::Monotonic;
 use strandline_core::cluster::{
     Activity, Admitted, Beginning, Candidate, Health, LogState, LogUnavailable, Registrar, Report, Status,
     StoredSeat,
 };
-use strandline_core::{Monotonic, Seq};
 
 /// Stores each decision of the registrar at once. The world `life` crashes between these steps.
 pub(super) struct Registration {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::Retention;
+use strandline_core::bus::Retention;
 
 /// The number of newest events or commands that every node retains. If nodes drop older ones, the log loses at
 /// most this many, because no node could append dropped ones again.

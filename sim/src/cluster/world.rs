@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use strandline_core::Seq;
+use strandline_core::base::Monotonic;
 use strandline_core::cluster::{
     Activity, AppendFailure, Condition, Health, JoinError, NumberedCommand, PositionError, RecordId,
     ReplicaError, ReplicaStep, SharedLog as _, Status, recall_commands, reread,
 };
-use strandline_core::{Monotonic, Seq};
 
 use super::ClusterStatistics;
 use super::client::Client;

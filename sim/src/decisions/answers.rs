@@ -2,7 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use strandline_core::{Config, EventFraming, OwnedDraft, Seq, Verify};
+use strandline_core::base::Verify;
+use strandline_core::storage::OwnedDraft;
+use strandline_core::{Config, EventFraming, Seq};
 
 use super::machine::JOURNAL;
 use crate::disk::SimDisk;

@@ -2,8 +2,10 @@
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use strandline_core::base::SyncPolicy;
+use strandline_core::storage::{EventDraft, Filter, Position};
 use strandline_core::store::{After, LookedUp, Page, Place, Read, Request, Stop, look_up};
-use strandline_core::{Config, EventDraft, EventFraming, Filter, Position, ReadError, SyncPolicy, Timestamp};
+use strandline_core::{Config, EventFraming, ReadError, Timestamp};
 
 use super::pick;
 use crate::disk::SimDisk;

@@ -24,7 +24,8 @@ mod receipts;
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::{Config, SyncPolicy, Timestamp, Verify};
+use strandline_core::base::{SyncPolicy, Verify};
+use strandline_core::{Config, Timestamp};
 
 use crate::disk::SimDisk;
 use crate::journal::explorer::guarded;

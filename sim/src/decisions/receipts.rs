@@ -2,8 +2,9 @@
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::receipt::{Fate, Receipt};
-use strandline_core::{Config, EventFraming, OwnedDraft, Seq, Timestamp};
+use strandline_core::storage::OwnedDraft;
+use strandline_core::storage::receipt::{Fate, Receipt};
+use strandline_core::{Config, EventFraming, Seq, Timestamp};
 
 use super::machine::JOURNAL;
 use super::pick;

@@ -58,9 +58,10 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use strandline::core::names::is_removed_name;
+use strandline::core::storage::names::is_removed_name;
+use strandline::disk::{DiskFile, Entry, Named};
 use strandline::tools::{SharedNames as _, patiently, remove_aside};
-use strandline::{Access, Disk, DiskFile, Entry, Named};
+use strandline::{Access, Disk};
 
 use calls::{Inner, Recorder, writable};
 use directory::Inode;

@@ -5,9 +5,10 @@ use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use strandline::core::names::is_removed_name;
+use strandline::Access;
+use strandline::core::storage::names::is_removed_name;
+use strandline::disk::DiskFile;
 use strandline::tools::SharedNames;
-use strandline::{Access, DiskFile};
 
 use super::calls::Inner;
 use super::directory::Inode;

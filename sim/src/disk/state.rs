@@ -5,8 +5,8 @@ use std::hash::{Hash, Hasher};
 use std::ops::Range;
 use std::sync::Arc;
 
-use strandline::Entry;
-use strandline::core::names::is_removed_name;
+use strandline::core::storage::names::is_removed_name;
+use strandline::disk::Entry;
 
 use super::Survivors;
 use super::directory::{Directory, Inode};

@@ -2,8 +2,9 @@
 
 use std::io::{self, ErrorKind};
 
+use strandline::disk::DiskFile;
 use strandline::tools::codes;
-use strandline::{Access, Disk, DiskFile};
+use strandline::{Access, Disk};
 
 use super::*;
 

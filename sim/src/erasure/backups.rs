@@ -1,8 +1,8 @@
 //! Updates a backup after the erasure, and checks each state that a crash leaves.
 
 use strandline::tools::CopyKind;
-use strandline_core::Verify;
-use strandline_core::names::is_removed_name;
+use strandline_core::base::Verify;
+use strandline_core::storage::names::is_removed_name;
 
 use super::SECTOR_BYTES;
 use super::commands::back_up;

@@ -1,12 +1,13 @@
 //! Calls the production code, as the command line and a program do.
 
 use sha2::{Digest as _, Sha256};
-use strandline::BackupError;
+use strandline::maintenance::BackupError;
 use strandline::tools::{CopyKind, CopyRequest, Destination, EraseError, ErasePreview, Opened, open_journal};
+use strandline_core::base::Verify;
 use strandline_core::directory::{Accepts, EVENT_JOURNAL, Intent};
-use strandline_core::side::Identity;
+use strandline_core::storage::side::Identity;
 use strandline_core::store::erase::Choice;
-use strandline_core::{Config, EventFraming, Timestamp, Verify};
+use strandline_core::{Config, EventFraming, Timestamp};
 
 use crate::disk::{DiskState, SimDisk};
 use crate::operator::Checked;
@@ -34,7 +35,7 @@ pub(super) fn open(disk: &SimDisk, config: Config) -> Checked<Opened<EventFramin
 /// Runs the command. If other programs keep a removed file, ends them as the message asks, and repeats it.
 pub(super) fn erase(disk: &SimDisk, choice: &Choice) -> Result<(), EraseError> {
     match erase_once(disk, choice) {
-        Err(EraseError::Disk(failure)) if failure.cause == strandline_core::IoCause::InUse => {
+        Err(EraseError::Disk(failure)) if failure.cause == strandline_core::base::IoCause::InUse => {
             disk.end_other_programs();
             erase_once(disk, choice)
         }

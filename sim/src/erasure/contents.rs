@@ -1,13 +1,13 @@
 //! Reads a directory without a lock.
 
-use strandline::tools::manifest_of;
-use strandline::{Access, Disk, ReadStep, Target, inspect_at_rest};
+use strandline::maintenance::Target;
+use strandline::tools::{inspect_at_rest, manifest_of};
+use strandline::{Access, Disk, ReadStep};
 use strandline_core::directory::{EVENT_JOURNAL, SUBSCRIPTIONS};
-use strandline_core::names::FileName;
-use strandline_core::side::Identity;
-use strandline_core::{
-    Batch, Bounds, EventFraming, Framing as _, History, Links, ReadUpTo, ScanOptions, Seq, Timestamp, Verdict,
-};
+use strandline_core::storage::names::FileName;
+use strandline_core::storage::side::Identity;
+use strandline_core::storage::{Batch, Bounds, History, Links, ScanOptions, Verdict};
+use strandline_core::{EventFraming, Framing as _, ReadUpTo, Seq, Timestamp};
 
 use crate::disk::DiskState;
 use crate::operator::Checked;

@@ -21,7 +21,7 @@ mod readers;
 mod scenario;
 mod setup;
 
-use strandline_core::Verify;
+use strandline_core::base::Verify;
 
 use crate::disk::{Detail, SimDisk};
 use crate::journal::explorer::guarded;

@@ -1,8 +1,9 @@
 //! Predicts the result of an erasure without its planner.
 
-use strandline_core::names::FileName;
+use strandline_core::Seq;
+use strandline_core::storage::names::FileName;
+use strandline_core::storage::{EventDraft, Filter, Links, Query};
 use strandline_core::store::erase::{Choice, NOTICE_TYPE};
-use strandline_core::{EventDraft, Filter, Links, Query, Seq};
 
 use super::commands::{NOW, identify};
 use super::contents::{Contents, Payload, StoredEvent};

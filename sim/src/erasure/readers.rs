@@ -4,10 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use strandline::{Disk, DiskLayer, Follower, ReadStep, Target};
+use strandline::disk::DiskLayer;
+use strandline::maintenance::Target;
+use strandline::{Disk, Follower, ReadStep};
+use strandline_core::base::Verify;
 use strandline_core::directory::EVENT_JOURNAL;
+use strandline_core::storage::{Filter, Position};
 use strandline_core::store::{After, LookedUp, Place, Read, Request, Stop, look_up};
-use strandline_core::{Config, EventFraming, Filter, Position, ReadError, ReadUpTo, Verify};
+use strandline_core::{Config, EventFraming, ReadError, ReadUpTo};
 
 use super::commands;
 use super::contents::{StoredEvent, events_of};

@@ -5,11 +5,13 @@ use rand_chacha::ChaCha8Rng;
 use strandline::tools::{
     Identities, LimitsFrom, Opened, Unshared, adopt_side_files, store_index, store_summary,
 };
+use strandline_core::base::Verify;
 use strandline_core::bus::{BusConfig, SubscribeRequest};
 use strandline_core::directory::EVENT_JOURNAL;
-use strandline_core::names::FileName;
+use strandline_core::storage::names::FileName;
+use strandline_core::storage::{Filter, OwnedDraft};
 use strandline_core::store::erase::Choice;
-use strandline_core::{Config, EventFraming, Filter, OwnedDraft, Seq, Timestamp, Verify};
+use strandline_core::{Config, EventFraming, Seq, Timestamp};
 
 use super::SECTOR_BYTES;
 use super::commands::{self, IDENTIFIED};

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
+use strandline_core::base::Monotonic;
+use strandline_core::storage::{Condition, Event, OwnedDraft, Position, Query};
 use strandline_core::store::erase::NOTICE_TYPE;
 use strandline_core::store::named::{
     Deadline, Handled, Handler, Host, Last, LockId, Matches, Notice, Search, Store,
 };
 use strandline_core::store::{Cause, Failure};
-use strandline_core::{
-    Condition, Event, EventFraming, Framing as _, Monotonic, OwnedDraft, Position, Query, ReadError, Seq,
-};
+use strandline_core::{EventFraming, Framing as _, ReadError, Seq};
 
 use super::log::{Author, Entry, count_of, is_own_type};
 use super::oracle::Job;

@@ -1,12 +1,12 @@
 //! A real journal, and a plain list of its events that no trim shortens.
 
+use strandline_core::base::SyncPolicy;
+use strandline_core::storage::{Condition, History, OwnedDraft, Position, Query, Unmet};
 use strandline_core::store::named::{CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, Name, NameList, State};
 use strandline_core::store::{
     After, Cause, Failure, LookedUp, Place, Read, Request, Stop, StoreAnswer, look_up,
 };
-use strandline_core::{
-    Condition, Config, EventFraming, History, OwnedDraft, Position, Query, Seq, SyncPolicy, Timestamp, Unmet,
-};
+use strandline_core::{Config, EventFraming, Seq, Timestamp};
 
 use super::world::Follower;
 use crate::disk::SimDisk;

@@ -4,9 +4,9 @@
 
 use std::num::NonZeroU64;
 
+use strandline_core::storage::{Condition, OwnedDraft};
 use strandline_core::store::Cause;
 use strandline_core::store::named::{CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, State};
-use strandline_core::{Condition, OwnedDraft};
 
 use super::log::{Author, Entry, Log, count_of, is_own_type, seq_of};
 use super::world::{Follower, World};

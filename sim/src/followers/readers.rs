@@ -1,8 +1,9 @@
 //! Reads as the handle of a program does, and compares the result with the plain list of events.
 
+use strandline_core::storage::{Condition, Filter, Query, Unmet};
 use strandline_core::store::named::{CHECKPOINT_TYPE, NAMES_TYPE};
 use strandline_core::store::{After, Read, Request};
-use strandline_core::{Condition, EventFraming, Filter, Framing as _, Query, Unmet};
+use strandline_core::{EventFraming, Framing as _};
 
 use super::log::{Log, count_of, is_own_type, seq_of};
 use super::world::World;

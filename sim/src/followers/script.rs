@@ -2,10 +2,11 @@
 
 use std::rc::Rc;
 
+use strandline_core::Seq;
+use strandline_core::storage::OwnedDraft;
 use strandline_core::store::erase::NOTICE_TYPE;
 use strandline_core::store::named::{CLOSING_MS, LockId, Names, State};
 use strandline_core::store::{Cause, Place};
-use strandline_core::{OwnedDraft, Seq};
 
 use super::host::Process;
 use super::log::Author;

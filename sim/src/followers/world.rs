@@ -10,9 +10,10 @@ use std::task::{Context, Poll, Waker};
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use strandline_core::Seq;
+use strandline_core::storage::{Filter, Query};
 use strandline_core::store::named::{LockId, Name, Settings};
 use strandline_core::store::{After, Place};
-use strandline_core::{Filter, Query, Seq};
 
 use super::Reach;
 use super::log::Log;

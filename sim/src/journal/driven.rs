@@ -7,14 +7,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use strandline::tools::{Opened, Unshared, open_journal, serve_index};
 use strandline::{OpenError, Performer};
+use strandline_core::base::IoFailure;
 #[cfg(test)]
 use strandline_core::bus::{EventQuery, Found, QueryCursor, QueryStep};
 use strandline_core::directory::Intent;
-use strandline_core::side::IndexNeed;
+use strandline_core::storage::History;
+use strandline_core::storage::side::IndexNeed;
 use strandline_core::store::{Source, Stop};
 use strandline_core::{
-    Completion, Config, Cursor, CursorStep, EventFraming, Framing, History, IoFailure, Journal, JournalName,
-    Output, ReadRequest, ReadUpTo, Report, Seq, View,
+    Completion, Config, Cursor, CursorStep, EventFraming, Framing, Journal, JournalName, Output, ReadRequest,
+    ReadUpTo, Report, Seq, View,
 };
 
 use crate::disk::SimDisk;

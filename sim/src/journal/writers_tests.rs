@@ -4,11 +4,10 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use rand::Rng;
+use strandline_core::base::{EffectId, SyncPolicy};
 use strandline_core::bus::{EventQuery, Found};
-use strandline_core::{
-    Completion, Condition, ConditionError, Config, Effect, EffectId, EventDraft, EventFraming, Filter,
-    Output, Seq, SyncPolicy, Timestamp, Unmet,
-};
+use strandline_core::storage::{Condition, ConditionError, EventDraft, Filter, Unmet};
+use strandline_core::{Completion, Config, Effect, EventFraming, Output, Seq, Timestamp};
 
 use super::driven::Driven;
 use super::workload::{Stream, rng};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::Filter;
+use strandline_core::storage::Filter;
 use strandline_http::client::{Client, Connect as _, Received, Stream, SubscribeRequest, Subscriber};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, sleep, timeout_at};

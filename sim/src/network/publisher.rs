@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::Query;
+use strandline_core::storage::Query;
 use strandline_http::client::{Client, ClientError, Unchanged};
 use tokio::time::{sleep, timeout};
 

@@ -5,8 +5,7 @@ use std::fmt;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::Retention;
-use strandline_core::bus::BusConfig;
+use strandline_core::bus::{BusConfig, Retention};
 
 use crate::bus::scenario::Limits;
 use crate::disk::Survivors;

@@ -5,10 +5,8 @@ use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 use strandline::tools::accept_faults;
 use strandline_core::directory::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, STATE, SUBSCRIPTIONS};
-use strandline_core::names;
-use strandline_core::{
-    EventDraft, EventFraming, FileKind, Framing as _, Mark, RecordFraming, SegmentId, Seq, Timestamp,
-};
+use strandline_core::storage::{EventDraft, Mark, names};
+use strandline_core::{EventFraming, FileKind, Framing as _, RecordFraming, SegmentId, Seq, Timestamp};
 
 use super::files::{self, Records, name, shared};
 use super::scenario::{Accident, WayOut};

@@ -8,11 +8,13 @@ use std::sync::{Arc, Mutex};
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use strandline::disk::{DiskLayer, Entry};
 use strandline::tools::{CopyKind, CopyRequest, Destination, known_journals, open_journal};
-use strandline::{Disk, DiskLayer, Entry, OpenError};
+use strandline::{Disk, OpenError};
 use strandline_core::directory::Intent;
 use strandline_core::directory::copy::Clocks;
-use strandline_core::{Config, EventFraming, OwnedDraft, Timestamp};
+use strandline_core::storage::OwnedDraft;
+use strandline_core::{Config, EventFraming, Timestamp};
 
 use super::files::{self, name, shared, text};
 use super::{Checked, SECTOR_BYTES, copies};

@@ -5,14 +5,17 @@ use std::sync::{Arc, Mutex};
 
 use rand::Rng as _;
 use rand::seq::IteratorRandom as _;
+use strandline::disk::{DiskFile, DiskLayer};
+use strandline::maintenance::JournalSalvage;
 use strandline::tools::{
     CopyKind, CopyOutcome, CopyRequest, Destination, SalvageNote, SalvageSource, accept_faults,
     known_journals, lost_start,
 };
-use strandline::{Access, Disk, DiskFile, DiskLayer, JournalSalvage};
+use strandline::{Access, Disk};
+use strandline_core::Seq;
+use strandline_core::base::Verify;
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
-use strandline_core::names;
-use strandline_core::{Seq, Verify};
+use strandline_core::storage::names;
 
 use super::files::{self, Records, shared, text};
 use super::work::{Run, SEGMENT_BYTES};

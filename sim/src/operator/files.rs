@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
-use strandline::tools::{as_opened, faults_of};
-use strandline::{Access, Disk, InspectError, ReadStep, Target, VerifyingReader, inspect_at_rest};
+use strandline::maintenance::Target;
+use strandline::tools::{as_opened, faults_of, inspect_at_rest};
+use strandline::{Access, Disk, InspectError, ReadStep, VerifyingReader};
 use strandline_core::directory::{EVENT_JOURNAL, Fault, INPUT};
-use strandline_core::{
-    EventFraming, Framing, JournalName, LOST_TYPE, ReadUpTo, RecordFraming, ScanOptions, Seq, Timestamp,
-    Verdict,
-};
+use strandline_core::storage::{LOST_TYPE, ScanOptions, Verdict};
+use strandline_core::{EventFraming, Framing, JournalName, ReadUpTo, RecordFraming, Seq, Timestamp};
 
 use super::Checked;
 use crate::disk::{DiskState, SimDisk};

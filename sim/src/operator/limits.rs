@@ -5,10 +5,11 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline::tools::{CopyKind, LimitsFrom, accept_faults, manifest_of, open_journal};
-use strandline_core::bus::{BusConfig, TrimLimits};
+use strandline_core::bus::{BusConfig, Retention, TrimLimits};
 use strandline_core::directory::{EVENT_JOURNAL, Intent};
-use strandline_core::manifest::BusLimits;
-use strandline_core::{Condition, Config, EventFraming, Journal, OwnedDraft, Query, Retention, Timestamp};
+use strandline_core::storage::manifest::BusLimits;
+use strandline_core::storage::{Condition, OwnedDraft, Query};
+use strandline_core::{Config, EventFraming, Journal, Timestamp};
 
 use super::copies::copy;
 use super::files::{self, Records, name, shared, text};

@@ -1,12 +1,11 @@
 //! A read model that follows the events from its saved position after each step of the operator.
 
 use strandline::tools::{Opened, accept_lost_events, manifest_of, open_journal};
+use strandline_core::base::Monotonic;
 use strandline_core::directory::{Accepts, EVENT_JOURNAL, Intent};
+use strandline_core::storage::{Filter, History, LOST_TYPE, Position};
 use strandline_core::store::feed::{FeedStep, Feeds, PartStep};
-use strandline_core::{
-    Config, EventFraming, Filter, Framing as _, History, LOST_TYPE, Monotonic, Position, ReadError, Seq,
-    Timestamp,
-};
+use strandline_core::{Config, EventFraming, Framing as _, ReadError, Seq, Timestamp};
 
 use super::Checked;
 use super::files::{self, PAIR, Records, name, shared, text};

@@ -3,7 +3,7 @@
 use strandline::tools::{CopyKind, Destination, SalvageSource, known_journals, manifest_of};
 use strandline_core::directory::Missing;
 use strandline_core::directory::copy::head_salt;
-use strandline_core::names::FileName;
+use strandline_core::storage::names::FileName;
 use strandline_core::{EventFraming, RecordFraming};
 
 use super::files::{self, shared, text};

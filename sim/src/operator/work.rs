@@ -6,12 +6,12 @@ use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline::session::SessionSettings;
 use strandline::tools::{LimitsFrom, open_journal, split_at};
-use strandline_core::bus::{BusConfig, SubscribeRequest, TrimLimits};
+use strandline_core::base::Verify;
+use strandline_core::bus::{BusConfig, Retention, SubscribeRequest, TrimLimits};
 use strandline_core::directory::{Accepts, EVENT_JOURNAL, Intent, SUBSCRIPTIONS};
-use strandline_core::manifest::BusLimits;
-use strandline_core::{
-    Config, EventDraft, EventFraming, HistoryId, Retention, SegmentView, Seq, Timestamp, Verify, View,
-};
+use strandline_core::storage::manifest::BusLimits;
+use strandline_core::storage::{EventDraft, HistoryId, SegmentView};
+use strandline_core::{Config, EventFraming, Seq, Timestamp, View};
 
 use super::files::{self, PAIR, Records, name, shared, text};
 use super::scenario::{OperatorScenario, Work};

@@ -1,7 +1,8 @@
 //! The explorer accepts the correct journal, finds a deliberate bug, and repeats the same run for the same
 //! seed.
 
-use strandline_core::{FramingKind, RecoveryPolicy, SyncPolicy};
+use strandline_core::base::{RecoveryPolicy, SyncPolicy};
+use strandline_core::storage::FramingKind;
 use strandline_sim::{
     Check, Options, Script, Settings, Statistics, SwarmFaults, Trace, Violation, exhaust, explore, shrink,
     small_scopes,

@@ -11,12 +11,15 @@ use std::time::Duration;
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use strandline::disk::DiskLayer;
+use strandline::maintenance::Target;
 use strandline::tools::{Opened, open_journal};
-use strandline::{Disk, DiskLayer, FollowError, Follower, ReadStep, Target};
+use strandline::{Disk, FollowError, Follower, ReadStep};
+use strandline_core::base::{Monotonic, SyncPolicy};
 use strandline_core::directory::Intent;
+use strandline_core::storage::{Batch, Bounds, EventDraft, Frame};
 use strandline_core::{
-    Batch, Bounds, Completion, Config, EventDraft, EventFraming, Frame, Framing, JournalName, Monotonic,
-    Output, ReadUpTo, RecordFraming, Seq, SyncPolicy, Timestamp,
+    Completion, Config, EventFraming, Framing, JournalName, Output, ReadUpTo, RecordFraming, Seq, Timestamp,
 };
 use strandline_sim::disk::{Detail, DiskState, SimDisk, Survivors};
 

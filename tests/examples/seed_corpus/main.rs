@@ -16,7 +16,7 @@ use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use strandline::core::EventDraft;
+use strandline::core::storage::EventDraft;
 use strandline::{Config, Directory, EventJournal, RecordJournal};
 use strandline_exchange::{
     CancelOrder, CancelReason, Command, CommandRefused, Event, ExchangeSetup, Halt, Halted, Instrument,

@@ -1,7 +1,7 @@
 //! Parses access files.
 
 use strandline_http::Access;
-use strandline_http::fuzzing::role_of;
+use strandline_http::tools::fuzzing::role_of;
 
 /// A valid line, whose token must never appear in an error.
 const SECRET_LINE: &str = "fuzzer read Zq7-secret-of-the-fuzzer";

@@ -3,12 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use strandline::core::{
-    Batch, Completion, Config, Cursor, CursorStep, Event, EventFraming, FileKind, Framing, FramingKind,
-    Journal, JournalName, Listing, OpaqueRecord, Output, ReadRequest, ReadUpTo, RecordFraming, RecoveryError,
-    RecoveryPolicy, Refusal, Report, ScanOptions, SegmentId, Seq, Timestamp, Verdict,
+use strandline::core::base::RecoveryPolicy;
+use strandline::core::storage::{
+    Batch, Event, FramingKind, OpaqueRecord, RecoveryError, Refusal, ScanOptions, Verdict,
 };
-use strandline::{Disk, Follower, Performer, ReadStep, Target, files_of, inspect_at_rest, recover};
+use strandline::core::{
+    Completion, Config, Cursor, CursorStep, EventFraming, FileKind, Framing, Journal, JournalName, Listing,
+    Output, ReadRequest, ReadUpTo, RecordFraming, Report, SegmentId, Seq, Timestamp,
+};
+use strandline::disk::recover;
+use strandline::maintenance::Target;
+use strandline::tools::{files_of, inspect_at_rest};
+use strandline::{Disk, Follower, Performer, ReadStep};
 use strandline_sim::disk::{SimDisk, Survivors};
 
 use super::plain::Owned;
@@ -54,8 +60,8 @@ impl Known for EventFraming {
         }
     }
 
-    fn draft() -> strandline::core::EventDraft<'static> {
-        strandline::core::EventDraft::new("more", "fuzzer", b"one more")
+    fn draft() -> strandline::core::storage::EventDraft<'static> {
+        strandline::core::storage::EventDraft::new("more", "fuzzer", b"one more")
     }
 }
 

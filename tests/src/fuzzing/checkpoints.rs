@@ -1,9 +1,10 @@
 //! Parses the payloads of named followers and the notices of erasures, which any writer can append.
 
-use strandline::core::content::content_of;
+use strandline::core::base::content::content_of;
+use strandline::core::storage::{Event, EventDraft};
 use strandline::core::store::erase::{Copies, NOTICE_TYPE, numbers_in_notice};
 use strandline::core::store::named::{Checkpoint, NameList};
-use strandline::core::{Event, EventDraft, Seq, Timestamp};
+use strandline::core::{Seq, Timestamp};
 
 pub(super) fn run(bytes: &[u8]) {
     if let Ok(checkpoint) = Checkpoint::parse(bytes) {

@@ -3,10 +3,10 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::value::RawValue;
-use strandline::core::OwnedDraft;
+use strandline::core::base::content::content_of;
 use strandline::core::cluster::{ClusterAddress, LogObservation, Membership, OtherLog, next_page};
-use strandline::core::content::content_of;
-use strandline::core::side::repeats_cloud_event;
+use strandline::core::storage::OwnedDraft;
+use strandline::core::storage::side::repeats_cloud_event;
 use strandline_http::cloud_event::{CloudEvent, Members};
 
 const ATTRIBUTES: &[u8] = br#"{"specversion":"1.0","id":"1","source":"s","type":"t","#;

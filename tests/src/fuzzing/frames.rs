@@ -1,10 +1,11 @@
 //! Decodes single frames, and compares the results with those of a simple second decoder.
 
 use bytes::BytesMut;
-use strandline::core::{
-    Bounds, Checksum, EventDraft, EventFraming, Frame, Framing, FramingKind, Layout, Links, OwnedDraft,
-    PAYLOAD_BYTES_MAX, RecordFraming, Timestamp,
+use strandline::core::base::PAYLOAD_BYTES_MAX;
+use strandline::core::storage::{
+    Bounds, Checksum, EventDraft, Frame, FramingKind, Layout, Links, OwnedDraft,
 };
+use strandline::core::{EventFraming, Framing, RecordFraming, Timestamp};
 
 use super::agreement::Known;
 use super::plain::{NEXT, Owned, PREVIOUS, Plain, PlainMark, Sum, frame as plain_frame, links};

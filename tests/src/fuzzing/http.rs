@@ -10,10 +10,12 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use strandline::bus::EventQuery;
-use strandline::core::content::content_of;
-use strandline::core::{EventDraft, EventFraming, Filter, Framing, PAYLOAD_BYTES_MAX, Query, Seq, Timestamp};
-use strandline_http::encoding::utf8_text;
-use strandline_http::fuzzing::{self as parsers, HeaderMap, HeaderName, HeaderValue};
+use strandline::core::base::PAYLOAD_BYTES_MAX;
+use strandline::core::base::content::content_of;
+use strandline::core::storage::{EventDraft, Filter, Query};
+use strandline::core::{EventFraming, Framing, Seq, Timestamp};
+use strandline_http::tools::fuzzing::{HeaderMap, HeaderName, HeaderValue};
+use strandline_http::tools::{fuzzing as parsers, utf8_text};
 use strandline_http::{Guard, Problem, event_identity};
 
 use super::http_answers::{check_delivery, check_page, check_refusal, check_stream};

@@ -2,10 +2,11 @@
 
 use serde_json::Value;
 use serde_json::value::RawValue;
-use strandline::core::{Event, EventDraft, Seq, Tags, Timestamp};
+use strandline::core::storage::{Event, EventDraft, Tags};
+use strandline::core::{Seq, Timestamp};
 use strandline_http::client::Received;
 use strandline_http::cloud_event::CloudEvent;
-use strandline_http::fuzzing::{SseMessage, deliver, read_page, read_refusal, read_stream};
+use strandline_http::tools::fuzzing::{SseMessage, deliver, read_page, read_refusal, read_stream};
 
 /// Checks that the messages are those of a simple second parser, in whatever pieces the stream arrives.
 pub(super) fn check_stream(stream: &[u8]) {

@@ -3,11 +3,12 @@
 
 use serde_json::Value;
 use serde_json::value::RawValue;
-use strandline::core::{Event, EventDraft, OwnedDraft, Seq, Timestamp};
+use strandline::core::storage::{Event, EventDraft, OwnedDraft};
+use strandline::core::{Seq, Timestamp};
 use strandline_cli::fuzzing::{cat, export, import, place_in_batch};
 use strandline_cli::input::damaged_lines::{Piece, split};
 use strandline_cli::input::units::parse_time;
-use strandline_http::time::{Reading, TimeParser, parse_zone};
+use strandline_http::tools::time::{Reading, TimeParser, parse_zone};
 
 use super::plain_time::nanoseconds;
 

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use arbitrary::{Result, Unstructured};
-use strandline::core::{FramingKind, RecoveryPolicy};
+use strandline::core::base::RecoveryPolicy;
+use strandline::core::storage::FramingKind;
 
 use super::agreement::{CheckSettings, check_agreement};
 use super::plain_encode::{Fixup, fix_up};

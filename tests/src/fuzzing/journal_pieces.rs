@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use arbitrary::{Result, Unstructured};
-use strandline::core::FramingKind;
+use strandline::core::storage::FramingKind;
 
 use super::agreement::check_agreement;
 use super::journal_bytes::Control;

@@ -3,7 +3,8 @@
 
 use bytes::BytesMut;
 use serde_json::Value;
-use strandline::core::{EventFraming, Framing, LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX, Seq, Timestamp};
+use strandline::core::base::{LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use strandline::core::{EventFraming, Framing, Seq, Timestamp};
 use strandline_cli::fuzzing::{Parsed, read, record};
 use strandline_cli::input::event_lines::Defaults;
 

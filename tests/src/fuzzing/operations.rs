@@ -1,7 +1,9 @@
 //! Runs scripts in the simulator, which crashes a journal at the step that the input chooses.
 
 use arbitrary::{Result, Unstructured};
-use strandline::core::{FramingKind, RecoveryPolicy, Seq, SyncPolicy};
+use strandline::core::Seq;
+use strandline::core::base::{RecoveryPolicy, SyncPolicy};
+use strandline::core::storage::FramingKind;
 use strandline_sim::disk::Survivors;
 use strandline_sim::{Forgery, Operation, Script, Settings, explore_chosen};
 

@@ -1,6 +1,6 @@
 //! A simple second decoder for frames. It follows `core/FORMAT.md` and shares no code with Strandline.
 
-use strandline::core::FramingKind;
+use strandline::core::storage::FramingKind;
 
 /// A decoded record or event. The fields that only events have are empty in opaque records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! A simple second encoder for frames. It can build journals that Strandline would never write.
 
-use strandline::core::FramingKind;
+use strandline::core::storage::FramingKind;
 
 use super::plain::{NEXT, Owned, PREVIOUS, PlainMark, header_len, magic, stated_len};
 

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use strandline::core::{FramingKind, RecoveryPolicy};
+use strandline::core::base::RecoveryPolicy;
+use strandline::core::storage::FramingKind;
 
 use super::plain::{
     NEXT, Owned, PAYLOAD_MAX, PREVIOUS, Plain, PlainMark, Sum, frame, header_len, links, magic, mark_len,

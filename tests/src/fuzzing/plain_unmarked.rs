@@ -1,6 +1,6 @@
 //! A simple second implementation of "Corruption in version 1" in `core/FORMAT.md`.
 
-use strandline::core::FramingKind;
+use strandline::core::storage::FramingKind;
 
 use super::plain::{Plain, Sum, frame, number, shortest_frame, stated_len};
 use super::plain_journal::BLOCK;

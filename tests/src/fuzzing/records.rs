@@ -9,9 +9,9 @@ use strandline::core::cluster::{
     continues, decode_event, encode_in_batch,
 };
 use strandline::core::directory::copy::Switch;
-use strandline::core::manifest::ManifestFile;
 use strandline::core::sbe::SbeError;
 use strandline::core::session::{Handover, Setup, StateRecord};
+use strandline::core::storage::manifest::ManifestFile;
 use strandline::core::{Engine, Part, Seq, Timestamp};
 use strandline_exchange::{Exchange, ExchangeSetup, Instrument};
 

@@ -8,13 +8,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arbitrary::Unstructured;
+use strandline::core::base::RecoveryPolicy;
 use strandline::core::directory::copy::WholeBatches;
+use strandline::core::storage::{FramingKind, SalvageStep, SalvagedSegment, ScanOptions};
 use strandline::core::{
-    Config, EventFraming, FramingKind, RecordFraming, RecoveryPolicy, SalvageStep, SalvagedSegment,
-    ScanOptions, SegmentFile, SegmentId, SegmentSalvage, Seq, Timestamp,
+    Config, EventFraming, RecordFraming, SegmentFile, SegmentId, SegmentSalvage, Seq, Timestamp,
 };
+use strandline::maintenance::{JournalSalvage, Problem, Target};
 use strandline::tools::{Destination, SalvageSource};
-use strandline::{InspectError, JournalSalvage, Problem, ReadStep, Target, VerifyingReader};
+use strandline::{InspectError, ReadStep, VerifyingReader};
 use strandline_sim::disk::SimDisk;
 
 use super::agreement::{CheckSettings, Known, disk_of, name, owned, segments, start_without_manifest};

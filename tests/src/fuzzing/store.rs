@@ -4,8 +4,9 @@ use std::sync::LazyLock;
 
 use strandline::core::remote::{Expectation, Statement};
 use strandline::core::store::{LookedUp, Page, Place, Read, Request, StoreAnswer};
+use strandline::raw::Framing as _;
 use strandline::{
-    Config, Directory, EventFraming, EventStore, Filter, Framing as _, OwnedDraft, OwnedEvent, Seq, Timestamp,
+    Config, Directory, EventFraming, EventStore, Filter, OwnedDraft, OwnedEvent, Seq, Timestamp,
 };
 use strandline_wire as wire;
 

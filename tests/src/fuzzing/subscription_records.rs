@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use strandline::core::base::Monotonic;
 use strandline::core::bus::{BusConfig, Restore};
-use strandline::core::{EventFraming, Listing, Monotonic, Scan, ScanOptions, ScanStep, Seq, Timestamp};
+use strandline::core::storage::{ScanOptions, ScanStep};
+use strandline::core::{EventFraming, Listing, Scan, Seq, Timestamp};
 
 use super::plain::number;
 

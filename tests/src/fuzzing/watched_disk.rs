@@ -3,7 +3,8 @@
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use strandline::{Disk, DiskFile, DiskLayer};
+use strandline::Disk;
+use strandline::disk::{DiskFile, DiskLayer};
 use strandline_sim::disk::SimDisk;
 
 /// A simulated disk that counts reads.

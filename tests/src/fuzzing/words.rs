@@ -1,8 +1,9 @@
 //! Parses short texts from users and other programs: sizes, durations, names, positions and scripts.
 
-use strandline::core::names::FileName;
+use strandline::core::storage::names::FileName;
 use strandline::core::{FileKind, JournalName, SegmentId};
-use strandline::{Disk as _, Position, files_of};
+use strandline::tools::files_of;
+use strandline::{Disk as _, Position};
 use strandline_cli::input::units::{parse_duration, parse_size};
 use strandline_http::Origin;
 use strandline_http::client::Client;

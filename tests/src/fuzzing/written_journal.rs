@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use strandline::core::FramingKind;
+use strandline::core::storage::FramingKind;
 
 use super::plain::{Owned, PlainMark, header_len};
 use super::plain_encode::{header, links_at, mark, record, seal, tags_of};

@@ -5,10 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use strandline::bus::{BusSettings, EventBus};
+use strandline::core::storage::Unmet;
+use strandline::maintenance::restore_directory;
+use strandline::raw::DecideError;
 use strandline::{
-    AppendError, Condition, Config, DecideError, Directory, EventDraft, EventFraming, EventJournal, Filter,
-    FollowError, Follower, OwnedDraft, OwnedEvent, Position, Query, ReadError, ReadStep, ReadUpTo, Seq,
-    SyncPolicy, Unmet, backup_directory, restore_directory,
+    AppendError, Condition, Config, Directory, EventDraft, EventFraming, EventJournal, Filter, FollowError,
+    Follower, OwnedDraft, OwnedEvent, Position, Query, ReadError, ReadStep, ReadUpTo, Seq, SyncPolicy,
+    backup_directory,
 };
 use tempfile::TempDir;
 

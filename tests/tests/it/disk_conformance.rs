@@ -2,7 +2,8 @@
 
 use std::io::ErrorKind;
 
-use strandline::{Access, Disk, DiskFile, Named, StdDisk};
+use strandline::disk::{DiskFile, Named, StdDisk};
+use strandline::{Access, Disk};
 use strandline_sim::disk::SimDisk;
 
 #[test]
@@ -15,7 +16,7 @@ fn the_simulated_disk_conforms() {
 #[test]
 fn the_disk_in_memory_conforms() {
     struct InMemory(strandline::Directory);
-    impl strandline::DiskLayer for InMemory {
+    impl strandline::disk::DiskLayer for InMemory {
         fn below(&self) -> &dyn Disk {
             &**self.0.disk()
         }

@@ -3,7 +3,7 @@
 
 use std::thread;
 
-use strandline::core::{RecoveryError, Verdict};
+use strandline::core::storage::{RecoveryError, Verdict};
 use strandline::{ReadStep, ReadUpTo, Seq};
 
 use crate::faults::lab::{Lab, config, file};

@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread;
 
+use strandline::Performer;
+use strandline::core::storage::{EventDraft, FramingKind};
 use strandline::core::{
-    Completion, Config, EventDraft, EventFraming, FileKind, Framing, FramingKind, JournalName, Listing,
-    Output, RecordFraming, Timestamp,
+    Completion, Config, EventFraming, FileKind, Framing, JournalName, Listing, Output, RecordFraming,
+    Timestamp,
 };
-use strandline::{Performer, recover};
+use strandline::disk::recover;
 use strandline_sim::disk::SimDisk;
 use strandline_tests::fuzzing::{CheckSettings, Owned, check_agreement};
 

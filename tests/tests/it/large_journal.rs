@@ -3,9 +3,10 @@
 
 use std::time::Instant;
 
+use strandline::maintenance::Target;
 use strandline::{
-    Config, Directory, EventDraft, EventFraming, EventJournal, ScanOptions, Seq, SyncPolicy, Target,
-    Timestamp, Verify, VerifyingReader,
+    Config, Directory, EventDraft, EventFraming, EventJournal, ScanOptions, Seq, SyncPolicy, Timestamp,
+    Verify, VerifyingReader,
 };
 
 const PAYLOAD_BYTES: u64 = 2_000;

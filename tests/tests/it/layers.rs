@@ -36,13 +36,13 @@ fn repository() -> &'static Path {
 }
 
 /// Returns a file of the repository without its comments.
-fn code_of(path: impl AsRef<Path>) -> String {
+pub(crate) fn code_of(path: impl AsRef<Path>) -> String {
     let text = fs::read_to_string(repository().join(path)).unwrap();
     Vec::from_iter(text.lines().filter(|line| !line.trim().starts_with("//"))).join("\n")
 }
 
 /// Returns each file of Rust below a folder of the repository, without its comments.
-fn all_code(folder: &str) -> Vec<(PathBuf, String)> {
+pub(crate) fn all_code(folder: &str) -> Vec<(PathBuf, String)> {
     let (mut waiting, mut files) = (vec![PathBuf::from(folder)], Vec::new());
     while let Some(path) = waiting.pop() {
         if path.ends_with("target") {
@@ -101,7 +101,7 @@ fn take_paths<'a>(rest: &mut &'a str) -> Vec<Vec<&'a str>> {
 }
 
 /// Returns all paths that follow `start`, in imports and in expressions.
-fn paths_after<'a>(start: &str, code: &'a str) -> Vec<Vec<&'a str>> {
+pub(crate) fn paths_after<'a>(start: &str, code: &'a str) -> Vec<Vec<&'a str>> {
     let begins_path = |at: &usize| !code[..*at].ends_with(is_in_name) && !code[..*at].ends_with("super::");
     let places = code.match_indices(start).map(|(at, _)| at).filter(begins_path);
     places.flat_map(|at| take_paths(&mut &code[at + start.len()..])).collect()
@@ -181,7 +181,7 @@ fn every_way_to_import_a_higher_layer_of_the_core_is_noticed() {
     assert_eq!(upward("use super::super::session::Setup;"), ["session::Setup"]);
     assert_eq!(upward("use crate::named::Name; use crate::session::Setup;").len(), 2);
     assert_eq!(upward("use crate::*;").len(), 1);
-    assert_eq!(upward("use super::Record; use crate::{Journal, Retention, storage::index};"), [""; 0]);
+    assert_eq!(upward("use super::Record; use crate::{Journal, bus::Retention, storage::index};"), [""; 0]);
 }
 
 /// Returns the paths that lead out of `directory/` and not to a module below it. The file is `depth` modules inside

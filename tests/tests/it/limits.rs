@@ -4,7 +4,8 @@ use std::fs::File;
 use std::path::Path;
 
 use strandline::bus::{BusSettings, EventBus, Retention};
-use strandline::{Config, Directory, DirectoryError, EventDraft, EventJournal, Seq, StdDisk};
+use strandline::disk::StdDisk;
+use strandline::{Config, Directory, DirectoryError, EventDraft, EventJournal, Seq};
 use strandline_sim::disk::{SimDisk, Survivors};
 
 /// An event of about 100 kB.
@@ -32,7 +33,7 @@ fn a_large_plain_journal_loses_events_only_to_a_limit_that_it_was_given() {
     assert_eq!(first_after_publish(&EventBus::open(path).unwrap()), 1);
     std::fs::remove_file(path.join("event-journal.manifest")).unwrap();
     assert_eq!(first_after_publish(&open(path, BusSettings::default())), 1);
-    strandline::restore_directory(path, root.path().join("copy"), None).unwrap();
+    strandline::maintenance::restore_directory(path, root.path().join("copy"), None).unwrap();
     assert_eq!(first_after_publish(&EventBus::open(root.path().join("copy")).unwrap()), 1);
 
     let retention = Retention { compact_above: 40_000_000, ..Retention::default() };
@@ -96,7 +97,7 @@ fn a_kept_segment_that_is_copied_back_after_a_kill_is_retained_until_the_next_tr
 
     let (disk, name) = (SimDisk::new(512), strandline::JournalName::parse("a").unwrap());
     let config = Config { keeps_old: true, preallocate_bytes: 0, ..Config::default() };
-    let segment = name.segment_file(strandline::SegmentId(Seq::new(1)));
+    let segment = name.segment_file(strandline::disk::SegmentId(Seq::new(1)));
     for _ in 0..2 {
         let shared = std::sync::Arc::new(disk.clone()) as _;
         let mut journal = strandline::tools::open_journal::<strandline::EventFraming>(

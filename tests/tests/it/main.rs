@@ -7,6 +7,7 @@ mod deciding;
 mod disk_conformance;
 mod every_bit;
 mod every_bit_of_a_directory;
+mod exports;
 mod faults;
 mod handles;
 mod handover;

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use strandline::bus::{EventBus, GapReason, Received, SubscribeRequest};
-use strandline::tools::{Destination, SalvageSource, accept_faults, known_journals};
-use strandline::{Config, Directory, EventDraft, Seq, open_to_read, restore_directory};
+use strandline::maintenance::restore_directory;
+use strandline::tools::{Destination, SalvageSource, accept_faults, known_journals, open_to_read};
+use strandline::{Config, Directory, EventDraft, Seq};
 
 const RECORDS: &str = "subscriptions-00000000000000000000.seg";
 

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
+use strandline::maintenance::BackupError;
 use strandline::session::{CheckOptions, Resumed, Session, SessionSettings, replay_check, replay_check_with};
-use strandline::{BackupError, Config, Directory, Engine, Events, Seq, backup_directory};
+use strandline::{Config, Directory, Engine, Events, Seq, backup_directory};
 use tempfile::TempDir;
 
 use crate::snapshots::wait_for_snapshots;

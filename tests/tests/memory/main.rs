@@ -8,10 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use dhat::{HeapStats, Profiler};
 use strandline::bus::{BusSettings, EVENT_JOURNAL, EventBus, Received, Retention, SubscribeRequest};
 use strandline::core::JournalName;
+use strandline::disk::{DiskFile, DiskLayer, StdDisk};
 use strandline::session::{EVENTS, FIRST_EVENT, INPUT, Setup, replay_check};
 use strandline::{
-    Config, Directory, Disk, DiskFile, DiskLayer, Engine, EventDraft, EventJournal, Events, ReadStep,
-    ReadUpTo, RecordFraming, RecordJournal, Seq, StdDisk, inspect,
+    Config, Directory, Disk, Engine, EventDraft, EventJournal, Events, ReadStep, ReadUpTo, RecordFraming,
+    RecordJournal, Seq, inspect,
 };
 use strandline_testkit::wait_until;
 use tempfile::TempDir;

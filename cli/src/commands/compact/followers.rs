@@ -6,7 +6,7 @@ use strandline::Directory;
 use strandline::tools::{StoreCalls, read_membership};
 use strandline_core::{EventFraming, Seq, View, store};
 use strandline_http::connect_with;
-use strandline_http::followers::{FollowerEffect, FollowerTrim, events_of_followers};
+use strandline_http::tools::{FollowerEffect, FollowerTrim, events_of_followers};
 
 use crate::commands::followers::{TIMEOUT, with_store};
 use crate::input::directory::open_disk;

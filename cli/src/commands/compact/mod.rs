@@ -10,8 +10,10 @@ use serde::{Deserialize, Serialize};
 use strandline::bus::{BusSettings, EventBusError, Retention, TrimLimits};
 use strandline::tools::split_at;
 use strandline::{Config, Directory, OpenError, random_seed, timestamp};
-use strandline_core::{DiskUsage, EventFraming, RecoveryError, Seq, View};
-use strandline_http::followers::FollowerEffect;
+use strandline_core::bus::DiskUsage;
+use strandline_core::storage::RecoveryError;
+use strandline_core::{EventFraming, Seq, View};
+use strandline_http::tools::FollowerEffect;
 use strandline_http::{CompactDocument, CompactRequest, LossDescription};
 
 use crate::input::offline_bus::{OfflineBus, open_to_maintain};

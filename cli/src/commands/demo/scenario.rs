@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use strandline::bus::BusConfig;
-use strandline_core::{EventFraming, Framing, RecordFraming, RecoveryPolicy, Verdict};
+use strandline_core::base::RecoveryPolicy;
+use strandline_core::storage::Verdict;
+use strandline_core::{EventFraming, Framing, RecordFraming};
 use strandline_http::{Gap, OwnSocket};
 
 use super::address::Address;

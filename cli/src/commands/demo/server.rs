@@ -4,7 +4,8 @@ use std::io::{self, Write as _};
 use std::thread;
 
 use clap::Args;
-use strandline::{Disk, DiskFile, DiskLayer, StdDisk};
+use strandline::Disk;
+use strandline::disk::{DiskFile, DiskLayer, StdDisk};
 
 use crate::commands::serve;
 use crate::outcome::{Failure, Outcome};

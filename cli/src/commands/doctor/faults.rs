@@ -5,7 +5,7 @@ use std::path::Path;
 use strandline_core::Seq;
 use strandline_core::directory::describe_records;
 use strandline_core::directory::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT};
-use strandline_core::manifest::{Manifest, ManifestError};
+use strandline_core::storage::manifest::{Manifest, ManifestError};
 
 use super::ways_out::{NEWER, WayOut, salvage_command, with_skip};
 use super::{Diagnosis, Explanation, Positions, Records};

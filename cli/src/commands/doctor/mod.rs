@@ -11,18 +11,17 @@ use std::sync::Arc;
 
 use clap::Args;
 use serde::Serialize;
-use strandline::StdDisk;
 use strandline::bus::EVENT_JOURNAL;
+use strandline::disk::{ListingError, StdDisk};
+use strandline::maintenance::{Evidence, JournalSalvage, Problem, Target};
 use strandline::tools::{
-    Positions, WrongIndex, faults_of, kind_of, lost_events, manifest_of, read_membership, read_positions,
-    remove_wrong_indexes,
+    Positions, WrongIndex, faults_of, files_to_write, inspect_on, journals, kind_of, lost_events,
+    manifest_of, read_membership, read_positions, remove_wrong_indexes,
 };
-use strandline::{
-    Disk, Evidence, InspectError, JournalSalvage, ListingError, Problem, ScanOptions, Target, files_to_write,
-    inspect_on, journals, random_seed,
-};
+use strandline::{Disk, InspectError, ScanOptions, random_seed};
 use strandline_core::directory::describe_records;
-use strandline_core::{Cause, EventFraming, Framing, FramingKind, JournalName, RecordFraming, Seq, Verdict};
+use strandline_core::storage::{Cause, FramingKind, Verdict};
+use strandline_core::{EventFraming, Framing, JournalName, RecordFraming, Seq};
 
 use ways_out::{WayOut, ways_out};
 

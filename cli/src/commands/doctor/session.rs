@@ -4,13 +4,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use strandline::maintenance::Target;
 use strandline::session::with_archive;
-use strandline::tools::{lost_start, manifest_of};
-use strandline::{Disk, ScanOptions, Target, inspect_on};
+use strandline::tools::{inspect_on, lost_start, manifest_of};
+use strandline::{Disk, ScanOptions};
 use strandline_core::directory::{EVENTS, Fault, INPUT, STATE};
-use strandline_core::names::FileName;
 use strandline_core::session::FIRST_EVENT;
-use strandline_core::{JournalName, RecordFraming, Seq, Verdict};
+use strandline_core::storage::Verdict;
+use strandline_core::storage::names::FileName;
+use strandline_core::{JournalName, RecordFraming, Seq};
 
 use super::ways_out::{WayOut, salvage_command};
 use super::{Diagnosis, Explanation};

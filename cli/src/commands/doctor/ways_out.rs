@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use strandline::bus::SUBSCRIPTIONS;
-use strandline::{Evidence, JournalSalvage, Problem};
+use strandline::maintenance::{Evidence, JournalSalvage, Problem};
 use strandline_core::directory::describe_records;
 use strandline_core::directory::{EVENTS, INPUT, STATE};
-use strandline_core::{Cause, JournalName, SegmentId, TornTail, Verdict};
+use strandline_core::storage::{Cause, TornTail, Verdict};
+use strandline_core::{JournalName, SegmentId};
 
 use crate::output::terminal::shell_word;
 

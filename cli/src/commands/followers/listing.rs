@@ -4,7 +4,7 @@ use serde::Serialize;
 use serde_json::Value;
 use strandline_core::store::named::{Checkpoint, Listed, Status};
 use strandline_core::{Seq, Timestamp};
-use strandline_http::followers::lag_seconds;
+use strandline_http::tools::lag_seconds;
 
 use super::{Task, with_store};
 use crate::outcome::{Failure, Outcome, warn};

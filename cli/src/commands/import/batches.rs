@@ -1,6 +1,6 @@
 //! Gathers the lines of an atomic batch, so that all its events are imported or none.
 
-use strandline_core::PAYLOAD_BYTES_MAX;
+use strandline_core::base::PAYLOAD_BYTES_MAX;
 
 use super::imported::Imported;
 use crate::input::values::place::InputPlace;

@@ -1,7 +1,7 @@
 //! An event of the input, on its way to the journal.
 
-use strandline_core::OwnedDraft;
-use strandline_http::time::Doubt;
+use strandline_core::storage::OwnedDraft;
+use strandline_http::tools::time::Doubt;
 
 use crate::input::values::place::InputPlace;
 

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 use serde_json::value::RawValue;
-use strandline_core::OwnedDraft;
+use strandline_core::storage::OwnedDraft;
 use strandline_http::cloud_event::Members;
-use strandline_http::time::{Doubt, TimeParser};
+use strandline_http::tools::time::{Doubt, TimeParser};
 
 use super::imported::{Form, Imported, TagForm};
 use super::tags::LineTags;

@@ -17,7 +17,8 @@ use std::path::PathBuf;
 use anyhow::anyhow;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
-use strandline_core::{JournalName, PAYLOAD_BYTES_MAX};
+use strandline_core::JournalName;
+use strandline_core::base::PAYLOAD_BYTES_MAX;
 
 use crate::input::event_lines::Defaults;
 use crate::input::lock_flags::LockFlags;

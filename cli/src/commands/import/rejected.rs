@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use strandline::{Disk as _, StdDisk};
+use strandline::Disk as _;
+use strandline::disk::StdDisk;
 
 use crate::outcome::Failure;
 use crate::platform::create_private;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use strandline_core::storage::{EventDraft, OwnedDraft};
 use strandline_core::store::erase::Copies;
-use strandline_core::{EventDraft, OwnedDraft};
 
 use super::imported::{Form, Imported};
 use crate::outcome::warn;

@@ -3,9 +3,10 @@
 use clap::Args;
 use jiff::tz::TimeZone;
 use serde_json::value::RawValue;
-use strandline_core::{OwnedDraft, Timestamp};
+use strandline_core::Timestamp;
+use strandline_core::storage::OwnedDraft;
 use strandline_http::cloud_event::Members;
-use strandline_http::time::{Doubt, Format, Reading, TimeError, TimeParser, parse_zone};
+use strandline_http::tools::time::{Doubt, Format, Reading, TimeError, TimeParser, parse_zone};
 
 use super::imported::Imported;
 use crate::input::values::excerpt::excerpt;

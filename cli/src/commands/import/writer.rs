@@ -5,9 +5,12 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use strandline::{EventJournal, RecordIter};
+use strandline::EventJournal;
+use strandline::raw::RecordIter;
+use strandline_core::base::Verify;
 use strandline_core::directory::Accepts;
-use strandline_core::{Config, EventDraft, EventFraming, JournalName, OwnedDraft, Seq, Verify};
+use strandline_core::storage::{EventDraft, OwnedDraft};
+use strandline_core::{Config, EventFraming, JournalName, Seq};
 
 use super::imported::Imported;
 use super::renumbered::Renumbered;

@@ -13,8 +13,8 @@ use anyhow::anyhow;
 use clap::Args;
 use serde::Serialize;
 use strandline_core::store::erase::Copies;
-use strandline_http::Envelope;
-use strandline_http::client::Batcher;
+use strandline_http::cloud_event::Envelope;
+use strandline_http::tools::Batcher;
 use tokio::runtime::Runtime;
 
 use crate::input::event_lines::{DEFAULT_TYPE, Defaults, EventLine, parse_value};

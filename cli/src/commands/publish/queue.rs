@@ -2,7 +2,7 @@
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-use strandline_http::client::Batcher;
+use strandline_http::tools::Batcher;
 
 use crate::input::values::place::InputPlace;
 

@@ -4,9 +4,11 @@ use std::path::Path;
 use std::sync::mpsc::SyncSender;
 
 use anyhow::anyhow;
-use strandline::{AppendError, Journal, Ticket};
+use strandline::raw::Ticket;
+use strandline::{AppendError, Journal};
+use strandline_core::storage::{EventDraft, OwnedDraft};
 use strandline_core::store::erase::Copies;
-use strandline_core::{EventDraft, EventFraming, OwnedDraft, Seq};
+use strandline_core::{EventFraming, Seq};
 
 use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::values::explain::Bad;

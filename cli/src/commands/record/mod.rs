@@ -16,9 +16,11 @@ use acknowledge::Acknowledger;
 use clap::Args;
 use ingest::{Ingest, Ingested, LineRules};
 use strandline::{EventJournal, InspectError, Journal};
+use strandline_core::base::SyncPolicy;
 use strandline_core::directory::Accepts;
-use strandline_core::names::{FileName, TornCopy};
-use strandline_core::{Config, EventFraming, FramingKind, JournalName, Report, SyncPolicy, Verdict};
+use strandline_core::storage::names::{FileName, TornCopy};
+use strandline_core::storage::{FramingKind, Verdict};
+use strandline_core::{Config, EventFraming, JournalName, Report};
 
 use crate::input::event_lines::{DEFAULT_TYPE, Defaults};
 use crate::input::lock_flags::LockFlags;
@@ -173,7 +175,7 @@ fn open(
     lock: LockFlags,
 ) -> Result<(Journal<EventFraming>, Departure), Failure> {
     let directory = lock.open(path)?;
-    match strandline::detect(path, name) {
+    match strandline::tools::detect(path, name) {
         Ok(Some(FramingKind::Record)) => {
             return Err(Failure::cannot_run(anyhow::anyhow!(
                 "the journal {name} in {} holds opaque records (PRYJ), not events; choose another one with --journal",

@@ -3,8 +3,9 @@
 use strandline::ReadStep;
 use strandline::tools::read_membership;
 use strandline_cluster::nats::RelayedEvent;
+use strandline_core::Seq;
 use strandline_core::cluster::relay::Comparison;
-use strandline_core::{History, Seq};
+use strandline_core::storage::History;
 
 use super::copy::{Copier, ERASED, HISTORY, TAGS};
 use crate::outcome::Failure;

@@ -7,12 +7,14 @@ use bytes::Bytes;
 use strandline::bus::EVENT_JOURNAL;
 use strandline::session::{EVENTS, INPUT};
 use strandline::tools::{faults_after, read_membership};
-use strandline::{Batch, FollowError, InspectError, ReadStep, Refusal};
+use strandline::{FollowError, InspectError, ReadStep};
 use strandline_cluster::nats::{Relay, RelayedEvent};
 use strandline_core::cluster::Lineage;
+use strandline_core::storage::{Batch, Event, FramingKind, HistoryId, Refusal, Tags};
 use strandline_core::store::EventIds;
-use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, RecordFraming, Seq, Tags};
-use strandline_http::cloud_event::{CloudEvent, encode_tags, to_json};
+use strandline_core::{EventFraming, Listing, RecordFraming, Seq};
+use strandline_http::cloud_event::{CloudEvent, encode_tags};
+use strandline_http::tools::to_json;
 use tokio::runtime::Runtime;
 
 use super::Flags;

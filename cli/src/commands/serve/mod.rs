@@ -16,10 +16,12 @@ use std::time::Duration;
 
 use clap::Args;
 use strandline::bus::{BusOpenError, BusSettings, EVENT_JOURNAL, EventBus, SUBSCRIPTIONS};
-use strandline::tools::{LimitsFrom, manifest_of, others_if_absent};
-use strandline::{Directory, Disk, StdDisk, io_failure, open_to_read};
-use strandline_core::manifest::BusLimits;
-use strandline_core::{IoCause, IoOperation, JournalName};
+use strandline::disk::StdDisk;
+use strandline::tools::{LimitsFrom, io_failure, manifest_of, open_to_read, others_if_absent};
+use strandline::{Directory, Disk};
+use strandline_core::JournalName;
+use strandline_core::base::{IoCause, IoOperation};
+use strandline_core::storage::manifest::BusLimits;
 use strandline_http::{ConnectionLimits, DiskMeasures, Guard, Listener, Origin, ServerSettings};
 
 use crate::input::running_server::ServerFile;
@@ -147,7 +149,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
     bus_settings.events.verify = flags.verify.into();
     let (bus, report) = EventBus::open_limited(&directory, bus_settings, limits).map_err(not_opened)?;
     for (journal, report) in [(EVENT_JOURNAL, &report.events), (SUBSCRIPTIONS, &report.subscriptions)] {
-        if let strandline_core::Verdict::TornTail(cut) = &report.verdict {
+        if let strandline_core::storage::Verdict::TornTail(cut) = &report.verdict {
             warn(format_args!("{}: {journal}: {cut}", flags.directory.display()));
         }
     }
@@ -389,7 +391,7 @@ mod tests {
 
     use clap::Parser;
     use strandline::bus::{BusConfig, Retention};
-    use strandline::{DiskFile, DiskLayer};
+    use strandline::disk::{DiskFile, DiskLayer};
 
     use super::*;
     use crate::input::server_flags::runtime;
@@ -453,7 +455,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let disk: Arc<dyn Disk> = Arc::new(BrieflyFull(StdDisk::open(root.path()).unwrap(), true.into()));
         let flags = Command::parse_from([Path::new("serve"), root.path()]).flags;
-        let file = root.path().join(strandline_core::names::SERVER);
+        let file = root.path().join(strandline_core::storage::names::SERVER);
         let served = async |holder: Arc<OnceLock<ServerFile>>| {
             assert!(!file.exists());
             // The second attempt is due before the last of these sleeps begins.

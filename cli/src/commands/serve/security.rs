@@ -6,7 +6,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use strandline::random_seed;
-use strandline_http::{Access, SecurityState, Server};
+use strandline_http::tools::SecurityState;
+use strandline_http::{Access, Server};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 

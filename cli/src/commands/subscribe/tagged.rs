@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use strandline::{EventStore, StoreError};
-use strandline_core::{Filter, Position, Seq};
+use strandline_core::Seq;
+use strandline_core::storage::{Filter, Position};
 use strandline_http::client::Client;
-use strandline_http::cloud_event::to_json;
+use strandline_http::tools::to_json;
 use strandline_http::{Gap, connect_with};
 
 use super::{Flags, print_event, print_gap};

@@ -1,6 +1,6 @@
 //! The settings of a reader.
 
-use strandline_core::PAYLOAD_BYTES_MAX;
+use strandline_core::base::PAYLOAD_BYTES_MAX;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {

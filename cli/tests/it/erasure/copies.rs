@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, io};
 
+use strandline::disk::{DiskFile, DiskLayer, StdDisk};
 use strandline::tools::{CopyKind, CopyRequest, Destination, manifest_of};
-use strandline::{Access, Disk, DiskFile, DiskLayer, JournalName, OwnedEvent, StdDisk, Timestamp, Verify};
+use strandline::{Access, Disk, JournalName, OwnedEvent, Timestamp, Verify};
 
 use super::{FIRST_KEPT, FIRST_SEGMENT};
 use super::{

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 use strandline::{EventDraft, EventStore, OwnedDraft, OwnedEvent, Query, Seq};
-use strandline_core::PAYLOAD_BYTES_MAX;
+use strandline_core::base::PAYLOAD_BYTES_MAX;
 
 use super::{FIRST_KEPT, FIRST_SEGMENT, SECRET};
 use super::{

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use strandline::bus::Filter;
 use strandline::{AppendError, Condition, DraftError, OwnedDraft};
-use strandline_core::Unmet;
+use strandline_core::storage::Unmet;
 use strandline_http::client::{ClientError, Unchanged};
 use strandline_http::{Backend, BatchError};
 

@@ -1,7 +1,8 @@
 //! Nodes never serve different payloads after an erasure.
 
+use strandline::maintenance::restore_directory;
 use strandline::tools::{ErasePreview, read_stored_seat, write_stored_seat};
-use strandline::{Config, Directory, Filter, OwnedDraft, Timestamp, random_seed, restore_directory};
+use strandline::{Config, Directory, Filter, OwnedDraft, Timestamp, random_seed};
 use strandline_core::JournalName;
 use strandline_core::store::erase::Choice;
 use strandline_http::event_identity;

@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex, mpsc};
 
 use strandline::bus::{BusSettings, Retention};
-use strandline::{AppendError, Directory, Disk, DiskFile, DiskLayer, OwnedDraft, Query, StdDisk, Verify};
+use strandline::disk::{DiskFile, DiskLayer, StdDisk};
+use strandline::{AppendError, Directory, Disk, OwnedDraft, Query, Verify};
 use strandline_http::client::Unchanged;
 use strandline_http::{Backend as _, BatchError};
 

@@ -1,6 +1,7 @@
 //! A node stores only the events of the log.
 
-use strandline::{AppendError, DecideError, DraftError, OwnedDraft, Query, States};
+use strandline::raw::DecideError;
+use strandline::{AppendError, DraftError, OwnedDraft, Query, States};
 
 use super::*;
 

@@ -310,8 +310,12 @@ async fn a_reused_number_gets_a_gap_if_the_cluster_begins_with_a_restored_direct
         publish_all(&a, 1..=5).await;
         drop(a);
         for copy in &nodes.directories[1..] {
-            strandline::restore_directory(nodes.directories[0].path(), copy.path(), Some(Seq::new(3)))
-                .unwrap();
+            strandline::maintenance::restore_directory(
+                nodes.directories[0].path(),
+                copy.path(),
+                Some(Seq::new(3)),
+            )
+            .unwrap();
         }
         if is_new_cluster {
             nodes.log.delete();
@@ -334,7 +338,12 @@ async fn a_copy_that_was_a_node_gives_no_false_gap_alone() {
     let a = nodes.open(0);
     publish_all(&a, 1..=1).await;
     create(&a, "billing", 1).await;
-    strandline::restore_directory(nodes.directories[0].path(), nodes.directories[1].path(), None).unwrap();
+    strandline::maintenance::restore_directory(
+        nodes.directories[0].path(),
+        nodes.directories[1].path(),
+        None,
+    )
+    .unwrap();
     publish_all(&nodes.open(1), 2..=4).await;
     let alone = nodes.alone(1);
     alone.subscribe(SubscribeRequest::durable("billing").after(3)).unwrap();
@@ -489,7 +498,7 @@ async fn a_subscription_with_a_gap_stays_removed_when_a_node_returns() {
 fn copy_events(node: &ReplicatedBus, to: &std::path::Path) {
     let backup = TempDir::new().unwrap();
     node.local().events().backup(backup.path()).unwrap();
-    strandline::restore_directory(backup.path(), to, None).unwrap();
+    strandline::maintenance::restore_directory(backup.path(), to, None).unwrap();
 }
 
 #[test]

@@ -79,7 +79,12 @@ fn events_from_before_the_cluster_from_a_lost_record_and_from_a_run_alone_keep_t
     };
     append_alone("before");
     let a = nodes.open(0);
-    strandline::restore_directory(nodes.directories[0].path(), nodes.directories[1].path(), None).unwrap();
+    strandline::maintenance::restore_directory(
+        nodes.directories[0].path(),
+        nodes.directories[1].path(),
+        None,
+    )
+    .unwrap();
     let end = nodes.log.end();
     runtime.block_on(a.publish_atomic(&["z a", "", "ö"].map(draft), None)).unwrap();
     drop(a);

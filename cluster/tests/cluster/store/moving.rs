@@ -1,7 +1,8 @@
 //! A store that grows from a directory to a server, and then to a cluster.
 
 use strandline::bus::EventBus;
-use strandline::{EventStore, Filter, Position, Query, StoreError, restore_directory};
+use strandline::maintenance::restore_directory;
+use strandline::{EventStore, Filter, Position, Query, StoreError};
 use tempfile::TempDir;
 
 use super::places::{Kind, Place};

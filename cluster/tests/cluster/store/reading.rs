@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use strandline::{Filter, OwnedDraft, Position, Query, Seq, StoreError, StoreSelection, TAGS_MAX, Timestamp};
+use strandline::core::storage::TAGS_MAX;
+use strandline::{Filter, OwnedDraft, Position, Query, Seq, StoreError, StoreSelection, Timestamp};
 use strandline_testkit::PATIENCE;
 
 use super::places::Place;

@@ -2,7 +2,8 @@
 
 use alloc::collections::VecDeque;
 
-use crate::{Monotonic, Seq};
+use crate::Seq;
+use crate::base::Monotonic;
 
 /// The times when the running process first saw each event, on its monotonic clock. Changes of the wall clock
 /// do not affect the age of events.

@@ -13,7 +13,9 @@ use alloc::vec::Vec;
 use super::position::Passed;
 use super::subscription::{Subscription, SubscriptionId};
 use super::{BusRequest, EventBus, GapReason, Record, RecordId, Unrecorded};
-use crate::{EventFraming, Monotonic, RecordFraming, SegmentView, Seq, Timestamp, View};
+use crate::base::Monotonic;
+use crate::storage::SegmentView;
+use crate::{EventFraming, RecordFraming, Seq, Timestamp, View};
 
 pub(in crate::bus) use ages::Ages;
 pub use policy::{DiskUsage, Retention, TrimReason};

@@ -2,7 +2,8 @@
 //!
 //! [`Journal::trim_to`]: crate::Journal::trim_to
 
-use crate::{Framing, SegmentView, Seq, View};
+use crate::storage::SegmentView;
+use crate::{Framing, Seq, View};
 
 /// How many events a bus retains. Opening a bus trims no events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

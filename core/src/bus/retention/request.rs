@@ -6,7 +6,8 @@ use alloc::string::String;
 use super::policy::{DiskUsage, Retention, TrimReason, newest_with_events};
 use super::{EventBus, RetentionPlan};
 use crate::bus::SizeRules;
-use crate::{EventFraming, SegmentView, Seq, Timestamp, View};
+use crate::storage::SegmentView;
+use crate::{EventFraming, Seq, Timestamp, View};
 
 /// Which events an operator wants to retain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,7 +22,6 @@ pub struct TrimLimits {
 
 impl EventBus {
     /// Returns whether a trim of [`trim_to`](Self::trim_to) is still pending.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_requested_trim(&self) -> bool {
         self.trim.is_some_and(|trim| trim.reason == TrimReason::Requested)
@@ -72,7 +72,6 @@ impl EventBus {
 #[error(
     "nothing was dropped: this frees no space unless the oldest segment is split, which needs a stopped bus and free space{0}"
 )]
-#[doc(hidden)]
 pub struct FreesNothing(String);
 
 impl TrimLimits {
@@ -89,7 +88,6 @@ impl TrimLimits {
     ///
     /// # Errors
     /// Returns the requests that would free space.
-    #[doc(hidden)]
     pub fn check_frees_file(
         self,
         to: Seq,

@@ -10,12 +10,13 @@ use super::admission::Admitted;
 use super::messages::{Label, Report, StoredSeat, put_answer, split_closing};
 use super::roll_call::{Answer, Beginning, RollCall};
 use super::roster::Seat;
+use crate::Seq;
+use crate::base::Monotonic;
 use crate::cluster::health::Health;
 use crate::cluster::log::LogUnavailable;
 use crate::cluster::monitor::Activity;
 use crate::cluster::peers::RUNNING_FOR;
 use crate::cluster::record::Status;
-use crate::{Monotonic, Seq};
 
 /// The time in which a node hears all running ones, in milliseconds.
 const LISTEN_FOR: u64 = 700;

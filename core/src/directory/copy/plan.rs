@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use crate::directory::{EVENT_JOURNAL, Fault, FaultKind, SUBSCRIPTIONS, Survey, judge};
 use crate::storage::journal::closing_mark;
 use crate::storage::manifest::Manifest;
-use crate::{BackupPlan, Framing, JournalName, Report, SegmentView, Seq, Timestamp, View};
+use crate::storage::{BackupPlan, SegmentView};
+use crate::{Framing, JournalName, Report, Seq, Timestamp, View};
 
 /// The copy of one journal.
 #[derive(Clone, Debug)]

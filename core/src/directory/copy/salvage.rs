@@ -5,9 +5,11 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{Copied, RecordHash};
+use crate::base::SyncPolicy;
 use crate::directory::{EVENTS, INPUT, Missing, STATE, SUBSCRIPTIONS, Survey};
+use crate::storage::SalvagedSegment;
 use crate::storage::manifest::{Manifest, confirmed_trim};
-use crate::{Config, Framing, JournalName, RecordFraming, SalvagedSegment, SegmentId, Seq, SyncPolicy};
+use crate::{Config, Framing, JournalName, RecordFraming, SegmentId, Seq};
 
 /// The maximum number of consecutive lost records that are replaced. A misplaced file of another journal can
 /// begin with a much higher number. Replacing all records before this number would take too long.

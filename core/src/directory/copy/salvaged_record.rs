@@ -6,10 +6,9 @@ use core::hash::{Hash as _, Hasher as _};
 
 use siphasher::sip::SipHasher13;
 
-use crate::{
-    Event, EventDraft, EventFraming, Framing, LABEL_BYTES_MAX, OpaqueRecord, PAYLOAD_BYTES_MAX,
-    RecordFraming, Tags, Timestamp,
-};
+use crate::base::{LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use crate::storage::{Event, EventDraft, OpaqueRecord, Tags};
+use crate::{EventFraming, Framing, RecordFraming, Timestamp};
 
 /// The hashes by which two records are compared. They are never stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +20,6 @@ pub struct RecordHash {
 }
 
 /// A framing whose records can be copied and compared.
-#[doc(hidden)]
 pub trait Copied: Framing {
     /// Calls `append` with the copy of a record. If its fields are no longer allowed, changes them and
     /// describes the change.

@@ -9,7 +9,8 @@ use bytes::{Bytes, BytesMut};
 use crate::base::config::Salts;
 use crate::directory::Budget;
 use crate::storage::journal::push_mark;
-use crate::{Batch, EventFraming, Framing as _, Layout, Mark, SegmentView, Seq, Timestamp, View};
+use crate::storage::{Batch, Layout, Mark, SegmentView};
+use crate::{EventFraming, Framing as _, Seq, Timestamp, View};
 
 /// The new segments that replace one large segment.
 #[derive(Clone, Debug)]

@@ -3,8 +3,10 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use crate::base::PAYLOAD_BYTES_MAX;
+use crate::storage::SalvagedSegment;
 use crate::storage::framing::records_in;
-use crate::{Framing, PAYLOAD_BYTES_MAX, SalvagedSegment, Seq};
+use crate::{Framing, Seq};
 
 /// Gathers the valid records of one file into batches. A record outside of any batch is a batch of one.
 #[derive(Debug, Default)]

@@ -6,9 +6,8 @@ use super::walk::{WalkPlace, read};
 use super::{Files, Setback};
 use crate::storage::files::Naming;
 use crate::storage::manifest::Manifest;
-use crate::{
-    Framing, Listing, Scan, ScanOptions, ScanStep, SegmentFile, SegmentId, Seq, StartPoint, Verdict,
-};
+use crate::storage::{ScanOptions, ScanStep, StartPoint, Verdict};
+use crate::{Framing, Listing, Scan, SegmentFile, SegmentId, Seq};
 
 /// This many zeros probably follow the last frame of a file.
 const PROBE_BYTES: usize = 4096;

@@ -26,11 +26,10 @@ use locate::{ListedFiles, WrittenUpTo};
 use returned::Returned;
 use walk::{Chunk, ChunkEnd, WalkPlace};
 
+use crate::base::{IoCause, IoFailure};
 use crate::storage::manifest::Manifest;
-use crate::{
-    Batch, Framing, HistoryId, IoCause, IoFailure, Listing, ReadRequest, ReadUpTo, Refusal, SegmentId, Seq,
-    StartPoint, TornTail, Verdict,
-};
+use crate::storage::{Batch, HistoryId, Refusal, StartPoint, TornTail, Verdict};
+use crate::{Framing, Listing, ReadRequest, ReadUpTo, SegmentId, Seq};
 
 /// The number of attempts of one poll. The next poll continues if the files change during all of them.
 const ATTEMPTS_MAX: u32 = 8;
@@ -169,8 +168,9 @@ impl<F: Framing> Follow<F> {
     }
 
     /// Starts again after a saved position. The next poll checks its history, and the caller its digest.
-    pub fn resume(&mut self, position: crate::Position) {
-        let from = if position == crate::Position::START { F::FIRST_SEQ } else { position.seq().next() };
+    pub fn resume(&mut self, position: crate::storage::Position) {
+        let from =
+            if position == crate::storage::Position::START { F::FIRST_SEQ } else { position.seq().next() };
         let history = if from > F::FIRST_SEQ { Some(position.history()) } else { None };
         let is_unconfirmed = history.is_some();
         let trusts_unmarked = self.trusts_unmarked;
@@ -180,9 +180,9 @@ impl<F: Framing> Follow<F> {
     /// Returns the position of a record that the follower has returned. It has no history unless the record is proven
     /// durable.
     #[must_use]
-    pub fn position(&self, seq: Seq) -> crate::Position {
+    pub fn position(&self, seq: Seq) -> crate::storage::Position {
         let history = if self.has_proven(seq) { self.history } else { None };
-        crate::Position::new(seq, history)
+        crate::storage::Position::new(seq, history)
     }
 
     /// Whether the follower has passed a record that is proven durable.
@@ -260,7 +260,7 @@ impl<F: Framing> Follow<F> {
         self.check_erasure(manifest.as_ref())?;
         if !self.passes_losses
             && let Some(manifest) = &manifest
-            && let Err(lost) = manifest.check_files(&(self.next..crate::OPEN_END))
+            && let Err(lost) = manifest.check_files(&(self.next..crate::storage::OPEN_END))
         {
             return Err(Setback::Obstacle(Obstacle::Lost(lost)));
         }

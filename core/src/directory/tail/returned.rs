@@ -5,7 +5,8 @@ use core::hash::Hasher as _;
 use siphasher::sip::SipHasher13;
 
 use super::walk::{WalkPlace, add_frame};
-use crate::{Batch, Framing, Seq};
+use crate::storage::Batch;
+use crate::{Framing, Seq};
 
 /// The last returned records, from `first` to the position.
 #[derive(Clone, Copy, Debug)]

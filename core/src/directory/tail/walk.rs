@@ -6,12 +6,11 @@ use bytes::Bytes;
 use siphasher::sip::SipHasher13;
 
 use super::{Files, Setback};
+use crate::base::{IoCause, PAYLOAD_BYTES_MAX};
 use crate::storage::files::Naming;
 use crate::storage::framing::{Frame, Front, front};
-use crate::{
-    Batch, Framing, IoCause, Layout, Links, Mark, PAYLOAD_BYTES_MAX, ReadRequest, Refusal, SegmentId, Seq,
-    StartPoint,
-};
+use crate::storage::{Batch, Layout, Links, Mark, Refusal, StartPoint};
+use crate::{Framing, ReadRequest, SegmentId, Seq};
 
 /// The length of the first read at the end of a journal, in bytes. Each further read is four times as long.
 const PEEK_BYTES: usize = 512;

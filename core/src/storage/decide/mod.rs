@@ -18,7 +18,9 @@ mod turns_tests;
 
 pub use turns::{Caller, CallerId, Turns};
 
-use crate::{CommitId, Position, Seq};
+use crate::Seq;
+use crate::base::CommitId;
+use crate::storage::Position;
 
 /// Describes which events a folded state contains: all matches of its query from `start` to `end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,8 +16,9 @@ use core::ops::{Range, RangeInclusive};
 
 use siphasher::sip::SipHasher13;
 
+use crate::base::Monotonic;
 use crate::storage::query::Wanted;
-use crate::{Monotonic, OwnedDraft, Query};
+use crate::storage::{OwnedDraft, Query};
 
 /// A turn lasts four times as long as the slowest step of its caller so far, within these limits.
 const TURN_MS: RangeInclusive<u64> = 50..=5_000;

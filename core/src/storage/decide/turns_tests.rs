@@ -5,7 +5,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Caller, CallerId, ConflictCount, Retry, Turns};
-use crate::{CommitId, Filter, Monotonic, OwnedDraft, Query};
+use crate::base::{CommitId, Monotonic};
+use crate::storage::{Filter, OwnedDraft, Query};
 
 const fn at(ms: u64) -> Monotonic {
     Monotonic::from_millis(ms)

@@ -60,7 +60,6 @@ impl JournalName {
     }
 
     /// Returns one of the names that a bus or a session gives its journals, such as [`INPUT`].
-    #[doc(hidden)]
     pub fn own(name: &str) -> Self {
         Self::parse(name).expect("the name is valid")
     }
@@ -194,7 +193,6 @@ impl Listing {
     pub const BARE: SegmentId = SegmentId(Seq::ZERO);
 
     /// The total size of all files.
-    #[doc(hidden)]
     pub fn bytes(&self) -> u64 {
         match self {
             Self::Segments(files) => files.iter().fold(0, |sum, file| sum.saturating_add(file.len)),
@@ -203,7 +201,6 @@ impl Listing {
     }
 
     /// Returns the files in the order of their first sequence numbers.
-    #[doc(hidden)]
     pub fn files(&self) -> Vec<SegmentFile> {
         let mut files = match *self {
             Self::Segments(ref files) => files.clone(),

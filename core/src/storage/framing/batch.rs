@@ -4,7 +4,8 @@ use core::marker::PhantomData;
 
 use bytes::{Buf as _, Bytes};
 
-use crate::{Bounds, EventFraming, Framing, RecordFraming, Seq};
+use crate::storage::Bounds;
+use crate::{EventFraming, Framing, RecordFraming, Seq};
 
 /// Consecutive records. A batch owns its bytes, so it can outlive a lock or an await. Its frames were
 /// verified when it was created. Decoding them allocates nothing.
@@ -119,7 +120,6 @@ pub struct Records<'a, F: Framing> {
 
 impl<'a, F: Framing> Records<'a, F> {
     /// Returns the next record with its frame.
-    #[doc(hidden)]
     pub fn next_frame(&mut self) -> Option<(&'a [u8], F::Record<'a>)> {
         while self.next < self.end {
             let Bounds::Len(len) = F::bounds(self.rest) else { return None };

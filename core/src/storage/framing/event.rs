@@ -47,7 +47,7 @@ pub struct EventDraft<'a> {
     pub event_type: &'a str,
     /// Source, 1 to 1,024 bytes without control characters.
     pub source: &'a str,
-    /// Tags. [`OwnedDraft::tag`](crate::OwnedDraft::tag) creates them.
+    /// Tags. [`OwnedDraft::tag`](crate::storage::OwnedDraft::tag) creates them.
     pub tags: Tags<'a>,
     /// Payload, any bytes.
     pub payload: &'a [u8],
@@ -112,7 +112,6 @@ impl<'a> Event<'a> {
     }
 
     /// Returns the event with its [verbatim](Tags::verbatim) tags.
-    #[doc(hidden)]
     #[must_use]
     pub const fn verbatim(self) -> Self {
         Self { tags: self.tags.verbatim(), ..self }

@@ -211,14 +211,12 @@ impl Layout {
     }
 
     /// Whether segments with this layout can contain tags.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_tags(self) -> bool {
         matches!(self.version, TAGS_VERSION | TAGGED_ERASURE_VERSION)
     }
 
     /// Whether segments with this layout can contain erased events.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_erasures(self) -> bool {
         self.version >= ERASURE_VERSION
@@ -263,7 +261,6 @@ const TAGGED_ERASURE_VERSION: u8 = 6;
 
 /// The neighbours of a record in its atomic batch. Recovery needs only `next`. With `previous`, a salvage
 /// recognises the rest of a batch whose beginning is corrupt.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Links {

@@ -10,8 +10,10 @@ use core::str::Split;
 
 use super::event::check_label;
 use super::{DraftError, EventDraft, EventFraming, Framing};
-use crate::side::{Identify, Identity};
-use crate::{CallId, PAYLOAD_BYTES_MAX, Timestamp};
+use crate::Timestamp;
+use crate::base::PAYLOAD_BYTES_MAX;
+use crate::storage::CallId;
+use crate::storage::side::{Identify, Identity};
 
 /// The most tags of one event: 128.
 pub const TAGS_MAX: usize = 128;
@@ -78,14 +80,12 @@ impl<'a> Tags<'a> {
     }
 
     /// Returns the identity of the event with these tags and this payload. An erased event has kept it.
-    #[doc(hidden)]
     #[must_use]
     pub fn identity(self, payload: &[u8], identify: Identify) -> Option<Identity> {
         if self.is_erased() { self.kept_identity() } else { identify(payload) }
     }
 
     /// Returns the identity of an erased CloudEvent.
-    #[doc(hidden)]
     #[must_use]
     pub fn kept_identity(self) -> Option<Identity> {
         self.remains?.try_into().ok()
@@ -97,7 +97,6 @@ impl<'a> Tags<'a> {
     }
 
     /// Returns the tags as an append stores them: each one follows the byte `0x1f`.
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub fn as_stored(self) -> &'a str {
@@ -111,7 +110,6 @@ impl<'a> Tags<'a> {
 
     /// Returns the tags that a program has appended. That leaves out a last tag with the id of a request, which a
     /// server has added.
-    #[doc(hidden)]
     #[must_use]
     pub const fn without_call(self) -> Self {
         Self { is_shown: true, ..self }
@@ -119,7 +117,6 @@ impl<'a> Tags<'a> {
 
     /// Returns all stored tags, for an index or an exact copy. They include the id of a request. With them, an append
     /// stores an erased event as erased, instead of refusing it.
-    #[doc(hidden)]
     #[must_use]
     pub const fn verbatim(self) -> Self {
         Self { is_shown: false, ..self }
@@ -198,7 +195,7 @@ impl fmt::Debug for Tags<'_> {
 /// An event to append that owns its bytes.
 ///
 /// ```
-/// use strandline_core::OwnedDraft;
+/// use strandline_core::storage::OwnedDraft;
 ///
 /// let joined = OwnedDraft::new("joined", "/school", "{}").tag("course:c1").tag("student:s7");
 /// assert!(joined.tags().contains("student:s7"));
@@ -271,7 +268,6 @@ impl OwnedDraft {
     }
 
     /// Makes this the copy of an erased event, for an import or for the page of a client.
-    #[doc(hidden)]
     #[must_use]
     pub fn erased(self, identity: Option<Identity>) -> Self {
         let remains = identity.map(Box::from).unwrap_or_default();
@@ -295,7 +291,6 @@ impl OwnedDraft {
     ///
     /// # Errors
     /// Returns a [`DraftError`] if no journal can store the event.
-    #[doc(hidden)]
     pub fn check(&self) -> Result<usize, DraftError> {
         EventFraming::measure(self.as_draft(), PAYLOAD_BYTES_MAX)
     }

@@ -3,7 +3,8 @@
 use core::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
-use crate::{Listing, Scan, ScanOptions, ScanStep, SegmentFile, SegmentId, Verdict};
+use crate::storage::{ScanOptions, ScanStep, Verdict};
+use crate::{Listing, Scan, SegmentFile, SegmentId};
 
 static VERIFIED_BYTES: AtomicUsize = AtomicUsize::new(0);
 

@@ -106,7 +106,7 @@ impl SegmentView {
 impl<F: Framing> View<F> {
     /// Returns the first record of the atomic batch that contains `seq`. Outside of a batch, returns `seq`.
     ///
-    /// From version 3 on, a segment that [`Verify::Tail`](crate::Verify::Tail) has skipped counts as one batch, unless
+    /// From version 3 on, a segment that [`Verify::Tail`](crate::base::Verify::Tail) has skipped counts as one batch, unless
     /// a side file has its index.
     #[must_use]
     pub fn batch_start(&self, seq: Seq) -> Seq {
@@ -115,7 +115,7 @@ impl<F: Framing> View<F> {
 
     /// Returns the first exclusive end at or after `end` that does not divide an atomic batch.
     ///
-    /// From version 3 on, a segment that [`Verify::Tail`](crate::Verify::Tail) has skipped counts as one batch, unless
+    /// From version 3 on, a segment that [`Verify::Tail`](crate::base::Verify::Tail) has skipped counts as one batch, unless
     /// a side file has its index.
     #[must_use]
     pub fn batch_end(&self, end: Seq) -> Seq {

@@ -10,13 +10,14 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::{EventIndex, IndexFileId, SegmentView, SparseIndex, View};
+use crate::base::{IoCause, IoFailure};
+use crate::storage::Layout;
 use crate::storage::framing::{Frame, Front, front};
-use crate::{EventFraming, Framing, IoCause, IoFailure, Layout, ReadError, ReadRequest, SegmentId, Seq};
+use crate::{EventFraming, Framing, ReadError, ReadRequest, SegmentId, Seq};
 
 /// Reads the events of one segment that are missing in its index. It needs no access to the journal.
 ///
 /// Events that are corrupt or missing count as lost. So a selection or a condition that reaches them fails.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct IndexBuilder {
     segment: SegmentId,
@@ -128,7 +129,6 @@ impl SegmentView {
     }
 
     /// Identifies the index file, if the first events are indexed only there.
-    #[doc(hidden)]
     #[must_use]
     pub fn index_file(&self) -> Option<IndexFileId> {
         self.file_in_use().map(super::IndexFile::id)
@@ -167,7 +167,6 @@ impl SegmentView {
 
 impl View<EventFraming> {
     /// Whether all events are indexed, and new ones will be.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_indexed(&self) -> bool {
         // A build ends with the oldest segment.
@@ -190,7 +189,6 @@ impl View<EventFraming> {
     }
 }
 
-#[doc(hidden)]
 impl<F: Framing> View<F> {
     /// Returns a builder for the events of a bad index file. `None` if the view no longer uses that file.
     #[must_use]

@@ -16,7 +16,8 @@ use super::sections::FromFile;
 use super::{SegmentView, View};
 use crate::storage::bookkeeping::BOOKKEEPING_TYPES;
 use crate::storage::query::Wanted;
-use crate::{Event, EventFraming, Filter, Framing as _, LOST_TYPE, SegmentId, Seq, Timestamp};
+use crate::storage::{Event, Filter, LOST_TYPE};
+use crate::{EventFraming, Framing as _, SegmentId, Seq, Timestamp};
 
 /// Minimum difference in milliseconds between the timestamps of two entries of `EventIndex::ages`.
 const AGE_STRIDE_MS: i64 = 100;
@@ -402,7 +403,7 @@ impl View<EventFraming> {
     /// # Panics
     /// Panics if the filter is not empty and the view has no index of events.
     /// [`Config::index_events`](crate::Config::index_events) enables the index. With
-    /// [`Verify::Quick`](crate::Verify::Quick), the view has only the index of the newest events.
+    /// [`Verify::Quick`](crate::base::Verify::Quick), the view has only the index of the newest events.
     #[must_use]
     pub fn count_matches(&self, filter: &Filter, from: Seq, to: Seq) -> u64 {
         let from = from.max(self.first());
@@ -416,7 +417,7 @@ impl View<EventFraming> {
     /// Returns the first event in `from..to` that matches the filter.
     ///
     /// # Panics
-    /// Panics if the view has no index of events [in memory](crate::Verify::Quick).
+    /// Panics if the view has no index of events [in memory](crate::base::Verify::Quick).
     #[must_use]
     pub fn first_match(&self, filter: &Filter, from: Seq, to: Seq) -> Option<EventPlace> {
         self.matches(filter.into(), from, to).next().map(|found| found.place())
@@ -425,17 +426,17 @@ impl View<EventFraming> {
     /// Returns the last event in `from..to` that matches the filter.
     ///
     /// # Panics
-    /// Panics if the view has no index of events [in memory](crate::Verify::Quick).
+    /// Panics if the view has no index of events [in memory](crate::base::Verify::Quick).
     #[must_use]
     pub fn last_match(&self, filter: &Filter, from: Seq, to: Seq) -> Option<EventPlace> {
         self.matches(filter.into(), from, to).next_back().map(|found| found.place())
     }
 
     /// Returns the first range of events in `from..to` that are only placeholders for lost events, created by
-    /// [`EventDraft::lost`](crate::EventDraft::lost). A range never continues into the next segment.
+    /// [`EventDraft::lost`](crate::storage::EventDraft::lost). A range never continues into the next segment.
     ///
     /// # Panics
-    /// Panics if the view has no index of events [in memory](crate::Verify::Quick).
+    /// Panics if the view has no index of events [in memory](crate::base::Verify::Quick).
     #[must_use]
     pub fn first_lost(&self, from: Seq, to: Seq) -> Option<Range<Seq>> {
         let from = from.max(self.first());
@@ -467,7 +468,7 @@ impl View<EventFraming> {
     /// older. If the oldest events are missing, no event counts as older unless a mark proves that they were.
     ///
     /// # Panics
-    /// Panics if the view has no index of events [in memory](crate::Verify::Quick).
+    /// Panics if the view has no index of events [in memory](crate::base::Verify::Quick).
     #[must_use]
     pub fn first_since(&self, oldest: Timestamp, now: Timestamp) -> Seq {
         let latest_missing = self.segments().next().and_then(|segment| segment.latest_before);
@@ -498,7 +499,7 @@ impl View<EventFraming> {
     /// set the time of an event.
     ///
     /// # Panics
-    /// Panics if the view has no index of events [in memory](crate::Verify::Quick).
+    /// Panics if the view has no index of events [in memory](crate::base::Verify::Quick).
     #[must_use]
     pub fn first_between(&self, from: Seq, to: Seq, times: &Range<Timestamp>) -> Option<Range<Seq>> {
         let from = from.max(self.first());

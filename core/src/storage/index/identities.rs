@@ -10,8 +10,9 @@ use bytes::{Buf as _, BufMut as _};
 
 use super::events::digest_of;
 use super::{Fingerprint, SegmentView};
+use crate::base::IoFailure;
 use crate::storage::framing::{Frame, Front, front};
-use crate::{EventFraming, Framing as _, IoFailure, ReadError, ReadRequest, Seq};
+use crate::{EventFraming, Framing as _, ReadError, ReadRequest, Seq};
 
 /// A digest of what makes an event the same as another one. Its bits must be evenly distributed.
 pub type Identity = [u8; 16];

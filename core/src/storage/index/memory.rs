@@ -11,7 +11,8 @@ use bytes::Bytes;
 use super::file::{IndexFile, IndexFileId};
 use super::sections::{Section, Tier};
 use super::{EventIndex, SegmentView, View};
-use crate::{Framing, ReadRequest, Seq, Verify};
+use crate::base::Verify;
+use crate::{Framing, ReadRequest, Seq};
 
 /// The place where a journal keeps the index of a segment that has an index file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +94,6 @@ impl SegmentView {
     }
 }
 
-#[doc(hidden)]
 impl<F: Framing> View<F> {
     /// Takes the index file of a segment that a scan has [left unindexed](crate::Scan::leave_unindexed). Ignores the
     /// file unless it was made from exactly the events that the scan has read.

@@ -5,15 +5,14 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{SegmentView, View};
+use crate::storage::SelectionEnd;
 use crate::storage::query::Wanted;
-use crate::{EventFraming, Framing, ReadError, SelectionEnd, Seq};
+use crate::{EventFraming, Framing, ReadError, Seq};
 
 /// The end of a range that also covers the place after the newest event.
-#[doc(hidden)]
 pub const OPEN_END: Seq = Seq::new(u64::MAX);
 
 /// The way in which a reader treats trimmed events.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trims {
     /// It reports them.
@@ -79,7 +78,6 @@ impl<F: Framing> View<F> {
     ///
     /// # Errors
     /// Fails if the range covers such a loss, and no operator has accepted it.
-    #[doc(hidden)]
     pub fn check_files(&self, mut range: Range<Seq>, trims: Trims) -> Result<(), ReadError> {
         if trims == Trims::Skipped {
             range.start = range.start.max(self.trimmed);
@@ -143,7 +141,6 @@ impl View<EventFraming> {
     }
 
     /// Returns the error for the oldest retained events that are lost, unless an operator has accepted that.
-    #[doc(hidden)]
     #[must_use]
     pub fn unaccepted_loss(&self) -> Option<ReadError> {
         let lost = self.unknown(self.first..self.written_end).next()?;
@@ -151,7 +148,6 @@ impl View<EventFraming> {
     }
 
     /// Returns the retained events that a salvage has lost, as ascending and separate ranges.
-    #[doc(hidden)]
     #[must_use]
     pub fn all_lost(&self) -> Vec<Range<Seq>> {
         let mut all: Vec<Range<Seq>> = Vec::new();

@@ -29,8 +29,9 @@ use alloc::vec::Vec;
 use core::marker::PhantomData;
 use core::ops::Range;
 
+use crate::storage::Layout;
 use crate::storage::framing::records_in;
-use crate::{Framing, Layout, SegmentId, Seq};
+use crate::{Framing, SegmentId, Seq};
 
 use batches::Batches;
 pub use build::IndexBuilder;
@@ -234,7 +235,6 @@ impl<F: Framing> View<F> {
     }
 
     /// Returns the copy of the sealed segments, which is only for searches. It also has their trimmed events.
-    #[doc(hidden)]
     #[must_use]
     pub const fn shared_sealed(&self) -> Option<&Arc<Self>> {
         self.sealed.as_ref()
@@ -259,7 +259,6 @@ impl<F: Framing> View<F> {
     }
 
     /// The number before which all records were trimmed. Those from it to [`first`](Self::first) are missing.
-    #[doc(hidden)]
     #[must_use]
     pub const fn trimmed(&self) -> Seq {
         self.trimmed
@@ -284,7 +283,6 @@ impl<F: Framing> View<F> {
     }
 
     /// Returns the size in bytes of the records from `seq` on. Without an index, it counts whole segments.
-    #[doc(hidden)]
     #[must_use]
     pub fn bytes_since(&self, seq: Seq) -> u64 {
         let mut bytes = 0;

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use super::search::IndexPiece;
 use super::{EventPlace, SegmentView, TailCommit, View};
 use crate::storage::query::Wanted;
-use crate::{Bounds, EventFraming, Framing, Query, ReadRequest, Seq};
+use crate::storage::{Bounds, Query};
+use crate::{EventFraming, Framing, ReadRequest, Seq};
 
 /// A read has at most this many bytes for each byte that is needed.
 const WASTE_MAX: u64 = 8;
@@ -109,7 +110,6 @@ impl View<EventFraming> {
     ///
     /// # Panics
     /// Panics if the view has no index of events, or if the tags of the query are indexed only in a file.
-    #[doc(hidden)]
     pub fn matching(&self, query: &Query, from: Seq, to: Seq) -> impl DoubleEndedIterator<Item = Seq> {
         self.matches(query.into(), from, to).map(|found| found.seq)
     }

@@ -8,7 +8,7 @@ use core::ops::Range;
 
 use super::numbers::Packed;
 use super::sections::FromFile;
-use crate::SelectionEnd;
+use crate::storage::SelectionEnd;
 
 /// A union of more sets keeps them in a heap.
 const NARROW_SETS_MAX: usize = 8;

@@ -15,9 +15,10 @@ use super::file::{IndexFile, IndexFileId};
 use super::sections::{Excerpt, Fetched, Miss};
 use super::summary::{Narrowed, Probes};
 use super::{EventIndex, SegmentView, SummaryId, SummaryRead, View};
+use crate::storage::SelectionEnd;
 use crate::storage::bookkeeping::CHECKPOINT_TYPE;
 use crate::storage::query::Wanted;
-use crate::{EventFraming, ReadRequest, SelectionEnd, Seq};
+use crate::{EventFraming, ReadRequest, Seq};
 
 /// The reads of one file double their length after this many. So a wide query needs few of them.
 const READS_OF_ONE_LEN: usize = 16;

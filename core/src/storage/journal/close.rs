@@ -6,7 +6,9 @@ use bytes::BytesMut;
 
 use super::commit::{AfterTruncateStep, Phase, TruncateStep};
 use super::{Journal, Output};
-use crate::{Effect, EffectId, Framing, IoFailure, Mark};
+use crate::base::{EffectId, IoFailure};
+use crate::storage::Mark;
+use crate::{Effect, Framing};
 
 impl<F: Framing> Journal<F> {
     /// Starts the next step of a close. The queue must be empty and the commit path idle.

@@ -7,8 +7,10 @@ use bytes::Bytes;
 
 use super::segments::{CommitTarget, CommitTimes, NewSegment, Preallocation, Room, in_proportion, marks_len};
 use super::{Journal, Output};
+use crate::base::{CommitId, EffectId, IoFailure, Shortage, SyncPolicy};
+use crate::storage::Mark;
 use crate::storage::index::TailCommit;
-use crate::{CommitId, Effect, EffectId, Framing, IoFailure, Mark, Seq, Shortage, SyncPolicy};
+use crate::{Effect, Framing, Seq};
 
 /// The number of zeros that the journal preallocates in one step. The steps are small for two reasons. A
 /// commit that would overlap a running step waits for it, and each sync also flushes the new zeros.
@@ -249,7 +251,6 @@ impl<F: Framing> Journal<F> {
     }
 
     /// Whether the commits are numerous enough, and the recent ones small enough, that preallocated zeros pay off.
-    #[doc(hidden)]
     #[must_use]
     pub const fn profits_from_zeros(&self) -> bool {
         self.commits_until_zeros == 0 && self.usual_commit < LARGE_COMMIT

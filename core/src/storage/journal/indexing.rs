@@ -1,10 +1,10 @@
 //! Adds the index of events to a running journal.
 
 use super::Journal;
-use crate::side::{IndexFileId, SummaryBuilder, SummaryId, TierLoad};
-use crate::{EventFraming, Framing, IndexBuilder, View};
+use crate::storage::IndexBuilder;
+use crate::storage::side::{IndexFileId, SummaryBuilder, SummaryId, TierLoad};
+use crate::{EventFraming, Framing, View};
 
-#[doc(hidden)]
 impl Journal<EventFraming> {
     /// Indexes new events from now on. Returns a builder for older ones, or `None` if all are indexed or another
     /// builder exists. Finish it, pass it to [`add_index`](Self::add_index), and call this again. The journal can run meanwhile.
@@ -25,7 +25,6 @@ impl Journal<EventFraming> {
     }
 }
 
-#[doc(hidden)]
 impl<F: Framing> Journal<F> {
     /// Works like [`View::rebuilder`].
     #[must_use]

@@ -2,7 +2,9 @@
 
 use super::commit::Phase;
 use super::{Journal, Preallocation};
-use crate::{Effect, Framing, SegmentView, SyncPolicy};
+use crate::base::SyncPolicy;
+use crate::storage::SegmentView;
+use crate::{Effect, Framing};
 
 impl<F: Framing> Journal<F> {
     /// Checks that an effect destroys no retained record.

@@ -23,11 +23,10 @@ use queue::Queue;
 pub(crate) use segments::{Active, NewSegment, Preallocation, closing_mark, in_proportion, push_mark};
 
 use crate::base::config::Salts;
+use crate::base::{CommitId, EffectId, IoFailure, Monotonic, SyncPolicy};
+use crate::storage::Layout;
 use crate::storage::index::IndexHome;
-use crate::{
-    CommitId, Completion, Config, Effect, EffectId, Framing, IoFailure, Layout, Monotonic, SegmentId, Seq,
-    SyncPolicy, Timestamp, View,
-};
+use crate::{Completion, Config, Effect, Framing, SegmentId, Seq, Timestamp, View};
 
 /// A journal that is open for writing.
 ///
@@ -102,7 +101,7 @@ impl<F: Framing> Journal<F> {
         view.set_durable_end(view.written_end());
 
         let wanted = F::layout(config.version);
-        let is_empty = view.last().is_none_or(crate::SegmentView::is_empty);
+        let is_empty = view.last().is_none_or(crate::storage::SegmentView::is_empty);
         let keeps_layout = is_empty || active.layout.serves(wanted.version);
         let layout = if keeps_layout { active.layout } else { wanted };
         Self {

@@ -1,6 +1,7 @@
 //! The output of a journal, and the reasons why it refuses records or stops.
 
-use crate::{CommitId, Effect, EffectId, IoFailure, SegmentId, Seq, Shortage};
+use crate::base::{CommitId, EffectId, IoFailure, Shortage};
+use crate::{Effect, SegmentId, Seq};
 
 /// An effect to perform or a change to report. Call [`Journal::poll_output`](crate::Journal::poll_output)
 /// until it returns `None`.
@@ -14,8 +15,8 @@ pub enum Output {
         effect: Effect,
     },
     /// Every record before `end` is written. This output acknowledges the records. The journal emits it only
-    /// under [`SyncPolicy::Interval`](crate::SyncPolicy::Interval) and
-    /// [`SyncPolicy::Never`](crate::SyncPolicy::Never).
+    /// under [`SyncPolicy::Interval`](crate::base::SyncPolicy::Interval) and
+    /// [`SyncPolicy::Never`](crate::base::SyncPolicy::Never).
     Written {
         /// The exclusive end of the written records.
         end: Seq,
@@ -73,7 +74,7 @@ const fn next_step(failure: &IoFailure) -> &'static str {
 pub enum AppendError {
     /// The record cannot be stored.
     #[error(transparent)]
-    Draft(#[from] crate::DraftError),
+    Draft(#[from] crate::storage::DraftError),
     /// Too many bytes are waiting to be committed.
     #[error(
         "{pending} bytes already wait for a commit, and this record would exceed the limit of {max}; wait for a commit and try again"

@@ -8,7 +8,9 @@ use core::ops::Range;
 use bytes::BytesMut;
 
 use super::unwritten::UnwrittenIndex;
-use crate::{CommitId, Framing, Layout, Links, Seq, Timestamp};
+use crate::base::CommitId;
+use crate::storage::{Layout, Links};
+use crate::{Framing, Seq, Timestamp};
 
 /// Minimum distance in bytes between two record positions that a commit stores for the sparse index.
 const POINT_STRIDE: usize = 64 * 1024;

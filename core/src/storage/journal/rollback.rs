@@ -11,12 +11,12 @@ use super::commit::{InFlight, Phase, RollbackStep, Unwritten};
 use super::queue::mark_room;
 use super::segments::Preallocation;
 use super::{Journal, Output};
-use crate::{CommitId, Effect, Framing, IoFailure, Seq, Shortage};
+use crate::base::{CommitId, IoFailure, Shortage};
+use crate::{Effect, Framing, Seq};
 
 impl<F: Framing> Journal<F> {
     /// Returns how long a writer that gives [receipts](crate::storage::receipt) must wait before it reads the clock for its next
     /// append. After the opening and after a rollback, a receipt may exist for the next numbers.
-    #[doc(hidden)]
     pub fn take_reuse_pause(&mut self) -> Option<core::time::Duration> {
         if self.paused_after == Some(self.rollbacks) {
             return None;

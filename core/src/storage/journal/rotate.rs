@@ -5,8 +5,10 @@
 use super::Journal;
 use super::commit::{AfterTruncateStep, Phase, TruncateStep};
 use super::segments::{CommitTarget, NewSegment, Room, in_proportion, marks_len};
+use crate::base::{IoFailure, Shortage};
+use crate::storage::Layout;
 use crate::storage::index::SegmentView;
-use crate::{Effect, Framing, IoFailure, Layout, Seq, Shortage};
+use crate::{Effect, Framing, Seq};
 
 impl<F: Framing> Journal<F> {
     /// Returns the segment for a commit with this many bytes of records. An empty segment is replaced only by

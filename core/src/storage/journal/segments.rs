@@ -12,11 +12,10 @@ use core::ops::Range;
 use bytes::{Bytes, BytesMut};
 
 use super::Journal;
+use crate::base::{EffectId, IoFailure, IoOperation, Shortage};
 use crate::storage::index::EventIndex;
-use crate::{
-    Config, Effect, EffectId, Framing, IoFailure, IoOperation, Layout, Mark, SegmentId, SegmentView, Seq,
-    Shortage, Timestamp,
-};
+use crate::storage::{Layout, Mark, SegmentView};
+use crate::{Config, Effect, Framing, SegmentId, Seq, Timestamp};
 
 /// A power loss can destroy a whole page of this size. So a page must not contain both some records and the
 /// only mark that proves them.

@@ -3,10 +3,10 @@
 
 use super::Journal;
 use super::commit::Phase;
-use crate::side::{Fingerprint, IndexFile, IndexHome, SideFile, StoredIndex};
-use crate::{Framing, SegmentId, SegmentView};
+use crate::storage::SegmentView;
+use crate::storage::side::{Fingerprint, IndexFile, IndexHome, SideFile, StoredIndex};
+use crate::{Framing, SegmentId};
 
-#[doc(hidden)]
 impl<F: Framing> Journal<F> {
     /// Returns the retained, sealed segments of more than `above` bytes for which this file is still to be written,
     /// newest first.

@@ -7,10 +7,12 @@ use alloc::boxed::Box;
 use core::ops::{ControlFlow, Range};
 
 use super::Journal;
+use crate::base::CommitId;
+use crate::storage::LOST_TYPE;
 use crate::storage::framing::{RawLabels, frames_in};
 use crate::storage::index::{EventIndex, Location};
 use crate::storage::query::Wanted;
-use crate::{CommitId, EventFraming, Framing as _, LOST_TYPE, Seq};
+use crate::{EventFraming, Framing as _, Seq};
 
 /// Checking this many events for each search costs less than building an index.
 const UNINDEXED_MAX: u64 = 64;
@@ -67,7 +69,6 @@ struct Encoded<'a> {
 
 impl Journal<EventFraming> {
     /// Indexes the unwritten events if there are many. Call it before a search. It changes no result, only the cost.
-    #[doc(hidden)]
     pub fn index_unwritten(&mut self) {
         let first = self.view.written_end();
         let from = self.indexed_end();
@@ -173,7 +174,6 @@ impl Journal<EventFraming> {
     }
 
     /// Returns the commit of an unwritten event, or else the newest written commit.
-    #[doc(hidden)]
     #[must_use]
     pub fn commit_of(&self, seq: Seq) -> CommitId {
         let own = self.unwritten_commits(seq).next().filter(|commit| commit.events.contains(&seq));
@@ -221,10 +221,8 @@ mod tests {
     use alloc::format;
 
     use super::*;
-    use crate::{
-        Answer, Completion, Condition, Config, Listing, Output, OwnedDraft, Query, Recovery, RecoveryStep,
-        Timestamp,
-    };
+    use crate::storage::{Condition, OwnedDraft, Query};
+    use crate::{Answer, Completion, Config, Listing, Output, Recovery, RecoveryStep, Timestamp};
 
     const NOW: Timestamp = Timestamp::from_millis(1);
 

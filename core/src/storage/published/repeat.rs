@@ -7,7 +7,7 @@ use alloc::collections::BTreeSet;
 
 use crate::base::content::is_same_cloud_event;
 use crate::base::content::json::is_same_value;
-use crate::{EventDraft, Tags};
+use crate::storage::{EventDraft, Tags};
 
 /// Whether a CloudEvent repeats the original that has its source and id.
 #[must_use]
@@ -39,7 +39,7 @@ mod tests {
     use alloc::format;
 
     use super::*;
-    use crate::OwnedDraft;
+    use crate::storage::OwnedDraft;
 
     fn event(event_type: &str, members: &str) -> OwnedDraft {
         let json =

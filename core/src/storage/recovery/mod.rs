@@ -26,11 +26,11 @@ use scan::LastSegment;
 use steps::RecoveryStage;
 
 use crate::base::config::Salts;
+use crate::base::{IoCause, IoFailure};
+use crate::storage::Mark;
 use crate::storage::index::SegmentView;
 use crate::verdict::Diagnosis;
-use crate::{
-    Answer, Config, Effect, Framing, IoCause, IoFailure, Journal, Listing, Mark, SegmentId, Seq, View,
-};
+use crate::{Answer, Config, Effect, Framing, Journal, Listing, SegmentId, Seq, View};
 
 pub use salvage::{
     Cause, CorrectedBit, InvalidBytes, InvalidRange, SalvageStep, SalvagedSegment, SegmentSalvage,

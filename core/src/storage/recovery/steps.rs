@@ -9,9 +9,9 @@ use super::{Marking, Plan, Recovery, RecoveryError, RecoveryStep, RepairStep};
 use crate::storage::framing::{Frame, Front, front};
 use crate::storage::index::SegmentView;
 use crate::storage::journal::{Active, NewSegment, Preallocation, in_proportion, push_mark};
+use crate::storage::{Layout, Mark, ScanOptions, ScanStep, Verdict};
 use crate::{
-    Answer, Effect, Framing, Journal, Layout, Listing, Mark, ReadRequest, Report, Scan, ScanOptions,
-    ScanStep, SegmentId, Seq, Timestamp, Verdict, View,
+    Answer, Effect, Framing, Journal, Listing, ReadRequest, Report, Scan, SegmentId, Seq, Timestamp, View,
 };
 
 type StepResult<F> = Result<RecoveryStep<F>, RecoveryError>;

@@ -13,10 +13,11 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::notice::{NOTICE_TYPE, SOURCE, emptied_notice, with_payload};
+use crate::storage::{Event, EventDraft, OwnedDraft};
 use crate::store::InvalidRequest;
 use crate::store::forgery::check_unforged;
 use crate::store::named::{CHECKPOINT_TYPE, NAMES_TYPE, Name};
-use crate::{Event, EventDraft, OwnedDraft, Seq, Timestamp};
+use crate::{Seq, Timestamp};
 
 /// A warning has at most this many names.
 const SHOWN_MAX: usize = 10;

@@ -7,7 +7,8 @@ use core::ops::Range;
 use crate::storage::files::names::{self, FileName, Role};
 use crate::storage::index::SideFile;
 use crate::storage::manifest::Erasure;
-use crate::{JournalName, SegmentId, SegmentReport, SegmentView, Seq};
+use crate::storage::{SegmentReport, SegmentView};
+use crate::{JournalName, SegmentId, Seq};
 
 /// A verified segment before its erasure.
 #[derive(Clone, Copy, Debug)]
@@ -117,7 +118,7 @@ impl Erasure {
         // A file that leaves the original after an update has copied it is as clean as the original.
         let doubted_end = match earlier {
             Some(earlier) if earlier.id == self.id => earlier.unreached_end,
-            _ => crate::OPEN_END,
+            _ => crate::storage::OPEN_END,
         };
 
         let mut unreached = Vec::new();

@@ -1,7 +1,7 @@
 //! Erases the payloads of events in a stopped directory. All other fields stay, so every query matches the same events.
 //!
 //! **A state is the fold of the events as they are stored now.** Each erasure therefore gives the journal a new
-//! [`Erasure::id`], and whatever was derived under another id is derived again.
+//! [`Erasure::id`](crate::storage::manifest::Erasure::id), and whatever was derived under another id is derived again.
 //!
 //! | decision | type |
 //! |---|---|
@@ -9,7 +9,7 @@
 //! | which files can have payloads | [`Contents`] |
 //! | what a copy with new numbers does to notices, checkpoints and erased events | `copies.rs` |
 //! | the bytes of the new segments | [`Rewriter`] |
-//! | which files of a backup an update has not reached | [`Erasure::reach_backup`] |
+//! | which files of a backup an update has not reached | [`Erasure::reach_backup`](crate::storage::manifest::Erasure::reach_backup) |
 //!
 //! The new segments and the manifest replace the old ones in one [`Switch`](crate::directory::copy::Switch). Erasing in place would
 //! leave a frame with half a payload after a crash, and recovery would take that for corruption.
@@ -21,7 +21,6 @@ mod numbers;
 mod plan;
 mod rewrite;
 
-#[doc(hidden)]
 pub use copies::{Copies, erased_id};
 pub use files::{Contents, OldSegment};
 pub(super) use notice::is_empty_notice;
@@ -29,5 +28,3 @@ pub use notice::{NOTICE_TYPE, notices, numbers_in_notice, renumbered_notice};
 pub use numbers::Numbers;
 pub use plan::{Choice, Plan, Planner, Tally, Unerasable};
 pub use rewrite::{Rewriter, Stamp};
-
-pub use crate::storage::manifest::Erasure;

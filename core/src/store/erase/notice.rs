@@ -4,9 +4,10 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use crate::Seq;
 use crate::base::content::content_of;
 use crate::base::content::json::for_each_member;
-use crate::{Event, EventDraft, Filter, OwnedDraft, Query, Seq};
+use crate::storage::{Event, EventDraft, Filter, OwnedDraft, Query};
 
 /// The type of a notice. Released clients refuse the types that begin with `strandline.`.
 pub const NOTICE_TYPE: &str = "strandline-erasure";

@@ -9,8 +9,9 @@ use super::files::OldSegment;
 use super::notice::{NOTICE_TYPE, numbers_in_notice};
 use super::numbers::Numbers;
 use crate::storage::framing::RawLabels;
+use crate::storage::{Batch, Event, Filter, LOST_TYPE, Query};
 use crate::store::named::{CHECKPOINT_TYPE, Checkpoint, Name, State, is_work};
-use crate::{Batch, Event, EventFraming, Filter, Framing as _, LOST_TYPE, Query, Seq};
+use crate::{EventFraming, Framing as _, Seq};
 
 /// The beginning of each payload that the recorders for Python's library `eventsourcing` store.
 const EVENTSOURCING: &[u8] = br#"{"eventsourcing":"#;

@@ -13,14 +13,12 @@ use super::files::OldSegment;
 use super::notice::{NUMBERS_MAX, notice_of};
 use super::plan::{Plan, Unerasable};
 use crate::base::config::Salts;
-use crate::side::Identify;
 use crate::storage::framing::frames_in;
 use crate::storage::journal::push_mark;
 use crate::storage::manifest::{Erasure, Manifest};
-use crate::{
-    Bounds, Event, EventDraft, EventFraming, Frame, Framing as _, Layout, Mark, ReadRequest, Report, Seq,
-    Timestamp, Verdict,
-};
+use crate::storage::side::Identify;
+use crate::storage::{Bounds, Event, EventDraft, Frame, Layout, Mark, Verdict};
+use crate::{EventFraming, Framing as _, ReadRequest, Report, Seq, Timestamp};
 
 /// The values that all new files of one erasure share.
 #[derive(Clone, Debug)]

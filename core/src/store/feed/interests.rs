@@ -7,7 +7,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use crate::{Filter, Query, TAGS_MAX, Tags};
+use crate::storage::{Filter, Query, TAGS_MAX, Tags};
 
 /// A filter has a path for each combination of its sources, types and domains, but at most this many for each of
 /// these values. A field that would exceed the limit is left out of the paths.

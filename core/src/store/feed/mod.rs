@@ -20,8 +20,10 @@ pub use interests::Interests;
 pub use part::{Part, PartStep};
 use waiting::{News, Waiting};
 
+use crate::base::Monotonic;
 use crate::storage::framing::records_in;
-use crate::{EventFraming, History, Monotonic, OPEN_END, Position, Query, ReadError, Seq, Trims, View};
+use crate::storage::{History, OPEN_END, Position, Query, Trims};
+use crate::{EventFraming, ReadError, Seq, View};
 
 /// A feed reports progress without a match at most this often, because its caller may store each position.
 pub(crate) const PROGRESS_MS: u64 = 200;

@@ -5,12 +5,11 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use crate::SelectionEnd::Oldest;
+use crate::base::IoFailure;
+use crate::storage::SelectionEnd::Oldest;
 use crate::storage::index::IndexNeed;
-use crate::{
-    EventFraming, Framing as _, IoFailure, Query, ReadError, ReadRequest, SelectionCursor, SelectionStep,
-    Seq, View,
-};
+use crate::storage::{Query, SelectionCursor, SelectionStep};
+use crate::{EventFraming, Framing as _, ReadError, ReadRequest, Seq, View};
 
 /// Collects the matches in a range of durable events.
 #[derive(Debug)]

@@ -6,7 +6,8 @@ use bytes::BytesMut;
 
 use super::*;
 use crate::storage::index::{EventIndex, TailCommit};
-use crate::{Framing as _, Links, OwnedDraft, SegmentId, SegmentView, Timestamp};
+use crate::storage::{Links, OwnedDraft, SegmentView};
+use crate::{Framing as _, SegmentId, Timestamp};
 
 /// Adds 100 idle feeds, and commits an event for each user. Returns how many feeds have to search the index.
 fn searches(users: &[u32], tail_bytes_max: usize) -> usize {

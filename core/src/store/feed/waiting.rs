@@ -4,7 +4,7 @@ use alloc::collections::BTreeSet;
 use core::mem::take;
 
 use super::{FeedId, PROGRESS_MS};
-use crate::Monotonic;
+use crate::base::Monotonic;
 
 /// The most feeds of a journal that are woken for progress in a round of [`PROGRESS_MS`]. Each of them takes the
 /// journal's lock, so without a limit, many idle feeds would slow the writers.

@@ -11,10 +11,11 @@ use super::lock::LockId;
 use super::names::is_name_list;
 use super::query_text::{self, list, members_of, quoted};
 use super::settings::{GROWTH_MAX, PATIENCE_MS_MAX, QUERY_BYTES_MAX};
+use crate::Seq;
 use crate::base::content::json::Value;
 use crate::storage::bookkeeping::{CHECKPOINT_TYPE, NAMES_TYPE};
+use crate::storage::{Event, Filter, OwnedDraft, Query};
 use crate::store::{Cause, Failure};
-use crate::{Event, Filter, OwnedDraft, Query, Seq};
 
 /// The source of a checkpoint is this text and the name.
 const SOURCE_PREFIX: &str = "/strandline/follower/";

@@ -1,6 +1,6 @@
 //! Decides how long a task waits for an answer of its store.
 
-use crate::Monotonic;
+use crate::base::Monotonic;
 use crate::store::{Cause, Failure};
 
 /// How long a closed holder waits for its store. This outlasts an election, and leaves half of the time that a container

@@ -19,8 +19,9 @@ use super::retrying_host::{RetryingHost, may_pass};
 use super::settings::Settings;
 use super::store::{Handler, Notice};
 use super::work;
+use crate::Seq;
+use crate::base::Monotonic;
 use crate::store::Failure;
-use crate::{Monotonic, Seq};
 
 /// The most failures in a row after which an instance looks again. The text of a lasting one can change with each event.
 const DOUBTS_MAX: usize = 16;

@@ -11,8 +11,9 @@ use super::checkpoint::{Checkpoint, Landmark, Malformed, Name, Place, REPEATS, i
 use super::settings::Settings;
 use super::status::Pending;
 use super::store::{Matches, Search, Store};
+use crate::Seq;
+use crate::storage::{Event, Filter, OwnedDraft, Position, Query};
 use crate::store::{After, Cause, Failure};
-use crate::{Event, Filter, OwnedDraft, Position, Query, Seq};
 
 /// The events of followers can come before the first pending one, so a search for it reads this many at once.
 const PROBE_EVENTS: usize = 8;

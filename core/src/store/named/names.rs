@@ -12,9 +12,10 @@ use super::checkpoint::Name;
 use super::look::last_of;
 use super::query_text::{list, members_of, quoted};
 use super::store::{Search, Store};
+use crate::Seq;
 use crate::storage::bookkeeping::{CHECKPOINT_TYPE, NAMES_TYPE};
+use crate::storage::{Filter, OwnedDraft, Position, Query};
 use crate::store::{Cause, Failure};
-use crate::{Filter, OwnedDraft, Position, Query, Seq};
 
 const SOURCE: &str = "/strandline/followers";
 /// A search reads this many lists at once. It ends at the newest complete one.

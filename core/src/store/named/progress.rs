@@ -6,8 +6,9 @@ use alloc::vec::Vec;
 
 use super::checkpoint::{Landmark, Place};
 use super::store::Last;
+use crate::Seq;
+use crate::storage::{OwnedDraft, Query};
 use crate::store::{InvalidRequest, check_own_tags, check_unforged};
-use crate::{OwnedDraft, Query, Seq};
 
 pub(super) struct Progress {
     /// The end of the atomic batch of the last handled event. More of its events may match.

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 use core::fmt::Write as _;
 
 use crate::base::content::json::{Value, for_each_member};
+use crate::storage::{Filter, Query};
 use crate::store::Request;
-use crate::{Filter, Query};
 
 /// A server accepts a query of this many items, and the query of a follower is too short to have more.
 const ITEMS_MAX: usize = Request::ITEMS_MAX / 2;

@@ -8,9 +8,10 @@ use alloc::vec::Vec;
 
 use super::look::last_of;
 use super::store::{Search, Store};
+use crate::Seq;
+use crate::storage::{OwnedDraft, Position};
 use crate::store::erase::{notices, numbers_in_notice};
 use crate::store::{Cause, Failure};
-use crate::{OwnedDraft, Position, Seq};
 
 #[derive(Default)]
 pub(super) struct Results {

@@ -11,8 +11,10 @@ use alloc::string::String;
 
 use super::settings::Settings;
 use super::store::{Host, Matches, Notice, Search, Store};
+use crate::Seq;
+use crate::base::Monotonic;
+use crate::storage::{OwnedDraft, Position, Query};
 use crate::store::{Cause, Failure};
-use crate::{Monotonic, OwnedDraft, Position, Query, Seq};
 
 /// The time between two warnings of the same outage.
 const WARNING_MS: u64 = 60_000;

@@ -5,7 +5,7 @@ use core::num::NonZeroU64;
 
 use super::checkpoint::{Checkpoint, Name, State};
 use super::query_text;
-use crate::Query;
+use crate::storage::Query;
 use crate::store::{After, Cause, Failure};
 
 /// The default patience.

@@ -9,9 +9,11 @@ use bytes::Bytes;
 
 use super::deadline::Deadline;
 use super::lock::LockId;
+use crate::base::Monotonic;
 use crate::storage::bookkeeping::BOOKKEEPING_TYPES;
+use crate::storage::{Event, Filter, OwnedDraft, Position, Query};
 use crate::store::{After, Failure, Read, Request, StoreAnswer};
-use crate::{Event, EventFraming, Filter, Framing as _, Monotonic, OwnedDraft, Position, Query, Seq};
+use crate::{EventFraming, Framing as _, Seq};
 
 /// The reads and conditional appends of a store. A failure that may pass has the cause
 /// [`Temporary`](crate::store::Cause::Temporary), also if an append may be stored. The answer of a wrong store has the

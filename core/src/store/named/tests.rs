@@ -10,8 +10,9 @@ use core::task::{Context, Poll, Waker};
 use super::{
     CHECKPOINT_TYPE, Checkpoint, Landmark, Malformed, Matches, Name, NameList, Names, Search, State, Store,
 };
+use crate::storage::{Event, Filter, OwnedDraft, Position, Query};
 use crate::store::Failure;
-use crate::{Event, Filter, OwnedDraft, Position, Query, ReadError, Seq, Timestamp};
+use crate::{ReadError, Seq, Timestamp};
 
 /// Returns the JSON example of `FORMAT.md` that has this member.
 fn example(member: &str) -> &'static str {
@@ -31,7 +32,7 @@ fn the_examples_of_the_format_are_what_a_follower_writes() {
         domain: 1,
         event_type: "invoice.issued",
         source: "/billing",
-        tags: crate::Tags::NONE,
+        tags: crate::storage::Tags::NONE,
         payload: b"",
     };
     let expected = Checkpoint {
@@ -65,7 +66,7 @@ fn only_the_payload_of_a_checkpoint_changes_its_landmark() {
             domain: 1,
             event_type,
             source,
-            tags: crate::Tags::NONE,
+            tags: crate::storage::Tags::NONE,
             payload,
         })
     };

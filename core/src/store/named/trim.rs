@@ -9,8 +9,9 @@ use super::look::LatestCheckpoint;
 use super::names::{NameList, Names};
 use super::status::{Listed, inspect};
 use super::store::Store;
+use crate::Seq;
+use crate::storage::Position;
 use crate::store::Failure;
-use crate::{Position, Seq};
 
 /// A name that cannot continue after a trim without an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]

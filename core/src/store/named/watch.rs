@@ -4,7 +4,7 @@ use super::deadline::Deadline;
 use super::look::{LatestCheckpoint, check_after, first_pending, may_be_outdated, stranded};
 use super::settings::Settings;
 use super::store::Host;
-use crate::Monotonic;
+use crate::base::Monotonic;
 use crate::store::Failure;
 
 /// The time that the store gets for one look, even after the timeout.

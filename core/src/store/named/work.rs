@@ -20,9 +20,11 @@ use super::progress::{Outcome, Progress, Reaction};
 use super::results::Results;
 use super::retrying_host::RetryingHost;
 use super::store::{Handled, Handler, Last, Matches, Notice, Search, Store as _};
+use crate::base::Monotonic;
+use crate::storage::OwnedDraft;
 use crate::store::erase::notices;
 use crate::store::{Cause, Failure};
-use crate::{EventFraming, Framing as _, Monotonic, OwnedDraft, Seq};
+use crate::{EventFraming, Framing as _, Seq};
 
 /// The work that one checkpoint covers, and that a crash can repeat.
 const WORK_MS: u64 = 100;

@@ -2,13 +2,14 @@
 //! subscribers.
 
 use bytes::Bytes;
+use strandline_core::base::{IoCause, IoFailure, IoOperation, Monotonic};
 use strandline_core::bus::{
-    AckRequest, AcknowledgeError, BusConfig, BusRequest, ConnectionId, Delivery, EventBus, GapReason,
-    Restore, SubscribeRequest, SubscriptionGap, SubscriptionId, SubscriptionStatus, Urgency,
+    AckRequest, AcknowledgeError, BusConfig, BusRequest, ConnectionId, Delivery, DiskUsage, EventBus,
+    GapReason, Restore, SubscribeRequest, SubscriptionGap, SubscriptionId, SubscriptionStatus, Urgency,
 };
+use strandline_core::storage::EventDraft;
 use strandline_core::{
-    Config, DiskUsage, EventDraft, EventFraming, IoCause, IoFailure, IoOperation, Journal, Monotonic, Output,
-    ReadRequest, ReadUpTo, RecordFraming, SegmentId, Seq, Timestamp,
+    Config, EventFraming, Journal, Output, ReadRequest, ReadUpTo, RecordFraming, SegmentId, Seq, Timestamp,
 };
 
 use crate::disk::{Disk, close, drain, open, read_from, small};

@@ -1,8 +1,9 @@
 //! Subscribers of a bus whose numbers from 6 on were used twice.
 
+use strandline_core::Seq;
 use strandline_core::bus::{AckMode, AckRequest, ConnectionId, GapReason, Restore, SubscribeRequest};
-use strandline_core::manifest::{Manifest, ManifestFile};
-use strandline_core::{History, HistoryId, Seq};
+use strandline_core::storage::manifest::{Manifest, ManifestFile};
+use strandline_core::storage::{History, HistoryId};
 
 use super::harness::{Harness, Seen, gap, settings, wall};
 use crate::disk::{drain, payloads};

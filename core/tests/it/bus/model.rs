@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use strandline_core::bus::{BusConfig, ConnectionId, GapReason, SubscribeRequest};
-use strandline_core::{Config, Effect, Filter, IoCause, IoFailure, IoOperation, Retention};
+use strandline_core::base::{IoCause, IoFailure, IoOperation};
+use strandline_core::bus::{BusConfig, ConnectionId, GapReason, Retention, SubscribeRequest};
+use strandline_core::storage::Filter;
+use strandline_core::{Config, Effect};
 
 use super::harness::{Harness, Seen, settings};
 

@@ -1,9 +1,10 @@
 //! Which events a gap covers, and which positions and acknowledgements end it.
 
+use strandline_core::Seq;
 use strandline_core::bus::GapReason::{Corrupt, Expired, PastEnd, TooMany};
 use strandline_core::bus::lifecycle::SubscriptionState;
 use strandline_core::bus::{AckMode, AcknowledgeError, BusConfig, ConnectionId, Delivery, SubscribeRequest};
-use strandline_core::{EventDraft, Filter, LOST_TYPE, Seq};
+use strandline_core::storage::{EventDraft, Filter, LOST_TYPE};
 
 use super::harness::{Harness, Seen, gap, settings, wall};
 

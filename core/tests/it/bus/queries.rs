@@ -1,7 +1,8 @@
 //! Queries read past events without a subscription.
 
 use strandline_core::bus::{Delivery, EventQuery, GapReason, QueryCursor, QueryStep, SubscribeRequest};
-use strandline_core::{Config, EventDraft, Filter, OwnedDraft, Query, Seq, Timestamp};
+use strandline_core::storage::{EventDraft, Filter, OwnedDraft, Query};
+use strandline_core::{Config, Seq, Timestamp};
 
 use super::harness::{Harness, Seen, events, gap, settings, wall};
 use super::replay::corrupt;

@@ -1,7 +1,9 @@
 //! What a bus remembers besides the positions of its subscribers.
 
+use strandline_core::Seq;
+use strandline_core::base::Monotonic;
 use strandline_core::bus::SubscribeRequest;
-use strandline_core::{Filter, Monotonic, Seq};
+use strandline_core::storage::Filter;
 
 use super::harness::{Harness, Seen, settings};
 use crate::disk::{Disk, payloads};

@@ -2,9 +2,11 @@
 
 mod corruption;
 
+use strandline_core::Seq;
+use strandline_core::base::Monotonic;
 use strandline_core::bus::lifecycle::SubscriptionState;
 use strandline_core::bus::{AckMode, AcknowledgeError, BusConfig, GapReason, Restore, SubscribeRequest};
-use strandline_core::{Filter, Monotonic, Seq};
+use strandline_core::storage::Filter;
 
 use super::harness::{Harness, Seen, events, events_then, gap, settings, wall};
 

@@ -1,8 +1,8 @@
 //! Trims that an operator requests. A size limit never drops the newest segment, unless a new event needs its
 //! space.
 
-use strandline_core::bus::{BusConfig, SubscribeRequest, TrimLimits};
-use strandline_core::{Config, DiskUsage, Retention, Seq};
+use strandline_core::bus::{BusConfig, DiskUsage, Retention, SubscribeRequest, TrimLimits};
+use strandline_core::{Config, Seq};
 
 use super::harness::{Harness, Seen, wall};
 use super::retention::{away, expired, first, tight};

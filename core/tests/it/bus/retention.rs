@@ -1,13 +1,13 @@
 //! Retention drops old events to limit the size of a bus. An event is pinned while a subscription needs it.
 //! If a pinned event is dropped, the subscriber gets a gap: a report of the range of missed events.
 
+use strandline_core::base::{IoCause, IoFailure, IoOperation};
 use strandline_core::bus::lifecycle::SubscriptionState;
 use strandline_core::bus::{
-    AckMode, BusConfig, ConnectionId, Delivery, GapReason, SubscribeRequest, SubscriptionGap,
+    AckMode, BusConfig, ConnectionId, Delivery, GapReason, Retention, SubscribeRequest, SubscriptionGap,
 };
-use strandline_core::{
-    Completion, Config, Effect, EventDraft, Filter, IoCause, IoFailure, IoOperation, Output, Retention, Seq,
-};
+use strandline_core::storage::{EventDraft, Filter};
+use strandline_core::{Completion, Config, Effect, Output, Seq};
 
 use super::harness::{Harness, Seen, events_then, gap, settings, wall};
 use crate::disk::drain;
@@ -318,7 +318,7 @@ fn idle_time_writes_nothing_and_deferred_acknowledgements_share_a_write() {
     );
     for sequence in 1..=20 {
         let ack = strandline_core::bus::AckRequest { connection: context, sequence: Seq::new(sequence) };
-        let now = strandline_core::Monotonic::from_millis(harness.now);
+        let now = strandline_core::base::Monotonic::from_millis(harness.now);
         harness.bus.acknowledge(now, wall(harness.now), ack, strandline_core::bus::Urgency::Soon).unwrap();
         harness.wait(1);
     }

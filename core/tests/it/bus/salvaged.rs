@@ -3,11 +3,13 @@
 //!
 //! Its subscriptions may also contradict its events in any way.
 
+use strandline_core::base::Monotonic;
 use strandline_core::bus::{
     AckMode, AckRequest, BusConfig, BusRequest, ConnectionId, Delivery, EventBus, GapReason, Restore,
     SubscribeError, SubscribeRequest, SubscriptionGap, Urgency,
 };
-use strandline_core::{EventDraft, EventFraming, Filter, Monotonic, ReadRequest, Seq, View};
+use strandline_core::storage::{EventDraft, Filter};
+use strandline_core::{EventFraming, ReadRequest, Seq, View};
 
 use super::harness::{Harness, Seen, settings, wall};
 

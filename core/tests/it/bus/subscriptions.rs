@@ -1,8 +1,10 @@
 //! The limits, filters and identities of subscriptions, and what a restart keeps of them.
 
+use strandline_core::Seq;
+use strandline_core::base::Monotonic;
 use strandline_core::bus::lifecycle::SubscriptionState;
 use strandline_core::bus::{BusConfig, BusRequest, Restore, SubscribeError, SubscribeRequest};
-use strandline_core::{Filter, Monotonic, Seq};
+use strandline_core::storage::Filter;
 
 use super::harness::{Harness, Seen, settings, wall};
 

@@ -1,7 +1,8 @@
 //! Each connection decides anew whether the missed events are too many for a replay.
 
+use strandline_core::Seq;
 use strandline_core::bus::{AckMode, GapReason, SubscribeRequest};
-use strandline_core::{Filter, Seq};
+use strandline_core::storage::Filter;
 
 use super::harness::{Harness, Seen, events_then, settings, wall};
 

@@ -1,9 +1,10 @@
 //! Acknowledgements that name no connection.
 
+use strandline_core::Seq;
 use strandline_core::bus::{
     AckMode, AckRequest, AcknowledgeError, BusConfig, ConnectionId, SubscribeRequest,
 };
-use strandline_core::{EventDraft, Filter, Seq};
+use strandline_core::storage::{EventDraft, Filter};
 
 use super::harness::{Harness, Seen, events_then, settings};
 

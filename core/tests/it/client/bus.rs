@@ -1,6 +1,6 @@
 //! The limits of publishers and subscribers.
 
-use strandline_core::Monotonic;
+use strandline_core::base::Monotonic;
 use strandline_core::remote::{Attempts, Check, Limits, Peer, Purpose, Routing, Verdict};
 use strandline_core::store::Failure;
 

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use strandline_core::Seq;
+use strandline_core::base::Monotonic;
 use strandline_core::remote::{
     AskedPause, BackgroundTask, CallTimeout, Check, ClientState, Exchange, Next, Reply, Statement,
     StoreIdentity, Traffic, Unanswered,
 };
+use strandline_core::storage::{CallId, OwnedDraft, Position, Query};
 use strandline_core::store::{After, Append, Cause, Failure, Page, Read, Request, StoreAnswer, StoreId};
-use strandline_core::{CallId, Monotonic, OwnedDraft, Position, Query, Seq};
 
 use Act::{Answers, Down, Loses, Mute, Refuses};
 

@@ -1,8 +1,10 @@
 //! The causes of responses and of failed reads.
 
+use strandline_core::base::{IoCause, IoFailure, IoOperation};
 use strandline_core::remote::Probed;
+use strandline_core::storage::Refusal;
 use strandline_core::store::{Cause, Failure, Sender};
-use strandline_core::{IoCause, IoFailure, IoOperation, ReadError, Refusal, SegmentId, Seq};
+use strandline_core::{ReadError, SegmentId, Seq};
 
 use crate::store::lost;
 

@@ -11,7 +11,7 @@ mod silence;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use strandline_core::Monotonic;
+use strandline_core::base::Monotonic;
 use strandline_core::remote::{
     AskedPause, BackgroundTask, CallTimeout, Check, ClientState, Ending, Exchange, Next, PROBE_MS, Reply,
     StoreIdentity, TIMEOUT_MS, Traffic, Unanswered,

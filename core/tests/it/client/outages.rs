@@ -1,7 +1,7 @@
 //! How calls end while no server answers.
 
-use strandline_core::CallId;
 use strandline_core::remote::{CallTimeout, Ending, Traffic};
+use strandline_core::storage::CallId;
 use strandline_core::store::{Cause, Failure, Request};
 
 use super::{Handle, READY, SENT, follow, proxy_pause, read};

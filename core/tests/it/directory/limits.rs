@@ -1,11 +1,11 @@
 //! The limits of a bus, and the share of each of its files.
 
-use strandline_core::bus::{BusConfig, SizeRules};
+use strandline_core::base::{RecoveryPolicy, Verify};
+use strandline_core::bus::{BusConfig, Retention, SizeRules};
 use strandline_core::directory::{Accepts, Budget, BusRefusal, LimitsFrom, check_bus, keeps_all};
-use strandline_core::manifest::{BusLimits, Manifest};
-use strandline_core::{
-    Config, EventDraft, EventFraming, Journal, RecordFraming, RecoveryPolicy, Retention, Seq, Verify,
-};
+use strandline_core::storage::EventDraft;
+use strandline_core::storage::manifest::{BusLimits, Manifest};
+use strandline_core::{Config, EventFraming, Journal, RecordFraming, Seq};
 
 use super::notation::{Words, surveys};
 use crate::disk::{Disk, at, drain, open, scan_all, small};

@@ -1,7 +1,7 @@
 //! The manifest of an open journal.
 
 use strandline_core::directory::ManifestState;
-use strandline_core::manifest::{Manifest, ManifestFile};
+use strandline_core::storage::manifest::{Manifest, ManifestFile};
 use strandline_core::{SegmentId, Seq};
 
 use super::notation::{Words, name};

@@ -23,10 +23,12 @@
 use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
+use strandline_core::base::Verify;
 use strandline_core::directory::{References, Survey};
-use strandline_core::manifest::{Manifest, ManifestError, Part};
 use strandline_core::session::{EventDigest, Position, Snapshot};
-use strandline_core::{Framing, JournalName, Mark, RecordFraming, SegmentId, Seq, Verify};
+use strandline_core::storage::Mark;
+use strandline_core::storage::manifest::{Manifest, ManifestError, Part};
+use strandline_core::{Framing, JournalName, RecordFraming, SegmentId, Seq};
 
 use crate::disk::{Disk, at, scan_all};
 

@@ -2,7 +2,7 @@
 //! `+maintenance` and `+operator` name the caller. `+keeps_old` and `+v1` are its settings.
 
 use strandline_core::directory::{Accepts, Admits, Fault, Intent, Opening};
-use strandline_core::manifest::Manifest;
+use strandline_core::storage::manifest::Manifest;
 use strandline_core::{Answer, Config, Effect, EventFraming, Framing, RecordFraming, RecoveryStep, Seq};
 
 use super::notation::{TAG, Words, brief, check, name, surveys};

@@ -1,7 +1,7 @@
 //! The ties between the journals of a backup.
 
 use strandline_core::directory::{judge_parts, tie};
-use strandline_core::manifest::Part;
+use strandline_core::storage::manifest::Part;
 
 use super::notation::{Words, brief, check, surveys};
 

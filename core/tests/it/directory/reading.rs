@@ -1,11 +1,10 @@
 //! A reader without a lock, which continues its earlier scan.
 
+use strandline_core::base::Verify;
 use strandline_core::directory::{EarlierScan, Survey, judge, judge_parts};
-use strandline_core::manifest::Manifest;
-use strandline_core::{
-    Config, EventDraft, EventFraming, Listing, ReadError, Report, Scan, ScanOptions, ScanStep, Seq, Trims,
-    Verify, View,
-};
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::{EventDraft, ScanOptions, ScanStep, Trims};
+use strandline_core::{Config, EventFraming, Listing, ReadError, Report, Scan, Seq, View};
 
 use super::notation::{check, name, surveys};
 use crate::disk::{Disk, at, close, open, scan};

@@ -1,10 +1,12 @@
 //! The observations about one journal.
 
 use bytes::BytesMut;
+use strandline_core::base::Verify;
 use strandline_core::directory::{
     Intent, Opening, References, adopted_segment, judge, partners, reading_order,
 };
-use strandline_core::{EventDraft, EventFraming, Framing, RecordFraming, Seq, Verify};
+use strandline_core::storage::EventDraft;
+use strandline_core::{EventFraming, Framing, RecordFraming, Seq};
 
 use super::notation::{Words, brief, check, name};
 use crate::disk::{at, scan_all, small};

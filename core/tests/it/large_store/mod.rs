@@ -7,11 +7,12 @@ mod wide;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use strandline_core::SelectionEnd::{self, Newest, Oldest};
-use strandline_core::side::{IndexFile, IndexHome, IndexNeed, SideFile, StoredIndex, SummaryId, SummaryRead};
-use strandline_core::{
-    Config, OwnedDraft, Query, ReadRequest, SegmentId, SelectionCursor, SelectionStep, Seq,
+use strandline_core::storage::SelectionEnd::{self, Newest, Oldest};
+use strandline_core::storage::side::{
+    IndexFile, IndexHome, IndexNeed, SideFile, StoredIndex, SummaryId, SummaryRead,
 };
+use strandline_core::storage::{OwnedDraft, Query, SelectionCursor, SelectionStep};
+use strandline_core::{Config, ReadRequest, SegmentId, Seq};
 
 use crate::disk::at;
 use crate::store::{Store, numbers, uncached};

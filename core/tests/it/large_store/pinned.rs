@@ -1,8 +1,9 @@
 //! The index of a bus, of which only the tags are in files.
 
 use strandline_core::bus::{EventQuery, QueryCursor, QueryStep};
-use strandline_core::side::IndexHome::{Files, Memory, TagsInFiles};
-use strandline_core::{EventDraft, EventFraming, Filter, Scan, ScanOptions, ScanStep, SegmentFile, View};
+use strandline_core::storage::side::IndexHome::{Files, Memory, TagsInFiles};
+use strandline_core::storage::{EventDraft, Filter, ScanOptions, ScanStep};
+use strandline_core::{EventFraming, Scan, SegmentFile, View};
 
 use super::*;
 use crate::store::seqs;

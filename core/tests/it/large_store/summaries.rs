@@ -1,8 +1,8 @@
 //! Summaries save reads, and change no answer.
 
-use strandline_core::Filter;
-use strandline_core::side::IndexHome::{Files, Memory};
-use strandline_core::side::SideFile::{Index, Summary};
+use strandline_core::storage::Filter;
+use strandline_core::storage::side::IndexHome::{Files, Memory};
+use strandline_core::storage::side::SideFile::{Index, Summary};
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Queries with many alternatives.
 
-use strandline_core::side::IndexHome::{Files, Memory};
-use strandline_core::{Condition, Filter, Unmet};
+use strandline_core::storage::side::IndexHome::{Files, Memory};
+use strandline_core::storage::{Condition, Filter, Unmet};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! A holder whose page may have payloads that were erased since.
 
-use strandline_core::OwnedDraft;
+use strandline_core::storage::OwnedDraft;
 use strandline_core::store::Cause;
 use strandline_core::store::erase::NOTICE_TYPE;
 

@@ -1,8 +1,9 @@
 //! The limits of checkpoints and settings, and the requests of searches.
 
+use strandline_core::Seq;
+use strandline_core::storage::Event;
 use strandline_core::store::named::{CHECKPOINT_TYPE, Checkpoint, Landmark, Name, Search, Settings, State};
 use strandline_core::store::{After, Cause, Read};
-use strandline_core::{Event, Seq};
 
 use super::{World, assert_fails, checkpoint, name};
 use crate::disk::at;
@@ -64,7 +65,7 @@ fn only_a_checkpoint_belongs_to_a_name() {
             domain: 1,
             event_type,
             source,
-            tags: strandline_core::Tags::NONE,
+            tags: strandline_core::storage::Tags::NONE,
             payload: b"",
         };
         Name::of_checkpoint(&event)

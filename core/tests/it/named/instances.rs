@@ -1,8 +1,9 @@
 //! When an instance claims its name, stands by, and releases the name.
 
+use strandline_core::Seq;
+use strandline_core::storage::Position;
 use strandline_core::store::named::{Checkpoint, Landmark, LockId, Notice, Settings, State};
 use strandline_core::store::{After, Cause};
-use strandline_core::{Position, Seq};
 
 use super::{World, assert_fails, checkpoint, failure, mailer};
 use crate::store::source;

@@ -1,10 +1,11 @@
 //! The names of a store, with their lag and their problems.
 
+use strandline_core::Seq;
+use strandline_core::storage::{Filter, OwnedDraft};
 use strandline_core::store::named::{
     CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, NameList, Names, Pending, State, Status, list, survey,
 };
 use strandline_core::store::{Cause, Failure};
-use strandline_core::{Filter, OwnedDraft, Seq};
 
 use super::{World, assert_fails, checkpoint, failure, finish, name};
 use crate::disk::at;

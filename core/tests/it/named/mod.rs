@@ -16,9 +16,10 @@ mod world;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
+use strandline_core::Seq;
+use strandline_core::storage::Query;
 use strandline_core::store::named::{Checkpoint, Name, Settings, State};
 use strandline_core::store::{After, Cause, Failure};
-use strandline_core::{Query, Seq};
 
 use crate::store::source;
 use world::World;

@@ -1,6 +1,6 @@
 //! An instance whose store fails, or is restored.
 
-use strandline_core::Position;
+use strandline_core::storage::Position;
 use strandline_core::store::named::{Host as _, Notice, Settings, State};
 use strandline_core::store::{After, Cause, Failure};
 

@@ -1,6 +1,6 @@
 //! The results that a holder keeps, so that it repeats only a failed event.
 
-use strandline_core::OwnedDraft;
+use strandline_core::storage::OwnedDraft;
 use strandline_core::store::Cause;
 use strandline_core::store::erase::NOTICE_TYPE;
 use strandline_core::store::named::{Last, State};

@@ -1,8 +1,9 @@
 //! The option `checkpoint_every`.
 
+use strandline_core::Seq;
+use strandline_core::storage::OwnedDraft;
 use strandline_core::store::named::{Checkpoint, Last, Names, State, TrimPlan, list, move_name, retire};
 use strandline_core::store::{After, Cause, Failure};
-use strandline_core::{OwnedDraft, Seq};
 
 use super::{World, assert_fails, checkpoint, failure, finish, mailer, name};
 use crate::store::source;

@@ -1,8 +1,9 @@
 //! A program waits until a name has caught up.
 
+use strandline_core::Seq;
+use strandline_core::storage::Filter;
 use strandline_core::store::named::{Checkpoint, Deadline, Host as _, State, wait_caught_up};
 use strandline_core::store::{After, Cause, Failure};
-use strandline_core::{Filter, Seq};
 
 use super::{World, assert_fails, checkpoint, failure, finish, mailer};
 use crate::store::source;

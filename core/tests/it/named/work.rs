@@ -1,9 +1,10 @@
 //! Which events a holder handles, and which checkpoints cover them.
 
+use strandline_core::Seq;
+use strandline_core::storage::{Filter, OwnedDraft};
 use strandline_core::store::erase::NOTICE_TYPE;
 use strandline_core::store::named::{CHECKPOINT_TYPE, Last, NAMES_TYPE, Notice, State};
 use strandline_core::store::{After, Cause};
-use strandline_core::{Filter, OwnedDraft, Seq};
 
 use super::{World, assert_fails, checkpoint, failure, mailer};
 use crate::store::source;

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
+use strandline_core::base::{IoFailure, Monotonic};
+use strandline_core::storage::{History, OwnedDraft, Position, Query};
 use strandline_core::store::erase::NOTICE_TYPE;
 use strandline_core::store::named::{
     self, CHECKPOINT_TYPE, Checkpoint, Deadline, Handled, Handler, Host, Last, LockId, Matches, NAMES_TYPE,
@@ -12,10 +14,7 @@ use strandline_core::store::named::{
 use strandline_core::store::{
     After, Cause, Failure, LookedUp, Place, Read, Request, Source, Stop, StoreAnswer, look_up,
 };
-use strandline_core::{
-    EventFraming, Framing as _, History, IoFailure, Monotonic, OwnedDraft, Position, Query, ReadRequest, Seq,
-    View,
-};
+use strandline_core::{EventFraming, Framing as _, ReadRequest, Seq, View};
 
 use super::{finish, mailer, name};
 use crate::disk::at;

@@ -1,8 +1,9 @@
 //! Selections that share a cache of events.
 
-use strandline_core::SelectionEnd::{self, Newest, Oldest};
-use strandline_core::side::EventCache;
-use strandline_core::{EventFraming, Filter, Framing as _, ReadError, SelectionStep, Seq};
+use strandline_core::storage::SelectionEnd::{self, Newest, Oldest};
+use strandline_core::storage::side::EventCache;
+use strandline_core::storage::{Filter, SelectionStep};
+use strandline_core::{EventFraming, Framing as _, ReadError, Seq};
 
 use super::{EVENT_BYTES, World, indexed};
 

@@ -1,7 +1,8 @@
 //! Whether an append may follow, has lost, or is already stored.
 
+use strandline_core::Seq;
+use strandline_core::storage::{CallId, OwnedDraft, TAGS_MAX};
 use strandline_core::store::{After, Append, LookedUp, Place, Read, Request, Stop, look_up};
-use strandline_core::{CallId, OwnedDraft, Seq, TAGS_MAX};
 
 use super::{Server, after, blank, past_end, stale, trimmed};
 use crate::messages::{append, appending, with_tags};

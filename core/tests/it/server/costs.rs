@@ -1,6 +1,6 @@
 //! The work that a lookup saves, and the work that its source can end.
 
-use strandline_core::Query;
+use strandline_core::storage::Query;
 
 use super::*;
 use crate::store::{EVENT_BYTES, uncached};

@@ -1,8 +1,9 @@
 //! Which positions a server gives out, and which ones it accepts.
 
+use strandline_core::Seq;
 use strandline_core::directory::Opening;
+use strandline_core::storage::{CallId, OwnedDraft, Position};
 use strandline_core::store::{Append, Place, Read};
-use strandline_core::{CallId, OwnedDraft, Position, Seq};
 
 use super::{Server, after, blank, resuming, stale, trimmed};
 use crate::disk::at;

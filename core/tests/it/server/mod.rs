@@ -9,12 +9,12 @@ mod steps;
 mod turns;
 
 use bytes::Bytes;
+use strandline_core::base::IoFailure;
+use strandline_core::storage::{History, OwnedDraft, Position};
 use strandline_core::store::{
     After, KnownCursors, LookedUp, Page, Place, Read, Request, Source, Stop, StoreAnswer, look_up,
 };
-use strandline_core::{
-    Config, EventFraming, History, IoFailure, OwnedDraft, Position, ReadError, ReadRequest, Seq, View,
-};
+use strandline_core::{Config, EventFraming, ReadError, ReadRequest, Seq, View};
 
 use crate::disk::at;
 use crate::store::{Store, indexed, open_configured, source};

@@ -1,8 +1,9 @@
 //! Which events a page has, and where it ends.
 
-use strandline_core::side::IndexNeed;
+use strandline_core::storage::OwnedDraft;
+use strandline_core::storage::side::IndexNeed;
 use strandline_core::store::{Page, Place, Read, Request, Source as _, Stop};
-use strandline_core::{OwnedDraft, ReadError, ReadRequest, SegmentId, Seq};
+use strandline_core::{ReadError, ReadRequest, SegmentId, Seq};
 
 use super::{Server, after, past_end, trimmed};
 use crate::store::{Store, indexed, lost, numbers, open_after_loss, uncached};

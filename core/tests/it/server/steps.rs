@@ -1,8 +1,10 @@
 //! When a server answers, appends, waits or asks its cluster.
 
+use strandline_core::Seq;
+use strandline_core::base::Monotonic;
 use strandline_core::remote::{Proofs, Serving, Step, Wake};
+use strandline_core::storage::{Condition, Query};
 use strandline_core::store::{Cause, Failure, LookedUp, Place, Read, Request, StoreAnswer};
-use strandline_core::{Condition, Monotonic, Query, Seq};
 
 use super::{Server, after};
 use crate::messages::{append, appending};

@@ -1,9 +1,10 @@
 //! The turns that a server keeps between the requests of a decision.
 
-use strandline_core::decide::{Caller, Turns};
+use strandline_core::base::Monotonic;
 use strandline_core::remote::KeptTurns;
+use strandline_core::storage::decide::{Caller, Turns};
+use strandline_core::storage::{CallId, Query};
 use strandline_core::store::{Read, Request};
-use strandline_core::{CallId, Monotonic, Query};
 
 use super::after;
 use crate::messages::appending;

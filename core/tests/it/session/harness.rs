@@ -5,7 +5,8 @@ use strandline_core::session::{
     Answered, CheckError, CheckStep, Checked, EventDigest, ExecutionError, Origin, ReplayCheck,
     ScanningCheck, Session, SessionJournal, SessionStep, Setup,
 };
-use strandline_core::{Config, Engine, Events, Journal, ReadRequest, RecordFraming, Seq, Verdict, View};
+use strandline_core::storage::Verdict;
+use strandline_core::{Config, Engine, Events, Journal, ReadRequest, RecordFraming, Seq, View};
 
 use crate::disk::{Disk, at, drain, open, scan_all, small};
 

@@ -3,9 +3,12 @@
 use std::fs;
 use std::ops::Range;
 
+use strandline::maintenance::BackupError;
 use strandline::session::EVENTS;
-use strandline::tools::{Destination, SalvageNote, SalvageSource, accept_faults, known_journals};
-use strandline::{BackupError, Config, Directory, Seq, backup_directory, open_to_read};
+use strandline::tools::{
+    Destination, SalvageNote, SalvageSource, accept_faults, known_journals, open_to_read,
+};
+use strandline::{Config, Directory, Seq, backup_directory};
 
 use crate::program::{Place, finish_trim, trimmed};
 use crate::recorded::records;

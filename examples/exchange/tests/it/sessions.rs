@@ -6,11 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use strandline::disk::{DiskFile, DiskLayer, StdDisk};
 use strandline::session::{
     Checked, Difference, EVENTS, INPUT, ReplayCheckError, Session, SessionJournal, SessionSettings, Setup,
     replay_check,
 };
-use strandline::{Config, Directory, Disk, DiskFile, DiskLayer, RecordJournal, StdDisk};
+use strandline::{Config, Directory, Disk, RecordJournal};
 use strandline_core::{Engine, Events, Seq};
 use strandline_exchange::{
     CancelReason, Command, Event, Exchange, ExchangeSetup, Phase, Refusal, SetupError, Workload,

@@ -7,7 +7,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, Response, StatusCode};
 use bytes::Bytes;
 use strandline::tools::{Attempt, Attempted, Boxed, Link, ProbeReport, Timer};
-use strandline_core::Monotonic;
+use strandline_core::base::Monotonic;
 use strandline_core::remote::{Expectation, Reply};
 use strandline_core::store::{Cause, Failure, Request, StoreAnswer};
 use strandline_wire as wire;

@@ -5,7 +5,7 @@ use std::pin::pin;
 
 use strandline::EventStore;
 use strandline::tools::{Attempt, Attempted, Boxed, Link, Timer};
-use strandline_core::Monotonic;
+use strandline_core::base::Monotonic;
 use strandline_core::remote::{Check, Ending};
 use strandline_core::store::Failure;
 

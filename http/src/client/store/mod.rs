@@ -86,9 +86,9 @@ fn on_own_runtime<L: Link>(link: impl FnOnce() -> L, timeout: Duration) -> io::R
     Ok(store_on(OwnRuntime::new(link)?, timeout, first_id))
 }
 
+#[doc(hidden)]
 impl Client {
     /// Returns a store whose async calls run on the caller's runtime, for a simulation. Each store needs other `ids`.
-    #[doc(hidden)]
     #[must_use]
     pub fn store_on_this_runtime(self, timeout: Duration, ids: u64) -> EventStore {
         store_on(HttpLink::new(self), timeout, u128::from(ids) << 64)

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use strandline::tools::{Attempt, Attempted, Boxed, Link, ProbeReport, Timer};
-use strandline_core::Monotonic;
+use strandline_core::base::Monotonic;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::unconstrained;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use strandline::bus::SubscribeRequest;
-use strandline_core::HistoryId;
+use strandline_core::storage::HistoryId;
 use tokio::time::{Instant, timeout_at};
 
 use super::{SILENCE_MAX, Subscriber};
@@ -63,7 +63,6 @@ impl OpenStream {
 impl Subscriber {
     /// Waits until `deadline` for the next message. Returns whether [`recv`](Self::recv) will return a new event at
     /// once, whose acknowledgement can cover the earlier ones.
-    #[doc(hidden)]
     pub async fn has_event_by(&mut self, deadline: Instant) -> bool {
         if self.is_fetching() {
             return false;

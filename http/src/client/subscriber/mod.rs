@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use strandline::bus::SubscribeRequest;
+use strandline_core::Seq;
 use strandline_core::remote::TIMEOUT_MS;
-use strandline_core::{HistoryId, Seq};
+use strandline_core::storage::HistoryId;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::abandoned::Abandoned;

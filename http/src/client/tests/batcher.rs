@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::SEVEN;
 use super::mock::Reply::{self, Close, Json, Kept, Problem, Silence, Status};
 use super::mock::nodes;
-use crate::client::Batcher;
+use crate::client::batcher::Batcher;
 
 const EVENTS: [&str; 6] = ["1", "2", "3", "4", "5", "6"];
 const TWO: Reply = Json(r#"{"sequences":[8,9]}"#);

@@ -2,7 +2,7 @@
 
 use super::mock::Reply::Page;
 use super::*;
-use crate::client::Batcher;
+use crate::client::batcher::Batcher;
 
 const LIMITED: Reply = Page(429, "retry-after: 20", "");
 

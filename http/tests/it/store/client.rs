@@ -206,7 +206,8 @@ fn copy_files(from: &Path, to: &Path) {
 
 #[test]
 fn no_cache_survives_a_restore_or_an_older_copy_of_the_files() {
-    let restore = |copy: &Path, path: &Path| _ = strandline::restore_directory(copy, path, None).unwrap();
+    let restore =
+        |copy: &Path, path: &Path| _ = strandline::maintenance::restore_directory(copy, path, None).unwrap();
     let ways: [fn(&Path, &Path); 2] = [restore, copy_files];
     for go_back in ways {
         with_stopped_clock(async {

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use strandline_core::JournalName;
 use strandline_core::directory::copy::{CopyPlan, Switch, blocking_fault, source_faults};
 use strandline_core::directory::{EVENT_JOURNAL, Survey, judge_parts, tie};
-use strandline_core::{JournalName, names};
+use strandline_core::storage::names;
 
 use crate::directory::copy::alongside::Alongside;
 use crate::directory::copy::backup::{CopyKind, CopyOutcome, CopyRequest, JournalBackup};

@@ -25,8 +25,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use strandline_core::base::Verify;
 use strandline_core::directory::copy::Clocks;
-use strandline_core::{JournalName, Seq, Timestamp, Verify};
+use strandline_core::{JournalName, Seq, Timestamp};
 
 use crate::directory::copy::attempt::{CopyAttempt, StagedCopy};
 use crate::directory::copy::destination::{AfterFailure, Destination};

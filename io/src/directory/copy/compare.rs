@@ -3,8 +3,9 @@
 
 use std::collections::VecDeque;
 
+use strandline_core::base::{IoFailure, IoOperation};
 use strandline_core::directory::copy::{ComparedFile, Copied, CopyPlan, EarlierFile, RecordHash, head_salt};
-use strandline_core::{Framing, IoFailure, IoOperation, ReadError, ReadUpTo, SegmentFile, Seq};
+use strandline_core::{Framing, ReadError, ReadUpTo, SegmentFile, Seq};
 
 use crate::directory::copy::error::BackupError;
 use crate::directory::inspect::Inspection;

@@ -5,20 +5,22 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use strandline_core::JournalName;
+use strandline_core::base::{IoFailure, IoOperation};
 use strandline_core::directory::EVENT_JOURNAL;
 use strandline_core::directory::copy::Switch;
-use strandline_core::names::{self, FileName};
-use strandline_core::{IoFailure, IoOperation, JournalName};
+use strandline_core::storage::names::{self, FileName};
 
 use crate::directory::copy::error::BackupError;
+use crate::directory::files::directory::DirectoryError;
 use crate::directory::files::listing::{entries, journals_in, unnumbered_file};
 use crate::directory::files::switch::{Staging, finish_switch, finish_unused, pending_switch};
+use crate::disk::Disk;
 use crate::disk::address::address_in;
 use crate::disk::failure::failed;
 use crate::disk::new_directory::check_new_directory;
 use crate::disk::std_disk::{DirectoryLock, StdDisk};
 use crate::disk::whole_file::sync_directory;
-use crate::disk::{DirectoryError, Disk};
 
 /// The locked directory of a copy. Without the lock, two simultaneous copies could mix their segments.
 pub struct Destination {

@@ -4,8 +4,9 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use strandline_core::base::{IoCause, IoFailure};
 use strandline_core::directory::Fault;
-use strandline_core::{IoCause, IoFailure, JournalName, SegmentId, Seq};
+use strandline_core::{JournalName, SegmentId, Seq};
 
 use crate::directory::copy::outcome::CopyOutcome;
 use crate::directory::files::listing::{ListingError, journals};
@@ -213,7 +214,6 @@ pub enum BackupError {
         /// The names of the files.
         files: Vec<String>,
         /// The result of the update.
-        #[doc(hidden)]
         outcome: Box<CopyOutcome>,
     },
 }
@@ -248,10 +248,12 @@ impl BackupError {
             _ => false,
         }
     }
+}
 
+#[doc(hidden)]
+impl BackupError {
     /// Returns [`Exists`](Self::Exists) instead if the destination has a journal, because then it does not
     /// help to wait for its lock.
-    #[doc(hidden)]
     #[must_use]
     pub fn or_exists(self, path: &Path) -> Self {
         let Ok(disk) = StdDisk::open(path) else { return self };

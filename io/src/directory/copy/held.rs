@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
 
-use strandline_core::names::FileName;
+use strandline_core::storage::names::FileName;
 
 use crate::disk::layer::DiskLayer;
 use crate::disk::whole_file::if_found;

@@ -1,8 +1,9 @@
 //! Gives the copy of a node its membership, so that it serves no second history beside its cluster.
 
+use strandline_core::JournalName;
+use strandline_core::base::IoFailure;
 use strandline_core::cluster::Membership;
 use strandline_core::directory::copy::Switch;
-use strandline_core::{IoFailure, JournalName};
 
 use crate::directory::copy::destination::Destination;
 use crate::directory::files::manifest::manifest_of;

@@ -23,11 +23,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use strandline_core::base::Verify;
 use strandline_core::directory::copy::{Clocks, Cut, Moment};
-use strandline_core::{
-    EventFraming, Framing, FramingKind, JournalName, ReadUpTo, Report, Scan, ScanOptions, Seq, StartPoint,
-    Timestamp, Verify,
-};
+use strandline_core::storage::{FramingKind, ScanOptions, StartPoint};
+use strandline_core::{EventFraming, Framing, JournalName, ReadUpTo, Report, Scan, Seq, Timestamp};
 
 use crate::directory::copy::backup::CopyRequest;
 use crate::directory::files::listing::listed_once;
@@ -246,7 +245,8 @@ mod tests {
 
     use super::*;
     use crate::directory::copy::backup::CopyKind;
-    use crate::{Config, Directory, DiskFile, DiskLayer, EventDraft, EventJournal};
+    use crate::disk::{DiskFile, DiskLayer};
+    use crate::{Config, Directory, EventDraft, EventJournal};
 
     /// Appends to both journals before one of its reads.
     struct Writing(Arc<dyn Disk>, [EventJournal; 2], Arc<AtomicUsize>);
@@ -277,7 +277,7 @@ mod tests {
             fn below(&self) -> &dyn Disk {
                 &*self.0
             }
-            fn list(&self) -> io::Result<Vec<crate::Entry>> {
+            fn list(&self) -> io::Result<Vec<crate::disk::Entry>> {
                 append(&self.1);
                 self.0.list()
             }
@@ -306,7 +306,7 @@ mod tests {
             fn below(&self) -> &dyn Disk {
                 &*self.0
             }
-            fn list(&self) -> io::Result<Vec<crate::Entry>> {
+            fn list(&self) -> io::Result<Vec<crate::disk::Entry>> {
                 self.1.append(b"1").unwrap();
                 self.0.list()
             }

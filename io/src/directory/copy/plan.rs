@@ -2,8 +2,9 @@
 
 use strandline_core::directory::copy::{CopyPlan, NotRetained, end_of};
 use strandline_core::directory::{SUBSCRIPTIONS, Survey};
+use strandline_core::storage::{Refusal, Verdict, newer_version};
 use strandline_core::store::erase::notices;
-use strandline_core::{EventFraming, Framing, JournalName, Refusal, Seq, Verdict, View, newer_version};
+use strandline_core::{EventFraming, Framing, JournalName, Seq, View};
 
 use crate::directory::copy::backup::{CopyKind, CopyRequest};
 use crate::directory::copy::error::BackupError;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use strandline_core::ScanOptions;
 use strandline_core::directory::copy::{CopyPlan, Switch, blocking_fault};
 use strandline_core::directory::{Survey, judge};
+use strandline_core::storage::ScanOptions;
 
 use crate::directory::copy::destination::Destination;
 use crate::directory::copy::error::BackupError;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, io};
 
-use strandline_core::{Config, EventDraft, EventFraming, Framing as _};
+use strandline_core::storage::EventDraft;
+use strandline_core::{Config, EventFraming, Framing as _};
 use strandline_testkit::wait_until;
 
 use crate::bus::{BusSettings, EventBus, Retention, SubscribeRequest};
@@ -13,7 +14,9 @@ use crate::directory::copy::alongside::Alongside;
 use crate::directory::copy::backup::{CopyKind, CopyRequest};
 use crate::directory::copy::destination::Destination;
 use crate::disk::whole_file::read_whole;
-use crate::{BackupError, Directory, Disk, DiskFile, DiskLayer, RecordJournal, StdDisk, restore_directory};
+use crate::disk::{DiskFile, DiskLayer, StdDisk};
+use crate::maintenance::{BackupError, restore_directory};
+use crate::{Directory, Disk, RecordJournal};
 
 /// A bound for the reads of manifests, and of the first and last mark of each file.
 const SMALL_READS: u64 = 4_096;

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use strandline_core::base::IoFailure;
 use strandline_core::directory::copy::{
     Copied, Salvage, SalvageSummary, Switch, WholeBatches, salvage_order,
 };
 use strandline_core::directory::{EVENTS, Fault, INPUT, Intent, Missing, STATE, Survey};
-use strandline_core::manifest::{Manifest, ManifestError};
-use strandline_core::names::FileName;
 use strandline_core::session::Setup;
+use strandline_core::storage::manifest::{Manifest, ManifestError};
+use strandline_core::storage::names::FileName;
+use strandline_core::storage::{CorrectedBit, FramingKind, InvalidRange, ScanOptions};
 use strandline_core::{
-    Config, CorrectedBit, EventFraming, FramingKind, InvalidRange, IoFailure, JournalName, ReadUpTo,
-    RecordFraming, ScanOptions, SegmentId, Seq, Timestamp,
+    Config, EventFraming, JournalName, ReadUpTo, RecordFraming, SegmentId, Seq, Timestamp,
 };
 
 use crate::directory::copy::compare::salt_of;

@@ -9,7 +9,8 @@
 use std::sync::Arc;
 
 use strandline_core::directory::{SUBSCRIPTIONS, Survey};
-use strandline_core::{EventFraming, Framing, JournalName, ScanOptions};
+use strandline_core::storage::ScanOptions;
+use strandline_core::{EventFraming, Framing, JournalName};
 
 use crate::directory::copy::backup::{CopyKind, CopyRequest};
 use crate::directory::copy::error::BackupError;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use strandline_core::base::{IoCause, IoFailure, IoOperation};
 use strandline_core::directory::copy::{Split, Switch};
 use strandline_core::directory::{Accepts, EVENT_JOURNAL, Intent};
-use strandline_core::{
-    Config, EventFraming, IoCause, IoFailure, IoOperation, JournalName, Poison, ReadError, SegmentId, Seq,
-};
+use strandline_core::storage::Poison;
+use strandline_core::{Config, EventFraming, JournalName, ReadError, SegmentId, Seq};
 
 use crate::directory::files::switch::Staging;
 use crate::directory::inspect::offline::OfflineReader;

@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use strandline_core::base::{IoFailure, IoOperation};
 use strandline_core::directory::copy::{
     Conflict, Copied, CopyPlan, Earlier, EarlierFile, Fate, KeptFile, Switch, Update,
 };
 use strandline_core::directory::{Survey, describe_records};
-use strandline_core::manifest::Manifest;
-use strandline_core::names::{self, FileName};
-use strandline_core::{IoFailure, IoOperation, JournalName, ScanOptions, SegmentFile, SegmentId};
+use strandline_core::storage::ScanOptions;
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::names::{self, FileName};
+use strandline_core::{JournalName, SegmentFile, SegmentId};
 
 use crate::directory::copy::alongside::Alongside;
 use crate::directory::copy::backup::BackupReport;

@@ -1,6 +1,6 @@
 //! The error of an erasure.
 
-use strandline_core::IoFailure;
+use strandline_core::base::IoFailure;
 use strandline_core::store::erase::Unerasable;
 
 use crate::directory::files::listing::ListingError;

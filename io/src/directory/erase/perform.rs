@@ -3,13 +3,14 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use strandline_core::base::{IoCause, IoFailure, IoOperation, Verify};
 use strandline_core::directory::copy::Switch;
 use strandline_core::directory::{Accepts, Intent};
-use strandline_core::manifest::Manifest;
-use strandline_core::names::FileName;
-use strandline_core::side::Identify;
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::names::FileName;
+use strandline_core::storage::side::Identify;
 use strandline_core::store::erase::{Contents, Rewriter, Stamp, Unerasable};
-use strandline_core::{Config, EventFraming, IoCause, IoFailure, IoOperation, SegmentId, Seq, Verify, View};
+use strandline_core::{Config, EventFraming, SegmentId, Seq, View};
 
 use super::error::EraseError;
 use super::search::{ErasePreview, ScannedFile, scan};

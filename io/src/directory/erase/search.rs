@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use strandline_core::directory::SUBSCRIPTIONS;
-use strandline_core::names::FileName;
+use strandline_core::storage::names::FileName;
+use strandline_core::storage::{Batch, FramingKind, RecoveryError, Refusal, ScanOptions, ScanStep, Verdict};
 use strandline_core::store::erase::{Choice, Contents, OldSegment, Plan, Planner, Unerasable};
-use strandline_core::{
-    Batch, EventFraming, FramingKind, JournalName, RecoveryError, Refusal, Report, Scan, ScanOptions,
-    ScanStep, Seq, Verdict,
-};
+use strandline_core::{EventFraming, JournalName, Report, Scan, Seq};
 
 use super::error::EraseError;
 use crate::directory::copy::stage::kept_files;

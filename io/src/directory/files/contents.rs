@@ -1,7 +1,9 @@
 //! Finds out whether a file can keep payloads that are erased in a journal.
 
+use strandline_core::JournalName;
+use strandline_core::base::{IoFailure, IoOperation};
+use strandline_core::storage::FramingKind;
 use strandline_core::store::erase::Contents;
-use strandline_core::{FramingKind, IoFailure, IoOperation, JournalName};
 
 use crate::disk::failure::failed;
 use crate::disk::whole_file::{read_whole, sync_directory};

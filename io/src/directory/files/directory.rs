@@ -176,7 +176,7 @@ impl Directory {
         Self::on(InMemory::default())
     }
 
-    /// Opens a directory like [`open`](Directory::open), with a [layer](crate::DiskLayer) over the file
+    /// Opens a directory like [`open`](Directory::open), with a [layer](crate::disk::DiskLayer) over the file
     /// system.
     ///
     /// # Errors
@@ -208,7 +208,7 @@ impl Directory {
     /// Returns the names of the existing journals, in alphabetical order.
     ///
     /// # Errors
-    /// Returns a [`ListingError`] like [`journals`].
+    /// Returns a [`ListingError`] if the directory cannot be listed.
     pub fn journals(&self) -> Result<Vec<JournalName>, ListingError> {
         journals(&*self.shared.disk)
     }

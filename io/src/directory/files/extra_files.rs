@@ -8,8 +8,9 @@
 
 use std::io::ErrorKind;
 
-use strandline_core::names::{FileName, TornCopy};
-use strandline_core::{IoFailure, IoOperation, SegmentId};
+use strandline_core::SegmentId;
+use strandline_core::base::{IoFailure, IoOperation};
+use strandline_core::storage::names::{FileName, TornCopy};
 
 use crate::directory::files::perform::Performer;
 use crate::disk::failure::failed;

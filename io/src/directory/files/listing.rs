@@ -7,10 +7,9 @@ use std::cell::LazyCell;
 use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
-use strandline_core::names::{self, FileName, Role};
-use strandline_core::{
-    EventFraming, FileKind, Framing, IoFailure, IoOperation, JournalName, Listing, SegmentFile,
-};
+use strandline_core::base::{IoFailure, IoOperation};
+use strandline_core::storage::names::{self, FileName, Role};
+use strandline_core::{EventFraming, FileKind, Framing, JournalName, Listing, SegmentFile};
 
 use crate::disk::failure::failed;
 use crate::disk::{Disk, Entry};

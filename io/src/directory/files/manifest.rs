@@ -1,8 +1,9 @@
 //! Reads the manifest of a journal, and performs the writes that keep it current.
 
+use strandline_core::base::{IoCause, IoFailure};
 use strandline_core::directory::ManifestState;
-use strandline_core::manifest::{Manifest, ManifestError, ManifestFile};
-use strandline_core::{Framing, IoCause, IoFailure, JournalName, View};
+use strandline_core::storage::manifest::{Manifest, ManifestError, ManifestFile};
+use strandline_core::{Framing, JournalName, View};
 
 use crate::directory::files::perform::Performer;
 use crate::disk::whole_file::{read_whole, replace_open, write_synced};

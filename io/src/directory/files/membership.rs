@@ -1,8 +1,10 @@
 //! The file in which a directory remembers its cluster.
 
+use strandline_core::base::IoFailure;
 use strandline_core::cluster::{Lineage, Membership, StoredSeat};
 use strandline_core::directory::EVENT_JOURNAL;
-use strandline_core::{HistoryId, IoFailure, JournalName, Seq};
+use strandline_core::storage::HistoryId;
+use strandline_core::{JournalName, Seq};
 
 use crate::directory::files::manifest::{manifest_of, unless_short};
 use crate::directory::files::monitors::{check_not_renamed, connected_nodes, observe_log, rival_nodes};

@@ -5,8 +5,8 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
-use strandline_core::HistoryId;
 use strandline_core::cluster::{ClusterAddress, LogObservation, Membership, OtherLog, next_page};
+use strandline_core::storage::HistoryId;
 
 /// The time for a connection, and for each part of an answer.
 const TIMEOUT: Duration = Duration::from_secs(1);

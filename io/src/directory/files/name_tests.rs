@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use strandline_core::names::FileName;
+use strandline_core::storage::names::FileName;
 use strandline_core::{Effect, JournalName, Listing};
 
 use crate::directory::copy::stage::kept_files;

@@ -7,9 +7,10 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
 
+use strandline_core::base::{IoCause, IoFailure, IoOperation};
 use strandline_core::directory::ManifestState;
-use strandline_core::names::FileName;
-use strandline_core::{Effect, IoCause, IoFailure, IoOperation, JournalName, ReadRequest, SegmentId};
+use strandline_core::storage::names::FileName;
+use strandline_core::{Effect, JournalName, ReadRequest, SegmentId};
 
 use crate::directory::files::extra_files::Temporaries;
 use crate::directory::files::manifest::{OpenManifest, unless_short};
@@ -59,7 +60,7 @@ impl Performer {
     }
 
     /// Performs one effect completely. [`Effect::Open`] writes the whole segment to the disk again, so
-    /// [`recover`](crate::recover), which knows the unproven bytes, is faster than a loop of your own.
+    /// [`recover`](crate::disk::recover), which knows the unproven bytes, is faster than a loop of your own.
     ///
     /// # Errors
     /// Returns the first failure and the disk operation that failed. For example, a sync that fails during a

@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::{Effect, IoCause, IoOperation, JournalName, ReadRequest, SegmentId, Seq};
+use strandline_core::base::{IoCause, IoOperation};
+use strandline_core::{Effect, JournalName, ReadRequest, SegmentId, Seq};
 
 use crate::directory::files::perform::Performer;
 use crate::disk::test_disk::{EIO, ENOSPC, Fault, TestDisk};

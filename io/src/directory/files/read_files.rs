@@ -10,9 +10,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use strandline_core::side::{SideFile, SummaryRead, large};
+use strandline_core::base::{IoFailure, IoOperation};
+use strandline_core::storage::side::{SideFile, SummaryRead, large};
 use strandline_core::store::Stop;
-use strandline_core::{IoFailure, IoOperation, ReadError, ReadRequest, SegmentId};
+use strandline_core::{ReadError, ReadRequest, SegmentId};
 
 use crate::directory::files::perform::Performer;
 use crate::disk::failure::failed;

@@ -1,14 +1,15 @@
-//! Reads, writes and removes the [side files](strandline_core::side) of a journal. A side file never outlives its
+//! Reads, writes and removes the [side files](strandline_core::storage::side) of a journal. A side file never outlives its
 //! segment, and none is written once the journal is closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use strandline_core::names::FileName;
-use strandline_core::side::{IndexFile, IndexHome, IndexedPrefix, SideFile, StoredIndex, SummaryId};
+use strandline_core::base::{IoFailure, IoOperation, Verify};
+use strandline_core::storage::names::FileName;
+use strandline_core::storage::side::{IndexFile, IndexHome, IndexedPrefix, SideFile, StoredIndex, SummaryId};
+use strandline_core::storage::{IndexBuilder, ScanOptions};
 use strandline_core::{
-    EventFraming, FileKind, Framing, IndexBuilder, IoFailure, IoOperation, JournalName, ReadError, Scan,
-    ScanOptions, SegmentFile, SegmentId, Verify,
+    EventFraming, FileKind, Framing, JournalName, ReadError, Scan, SegmentFile, SegmentId,
 };
 
 use crate::directory::files::perform::Performer;

@@ -4,8 +4,8 @@
 //! 64 MiB in one measurement. With a spare, a new segment needs only one small write, one sync and one
 //! rename.
 
-use strandline_core::names::FileName;
-use strandline_core::{IoFailure, IoOperation};
+use strandline_core::base::{IoFailure, IoOperation};
+use strandline_core::storage::names::FileName;
 
 use crate::directory::files::perform::Performer;
 use crate::disk::DiskFile;

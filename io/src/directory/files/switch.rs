@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use strandline_core::base::{IoFailure, IoOperation};
 use strandline_core::directory::copy::Switch;
-use strandline_core::names::{self, FileName};
-use strandline_core::{IoFailure, IoOperation};
+use strandline_core::storage::names::{self, FileName};
 
 use crate::directory::files::listing::ListingError;
 use crate::disk::failure::failed;

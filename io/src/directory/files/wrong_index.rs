@@ -4,8 +4,10 @@ use std::fmt;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use strandline_core::side::{ScannedSegment, SideFile};
-use strandline_core::{EventFraming, Framing, IoFailure, IoOperation, SegmentFile, SegmentView, View};
+use strandline_core::base::{IoFailure, IoOperation};
+use strandline_core::storage::SegmentView;
+use strandline_core::storage::side::{ScannedSegment, SideFile};
+use strandline_core::{EventFraming, Framing, SegmentFile, View};
 
 use crate::directory::files::perform::Performer;
 use crate::directory::inspect::Inspection;

@@ -2,11 +2,13 @@
 
 use std::ops::Range;
 
+use strandline_core::base::IoFailure;
 use strandline_core::directory::copy::WholeBatches;
-use strandline_core::{
-    Cause, CorrectedBit, EventFraming, Framing, FramingKind, InvalidBytes, InvalidRange, IoFailure,
-    RecordFraming, SalvagedSegment, Seq, cause_of_missing, wrong_header,
+use strandline_core::storage::{
+    Cause, CorrectedBit, FramingKind, InvalidBytes, InvalidRange, SalvagedSegment, cause_of_missing,
+    wrong_header,
 };
+use strandline_core::{EventFraming, Framing, RecordFraming, Seq};
 
 use crate::directory::inspect::InspectError;
 use crate::directory::inspect::salvage::{JournalSalvage, SalvageFile, Salvaged};

@@ -6,12 +6,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use strandline_core::base::IoFailure;
 use strandline_core::directory::tail::{Files, Follow, FollowStep, Obstacle};
-use strandline_core::manifest::Manifest;
-use strandline_core::{
-    Batch, EventFraming, Framing, InvalidName, IoFailure, JournalName, Listing, Position, ReadRequest,
-    ReadUpTo, Refusal, Seq, TornTail,
-};
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::{Batch, InvalidName, Position, Refusal, TornTail};
+use strandline_core::{EventFraming, Framing, JournalName, Listing, ReadRequest, ReadUpTo, Seq};
 
 use crate::directory::files::listing::ListingError;
 use crate::directory::files::manifest::manifest_of;
@@ -189,25 +188,6 @@ impl<F: Framing> Follower<F> {
         self.core.next_seq()
     }
 
-    /// Continues over lost files, because the caller reports them itself.
-    #[doc(hidden)]
-    pub const fn pass_losses(&mut self) {
-        self.core.pass_losses();
-    }
-
-    /// Also returns the written records of format version 1, which has no marks.
-    #[doc(hidden)]
-    pub const fn trust_unmarked(&mut self) {
-        self.core.trust_unmarked();
-    }
-
-    /// The torn tail at which the follower waits for a writer.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn torn_tail(&self) -> Option<TornTail> {
-        self.core.torn_tail()
-    }
-
     /// Compares the saved position with its event. This comes after the poll, so that the event cannot appear in between.
     fn check_digest(&mut self, step: &FollowStep<F>) -> Result<(), FollowError> {
         let Some(position) = self.unchecked else { return Ok(()) };
@@ -249,6 +229,25 @@ impl<F: Framing> Follower<F> {
             Obstacle::Lost(error) => FollowError::Lost(error),
             Obstacle::Replaced(end) => FollowError::Replaced { next: self.next_seq(), end },
         }
+    }
+}
+
+#[doc(hidden)]
+impl<F: Framing> Follower<F> {
+    /// Continues over lost files, because the caller reports them itself.
+    pub const fn pass_losses(&mut self) {
+        self.core.pass_losses();
+    }
+
+    /// Also returns the written records of format version 1, which has no marks.
+    pub const fn trust_unmarked(&mut self) {
+        self.core.trust_unmarked();
+    }
+
+    /// The torn tail at which the follower waits for a writer.
+    #[must_use]
+    pub fn torn_tail(&self) -> Option<TornTail> {
+        self.core.torn_tail()
     }
 }
 

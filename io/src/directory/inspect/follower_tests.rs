@@ -5,10 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use crate::disk::{DiskFile, DiskLayer};
+use crate::maintenance::Target;
 use crate::{
-    Access, Config, Directory, Disk, DiskFile, DiskLayer, FollowError, Follower, InspectError, JournalName,
-    ReadStep, ReadUpTo, RecordFraming, RecordJournal, Refusal, SegmentId, Seq, SyncPolicy, Target,
+    Access, Config, Directory, Disk, FollowError, Follower, InspectError, JournalName, ReadStep, ReadUpTo,
+    RecordFraming, RecordJournal, Seq, SyncPolicy,
 };
+use strandline_core::SegmentId;
+use strandline_core::storage::Refusal;
 
 type Records = Follower<RecordFraming>;
 
@@ -126,7 +130,7 @@ fn an_idle_follower_does_not_list_its_directory() {
             &*self.0
         }
 
-        fn list(&self) -> io::Result<Vec<crate::Entry>> {
+        fn list(&self) -> io::Result<Vec<crate::disk::Entry>> {
             self.1.fetch_add(1, Ordering::Relaxed);
             self.0.list()
         }
@@ -259,7 +263,7 @@ fn a_restore_during_a_check_is_noticed() {
         }
 
         /// The first listing opens the follower. The second one follows its first look at the manifest.
-        fn list(&self) -> io::Result<Vec<crate::Entry>> {
+        fn list(&self) -> io::Result<Vec<crate::disk::Entry>> {
             if self.2.fetch_add(1, Ordering::Relaxed) == 1 {
                 replace(&self.0, &self.1);
             }

@@ -4,13 +4,12 @@ mod look_up;
 
 use std::sync::Arc;
 
+use strandline_core::base::Verify;
 use strandline_core::directory::{EarlierScan, Survey};
-use strandline_core::manifest::Manifest;
-use strandline_core::side::{IndexHome, SideFile, SummaryId};
-use strandline_core::{
-    EventFraming, JournalName, Listing, ReadRequest, Report, Scan, ScanOptions, ScanStep, SegmentFile,
-    Verdict, Verify, View,
-};
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::side::{IndexHome, SideFile, SummaryId};
+use strandline_core::storage::{ScanOptions, ScanStep, Verdict};
+use strandline_core::{EventFraming, JournalName, Listing, ReadRequest, Report, Scan, SegmentFile, View};
 
 use super::reread::ATTEMPTS_MAX;
 use super::segment_reader::{SegmentReader, Target};

@@ -29,14 +29,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use strandline_core::base::{IoCause, IoFailure, IoOperation, Verify};
 use strandline_core::directory::Survey;
-use strandline_core::manifest::ManifestError;
-use strandline_core::names::FileName;
-use strandline_core::side::IndexHome;
-use strandline_core::{
-    Framing, FramingKind, IoCause, IoFailure, IoOperation, JournalName, Listing, ReadRequest, Report, Scan,
-    ScanOptions, ScanStep, SegmentFile, Verdict, Verify, View,
-};
+use strandline_core::storage::manifest::ManifestError;
+use strandline_core::storage::names::FileName;
+use strandline_core::storage::side::IndexHome;
+use strandline_core::storage::{FramingKind, ScanOptions, ScanStep, Verdict};
+use strandline_core::{Framing, JournalName, Listing, ReadRequest, Report, Scan, SegmentFile, View};
 
 use crate::directory::files::listing::{ListingError, ListingWarning, files_of};
 use crate::directory::files::manifest::{manifest_of, read_manifest};

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use strandline_core::bus::{Restore, RestoreError};
 use strandline_core::directory::SUBSCRIPTIONS;
-use strandline_core::{FramingKind, JournalName, ReadError, RecordFraming, Seq};
+use strandline_core::storage::FramingKind;
+use strandline_core::{JournalName, ReadError, RecordFraming, Seq};
 
 use super::InspectError;
 use super::offline::OfflineReader;

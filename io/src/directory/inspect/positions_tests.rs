@@ -8,7 +8,8 @@ use strandline_core::Seq;
 
 use super::positions::read_positions;
 use crate::bus::{EventBus, SubscribeRequest};
-use crate::{Access, Disk, DiskFile, DiskLayer, StdDisk};
+use crate::disk::{DiskFile, DiskLayer, StdDisk};
+use crate::{Access, Disk};
 
 /// A disk on which one file is not found, after a number of others were opened.
 struct Vanishing(StdDisk, AtomicIsize);

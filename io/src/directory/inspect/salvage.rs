@@ -4,12 +4,15 @@ use std::cmp::Ordering;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use strandline_core::base::{IoCause, IoFailure, IoOperation};
 use strandline_core::directory::copy::first_of_version_1;
-use strandline_core::names::may_belong_to;
+use strandline_core::storage::names::may_belong_to;
+use strandline_core::storage::{
+    CorrectedBit, FramingKind, InvalidRange, SalvageStep, SalvagedSegment, first_despite_name, newer_version,
+    proven_first,
+};
 use strandline_core::{
-    CorrectedBit, EventFraming, FileKind, Framing, FramingKind, InvalidRange, IoCause, IoFailure,
-    IoOperation, JournalName, RecordFraming, SalvageStep, SalvagedSegment, SegmentFile, SegmentId,
-    SegmentSalvage, Seq, first_despite_name, newer_version, proven_first,
+    EventFraming, FileKind, Framing, JournalName, RecordFraming, SegmentFile, SegmentId, SegmentSalvage, Seq,
 };
 
 use crate::directory::files::listing::ListingError;
@@ -30,7 +33,7 @@ const BLOCK_BYTES: usize = 4096;
 
 /// The files of a journal that may be corrupt.
 ///
-/// Unlike an [`Inspection`](crate::Inspection), a salvage does not stop at the first problem. It also finds
+/// Unlike an [`Inspection`](crate::maintenance::Inspection), a salvage does not stop at the first problem. It also finds
 /// segments with a wrong name.
 #[derive(Debug)]
 pub struct JournalSalvage {
@@ -395,7 +398,8 @@ fn find_first(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{EventDraft, EventJournal, RecordJournal, StdDisk};
+    use crate::disk::StdDisk;
+    use crate::{EventDraft, EventJournal, RecordJournal};
 
     #[test]
     fn the_later_records_show_the_framing_of_a_file_whose_first_page_is_lost() {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use strandline_core::{Framing, IoFailure, IoOperation, JournalName, ReadRequest, Report, ScanStep, View};
+use strandline_core::base::{IoFailure, IoOperation};
+use strandline_core::storage::ScanStep;
+use strandline_core::{Framing, JournalName, ReadRequest, Report, View};
 
 use crate::directory::files::perform::{OpenFile, OpenFiles, Performer};
 use crate::disk::failure::failed;

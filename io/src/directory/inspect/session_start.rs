@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use strandline_core::directory::{Fault, INPUT, STATE};
 use strandline_core::session::StoredState;
-use strandline_core::{JournalName, RecordFraming, ScanOptions, Seq, Verdict};
+use strandline_core::storage::{ScanOptions, Verdict};
+use strandline_core::{JournalName, RecordFraming, Seq};
 
 use super::salvage::{JournalSalvage, Salvaged};
 use super::segment_reader::Target;

@@ -1,6 +1,7 @@
 //! The result that all readers share.
 
-use strandline_core::{Batch, Framing, Seq};
+use strandline_core::storage::Batch;
+use strandline_core::{Framing, Seq};
 
 /// The result of [`Reader::next_batch`](crate::Reader::next_batch).
 #[derive(Clone, Debug)]

@@ -3,16 +3,15 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use strandline_core::base::{IoFailure, Verify};
 use strandline_core::directory::{
     Accepts, DirectoryUse, EVENT_JOURNAL, Fault, References, Survey, judge, judge_parts, partners,
     reading_order,
 };
-use strandline_core::manifest::Manifest;
-use strandline_core::names::{self, FileName};
-use strandline_core::{
-    EventFraming, Framing, FramingKind, IoFailure, JournalName, ReadError, ReadUpTo, RecordFraming, Refusal,
-    ScanOptions, Verdict, Verify,
-};
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::names::{self, FileName};
+use strandline_core::storage::{FramingKind, Refusal, ScanOptions, Verdict};
+use strandline_core::{EventFraming, Framing, JournalName, ReadError, ReadUpTo, RecordFraming};
 
 use crate::directory::files::listing::{ListingError, entries, files_of, journals, journals_in, listed_once};
 use crate::directory::files::manifest::{manifest_of, read_manifest};

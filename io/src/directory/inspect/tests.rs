@@ -6,17 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use strandline_core::{
-    Config, EventDraft, EventFraming, Framing, FramingKind, JournalName, ReadUpTo, RecordFraming, Refusal,
-    ScanOptions, Seq, Verdict,
-};
+use strandline_core::storage::{EventDraft, FramingKind, Refusal, ScanOptions, Verdict};
+use strandline_core::{Config, EventFraming, Framing, JournalName, ReadUpTo, RecordFraming, Seq};
 
-use crate::DiskLayer;
-use crate::disk::{Disk, Entry};
-use crate::{
-    BackupError, Directory, EventJournal, InspectError, Inspection, Journal, ReadStep, RecordJournal,
-    StdDisk, Target, detect, detect_file, inspect, inspect_at_rest, inspect_file, inspect_on,
-};
+use crate::directory::inspect::{detect, detect_file, inspect_at_rest, inspect_file, inspect_on};
+use crate::disk::{Disk, DiskLayer, Entry, StdDisk};
+use crate::maintenance::{BackupError, Inspection, Target};
+use crate::{Directory, EventJournal, InspectError, Journal, ReadStep, RecordJournal, inspect};
 
 fn small() -> Config {
     Config {
@@ -188,7 +184,7 @@ fn a_backup_is_a_sound_journal_with_all_durable_records() {
     assert!(matches!(mixed, Err(BackupError::Occupied { .. })), "{mixed:?}");
     assert_eq!(count(&look::<RecordFraming>(&copy), 0), 101);
     let (reader, _) = RecordJournal::open_with(&Directory::open(&copy).unwrap(), "a", small()).unwrap();
-    assert_eq!(reader.append(b"refused"), Err(strandline_core::DraftError::Backup.into()));
+    assert_eq!(reader.append(b"refused"), Err(strandline_core::storage::DraftError::Backup.into()));
     assert_eq!(reader.trim_to(Seq::new(50)), Err(crate::Poisoned::Backup));
     drop(reader);
     // Without this file, the copy opens for writing, as it did in earlier releases.
@@ -408,6 +404,7 @@ fn a_salvage_finds_a_journal_whose_only_segment_is_replaced_after_the_listing() 
     let [old, new] = [0, 7].map(|first| disk.path().join(format!("a-{first:020}.seg")));
     fs::write(&old, "").unwrap();
     disk.before_next("open", move || fs::rename(old, new).unwrap());
-    let salvage = crate::JournalSalvage::new(Arc::new(disk), &JournalName::parse("a").unwrap()).unwrap();
+    let salvage =
+        crate::maintenance::JournalSalvage::new(Arc::new(disk), &JournalName::parse("a").unwrap()).unwrap();
     assert_eq!(salvage.files().iter().map(|file| file.first().get()).collect::<Vec<_>>(), [7]);
 }

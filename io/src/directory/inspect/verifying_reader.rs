@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use strandline_core::{
-    EventFraming, Framing, IoCause, Listing, Refusal, Scan, ScanOptions, ScanStep, SegmentId, Seq,
-    StartPoint, Timestamp, Verdict, Verify,
-};
+use strandline_core::base::{IoCause, Verify};
+use strandline_core::storage::{Refusal, ScanOptions, ScanStep, StartPoint, Verdict};
+use strandline_core::{EventFraming, Framing, Listing, Scan, SegmentId, Seq, Timestamp};
 
 use crate::directory::files::listing::ListingWarning;
 use crate::directory::files::manifest::manifest_of;
@@ -25,7 +24,9 @@ use crate::disk::Disk;
 ///
 /// ```
 /// use std::sync::Arc;
-/// use strandline::{EventDraft, EventFraming, EventJournal, ReadStep, ScanOptions, StdDisk, Target};
+/// use strandline::disk::StdDisk;
+/// use strandline::maintenance::Target;
+/// use strandline::{EventDraft, EventFraming, EventJournal, ReadStep, ScanOptions};
 /// use strandline::{Timestamp, VerifyingReader};
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let root = tempfile::tempdir()?;

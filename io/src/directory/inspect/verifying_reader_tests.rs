@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use strandline_core::{
-    Config, EventDraft, EventFraming, JournalName, RecordFraming, ScanOptions, SegmentId, Seq, Timestamp,
-    Verify,
-};
+use strandline_core::base::Verify;
+use strandline_core::storage::{EventDraft, ScanOptions};
+use strandline_core::{Config, EventFraming, JournalName, RecordFraming, SegmentId, Seq, Timestamp};
 use strandline_testkit::wait_until;
 
-use crate::{Directory, EventJournal, Journal, ReadStep, RecordJournal, Target, VerifyingReader};
+use crate::maintenance::Target;
+use crate::{Directory, EventJournal, Journal, ReadStep, RecordJournal, VerifyingReader};
 
 /// The number of events after which the journal is closed and opened again.
 const PART: u64 = 1_250;

@@ -4,11 +4,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use strandline_core::directory::{Accepts, Fault, Intent};
-use strandline_core::manifest::Manifest;
-use strandline_core::{
-    Config, EventFraming, Framing, FramingKind, JournalName, Poison, RecordFraming, RecoveryError,
-    ScanOptions, Seq, Verdict,
-};
+use strandline_core::storage::manifest::Manifest;
+use strandline_core::storage::{FramingKind, Poison, RecoveryError, ScanOptions, Verdict};
+use strandline_core::{Config, EventFraming, Framing, JournalName, RecordFraming, Seq};
 
 use crate::directory::files::listing::{ListingError, entries};
 use crate::directory::files::manifest::manifest_of;

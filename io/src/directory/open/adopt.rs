@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use strandline_core::{Framing, IoOperation, JournalName, RecoveryError, ScanOptions, SegmentId, Verdict};
+use strandline_core::base::IoOperation;
+use strandline_core::storage::{RecoveryError, ScanOptions, Verdict};
+use strandline_core::{Framing, JournalName, SegmentId};
 
 use crate::directory::files::listing::{JournalFiles, ListingError, files_to_write, unnumbered_file};
 use crate::directory::inspect::segment_reader::Target;
@@ -47,7 +49,8 @@ pub(crate) fn files_to_open<F: Framing>(
 #[cfg(test)]
 #[cfg(not(strandline_shuttle))]
 mod tests {
-    use strandline_core::{Config, EventDraft, Seq};
+    use strandline_core::storage::EventDraft;
+    use strandline_core::{Config, Seq};
 
     use crate::bus::{BusSettings, EventBus};
     use crate::{Directory, EventJournal};

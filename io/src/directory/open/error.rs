@@ -1,7 +1,8 @@
 //! The error of opening a journal.
 
+use strandline_core::JournalName;
 use strandline_core::directory::{BackupRefusal, Fault};
-use strandline_core::{InvalidName, JournalName, RecoveryError};
+use strandline_core::storage::{InvalidName, RecoveryError};
 
 use crate::directory::files::directory::{AlreadyOpen, DirectoryError};
 use crate::directory::files::listing::ListingError;

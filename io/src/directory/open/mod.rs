@@ -10,12 +10,13 @@ mod verify_ahead;
 
 use std::sync::Arc;
 
+use strandline_core::base::{IoFailure, IoOperation, Verify};
 use strandline_core::directory::{DirectoryUse, Fault, Intent, ManifestState, Opening, Survey, partners};
-use strandline_core::manifest::ManifestFile;
+use strandline_core::storage::manifest::ManifestFile;
+use strandline_core::storage::{History, Poison, RecoveryError, ScanOptions, ScanStep, SegmentView, Verdict};
 use strandline_core::{
-    Completion, Config, Framing, History, IoFailure, IoOperation, Journal as Core, JournalName, Output,
-    Poison, ReadError, ReadRequest, RecoveryError, Report, Scan, ScanOptions, ScanStep, SegmentId,
-    SegmentView, Verdict, Verify, View,
+    Completion, Config, Framing, Journal as Core, JournalName, Output, ReadError, ReadRequest, Report, Scan,
+    SegmentId, View,
 };
 
 use self::scan_files::{IndexPolicy, ScanFiles};

@@ -1,7 +1,8 @@
 //! Performs the effects of a recovery.
 
+use strandline_core::storage::RecoveryError;
 use strandline_core::{
-    Answer, Config, Effect, Framing, Journal as Core, Listing, Recovery, RecoveryError, RecoveryStep, Report,
+    Answer, Config, Effect, Framing, Journal as Core, Listing, Recovery, RecoveryStep, Report,
 };
 
 use crate::directory::files::perform::Performer;

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::Mutex;
 
-use strandline_core::side::{IndexFile, IndexHome, SideFile};
-use strandline_core::{Ahead, Config, Framing, ReadError, Scan, SegmentFile, SegmentId, Verify, View};
+use strandline_core::base::Verify;
+use strandline_core::storage::Ahead;
+use strandline_core::storage::side::{IndexFile, IndexHome, SideFile};
+use strandline_core::{Config, Framing, ReadError, Scan, SegmentFile, SegmentId, View};
 
 use crate::directory::files::perform::Performer;
 use crate::directory::files::side_files::side_files;

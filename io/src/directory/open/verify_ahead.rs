@@ -2,7 +2,8 @@
 
 use std::sync::Mutex;
 
-use strandline_core::{Ahead, Framing, Scan};
+use strandline_core::storage::Ahead;
+use strandline_core::{Framing, Scan};
 
 use super::parallel::for_each_segment;
 use super::scan_files::ScanFiles;

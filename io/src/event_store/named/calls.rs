@@ -1,8 +1,9 @@
 //! The reads and appends of named followers, on any store.
 
+use strandline_core::Seq;
+use strandline_core::storage::{OwnedDraft, Position, Query};
 use strandline_core::store::named::{Matches, Search, Store};
 use strandline_core::store::{Cause, Failure};
-use strandline_core::{OwnedDraft, Position, Query, Seq};
 
 use crate::event_store::error::StoreError;
 use crate::event_store::{Backend, EventStore, read_of};

@@ -4,11 +4,13 @@ use std::error::Error;
 use std::future::pending;
 use std::ops::Range;
 
+use strandline_core::Seq;
+use strandline_core::base::Monotonic;
+use strandline_core::storage::{OwnedDraft, Position, Query};
 use strandline_core::store::named::{
     Deadline, Handled, Handler, Host, Last, LockId, Matches, Notice, Search, Store,
 };
 use strandline_core::store::{Cause, Failure};
-use strandline_core::{Monotonic, OwnedDraft, Position, Query, Seq};
 
 use super::calls::{StoreCalls, failure_of};
 use super::closing::{Closing, unless};

@@ -10,9 +10,9 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use strandline_core::storage::{OwnedDraft, Scope};
 use strandline_core::store::Read;
 use strandline_core::store::named::{self, PATIENCE_MS, Settings};
-use strandline_core::{OwnedDraft, Scope};
 
 use super::error::StoreError;
 use super::remote::{block_on, millis};

@@ -6,10 +6,11 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use strandline_core::decide::{Caller, Seen};
+use strandline_core::Seq;
 use strandline_core::remote::DecisionProgress;
+use strandline_core::storage::decide::{Caller, Seen};
+use strandline_core::storage::{CallId, OwnedDraft, Position};
 use strandline_core::store::{Append, Request, StoreAnswer};
-use strandline_core::{CallId, OwnedDraft, Position, Seq};
 
 use super::turns::SharedTurn;
 use super::{Remote, numbers};

@@ -7,8 +7,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use strandline_core::remote::FOLLOW_WAIT_MS;
+use strandline_core::storage::{Position, Query, Scope};
 use strandline_core::store::{After, Read, Request, StoreAnswer};
-use strandline_core::{Position, Query, Scope};
 
 use super::link::Boxed;
 use super::{Remote, millis};

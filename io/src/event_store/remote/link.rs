@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
-use strandline_core::Monotonic;
+use strandline_core::base::Monotonic;
 use strandline_core::remote::{AskedPause, Check, Expectation, Reply, StoreIdentity, Traffic};
 use strandline_core::store::Request;
 

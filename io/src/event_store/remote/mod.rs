@@ -13,9 +13,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
+use strandline_core::Seq;
 use strandline_core::remote::{ClientState, Unanswered};
+use strandline_core::storage::{CallId, HistoryId, OwnedDraft, Position};
 use strandline_core::store::{After, Append, Cause, Failure, Read, Request, StoreAnswer};
-use strandline_core::{CallId, HistoryId, OwnedDraft, Position, Seq};
 
 use super::error::StoreError;
 use super::{Backend, EventStore};

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use strandline_core::base::Monotonic;
 use strandline_core::remote::{BackgroundTask, CallTimeout, ClientState, Exchange, Next, Unanswered};
+use strandline_core::storage::Position;
 use strandline_core::store::{Cause, Failure, Request, StoreAnswer};
-use strandline_core::{Monotonic, Position};
 
 use super::Remote;
 use super::link::{Attempt, Attempted, ProbeAnswer};

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
-use strandline_core::decide::{Caller, CallerId, Turns};
+use strandline_core::base::Monotonic;
 use strandline_core::remote::KeptTurns;
+use strandline_core::storage::CallId;
+use strandline_core::storage::decide::{Caller, CallerId, Turns};
 use strandline_core::store::Request;
-use strandline_core::{CallId, Monotonic};
 
 use super::link::{Boxed, Timer};
 use crate::sync::{Locked as _, Mutex};

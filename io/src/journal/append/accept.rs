@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use strandline_core::{Condition, ConditionError, EventDraft, EventFraming, Framing, Seq, Timestamp};
+use strandline_core::storage::{Condition, ConditionError, EventDraft};
+use strandline_core::{EventFraming, Framing, Seq, Timestamp};
 
 use crate::clock::timestamp;
 use crate::journal::commit::SharedOutcome;
@@ -22,7 +23,7 @@ impl<F: Framing> JournalState<F> {
         Ok(())
     }
 
-    pub(super) fn append_atomic<'a>(
+    pub(in crate::journal) fn append_atomic<'a>(
         &mut self,
         drafts: impl ExactSizeIterator<Item = F::Draft<'a>> + Clone,
     ) -> Result<Pending, AppendError> {
@@ -43,7 +44,7 @@ impl<F: Framing> JournalState<F> {
 }
 
 impl JournalState<EventFraming> {
-    pub(super) fn append_if<'a>(
+    pub(in crate::journal) fn append_if<'a>(
         &mut self,
         condition: Option<&Condition>,
         drafts: impl ExactSizeIterator<Item = EventDraft<'a>> + Clone,

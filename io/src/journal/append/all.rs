@@ -47,36 +47,30 @@ impl<F: Framing> Journal<F> {
         drafts: impl IntoIterator<Item = F::Draft<'a>>,
     ) -> Result<Option<Seq>, AppendAllError> {
         // The iterator may hold a large array. In a debug build, each move would copy it on the stack.
-        self.append_batches(drafts.into_iter().by_ref().map(std::iter::once))
+        append_batches(self.shared(), drafts.into_iter().by_ref().map(std::iter::once))
     }
+}
 
-    /// Works like [`append_all`](Self::append_all), but each item is an atomic batch.
-    ///
-    /// # Errors
-    /// Returns an [`AppendAllError`] with the number of records that were acknowledged before the failure.
-    #[doc(hidden)]
-    pub fn append_batches<'a>(
-        &self,
-        batches: impl Iterator<Item = impl ExactSizeIterator<Item = F::Draft<'a>> + Clone>,
-    ) -> Result<Option<Seq>, AppendAllError> {
-        let shared = self.shared();
-        let mut shares = Vec::new();
-        let accepted = accept(shared, batches, &mut shares);
+/// Appends atomic batches in order, and blocks until all of them are acknowledged.
+pub(in crate::journal) fn append_batches<'a, F: Framing>(
+    shared: &Shared<F>,
+    batches: impl Iterator<Item = impl ExactSizeIterator<Item = F::Draft<'a>> + Clone>,
+) -> Result<Option<Seq>, AppendAllError> {
+    let mut shares = Vec::new();
+    let accepted = accept(shared, batches, &mut shares);
 
-        // Even after a refusal, wait for the earlier records, because the error reports how many are acknowledged.
-        let mut appended = 0;
-        let mut last = None;
-        for share in shares {
-            let outcome = shared.wait(shared.lock(), &share.commit);
-            let seq =
-                outcome.into_result(share.last).map_err(|source| AppendAllError { appended, source })?;
-            last = Some(seq);
-            appended += share.records;
-        }
-        match accepted {
-            Ok(()) => Ok(last),
-            Err(source) => Err(AppendAllError { appended, source }),
-        }
+    // Even after a refusal, wait for the earlier records, because the error reports how many are acknowledged.
+    let mut appended = 0;
+    let mut last = None;
+    for share in shares {
+        let outcome = shared.wait(shared.lock(), &share.commit);
+        let seq = outcome.into_result(share.last).map_err(|source| AppendAllError { appended, source })?;
+        last = Some(seq);
+        appended += share.records;
+    }
+    match accepted {
+        Ok(()) => Ok(last),
+        Err(source) => Err(AppendAllError { appended, source }),
     }
 }
 

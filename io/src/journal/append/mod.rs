@@ -23,27 +23,7 @@ mod tests;
 
 use std::ops::Range;
 
-use strandline_core::{Framing, Seq};
-
-use crate::journal::Journal;
-use crate::journal::error::AppendError;
-
-impl<F: Framing> Journal<F> {
-    /// Checks an atomic batch without appending it.
-    ///
-    /// # Errors
-    /// Returns an [`AppendError`] if the journal can never store the batch, or has stopped.
-    #[doc(hidden)]
-    pub fn check<'a>(
-        &self,
-        drafts: impl ExactSizeIterator<Item = F::Draft<'a>> + Clone,
-    ) -> Result<(), AppendError> {
-        self.shared().process.check()?;
-        let mut state = self.shared().lock();
-        state.check_poison()?;
-        Ok(state.core()?.check(drafts)?)
-    }
-}
+use strandline_core::Seq;
 
 /// Returns the numbers of a batch of `len` records.
 pub(crate) const fn batch_range(last: Seq, len: usize) -> Range<Seq> {

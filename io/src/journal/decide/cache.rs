@@ -8,8 +8,8 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
-use strandline_core::decide::Seen;
-use strandline_core::{Position, Query};
+use strandline_core::storage::decide::Seen;
+use strandline_core::storage::{Position, Query};
 
 use crate::sync::{Locked as _, Mutex};
 

@@ -1,9 +1,10 @@
-//! The steps of a decision on the states of a journal. [`strandline_core::decide`] has the rules that make them safe.
+//! The steps of a decision on the states of a journal. [`strandline_core::storage::decide`] has the rules that make them safe.
 
 use std::ops::Range;
 
-use strandline_core::decide::{Caller, ConflictCount, Retry, Seen};
-use strandline_core::{EventFraming, Framing as _, OwnedDraft, Position, Seq};
+use strandline_core::storage::decide::{Caller, ConflictCount, Retry, Seen};
+use strandline_core::storage::{OwnedDraft, Position};
+use strandline_core::{EventFraming, Framing as _, Seq};
 
 use super::host::{CallerTurn, Host, Performed, Wait, perform};
 use super::member::{Member, Needs};

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use strandline_core::decide::Seen;
+use strandline_core::storage::decide::Seen;
+use strandline_core::storage::{Position, Query};
 use strandline_core::store::is_cursor;
-use strandline_core::{Position, Query, ReadError, Seq};
+use strandline_core::{ReadError, Seq};
 
 use super::cache::Slot;
 use super::host::Locked;

@@ -3,7 +3,7 @@
 //! # Terms
 //!
 //! - A *state* is a value that a *fold* computes from the events of a query, such as the balance of an account. Its
-//!   [`Seen`](strandline_core::decide::Seen) records which events the value contains.
+//!   [`Seen`](strandline_core::storage::decide::Seen) records which events the value contains.
 //! - A *rule* is the program's function from states to new events. It can also return no events, or an error.
 //! - An event is first *accepted* in memory, then *written*, and then *durable*. The sync policy chooses which of the
 //!   last two counts as *acknowledged*. On a full disk, a *rollback* discards the events that are not written.
@@ -54,7 +54,7 @@
 //! | [`host`], [`running`] | how a step locks the journal, waits, and offers events |
 //!
 //! The steps are async functions over a [`Host`](host::Host). A thread, a task and the simulator run the same
-//! functions, and differ only in how their host waits. [`strandline_core::decide`] has the checks that make them safe.
+//! functions, and differ only in how their host waits. [`strandline_core::storage::decide`] has the checks that make them safe.
 //!
 //! # Design choices
 //!

@@ -14,14 +14,13 @@ pub trait StateSet: Send + 'static {
     /// The argument of the rule. It has the same shape, with `&S` in place of each `State<S>`.
     type Values<'a>;
 
-    /// The lengths of the vectors.
-    #[doc(hidden)]
+    /// The lengths of the vectors. Only the library uses this and the two functions.
     type Shape: Send + Sync;
 
-    #[doc(hidden)]
+    /// Adds the states to one list, and returns their shape.
     fn flatten(self, journal: u64, members: &mut Vec<Member>) -> Self::Shape;
 
-    #[doc(hidden)]
+    /// Takes the values from that list, and arranges them in the shape.
     fn values<'a>(shape: &Self::Shape, members: &mut Iter<'a, Member>) -> Self::Values<'a>;
 }
 

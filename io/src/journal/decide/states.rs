@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use strandline_core::{Position, Query};
+use strandline_core::storage::{Position, Query};
 
 use super::cache::{Cache, Key, Slot, Start};
 use crate::journal::read::record_iter::OwnedEvent;

@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use strandline_core::{OwnedDraft, Position, Seq};
+use strandline_core::Seq;
+use strandline_core::storage::{OwnedDraft, Position};
 
 use super::member::Member;
 use super::sets::StateSet;

@@ -13,15 +13,16 @@ use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
-use strandline_core::Monotonic;
-use strandline_core::decide::Caller;
+use strandline_core::base::Monotonic;
+use strandline_core::storage::decide::Caller;
 use strandline_testkit::wait_until;
 
 use crate::bus::{BusSettings, EventBus};
 use crate::disk::test_disk::{EIO, ENOSPC, Fault, TestDisk};
+use crate::raw::DecideError;
 use crate::{
-    AppendError, Config, DecideError, Directory, EventDraft, EventJournal, OwnedDraft, Position, Query,
-    ReadError, Seq, State, States, SyncPolicy,
+    AppendError, Config, Directory, EventDraft, EventJournal, OwnedDraft, Position, Query, ReadError, Seq,
+    State, States, SyncPolicy,
 };
 
 type Ruling = Result<Vec<OwnedDraft>, DecideError>;

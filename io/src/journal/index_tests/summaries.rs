@@ -1,6 +1,7 @@
 //! The same store in many short segments.
 
-use strandline_core::{JournalName, SelectionCursor, SelectionEnd};
+use strandline_core::JournalName;
+use strandline_core::storage::{SelectionCursor, SelectionEnd};
 
 use super::*;
 use crate::tools::IndexedInspection;

@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
+use strandline_core::storage::Position;
 use strandline_core::store::{Place, Read, Request, Source as _, Stop, is_cursor, look_up};
-use strandline_core::{EventFraming, Position, ReadError, Seq};
+use strandline_core::{EventFraming, ReadError, Seq};
 
 use crate::directory::files::read_files::refusal;
 use crate::journal::read::reader::forked;

@@ -7,9 +7,10 @@ use std::time::Duration;
 use strandline_core::store::{After, LookedUp, Place, Read, Request};
 
 use crate::event_store::remote::link::block_on;
+use crate::raw::DecideError;
 use crate::{
-    Config, DecideError, Directory, EventJournal, EventStore, Loaded, OwnedDraft, OwnedEvent, Position,
-    Query, ReadError, Seq, State, States, StoreError, Timestamp,
+    Config, Directory, EventJournal, EventStore, Loaded, OwnedDraft, OwnedEvent, Position, Query, ReadError,
+    Seq, State, States, StoreError, Timestamp,
 };
 
 fn event(payload: &str) -> OwnedDraft {

@@ -8,9 +8,10 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use strandline_core::storage::{Position, Query, Scope};
 use strandline_core::store::feed::{FeedId, FeedStep, Part};
 use strandline_core::store::{Source as _, Stop};
-use strandline_core::{EventFraming, Position, Query, ReadError, Scope, Seq};
+use strandline_core::{EventFraming, ReadError, Seq};
 
 use crate::directory::files::read_files::refusal;
 use crate::journal::EventJournal;

@@ -10,8 +10,9 @@ use strandline_testkit::wait_until;
 
 use super::selection_tests::counting;
 use crate::disk::test_disk::{Fault, TestDisk};
+use crate::raw::Feed;
 use crate::{
-    Config, Directory, EventDraft, EventJournal, Feed, Loaded, OwnedDraft, Poisoned, Query, ReadError, Seq,
+    Config, Directory, EventDraft, EventJournal, Loaded, OwnedDraft, Poisoned, Query, ReadError, Seq,
     SyncPolicy,
 };
 

@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use strandline_core::Position;
+use strandline_core::storage::Position;
 
 use crate::journal::read::record_iter::OwnedEvent;
 

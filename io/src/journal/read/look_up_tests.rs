@@ -6,12 +6,13 @@ use std::sync::{Arc, RwLock, mpsc};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use strandline_core::storage::{OwnedDraft, Query};
 use strandline_core::store::{After, LookedUp, Place, Read, Request};
-use strandline_core::{Config, OwnedDraft, Query, Seq};
+use strandline_core::{Config, Seq};
 
-use crate::disk::{Disk, DiskFile, DiskLayer};
+use crate::disk::{Disk, DiskFile, DiskLayer, StdDisk};
 use crate::event_store::remote::link::block_on;
-use crate::{Directory, EventJournal, StdDisk};
+use crate::{Directory, EventJournal};
 
 const EVENTS: usize = 10_000;
 /// A lookup of every second event is long when it reaches this offset.

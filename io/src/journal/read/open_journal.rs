@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::{Framing, IoFailure, ReadError, ReadRequest, Seq, View};
+use strandline_core::base::IoFailure;
+use strandline_core::{Framing, ReadError, ReadRequest, Seq, View};
 
 use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::journal::read::reader::forked;

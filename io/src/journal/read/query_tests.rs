@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use strandline_core::JournalName;
+use strandline_core::storage::{SelectionCursor, SelectionEnd};
 use strandline_core::store::{After, Cause, Failure, LookedUp, Place, Read, Request};
-use strandline_core::{JournalName, SelectionCursor, SelectionEnd};
 
 use crate::directory::inspect::indexed::IndexedInspection;
 use crate::disk::test_disk::{EIO, EMFILE, Fault, TestDisk};

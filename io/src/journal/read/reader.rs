@@ -7,10 +7,9 @@ use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use strandline_core::{
-    Cursor, CursorStep, Framing, IoCause, IoFailure, IoOperation, OPEN_END, ReadError, ReadUpTo, SegmentId,
-    Seq, Trims, View,
-};
+use strandline_core::base::{IoCause, IoFailure, IoOperation};
+use strandline_core::storage::{OPEN_END, Trims};
+use strandline_core::{Cursor, CursorStep, Framing, ReadError, ReadUpTo, SegmentId, Seq, View};
 
 use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::directory::inspect::step::ReadStep;

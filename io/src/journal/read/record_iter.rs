@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use strandline_core::storage::{Batch, Event, Tags, Trims};
 use strandline_core::{
-    Batch, Cursor, CursorStep, Event, EventFraming, Framing, ReadError, ReadUpTo, RecordFraming, Seq, Tags,
-    Timestamp, Trims,
+    Cursor, CursorStep, EventFraming, Framing, ReadError, ReadUpTo, RecordFraming, Seq, Timestamp,
 };
 
 use crate::journal::Journal;
@@ -234,13 +234,6 @@ impl<F: Framing> RecordIter<F> {
         }
     }
 
-    /// Returns the records that exist, even if the range covers lost files.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn surviving(self) -> Self {
-        Self { unchecked: None, ..self }
-    }
-
     /// Returns the frame of the next record.
     fn next_frame(&mut self) -> Option<Result<Bytes, ReadError>> {
         let frame = self.read_frame();
@@ -280,6 +273,15 @@ impl<F: Framing> RecordIter<F> {
     }
 }
 
+#[doc(hidden)]
+impl<F: Framing> RecordIter<F> {
+    /// Returns the records that exist, even if the range covers lost files.
+    #[must_use]
+    pub fn surviving(self) -> Self {
+        Self { unchecked: None, ..self }
+    }
+}
+
 impl RecordIter<RecordFraming> {
     /// Returns whether the record after the last returned one belongs to the same atomic batch.
     #[must_use]
@@ -311,7 +313,7 @@ impl Iterator for RecordIter<RecordFraming> {
 mod tests {
     use super::*;
     use crate::{Config, Directory, EventJournal, OwnedDraft, RecordJournal};
-    use strandline_core::EventDraft;
+    use strandline_core::storage::EventDraft;
 
     #[test]
     fn an_iterator_returns_the_durable_records_of_its_range() {

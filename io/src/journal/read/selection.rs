@@ -5,10 +5,9 @@ use std::iter::FusedIterator;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use strandline_core::storage::{Filter, History, Position, Scope, SelectionCursor, SelectionEnd};
 use strandline_core::store::Source as _;
-use strandline_core::{
-    EventFraming, Filter, History, Position, ReadError, Scope, SelectionCursor, SelectionEnd, Seq,
-};
+use strandline_core::{EventFraming, ReadError, Seq};
 
 use crate::directory::files::read_files::{LastFile, refusal};
 use crate::journal::Journal;

@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use crate::bus::{BusSettings, EventBus, EventQuery, Received, Retention, SubscribeRequest};
 use crate::disk::test_disk::{EMFILE, Fault, TestDisk};
+use crate::disk::{DiskFile, DiskLayer};
 use crate::{
-    AppendError, Condition, Config, Directory, Disk, DiskFile, DiskLayer, EventDraft, EventJournal, Filter,
-    OwnedDraft, OwnedEvent, ReadError, RecordJournal, Selection, Seq, Verify,
+    AppendError, Condition, Config, Directory, Disk, EventDraft, EventJournal, Filter, OwnedDraft,
+    OwnedEvent, ReadError, RecordJournal, Selection, Seq, Verify,
 };
 
 /// The number and the bytes of reads.
@@ -274,7 +275,7 @@ fn a_journal_with_tags_is_indexed_by_the_read_that_opens_it() {
     open(&disk, config()).append_all(drafts(10_000, 10)).unwrap();
     let journal = open(&disk, config());
     assert!(!journal.view().is_indexed(), "a journal without tags may never need an index");
-    journal.append_tagged(None, &[crate::OwnedDraft::new("t", "c", "").tag("x")]).unwrap();
+    journal.append_tagged(None, &[OwnedDraft::new("t", "c", "").tag("x")]).unwrap();
     drop(journal);
     let ((directory, take_reads), files) = (counting(&disk), disk.names());
     let (journal, _) = EventJournal::open_with(&directory, "a", config()).unwrap();

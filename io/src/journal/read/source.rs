@@ -1,11 +1,11 @@
 //! Serves the selections, feeds and lookups of an open journal.
 
 use bytes::Bytes;
-use strandline_core::side::IndexNeed;
+use strandline_core::base::IoFailure;
+use strandline_core::storage::side::IndexNeed;
+use strandline_core::storage::{History, SelectionCursor, SelectionEnd};
 use strandline_core::store::{KnownCursors, Source, Stop};
-use strandline_core::{
-    EventFraming, History, IoFailure, ReadError, ReadRequest, SelectionCursor, SelectionEnd, Seq, View,
-};
+use strandline_core::{EventFraming, ReadError, ReadRequest, Seq, View};
 
 use crate::directory::files::read_files::LastFile;
 use crate::journal::read::reader::forked;

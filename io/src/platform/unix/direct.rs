@@ -13,7 +13,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use rustix::fs::{
     Advice, AtFlags, OFlags, StatxAttributes, StatxFlags, fadvise, fcntl_getfl, fcntl_setfl, statx,
 };
-use strandline_core::IoOperation;
+use strandline_core::base::IoOperation;
 
 use crate::disk::failure::io_failure;
 

@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 
 use rustix::fs::{FlockOperation, OFlags, fcntl_lock};
 use rustix::io::Errno;
-use strandline_core::names::LOCK;
+use strandline_core::storage::names::LOCK;
 
 use crate::disk::Disk as _;
 use crate::disk::std_disk::StdDisk;

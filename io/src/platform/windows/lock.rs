@@ -8,7 +8,7 @@ use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::windows::fs::OpenOptionsExt as _;
 
-use strandline_core::names::LOCK;
+use strandline_core::storage::names::LOCK;
 use windows_sys::Win32::Storage::FileSystem::FILE_SHARE_READ;
 
 use super::{identity_of, is_in_use};

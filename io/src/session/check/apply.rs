@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::session::{Audit, EventDigest, FIRST_EVENT, Origin, Position, setup_for, start_engine};
-use strandline_core::{Engine, Events, RecordFraming, ScanOptions, Seq, Verdict};
+use strandline_core::storage::{ScanOptions, Verdict};
+use strandline_core::{Engine, Events, RecordFraming, Seq};
 
 use super::start::{CheckStart, PieceCheck};
 use super::{ExecutionError, ReplayCheckError, SessionJournal, target};
@@ -82,7 +83,6 @@ impl Owner {
 ///
 /// # Panics
 /// Panics if the engine panics.
-#[doc(hidden)]
 pub fn check_snapshot<E: Engine>(disk: Arc<dyn Disk>) -> Result<(), ReplayCheckError<E::Error>> {
     let start = CheckStart::find::<E>(&disk)?;
     let Some(audit) = start.audit::<E>(&disk)? else {

@@ -8,7 +8,8 @@ use strandline_core::session::{
     Audit, CheckError, CheckScope, Handover, Origin, Position, Provenance, Restorer, Snapshot, StoredState,
     setup_for,
 };
-use strandline_core::{Batch, Engine, JournalName, RecordFraming, ScanOptions, SegmentId, Seq, Verdict};
+use strandline_core::storage::{Batch, ScanOptions, Verdict};
+use strandline_core::{Engine, JournalName, RecordFraming, SegmentId, Seq};
 
 use super::apply::read_records;
 use super::handover::{check_standing_events, recompute};

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
-use strandline_core::{Retention, Seq};
+use strandline_core::Seq;
+use strandline_core::bus::Retention;
 
 use super::{
     Follower, KEEPS_ALL, MemoryDisk, TestBus, draft, either, explore, open, open_with, payload, settings,
@@ -179,7 +180,7 @@ fn a_waker_can_drop_the_last_bus_handle() {
         assert!(subscription.poll_recv(&mut Context::from_waker(&waker)).is_pending());
         drop(waker);
         let appender = spawn(move || {
-            let appended = events.append_nowait(draft(&payload(1, 1))).and_then(crate::Ticket::wait);
+            let appended = events.append_nowait(draft(&payload(1, 1))).and_then(crate::raw::Ticket::wait);
             assert!(matches!(appended, Ok(_) | Err(AppendError::Closed)), "{appended:?}");
         });
         while !matches!(super::receive(&mut subscription, either()), Received::Closed) {}

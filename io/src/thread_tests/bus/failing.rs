@@ -1,7 +1,8 @@
 //! A bus whose disk fails or is full.
 
 use shuttle::rand::{Rng, thread_rng};
-use strandline_core::{Retention, Seq};
+use strandline_core::Seq;
+use strandline_core::bus::Retention;
 
 use super::{
     Follower, KEEPS_ALL, MemoryDisk, TestBus, draft, explore, open, open_with, payload, settings, spawn,

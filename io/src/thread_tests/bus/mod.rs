@@ -9,8 +9,9 @@ mod takeover;
 mod waiting;
 
 use shuttle::rand::{Rng, thread_rng};
-use strandline_core::bus::AcknowledgeError;
-use strandline_core::{Config, EventDraft, Retention, Seq};
+use strandline_core::bus::{AcknowledgeError, Retention};
+use strandline_core::storage::EventDraft;
+use strandline_core::{Config, Seq};
 
 use super::memory_disk::MemoryDisk;
 use super::tasks::block_on;

@@ -1,6 +1,7 @@
 //! The retention thread, with publishers and subscribers at the same time.
 
-use strandline_core::{Retention, Seq};
+use strandline_core::Seq;
+use strandline_core::bus::Retention;
 
 use super::{
     Follower, KEEPS_ALL, MemoryDisk, draft, either, explore, open, open_with, payload, settings, spawn,

@@ -9,8 +9,9 @@ use strandline_core::Seq;
 
 use super::{Follower, KEEPS_ALL, MemoryDisk, TestBus, draft, either, explore, payload, settings};
 use crate::bus::{EventBus, SubscribeRequest};
+use crate::disk::DiskLayer;
 use crate::sync::THREADLESS;
-use crate::{Directory, Disk, DiskLayer};
+use crate::{Directory, Disk};
 
 struct Located(MemoryDisk, &'static str);
 

@@ -1,9 +1,11 @@
 //! The publishers, subscribers and readers of a simulated bus. They change between the nodes.
 
 use rand::Rng as _;
+use strandline_core::base::Monotonic;
 use strandline_core::bus::{AckRequest, ConnectionId, Delivery, GapReason, SubscribeRequest};
 use strandline_core::cluster::{SubscriptionChange, Token};
-use strandline_core::{Filter, Monotonic, Seq, Timestamp};
+use strandline_core::storage::Filter;
+use strandline_core::{Seq, Timestamp};
 
 use super::batches::{Order, decoded, index};
 use super::node::{BusNode, WALL};

@@ -1,9 +1,10 @@
 //! The faults of a simulated bus, and its operator.
 
 use rand::Rng as _;
+use strandline_core::Seq;
+use strandline_core::base::Monotonic;
 use strandline_core::bus::SubscribeRequest;
 use strandline_core::cluster::{ClusterAddress, GroupStep, Membership};
-use strandline_core::{Monotonic, Seq};
 
 use super::batches::Order;
 use super::node::{BusNode, WALL};

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use rand::Rng as _;
 use strandline_core::Seq;
-use strandline_core::cluster::{Identity, Lookup};
+use strandline_core::cluster::Lookup;
+use strandline_core::storage::side::Identity;
 
 use super::batches::decoded;
 use super::node::{BusNode, identify};

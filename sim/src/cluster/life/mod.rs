@@ -16,7 +16,7 @@ mod tests;
 use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::Monotonic;
+use strandline_core::base::Monotonic;
 
 use self::directory::{Directory, Site};
 use self::process::Process;

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use rand::Rng as _;
+use strandline_core::Seq;
+use strandline_core::base::Monotonic;
 use strandline_core::cluster::{
     Activity, Admitted, Beginning, Block, Candidate, Checked, Condition, EventBlock, Health, JoinError,
     LogRecord, LogUnavailable, Membership, PositionError, RecordId, Registrar, Report, Role, Status,
     begin_session_log, checksum, join_bus, join_session,
 };
-use strandline_core::{Monotonic, Seq};
 
 use super::directory::Refusal;
 use super::{Message, World};

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 use strandline::{Access, Disk as _};
-use strandline_core::names::FileName;
-use strandline_core::side::SideFile;
+use strandline_core::storage::names::FileName;
+use strandline_core::storage::side::SideFile;
 
 use crate::disk::SimDisk;
 

@@ -9,8 +9,9 @@ use std::collections::HashSet;
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::side::SideFile;
-use strandline_core::{Config, Timestamp, Verify};
+use strandline_core::base::Verify;
+use strandline_core::storage::side::SideFile;
+use strandline_core::{Config, Timestamp};
 
 use super::pick;
 use crate::disk::{Detail, DiskState, SimDisk, Snapshot, Survivors};

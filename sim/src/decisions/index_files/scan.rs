@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use strandline_core::{Config, EventFraming, LOST_TYPE, Query, Seq, Verify, View};
+use strandline_core::base::Verify;
+use strandline_core::storage::{LOST_TYPE, Query};
+use strandline_core::{Config, EventFraming, Seq, View};
 
 use crate::decisions::machine::JOURNAL;
 use crate::disk::SimDisk;

@@ -4,13 +4,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use rand::Rng as _;
-use strandline_core::SelectionEnd::{self, Newest, Oldest};
-use strandline_core::side::IndexNeed;
+use strandline_core::base::Monotonic;
+use strandline_core::storage::SelectionEnd::{self, Newest, Oldest};
+use strandline_core::storage::side::IndexNeed;
+use strandline_core::storage::{Condition, OPEN_END, Query, SelectionCursor, SelectionStep, Unmet};
 use strandline_core::store::feed::{FeedStep, Feeds, Part, PartStep};
-use strandline_core::{
-    Condition, EventFraming, Framing as _, Monotonic, OPEN_END, Query, ReadError, SelectionCursor,
-    SelectionStep, Seq, Unmet,
-};
+use strandline_core::{EventFraming, Framing as _, ReadError, Seq};
 
 use super::scan::Expected;
 use super::writer::{Writer, query};

@@ -9,12 +9,11 @@ use strandline::tools::{
     Opened, Unshared, adopt_side_files, load_tier, open_journal, serve_index, store_index, store_last_index,
     store_summary,
 };
+use strandline_core::base::IoFailure;
 use strandline_core::directory::Intent;
-use strandline_core::side::{EventCache, IndexNeed};
-use strandline_core::{
-    Config, EventDraft, EventFraming, Filter, IoFailure, JournalName, OwnedDraft, Query, ReadRequest, Seq,
-    Timestamp, View,
-};
+use strandline_core::storage::side::{EventCache, IndexNeed};
+use strandline_core::storage::{EventDraft, Filter, OwnedDraft, Query};
+use strandline_core::{Config, EventFraming, JournalName, ReadRequest, Seq, Timestamp, View};
 
 use super::corruption::Corrupter;
 use super::scan::FullScan;

@@ -14,7 +14,7 @@ use crate::violation::{Broken, Check, CrashPoint, Loss};
 /// Code that makes promises about data on a disk.
 ///
 /// Both functions access the disk through [`strandline::Disk`], whose calls are those of a file system.
-/// Code that is generic over `Disk` also runs on a real disk ([`strandline::StdDisk`]).
+/// Code that is generic over `Disk` also runs on a real disk ([`strandline::disk::StdDisk`]).
 pub trait Application {
     /// A promise, usually a value that the application has stored.
     type Promise: Clone;

@@ -1,6 +1,7 @@
 //! Runs a script with one chosen crash, so that a fuzzer can try many scripts.
 
-use strandline_core::{EventFraming, FramingKind, RecordFraming};
+use strandline_core::storage::FramingKind;
+use strandline_core::{EventFraming, RecordFraming};
 
 use super::Options;
 use super::crash::Crashes;
@@ -16,7 +17,6 @@ use crate::violation::{Broken, Loss, Stop};
 ///
 /// # Errors
 /// Returns the first check that failed.
-#[doc(hidden)]
 pub fn explore_chosen(settings: &Settings, script: &Script, choices: [u16; 6]) -> Result<(), Broken> {
     let explored = match settings.framing {
         FramingKind::Record => explore_as::<RecordFraming>(settings, script, choices),

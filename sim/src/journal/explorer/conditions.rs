@@ -1,9 +1,9 @@
 //! Appends events with conditions, and compares each decision of the journal with the oracle's.
 
-use strandline_core::{
-    Accepted, AppendError, Condition, ConditionError, EventFraming, Filter, Journal, OwnedDraft, Query, Seq,
-    Unmet,
+use strandline_core::storage::{
+    Accepted, AppendError, Condition, ConditionError, Filter, OwnedDraft, Query, Unmet,
 };
+use strandline_core::{EventFraming, Journal, Seq};
 
 use crate::journal::oracle::Oracle;
 use crate::journal::workload::{SimFraming as _, Submitted, Tagged};

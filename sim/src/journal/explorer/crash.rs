@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::marker::PhantomData;
 
-use strandline_core::manifest::ManifestFile;
+use strandline_core::storage::manifest::ManifestFile;
 
 use super::machine::{Machine, Moment, SharedBuffer, World};
 use super::opening::is_clean;

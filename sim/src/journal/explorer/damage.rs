@@ -5,8 +5,9 @@
 use rand::Rng;
 use strandline::tools::Opened;
 use strandline::{Access, Disk, OpenError};
+use strandline_core::storage::{Mark, Verdict};
 use strandline_core::verdict::Diagnosis;
-use strandline_core::{Mark, ReadUpTo, Report, Seq, Timestamp, Verdict};
+use strandline_core::{ReadUpTo, Report, Seq, Timestamp};
 
 use super::machine::{Machine, journal_name};
 use super::opening::{check_agreement, manifest, refusal};

@@ -5,7 +5,9 @@
 
 use std::iter;
 
-use strandline_core::{EventFraming, FramingKind, RecordFraming, SyncPolicy};
+use strandline_core::base::SyncPolicy;
+use strandline_core::storage::FramingKind;
+use strandline_core::{EventFraming, RecordFraming};
 
 use super::crash::Crashes;
 use super::machine::shared_buffer;

@@ -7,8 +7,10 @@ use std::marker::PhantomData;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use strandline::{Disk, DiskFile, DiskLayer, Performer};
-use strandline_core::{Effect, IoFailure, JournalName, Monotonic, ReadRequest, Timestamp};
+use strandline::disk::{DiskFile, DiskLayer};
+use strandline::{Disk, Performer};
+use strandline_core::base::{IoFailure, Monotonic};
+use strandline_core::{Effect, JournalName, ReadRequest, Timestamp};
 
 use crate::disk::{Detail, DiskState, SimDisk, Snapshot};
 use crate::journal::oracle::Oracle;

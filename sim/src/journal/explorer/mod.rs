@@ -25,7 +25,8 @@ mod shrink;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use strandline_core::{EventFraming, FramingKind, RecordFraming};
+use strandline_core::storage::FramingKind;
+use strandline_core::{EventFraming, RecordFraming};
 
 pub use application::{Application, BrokenPromise, Promises, explore_application, explore_application_on};
 pub use chosen::explore_chosen;

@@ -1,15 +1,14 @@
 //! Opens a journal after a crash, with the code that programs use. Compares the scan of an independent reader
 //! with the recovery.
 
-use strandline::tools::{Opened, open_journal};
-use strandline::{OpenError, Performer, files_of};
+use strandline::tools::{Opened, files_of, open_journal};
+use strandline::{OpenError, Performer};
+use strandline_core::base::RecoveryPolicy;
 use strandline_core::directory::{Intent, Survey};
-use strandline_core::manifest::{Manifest, ManifestFile};
+use strandline_core::storage::manifest::{Manifest, ManifestFile};
+use strandline_core::storage::{RecoveryError, Refusal, ScanOptions, ScanStep, Verdict};
 use strandline_core::verdict::Diagnosis;
-use strandline_core::{
-    Config, Journal, Listing, RecoveryError, RecoveryPolicy, Refusal, Report, Scan, ScanOptions, ScanStep,
-    Verdict, View,
-};
+use strandline_core::{Config, Journal, Listing, Report, Scan, View};
 
 use super::machine::{Machine, journal_name, read_into};
 use super::reading::{check_starts, read_all};

@@ -3,7 +3,8 @@
 //! The scripts have no such limit, because the disk itself refuses their writes. And a bus has many segments, so it
 //! never needs to replace its only one.
 
-use strandline_core::{Config, Monotonic, Seq, Timestamp};
+use strandline_core::base::Monotonic;
+use strandline_core::{Config, Seq, Timestamp};
 
 use crate::disk::{Call, Fault, SimDisk, Survivors};
 use crate::journal::driven::{Driven, Stopped, stopped};

@@ -2,10 +2,8 @@
 
 use bytes::Bytes;
 use strandline::Performer;
-use strandline_core::{
-    Batch, Cursor, CursorStep, Listing, ReadError, ReadUpTo, Scan, ScanOptions, ScanStep, Seq, StartPoint,
-    Timestamp, View,
-};
+use strandline_core::storage::{Batch, ScanOptions, ScanStep, StartPoint};
+use strandline_core::{Cursor, CursorStep, Listing, ReadError, ReadUpTo, Scan, Seq, Timestamp, View};
 
 use super::machine::{Machine, read_into};
 use crate::journal::oracle::Recovered;
@@ -54,7 +52,8 @@ pub(crate) fn read<F: SimFraming>(
                         return Err(Check::EveryReaderAgrees.broken(detail));
                     }
                     machine.world.oracle.check_record::<F>(record)?;
-                    let tags = F::as_event(&record).map_or(strandline_core::Tags::NONE, |event| event.tags);
+                    let tags =
+                        F::as_event(&record).map_or(strandline_core::storage::Tags::NONE, |event| event.tags);
                     machine.world.oracle.check_tags(next, tags)?;
                     next = next.next();
                 }

@@ -5,10 +5,9 @@ use std::any::Any;
 
 use rand::Rng;
 use strandline::Performer;
-use strandline_core::{
-    Accepted, AppendError, Completion, Effect, EffectId, IoFailure, Journal, Mark, Monotonic, Output,
-    OwnedDraft, ReadUpTo, Seq, Timestamp,
-};
+use strandline_core::base::{EffectId, IoFailure, Monotonic};
+use strandline_core::storage::{Accepted, AppendError, Mark, OwnedDraft};
+use strandline_core::{Completion, Effect, Journal, Output, ReadUpTo, Seq, Timestamp};
 
 use super::machine::{Machine, describe, outcome};
 use super::opening::is_clean;

@@ -9,7 +9,9 @@ use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
-use strandline_core::{CommitId, Seq, Tags};
+use strandline_core::Seq;
+use strandline_core::base::CommitId;
+use strandline_core::storage::Tags;
 
 use crate::journal::workload::{SimFraming, Submitted, Tagged};
 use crate::violation::{Broken, Check, Loss};

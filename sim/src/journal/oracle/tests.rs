@@ -1,6 +1,7 @@
 //! Tests that the oracle accepts correct results and reports wrong ones.
 
-use strandline_core::{OpaqueRecord, RecordFraming, Timestamp};
+use strandline_core::storage::OpaqueRecord;
+use strandline_core::{RecordFraming, Timestamp};
 
 use super::*;
 use crate::disk::Survivors;

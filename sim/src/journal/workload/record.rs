@@ -1,7 +1,8 @@
 //! The records that the simulated application submits. They are distinguishable, and some contain bytes that
 //! could confuse a journal.
 
-use strandline_core::{Event, EventDraft, EventFraming, Framing, OpaqueRecord, RecordFraming, Timestamp};
+use strandline_core::storage::{Event, EventDraft, OpaqueRecord};
+use strandline_core::{EventFraming, Framing, RecordFraming, Timestamp};
 
 /// One record or event as it was submitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,7 +142,7 @@ mod tests {
             domain: record.domain,
             event_type: &record.event_type,
             source: &record.source,
-            tags: strandline_core::Tags::NONE,
+            tags: strandline_core::storage::Tags::NONE,
             payload: &record.payload,
         };
         assert!(EventFraming::matches(read, &record));

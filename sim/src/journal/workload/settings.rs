@@ -3,7 +3,9 @@
 use std::fmt;
 
 use rand::Rng;
-use strandline_core::{Config, FramingKind, RecoveryPolicy, Seq, SyncPolicy, Timestamp};
+use strandline_core::base::{RecoveryPolicy, SyncPolicy};
+use strandline_core::storage::FramingKind;
+use strandline_core::{Config, Seq, Timestamp};
 
 use super::SimRng;
 

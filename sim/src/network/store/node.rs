@@ -11,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use strandline::{AppendError, OwnedDraft, Seq};
 use strandline_core::cluster::{self, Health, Lineage};
 use strandline_core::remote::StoreIdentity;
-use strandline_core::{Condition, History};
+use strandline_core::storage::{Condition, History};
 use strandline_http::{Backend as _, BatchError, ConnectionLimits, Server, ServerSettings};
 use tokio::time::{sleep, timeout};
 

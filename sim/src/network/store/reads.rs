@@ -7,7 +7,7 @@ use strandline::tools::Boxed;
 use strandline_core::Seq;
 use strandline_core::remote::{ServedStore, Wake};
 use strandline_core::store::{After, Cause, Failure, LookedUp, Place, Read, Request, Stop, look_up};
-use strandline_http::StoreReads;
+use strandline_http::tools::StoreReads;
 
 use crate::network::backend::{Inner, State};
 

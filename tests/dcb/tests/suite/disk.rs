@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use strandline::{Directory, Disk, DiskFile, DiskLayer, StdDisk};
+use strandline::disk::{DiskFile, DiskLayer, StdDisk};
+use strandline::{Directory, Disk};
 
 /// The faults of all disks of a store. Only the first disk that reaches the limit becomes full.
 #[derive(Clone, Default)]

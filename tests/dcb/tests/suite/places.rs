@@ -17,7 +17,7 @@ use crate::network::{MemoryNetwork, Served};
 pub(crate) trait Place: Send {
     const MID_BATCH_FAULT: Capability = Capability::SUPPORTED;
     /// The most tags of an event that is appended alone. A server adds the tag of the request.
-    const TAGS_MAX: usize = strandline::TAGS_MAX - 1;
+    const TAGS_MAX: usize = strandline::core::storage::TAGS_MAX - 1;
 
     /// Creates an empty store below `root`.
     fn start(root: &Path, faults: &Faults) -> Self;
@@ -52,7 +52,7 @@ pub(crate) struct OneDirectory {
 }
 
 impl Place for OneDirectory {
-    const TAGS_MAX: usize = strandline::TAGS_MAX;
+    const TAGS_MAX: usize = strandline::core::storage::TAGS_MAX;
 
     fn start(root: &Path, faults: &Faults) -> Self {
         let directory = faults.directory(root);

@@ -1,7 +1,8 @@
 //! The stored directories of format version 3 keep their atomic batches.
 
 use strandline::{Config, Directory, Journal, Seq, Verdict};
-use strandline_core::{EventDraft, EventFraming, Framing, RecordFraming};
+use strandline_core::storage::EventDraft;
+use strandline_core::{EventFraming, Framing, RecordFraming};
 
 use crate::place::{Place, json_lines};
 use crate::stored::WRITER_OF_BATCHES;

@@ -2,9 +2,8 @@
 
 use std::ops::Range;
 
-use strandline::core::{
-    Condition, Framing as _, Query, ReadError, SelectionCursor, SelectionEnd, SelectionStep, Unmet,
-};
+use strandline::core::storage::{Condition, Query, SelectionCursor, SelectionEnd, SelectionStep, Unmet};
+use strandline::core::{Framing as _, ReadError};
 use strandline::tools::{Opened, Unshared, adopt_side_files, load_tier, serve_index, store_last_index};
 use strandline::{EventFraming, Seq, Timestamp};
 

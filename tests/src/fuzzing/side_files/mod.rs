@@ -7,10 +7,11 @@ mod summaries;
 use std::sync::{Arc, LazyLock};
 
 use strandline::core::directory::Intent;
-use strandline::core::side::{
+use strandline::core::storage::side::{
     Identity, IdentityFilter, IdentityHead, IndexFile, IndexHome, SideFile, StoredIndex,
 };
-use strandline::core::{Filter, JournalName, OwnedDraft, Query, SegmentId, View};
+use strandline::core::storage::{Filter, OwnedDraft, Query};
+use strandline::core::{JournalName, SegmentId, View};
 use strandline::tools::{
     Identities, Opened, Unshared, open_journal, side_files, store_index, store_last_index,
 };

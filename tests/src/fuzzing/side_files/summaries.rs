@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use strandline::core::side::SideFile;
+use strandline::core::storage::side::SideFile;
 use strandline::tools::{adopt_side_files, store_summary};
 use strandline::{Disk as _, Seq, Timestamp, Verify};
 use strandline_sim::disk::{DiskState, SimDisk};

@@ -4,10 +4,11 @@ use std::fs;
 use std::io::{Seek, SeekFrom, Write};
 use std::path::Path;
 
-use strandline::core::{
-    AppendError, Config, Cursor, CursorStep, ReadUpTo, RecordFraming, Seq, Verdict, verdict::Diagnosis,
-};
-use strandline::{ScanOptions, inspect_file};
+use strandline::ScanOptions;
+use strandline::core::storage::{AppendError, Verdict};
+use strandline::core::verdict::Diagnosis;
+use strandline::core::{Config, Cursor, CursorStep, ReadUpTo, RecordFraming, Seq};
+use strandline::tools::inspect_file;
 
 use super::lab::{Lab, config, file};
 

@@ -87,7 +87,7 @@ fn fault_167_time_alone_acknowledges_nothing() {
     assert!(matches!(effect, Effect::Sync { .. }));
     let late = open.append(b"late").unwrap();
     for ms in 0..10_000 {
-        open.core.tick(strandline::core::Monotonic::from_millis(ms));
+        open.core.tick(strandline::core::base::Monotonic::from_millis(ms));
         assert_eq!(open.core.poll_output(), None);
     }
     open.core.handle_completion(Completion { id: sync, result: Ok(()) });

@@ -1,6 +1,7 @@
 //! The cost of opening a journal: files, size and memory.
 
-use strandline::core::{Config, Verdict};
+use strandline::core::Config;
+use strandline::core::storage::Verdict;
 
 use super::lab::{Lab, config};
 
@@ -21,9 +22,8 @@ fn fault_137_repeated_crashes_while_opening_leave_no_extra_files() {
 /// A scan reads at most 256 KiB at once, however large the journal is. Its caller provides the buffer.
 #[test]
 fn fault_139_a_large_journal_is_scanned_with_small_reads() {
-    use strandline::core::{
-        Listing, ReadRequest, RecordFraming, Scan, ScanOptions, ScanStep, SegmentFile, SegmentId, Seq,
-    };
+    use strandline::core::storage::{ScanOptions, ScanStep};
+    use strandline::core::{Listing, ReadRequest, RecordFraming, Scan, SegmentFile, SegmentId, Seq};
     let lab = Lab::with_commits(config(), &[&[4_000; 6_000][..], &[4_000; 6_000]]);
     let bytes = lab.bytes(&super::lab::file(0));
     assert!(bytes.len() > 48_000_000);

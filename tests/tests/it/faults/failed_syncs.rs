@@ -1,7 +1,9 @@
 //! The journal never retries a failed sync, because the second sync could succeed without the lost data.
 //! Recovery does not trust the page cache, which may contain bytes that are not on disk.
 
-use strandline::core::{AppendError, Config, IoOperation, Output, SyncPolicy};
+use strandline::core::base::{IoOperation, SyncPolicy};
+use strandline::core::storage::AppendError;
+use strandline::core::{Config, Output};
 use strandline_sim::disk::{Call, Fault, Survivors};
 
 use super::lab::{Lab, config};

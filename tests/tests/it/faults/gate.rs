@@ -3,7 +3,8 @@
 use std::io;
 use std::sync::{Arc, Condvar, Mutex};
 
-use strandline::{Disk, DiskFile, DiskLayer};
+use strandline::Disk;
+use strandline::disk::{DiskFile, DiskLayer};
 use strandline_sim::disk::SimDisk;
 
 /// A gate that blocks threads while it is shut. Clones share its state.

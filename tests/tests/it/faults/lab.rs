@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use strandline::core::base::Monotonic;
+use strandline::core::storage::{Accepted, AppendError, RecoveryError, Refusal, ScanOptions, Verdict};
+use strandline::core::verdict::Diagnosis;
 use strandline::core::{
-    Accepted, AppendError, Completion, Config, JournalName, Monotonic, Output, ReadUpTo, RecordFraming,
-    RecoveryError, Refusal, Report, ScanOptions, SegmentId, Seq, Timestamp, Verdict, verdict::Diagnosis,
+    Completion, Config, JournalName, Output, ReadUpTo, RecordFraming, Report, SegmentId, Seq, Timestamp,
 };
-use strandline::{
-    Access, Disk, DiskFile, Inspection, ListingError, Performer, ReadStep, Target, core, files_of,
-    inspect_on, recover,
-};
+use strandline::disk::{DiskFile, ListingError, recover};
+use strandline::maintenance::{Inspection, Target};
+use strandline::tools::{files_of, inspect_on};
+use strandline::{Access, Disk, Performer, ReadStep, core};
 use strandline_sim::disk::{DiskState, SimDisk, Survivors};
 
 pub(crate) const JOURNAL: &str = "events";

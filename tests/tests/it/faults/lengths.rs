@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
-use strandline::core::{EventFraming, Refusal, ScanOptions, Verdict, verdict::Diagnosis};
-use strandline::{Target, inspect_on};
+use strandline::core::EventFraming;
+use strandline::core::storage::{Refusal, ScanOptions, Verdict};
+use strandline::core::verdict::Diagnosis;
+use strandline::maintenance::Target;
+use strandline::tools::inspect_on;
 
 use super::lab::{JOURNAL, Lab, config, file};
 

@@ -1,6 +1,7 @@
 //! Lack of space, short writes and interrupted writes.
 
-use strandline::core::{AppendError, Config, Output, Verdict};
+use strandline::core::storage::{AppendError, Verdict};
+use strandline::core::{Config, Output};
 use strandline::{Directory, RecordJournal};
 use strandline_sim::disk::{Call, Fault, Survivors};
 

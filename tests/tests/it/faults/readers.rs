@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use strandline::core::{Config, RecordFraming, Refusal, Verdict, verdict::Diagnosis};
+use strandline::core::storage::{Refusal, Verdict};
+use strandline::core::verdict::Diagnosis;
+use strandline::core::{Config, RecordFraming};
 use strandline::{Directory, JournalName, ReadUpTo, RecordJournal, ScanOptions, Seq, inspect};
 use strandline_sim::disk::Survivors;
 use strandline_testkit::wait_until;
 
 use super::lab::{JOURNAL, Lab, config, file};
 
-fn inspect_journal(path: &Path) -> strandline::Inspection<RecordFraming> {
+fn inspect_journal(path: &Path) -> strandline::maintenance::Inspection<RecordFraming> {
     inspect(path, &JournalName::parse(JOURNAL).unwrap(), ScanOptions::default()).unwrap()
 }
 

@@ -1,6 +1,7 @@
 //! Recovery durably removes invalid bytes from the files, so that a second crash cannot bring them back.
 
-use strandline::core::{Config, Verdict};
+use strandline::core::Config;
+use strandline::core::storage::Verdict;
 use strandline_sim::disk::{Call, Fault, Survivors};
 
 use super::lab::{Lab, config, file};

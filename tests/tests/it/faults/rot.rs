@@ -1,7 +1,10 @@
 //! Recovery never removes or skips acknowledged records that are corrupt. After a torn write, it removes only
 //! the bytes that it must.
 
-use strandline::core::{Config, RecoveryPolicy, Refusal, SegmentId, Seq, Verdict, verdict::Diagnosis};
+use strandline::core::base::RecoveryPolicy;
+use strandline::core::storage::{Refusal, Verdict};
+use strandline::core::verdict::Diagnosis;
+use strandline::core::{Config, SegmentId, Seq};
 
 use super::lab::{Lab, config, file};
 

@@ -1,8 +1,12 @@
 //! The set of segments: unfinished creations, missing directory entries, missing or overlapping segments, and
 //! unrelated files.
 
-use strandline::core::{Config, Effect, Output, Refusal, SegmentId, Seq, Verdict, verdict::Diagnosis};
-use strandline::{Disk, ListingError, files_of};
+use strandline::Disk;
+use strandline::core::storage::{Refusal, Verdict};
+use strandline::core::verdict::Diagnosis;
+use strandline::core::{Config, Effect, Output, SegmentId, Seq};
+use strandline::disk::ListingError;
+use strandline::tools::files_of;
 use strandline_sim::disk::Survivors;
 
 use super::lab::{Lab, config, file, name};
@@ -148,7 +152,7 @@ fn fault_066_unrelated_files_are_left_alone() {
 fn fault_066_a_directory_named_like_a_segment_is_ignored() {
     let root = tempfile::tempdir().unwrap();
     std::fs::create_dir(root.path().join(file(5))).unwrap();
-    let disk = strandline::StdDisk::open(root.path()).unwrap();
+    let disk = strandline::disk::StdDisk::open(root.path()).unwrap();
     let files = files_of(&disk, &name()).unwrap();
     assert_eq!(files.listing, strandline::core::Listing::Segments(Vec::new()));
     assert_eq!(files.warnings.len(), 1, "a warning is expected");

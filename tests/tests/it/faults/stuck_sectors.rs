@@ -9,12 +9,11 @@ use strandline::core::cluster::{ClusterAddress, Membership};
 use strandline::core::directory::EVENT_JOURNAL;
 use strandline::core::store::erase::Choice;
 use strandline::core::{Config, Effect, JournalName, SegmentId, Seq};
+use strandline::disk::{DiskFile, DiskLayer};
 use strandline::tools::{
     CopyKind, CopyRequest, Destination, ErasePreview, read_membership, write_membership,
 };
-use strandline::{
-    Access, Directory, Disk, DiskFile, DiskLayer, EventStore, OwnedDraft, Performer, Query, RecordJournal,
-};
+use strandline::{Access, Directory, Disk, EventStore, OwnedDraft, Performer, Query, RecordJournal};
 use strandline_sim::disk::{Call, Fault, SimDisk, Survivors};
 
 use super::lab::{JOURNAL, Lab, config, name};
@@ -97,7 +96,7 @@ fn a_rewrite_in_the_cache_alone_loses_later_records() {
 struct OwnDisk(SimDisk);
 
 impl Disk for OwnDisk {
-    fn list(&self) -> io::Result<Vec<strandline::Entry>> {
+    fn list(&self) -> io::Result<Vec<strandline::disk::Entry>> {
         self.0.list()
     }
 
@@ -113,7 +112,7 @@ impl Disk for OwnDisk {
         self.0.len(file)
     }
 
-    fn look_up(&self, name: &str, file: &DiskFile) -> io::Result<Option<strandline::Named>> {
+    fn look_up(&self, name: &str, file: &DiskFile) -> io::Result<Option<strandline::disk::Named>> {
         self.0.look_up(name, file)
     }
 

@@ -11,9 +11,9 @@ use strandline::bus::{
     BusSettings, EVENT_JOURNAL, EventBus, Received, Retention, SubscribeRequest, Subscriber, TrimReason,
 };
 use strandline::core::{Completion, EventFraming, Output, Timestamp};
-use strandline::{
-    Directory, EventDraft, JournalName, Performer, ReadStep, ReadUpTo, Seq, StdDisk, files_of, recover,
-};
+use strandline::disk::{StdDisk, recover};
+use strandline::tools::files_of;
+use strandline::{Directory, EventDraft, JournalName, Performer, ReadStep, ReadUpTo, Seq};
 use strandline_testkit::{directory_bytes, wait_until};
 
 const MIB: u64 = 1 << 20;

@@ -1,6 +1,9 @@
 //! Torn tails: writes that reached the disk only in part or out of order, and zeros after a power loss.
 
-use strandline::core::{Config, EventFraming, RecoveryPolicy, SyncPolicy, Verdict, verdict::Diagnosis};
+use strandline::core::base::{RecoveryPolicy, SyncPolicy};
+use strandline::core::storage::Verdict;
+use strandline::core::verdict::Diagnosis;
+use strandline::core::{Config, EventFraming};
 
 use super::lab::{Lab, config, file};
 
@@ -112,8 +115,11 @@ fn fault_009_zeros_after_the_end_are_reported_as_a_clean_end() {
 /// Truncates the second event to every length that a crash can leave.
 #[test]
 fn fault_052_a_torn_event_loses_no_acknowledged_event() {
-    use strandline::core::{EventDraft, Timestamp};
-    use strandline::{Performer, files_of, recover};
+    use strandline::Performer;
+    use strandline::core::Timestamp;
+    use strandline::core::storage::EventDraft;
+    use strandline::disk::recover;
+    use strandline::tools::files_of;
     let lab = Lab::new();
     let performer = Performer::new(std::sync::Arc::new(lab.disk.clone()), super::lab::name());
     let listing = files_of(&lab.disk, &super::lab::name()).unwrap().listing;

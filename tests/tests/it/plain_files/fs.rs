@@ -5,7 +5,8 @@ use std::ffi::OsString;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-use strandline::{Access, Disk as _, DiskFile};
+use strandline::disk::DiskFile;
+use strandline::{Access, Disk as _};
 use strandline_sim::disk::SimDisk;
 
 thread_local! {
@@ -38,7 +39,7 @@ pub(super) fn read_dir(_: &Path) -> io::Result<impl Iterator<Item = io::Result<D
     Ok(disk().list()?.into_iter().map(|entry| Ok(DirEntry(entry))))
 }
 
-pub(super) struct DirEntry(strandline::Entry);
+pub(super) struct DirEntry(strandline::disk::Entry);
 
 impl DirEntry {
     pub(super) fn file_name(&self) -> OsString {

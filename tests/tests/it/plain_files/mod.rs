@@ -5,7 +5,8 @@ mod driver;
 mod fs;
 
 use driver::{Driver, Journal};
-use strandline_core::{Config, RecoveryError, Seq, Timestamp};
+use strandline_core::storage::RecoveryError;
+use strandline_core::{Config, Seq, Timestamp};
 use strandline_sim::disk::{Call, Fault, SimDisk, Survivors};
 use strandline_sim::{Application, Options, Promises, explore_application};
 

@@ -9,7 +9,8 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use strandline::bus::{BusSettings, EventBus, Received, Retention, SubscribeRequest, Subscriber};
-use strandline::{Directory, EventDraft, Seq, backup_directory, restore_directory};
+use strandline::maintenance::restore_directory;
+use strandline::{Directory, EventDraft, Seq, backup_directory};
 use strandline_testkit::wait_until;
 
 /// Returns the number of backups: `STRANDLINE_BACKUPS`, or 20.

@@ -6,9 +6,11 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use strandline::disk::StdDisk;
+use strandline::tools::journals;
 use strandline::{
     Config, Directory, Journal, JournalName, ReadStep, ReadUpTo, RecordFraming, Report, ScanOptions, Seq,
-    StdDisk, inspect, journals,
+    inspect,
 };
 
 /// The path of the writer program.

@@ -3,13 +3,14 @@
 use alloc::sync::Arc;
 
 use super::EventIndex;
+use crate::storage::LOST_TYPE;
 use crate::storage::index::Fingerprint;
 use crate::storage::index::column::Column;
 use crate::storage::index::numbers::{Numbers, Packed, blocks};
 use crate::storage::index::packed_column::PackedColumn;
 use crate::storage::index::sections::{Parts, Tier, UndecodedFields};
 use crate::storage::index::summary::Field;
-use crate::{EventFraming, Framing as _, LOST_TYPE, Seq, Timestamp};
+use crate::{EventFraming, Framing as _, Seq, Timestamp};
 
 impl EventIndex {
     pub(crate) fn packed(&self) -> Self {

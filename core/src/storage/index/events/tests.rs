@@ -4,7 +4,15 @@ use super::*;
 
 fn event(seq: u64, source: &'static str, event_type: &'static str, domain: u8) -> Event<'static> {
     let timestamp = Timestamp::from_millis(i64::try_from(seq).unwrap() * 60);
-    Event { seq: Seq::new(seq), timestamp, domain, event_type, source, tags: crate::Tags::NONE, payload: b"" }
+    Event {
+        seq: Seq::new(seq),
+        timestamp,
+        domain,
+        event_type,
+        source,
+        tags: crate::storage::Tags::NONE,
+        payload: b"",
+    }
 }
 
 fn index() -> EventIndex {

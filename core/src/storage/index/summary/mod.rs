@@ -106,7 +106,7 @@ impl Summaries {
             Some(summary) if summary.events.start <= seq => Ok(summary),
             next => {
                 let start = earlier.last().map_or(Seq::ZERO, |previous| previous.events.end);
-                Err(start..next.map_or(crate::OPEN_END, |next| next.events.start))
+                Err(start..next.map_or(crate::storage::OPEN_END, |next| next.events.start))
             }
         }
     }
@@ -164,7 +164,6 @@ fn digest_of_all<'a>(segments: impl Iterator<Item = &'a SegmentView>) -> Option<
     Some(hasher.finish())
 }
 
-#[doc(hidden)]
 impl<F: Framing> View<F> {
     /// Takes a summary whose file begins with `head`. Returns `false` unless it was made from exactly the events that
     /// its segments have now.

@@ -6,9 +6,10 @@ use core::ops::Range;
 
 use super::format::{Field, PartSet};
 use super::{LEVELS, Summary};
+use crate::storage::SelectionEnd;
 use crate::storage::index::{IndexNeed, SegmentView, View};
 use crate::storage::query::Wanted;
-use crate::{EventFraming, SelectionEnd, Seq};
+use crate::{EventFraming, Seq};
 
 /// What the summaries say about the numbers at one end of a range.
 pub(in crate::storage::index) enum Narrowed {

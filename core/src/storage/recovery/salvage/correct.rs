@@ -1,7 +1,8 @@
 //! Corrects a single flipped bit of a frame.
 
 use crate::storage::framing::{Front, front};
-use crate::{Bounds, Frame, Framing, Layout, Seq};
+use crate::storage::{Bounds, Frame, Layout};
+use crate::{Framing, Seq};
 
 /// The longest frame that is corrected. At this length, one in 512 frames with several wrong bits looks like
 /// a frame with a single flipped bit. In longer frames, this would happen more often.

@@ -26,7 +26,8 @@ pub(super) use search::plausible_len;
 pub use start::{first_despite_name, first_of_version_1, newer_version, proven_first};
 
 use crate::storage::framing::{Front, front};
-use crate::{Frame, Framing, Layout, Mark, ReadRequest, SegmentFile, Seq};
+use crate::storage::{Frame, Layout, Mark};
+use crate::{Framing, ReadRequest, SegmentFile, Seq};
 
 /// The next step of a salvage.
 #[derive(Debug)]
@@ -64,7 +65,8 @@ pub struct SalvagedSegment {
 /// The search for the valid records of one segment. It needs the bytes of one frame at a time.
 ///
 /// ```
-/// use strandline_core::{RecordFraming, SalvageStep, SegmentFile, SegmentId, SegmentSalvage, Seq};
+/// use strandline_core::storage::SalvageStep;
+/// use strandline_core::{RecordFraming, SegmentFile, SegmentId, SegmentSalvage, Seq};
 ///
 /// // A version 1 segment with the record "hi". Its first letter has a flipped bit.
 /// let mut file = b"PRYJ\x01\0\0\0\0\0\0\0\0\0\0\0".to_vec();
@@ -224,21 +226,18 @@ impl<F: Framing> SegmentSalvage<F> {
 
     /// Returns the number of valid records that were not returned, for example because their numbers repeat.
     /// All of them are inside the invalid ranges.
-    #[doc(hidden)]
     #[must_use]
     pub const fn left_out(&self) -> u64 {
         self.left_out
     }
 
     /// Returns the end of the records that the marks so far prove durable.
-    #[doc(hidden)]
     #[must_use]
     pub fn proven_end(&self) -> Seq {
         self.proven_end.max(self.found.end)
     }
 
     /// Returns the frame of the record that [`poll`](Self::poll) has just returned with this offset.
-    #[doc(hidden)]
     #[must_use]
     pub fn frame<'a>(&self, bytes: &'a [u8], offset: u64) -> &'a [u8] {
         let at =
@@ -513,7 +512,8 @@ mod tests {
     use bytes::BytesMut;
 
     use super::*;
-    use crate::{EventDraft, EventFraming, SegmentId, Timestamp};
+    use crate::storage::EventDraft;
+    use crate::{EventFraming, SegmentId, Timestamp};
 
     #[test]
     fn a_version_1_event_with_an_impossible_number_is_skipped_and_not_corrected() {

@@ -4,7 +4,8 @@ use core::ops::Range;
 
 use super::{FoundFrame, Invalid, SalvageProgress, SalvageStage, SegmentSalvage, is_zero};
 use crate::base::config::PAYLOAD_BYTES_MAX;
-use crate::{Bounds, Framing, Layout, Mark, ReadRequest, Seq};
+use crate::storage::{Bounds, Layout, Mark};
+use crate::{Framing, ReadRequest, Seq};
 
 /// The search may compute checksums over this many bytes. Each byte that it skips allows
 /// [`CHECKED_PER_SKIPPED`] bytes more. Without a limit, crafted payloads could make the search take hours.

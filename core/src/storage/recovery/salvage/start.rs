@@ -4,7 +4,8 @@ use alloc::vec::Vec;
 
 use super::stated_layout;
 use crate::storage::framing::{Front, front};
-use crate::{Bounds, Frame, Framing, Mark, Seq};
+use crate::storage::{Bounds, Frame, Mark};
+use crate::{Framing, Seq};
 
 /// Returns the number of the first record of a file, according to its first frame. `head` is the beginning of
 /// the file. `None` if the frame is invalid or longer than `head`.
@@ -25,7 +26,6 @@ pub fn proven_first<F: Framing>(head: &[u8]) -> Option<Seq> {
 
 /// Returns the version of a file that a later release has written. `head` is the beginning of the file. A salvage
 /// must refuse it, because all its records would count as lost.
-#[doc(hidden)]
 #[must_use]
 pub fn newer_version<F: Framing>(head: &[u8]) -> Option<u16> {
     let is_proven = head.starts_with(&F::MAGIC) && F::proves_version(head);

@@ -14,7 +14,6 @@ use crate::storage::index::StoredIndex;
 use crate::{Framing, ReadRequest, SegmentFile};
 
 /// The check of one segment. It needs no access to its scan.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Ahead<F: Framing> {
     file: SegmentFile,
@@ -85,7 +84,6 @@ impl<F: Framing> Ahead<F> {
     }
 }
 
-#[doc(hidden)]
 impl<F: Framing> Scan<F> {
     /// Returns checks for the segments that the scan would read completely. Call this before the first read.
     pub fn ahead(&self) -> impl Iterator<Item = Ahead<F>> {

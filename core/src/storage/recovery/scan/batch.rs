@@ -1,8 +1,10 @@
 //! Verifies an atomic batch as a whole, before the scan accepts any of its records.
 
 use super::evidence::BadFrame;
+use crate::base::PAYLOAD_BYTES_MAX;
+use crate::storage::Layout;
 use crate::storage::framing::{Frame, Front, front};
-use crate::{Framing, Layout, PAYLOAD_BYTES_MAX, ReadRequest, Seq};
+use crate::{Framing, ReadRequest, Seq};
 
 /// The result of [`batch_end`]. Lengths and offsets count from the beginning of the batch.
 pub(super) enum BatchEnd {

@@ -3,7 +3,8 @@
 use alloc::boxed::Box;
 
 use crate::storage::framing::{Front, front, possible_marks};
-use crate::{Framing, Layout, Mark, SegmentId, Seq};
+use crate::storage::{Layout, Mark};
+use crate::{Framing, SegmentId, Seq};
 
 use super::unmarked::UnmarkedTail;
 use super::verdict::Evidence;

@@ -31,12 +31,11 @@ pub use start::StartPoint;
 use verdict::{Diagnosis, Evidence};
 
 use crate::base::config::BLOCK_BYTES;
+use crate::base::{IoFailure, RecoveryPolicy, Verify};
 use crate::storage::files::Naming;
 use crate::storage::index::IndexedPrefix;
-use crate::{
-    Batch, Config, Framing, IoFailure, Listing, ReadRequest, RecoveryPolicy, SegmentFile, SegmentId,
-    SegmentView, Seq, Verify, View,
-};
+use crate::storage::{Batch, SegmentView};
+use crate::{Config, Framing, Listing, ReadRequest, SegmentFile, SegmentId, Seq, View};
 
 /// The settings of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +69,6 @@ impl Default for ScanOptions {
 
 impl ScanOptions {
     /// Returns the settings of the scan before a journal opens for writing.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_recovery(config: &Config) -> Self {
         Self {
@@ -108,7 +106,8 @@ struct VerifiedFrames {
 /// holds up to 48 MiB for a long atomic batch, or after an invalid frame of version 1.
 ///
 /// ```
-/// use strandline_core::{Listing, RecordFraming, Scan, ScanOptions, ScanStep, SegmentFile, SegmentId, Seq, Verdict};
+/// use strandline_core::storage::{ScanOptions, ScanStep, Verdict};
+/// use strandline_core::{Listing, RecordFraming, Scan, SegmentFile, SegmentId, Seq};
 ///
 /// // A version 1 segment with one record "hi" at sequence number 0.
 /// let mut file = b"PRYJ\x01\0\0\0\0\0\0\0\0\0\0\0".to_vec();

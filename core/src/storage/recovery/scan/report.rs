@@ -3,7 +3,9 @@
 use alloc::vec::Vec;
 
 use super::verdict::Diagnosis;
-use crate::{IoFailure, Mark, SegmentId, Seq, Timestamp};
+use crate::base::IoFailure;
+use crate::storage::Mark;
+use crate::{SegmentId, Seq, Timestamp};
 
 /// The result of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,9 +5,11 @@ use alloc::boxed::Box;
 use super::evidence::ProofCriteria;
 use super::segment::SegmentWalk;
 use super::{Scan, ScanStage, ScanStep, VerifiedFrames};
+use crate::base::Verify;
 use crate::storage::framing::Frame;
 use crate::storage::index::IndexedPrefix;
-use crate::{Bounds, Framing, Layout, ReadRequest, SegmentId, Seq, Verify};
+use crate::storage::{Bounds, Layout};
+use crate::{Framing, ReadRequest, SegmentId, Seq};
 
 /// If a scan verifies only the beginning and the end of a file, it first reads this many bytes of each.
 pub(super) const END_LEN: usize = 4 * 1024;
@@ -29,7 +31,6 @@ impl<F: Framing> Scan<F> {
 
     /// Takes the stored index of a segment. If it fits and [`Verify`] allows it, the scan skips its events. Call this
     /// before the first read.
-    #[doc(hidden)]
     pub fn add_stored(&mut self, stored: impl Into<IndexedPrefix>) {
         let stored = stored.into();
         self.stored.insert(stored.segment(), stored);
@@ -37,7 +38,6 @@ impl<F: Framing> Scan<F> {
 
     /// Verifies only the ends of this segment if it has a successor, and builds no index for it. Call this before
     /// the first read.
-    #[doc(hidden)]
     pub fn skip(&mut self, segment: SegmentId) {
         self.unneeded.insert(segment);
         if self.is_skipped(self.at) {
@@ -47,7 +47,6 @@ impl<F: Framing> Scan<F> {
 
     /// Builds no index for this segment, because the caller will [add its file](crate::View::add_verified_file). Call
     /// this before the first read.
-    #[doc(hidden)]
     pub fn leave_unindexed(&mut self, segment: SegmentId) {
         self.unindexed.insert(segment);
     }
@@ -57,7 +56,6 @@ impl<F: Framing> Scan<F> {
     }
 
     /// The outstanding read, which [`skip`](Self::skip) may have shortened.
-    #[doc(hidden)]
     #[must_use]
     pub const fn request(&self) -> ReadRequest {
         self.request

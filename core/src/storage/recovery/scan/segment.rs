@@ -9,7 +9,8 @@ use super::verdict::Diagnosis;
 use crate::storage::files::Naming;
 use crate::storage::framing::{Frame, Front, front, records_in};
 use crate::storage::index::{EventIndex, IndexedPrefix, PrefixEnd, SegmentView, StoredIndex, digest_of};
-use crate::{Framing, Layout, Links, Mark, SegmentFile, SegmentId, Seq, Timestamp};
+use crate::storage::{Layout, Links, Mark};
+use crate::{Framing, SegmentFile, SegmentId, Seq, Timestamp};
 
 /// The result of verifying one piece of a segment.
 pub(super) enum Walked {

@@ -9,10 +9,12 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::segment::{ValidHead, head_len};
+use crate::base::IoFailure;
 use crate::storage::files::Naming;
 use crate::storage::framing::{Frame, Front, front, possible_marks};
 use crate::storage::manifest::{Manifest, confirmed_trim};
-use crate::{Framing, IoFailure, Layout, Listing, Mark, ReadRequest, SegmentFile, SegmentId, Seq, Timestamp};
+use crate::storage::{Layout, Mark};
+use crate::{Framing, Listing, ReadRequest, SegmentFile, SegmentId, Seq, Timestamp};
 
 /// The number of bytes that are read at once.
 const PIECE: usize = 16 * 1024;
@@ -58,7 +60,6 @@ impl StartPoint {
     }
 
     /// Works like [`find`](Self::find), but trusts the marks only as far as the manifest confirms them.
-    #[doc(hidden)]
     pub fn find_with<F: Framing>(
         manifest: Option<&Manifest>,
         listing: &Listing,

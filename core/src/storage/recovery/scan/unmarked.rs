@@ -9,7 +9,8 @@ use alloc::vec::Vec;
 use super::evidence::ProofCriteria;
 use crate::base::config::PAYLOAD_BYTES_MAX;
 use crate::storage::framing::{Front, bounds_in, front};
-use crate::{Bounds, Checksum, Frame, Framing, Layout, Seq};
+use crate::storage::{Bounds, Checksum, Frame, Layout};
+use crate::{Framing, Seq};
 
 /// The most bytes that are examined. Two frames of any length fit.
 const HELD_MAX: usize = 2 * PAYLOAD_BYTES_MAX + (1 << 20);

@@ -1,7 +1,8 @@
 //! Events that cannot be read become a gap, and the others are delivered.
 
+use strandline_core::ReadError;
+use strandline_core::base::{IoCause, IoFailure, IoOperation};
 use strandline_core::bus::Delivery;
-use strandline_core::{IoCause, IoFailure, IoOperation, ReadError};
 
 use super::*;
 

@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::side::IndexNeed;
+use strandline_core::base::IoFailure;
+use strandline_core::storage::side::IndexNeed;
+use strandline_core::storage::{History, SelectionCursor, SelectionEnd};
 use strandline_core::store::{LookedUp, Place, Request, Source, Stop, look_up};
-use strandline_core::{
-    EventFraming, History, IoFailure, ReadError, ReadRequest, SelectionCursor, SelectionEnd, View,
-};
+use strandline_core::{EventFraming, ReadError, ReadRequest, View};
 
 use super::IndexedInspection;
 use crate::directory::files::perform::Performer;

@@ -4,7 +4,8 @@ use std::pin::pin;
 
 use super::{Counts, add, complete, complete_after, config, event, open, poll, stall};
 use crate::disk::test_disk::{ENOSPC, Fault, TestDisk};
-use crate::{AppendError, Config, DecideError, EventJournal, SyncPolicy};
+use crate::raw::DecideError;
+use crate::{AppendError, Config, EventJournal, SyncPolicy};
 
 /// Polls a call while an event with the tag `a` is unwritten, and completes it after the rollback of that event.
 fn during_failing_append<T>(disk: &TestDisk, journal: &EventJournal, call: impl Future<Output = T>) -> T {

@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use strandline_core::Monotonic;
-use strandline_core::decide::Caller;
+use strandline_core::base::Monotonic;
+use strandline_core::storage::decide::Caller;
 
 use super::{complete, complete_after, config, event, open, poll};
 use crate::disk::test_disk::TestDisk;

@@ -1,9 +1,10 @@
 //! The parts of a scan that a file follower uses, because it reads on where a scan would end.
 
 use super::StartPoint;
+use crate::storage::Layout;
 use crate::storage::files::Naming;
 use crate::storage::recovery::scan::segment::{SegmentHead, ValidHead, read_head};
-use crate::{Framing, Layout, SegmentId, Seq};
+use crate::{Framing, SegmentId, Seq};
 
 impl StartPoint {
     /// Returns the place of a frame. `next` is the first record at or after it.

@@ -4,8 +4,9 @@ use axum::http::StatusCode;
 pub use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use strandline::bus::{EventQuery, Found, SubscribeRequest};
+use strandline_core::storage::{Condition, Event, OwnedDraft, Query};
 use strandline_core::store::EventIds;
-use strandline_core::{Condition, Event, OwnedDraft, Query, Seq, Timestamp};
+use strandline_core::{Seq, Timestamp};
 
 use crate::access::{Role, Tokens};
 use crate::client::{ClientError, Received, missed, refusal, sse};
