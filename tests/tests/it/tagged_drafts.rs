@@ -124,3 +124,9 @@ fn each_way_out_returns_an_event_with_its_tags_but_without_that_of_its_request()
     check(bus.events().matching(Query::tagged(CALL)).next().unwrap().unwrap().as_event());
     assert_eq!(checked, 4);
 }
+
+#[test]
+fn a_copy_does_not_get_its_tags_twice() {
+    let copy = OwnedDraft::from(sale().as_draft()).tagged(["seat:1", "row:1"]);
+    assert_eq!(copy.tags().iter().collect::<Vec<_>>(), ["seat:1", "row:1"]);
+}

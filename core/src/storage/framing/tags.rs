@@ -249,10 +249,17 @@ impl OwnedDraft {
         self.tags.extend(tag.chars().map(|c| if c == TAG_START { '\0' } else { c }));
     }
 
-    /// Adds several [tags](Self::tag).
+    /// Adds several [tags](Self::tag), except those that the draft had before this call. So the copy of an event
+    /// cannot get its tags twice.
     #[must_use]
-    pub fn tagged(self, tags: impl IntoIterator<Item: AsRef<str>>) -> Self {
-        tags.into_iter().fold(self, |draft, tag| draft.tag(tag.as_ref()))
+    pub fn tagged(mut self, tags: impl IntoIterator<Item: AsRef<str>>) -> Self {
+        let earlier = self.tags.clone();
+        for tag in tags {
+            if !contains_tag(earlier.as_bytes(), tag.as_ref()) {
+                self.push_tag(tag.as_ref());
+            }
+        }
+        self
     }
 
     /// Sets the time of the event, for events that happened before they are appended.
