@@ -38,9 +38,6 @@ pub enum ClusterOpenError {
         /// The number of the first one that may differ.
         number: Seq,
     },
-    /// The log has no records anymore. Nodes do not return this, because they begin an empty log again.
-    #[error("the log is empty, although this node has read it before; stop all nodes, and start them again")]
-    LogMissing,
     /// No thread could be started.
     #[error("no thread could be started for the node: {0}")]
     Thread(std::io::Error),

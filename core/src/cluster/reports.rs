@@ -25,13 +25,7 @@ impl ClusterAddress {
     pub const OBSERVER: &str = "strandline observer";
 
     /// Returns the nodes in an answer to `/connz?subs=true`, by the names or the addresses of their connections. `None`
-    /// if the text is no such answer.
-    #[must_use]
-    pub fn nodes_in(&self, answer: &str) -> Option<Vec<Box<str>>> {
-        self.nodes_outside(&[], answer)
-    }
-
-    /// Works like [`nodes_in`](Self::nodes_in), but leaves out these accounts. The request also needs `auth=true`.
+    /// if the text is no such answer. Leaves out the nodes of `accounts`, for which the request also needs `auth=true`.
     #[must_use]
     pub fn nodes_outside(&self, accounts: &[String], answer: &str) -> Option<Vec<Box<str>>> {
         let is_outside = |connection: &&str| {

@@ -19,7 +19,7 @@ use super::state::{Position, SCHEMA};
 use crate::base::sbe::{Fields, LEN_MAX, SbeError, Schema, Template, put_data};
 use crate::{Engine, Events, Seq};
 
-/// Version 3 adds this message. Earlier releases refuse a session that has it.
+/// Version 3 adds this message.
 pub(super) const SCHEMA_3: Schema = Schema { version: 3, ..SCHEMA };
 pub(super) const HANDOVERS: Template = Template { id: 6, block_len: 0 };
 /// The length of the fixed fields of one handover.

@@ -190,7 +190,7 @@ fn only_the_listeners_of_a_cluster_that_are_no_observers_count_as_nodes() {
         {"name": "c", "subscriptions_list": ["bus-2.nodes"]},
         {"name": "d"}
     ]}"#;
-    assert_eq!(address.nodes_in(answer), Some(vec!["a".into(), "10.0.0.2:7".into()]));
-    assert_eq!(address.nodes_in(r#"{"connections": []}"#), Some(vec![]));
-    assert_eq!(address.nodes_in(&answer[..100]), None);
+    assert_eq!(address.nodes_outside(&[], answer), Some(vec!["a".into(), "10.0.0.2:7".into()]));
+    assert_eq!(address.nodes_outside(&[], r#"{"connections": []}"#), Some(vec![]));
+    assert_eq!(address.nodes_outside(&[], &answer[..100]), None);
 }

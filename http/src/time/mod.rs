@@ -48,13 +48,6 @@ impl Reading {
             i64::try_from(self.nanoseconds.div_euclid(NANOSECONDS_IN_MS)).unwrap_or(i64::MAX),
         )
     }
-
-    /// Returns the first whole millisecond that is not before the time.
-    #[must_use]
-    pub fn rounded_up(self) -> Timestamp {
-        let is_between = self.nanoseconds % NANOSECONDS_IN_MS != 0;
-        Timestamp::from_millis(self.timestamp().as_millis().saturating_add(i64::from(is_between)))
-    }
 }
 
 /// An assumption about a time.

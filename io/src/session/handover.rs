@@ -36,7 +36,7 @@ pub fn plan_handover<E: Engine>(
 ///
 /// The recorded events before the boundary stay as they are, whatever `E` emits for their commands. `E`
 /// computes the state again from the newest snapshot or the setup, so the state may differ from earlier answers.
-/// Afterwards, earlier engines and releases of Strandline up to 0.6.0 refuse the session.
+/// Afterwards, earlier engines refuse the session.
 ///
 /// # Errors
 /// Returns the errors of [`plan_handover`]. Also refuses an ID that the session has had, an engine that differs

@@ -12,7 +12,7 @@ use crate::disk::Disk;
 ///
 /// # Errors
 /// Returns a [`ListingError`] if the directory or the manifest of the commands cannot be read.
-pub fn open_request(
+pub(super) fn open_request(
     disk: &dyn Disk,
     rebuild_events: bool,
     skip: Option<Seq>,

@@ -44,7 +44,7 @@ fn check_connections(text: &str) {
     let is_found = matches!(membership.observation_in(&[streams]), LogObservation::Found(_));
     assert!(!is_found || text.contains("last_seq") || text.contains('\\'));
     for list in [text, &format!(r#"[{{"subscriptions_list":[".nodes"],{text}}}]"#)] {
-        let nodes = cluster.nodes_in(&format!(r#"{{"connections":{list}}}"#));
+        let nodes = cluster.nodes_outside(&[], &format!(r#"{{"connections":{list}}}"#));
         if let Ok(connections) = serde_json::from_str::<Vec<&RawValue>>(list) {
             assert!(nodes.is_some_and(|nodes| nodes.len() <= connections.len()), "{list}");
         }

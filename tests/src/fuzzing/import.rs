@@ -97,9 +97,8 @@ fn check_time(text: &str) {
     let parser = TimeParser::new(Timestamp::default()).in_zone(parse_zone(zone).ok());
     let text = lines.next().unwrap_or_default();
     check_timestamp(&text.into(), parser.text(text).ok().map(Reading::timestamp));
-    if let Ok(reading) = parser.in_format(format.parse().ok()).text(text) {
-        assert!(reading.timestamp() <= reading.rounded_up());
-    }
+    // No format may cause a panic.
+    let _ = parser.in_format(format.parse().ok()).text(text).map(Reading::timestamp);
 }
 
 /// Checks that `import` restores an exported event, and that `cat` prints only JSON as JSON.

@@ -31,8 +31,7 @@ use numbers::Listed;
 ///
 /// Stop the programs that write to the directory. The command shows what it would erase, and asks before it
 /// changes an event. It then erases all these payloads or none, also in trimmed segments, and appends a notice
-/// of the type `strandline-erasure` for read models. You cannot undo this, and older releases cannot open
-/// the directory afterwards.
+/// of the type `strandline-erasure` for read models. You cannot undo this.
 ///
 /// Numbers, times, types, sources and tags stay, and so do subscriptions and saved positions. Folds and handlers
 /// get the events with an empty payload, so let them check `is_erased` first. Update your backups afterwards.

@@ -1,7 +1,7 @@
 //! Lets one directory take over a stopped cluster.
 //!
 //! The directory closes the log with a record. Each append names the last record, so no node can append without
-//! reading that one. Earlier releases stop at it, because they cannot decode it.
+//! reading that one.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;

@@ -24,7 +24,7 @@ mod rewrite;
 pub use copies::{Copies, erased_id};
 pub use files::{Contents, OldSegment};
 pub(super) use notice::is_empty_notice;
-pub use notice::{NOTICE_TYPE, notices, numbers_in_notice, renumbered_notice};
+pub use notice::{NOTICE_TYPE, notices, numbers_in_notice};
 pub use numbers::Numbers;
 pub use plan::{Choice, Plan, Planner, Tally, Unerasable};
 pub use rewrite::{Rewriter, Stamp};

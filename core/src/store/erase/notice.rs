@@ -42,19 +42,6 @@ pub fn numbers_in_notice(event: &Event<'_>) -> Option<Vec<Seq>> {
     (notice_of(&numbers).as_draft().payload == event.payload).then_some(numbers)
 }
 
-/// Returns the event that replaces a notice if a copy gives it another number. `None` for any other event, and for
-/// one without a time.
-///
-/// The old numbers would make a read model remove other events. It needs none, because it gets these events erased.
-#[must_use]
-pub fn renumbered_notice(draft: &OwnedDraft) -> Option<OwnedDraft> {
-    let event = draft.as_draft();
-    if event.timestamp.is_none() || event.source != SOURCE {
-        return None;
-    }
-    Some(with_payload(draft, &emptied_notice(event)?))
-}
-
 pub(super) fn with_payload(draft: &OwnedDraft, payload: &str) -> OwnedDraft {
     OwnedDraft::from(EventDraft { payload: payload.as_bytes(), ..draft.as_draft() })
 }
