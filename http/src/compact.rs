@@ -47,6 +47,12 @@ pub struct CompactDocument {
     pub retained: u64,
     /// The durable subscriptions that lose events.
     pub losses: Vec<LossDescription>,
+    /// [`TAGS_WARNING`](Self::TAGS_WARNING), if the journal has tags and loses events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+    /// The effect on named followers. `None` if the store has none, or no event is dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub followers: Option<FollowerEffect>,
 }
 
 /// The events that one subscription loses.
@@ -56,17 +62,6 @@ pub struct LossDescription {
     pub name: String,
     /// The number of dropped events that match the subscription's filter and were not acknowledged.
     pub events: u64,
-}
-
-/// The response. Programs can build a [`CompactDocument`], so that struct cannot get another field.
-#[derive(Serialize)]
-pub(crate) struct CompactResponse {
-    #[serde(flatten)]
-    document: CompactDocument,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    warning: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    followers: Option<FollowerEffect>,
 }
 
 impl CompactRequest {
@@ -97,7 +92,15 @@ impl CompactDocument {
         });
         let dropped = plan.events;
         let retained = plan.to.until(last.next());
-        Self { dry_run, first: plan.to.get(), dropped, retained, losses: losses.collect() }
+        Self {
+            dry_run,
+            first: plan.to.get(),
+            dropped,
+            retained,
+            losses: losses.collect(),
+            warning: None,
+            followers: None,
+        }
     }
 }
 
@@ -106,7 +109,7 @@ pub(crate) async fn compact<S: Backend>(
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<CompactResponse>, Problem> {
+) -> Result<Json<CompactDocument>, Problem> {
     let body = shared.bodies.read(&headers, body).await?;
     let request = CompactRequest::parse(&body.bytes)?;
     let CompactRequest { max_size, max_age_ms, dry_run } = request;
@@ -117,8 +120,8 @@ pub(crate) async fn compact<S: Backend>(
     let trim = || Box::pin(served_trim::trim(&shared.backend, limits, dry_run));
     let (plan, followers) = caller.administers(&action, trim).await??;
     let document = CompactDocument::new(dry_run, &plan, shared.backend.last(), &subscriptions);
-    let warning = (has_tags && document.dropped > 0).then_some(CompactDocument::TAGS_WARNING);
-    Ok(Json(CompactResponse { document, warning, followers }))
+    let warning = (has_tags && document.dropped > 0).then(|| CompactDocument::TAGS_WARNING.to_string());
+    Ok(Json(CompactDocument { warning, followers, ..document }))
 }
 
 #[cfg(test)]

@@ -93,14 +93,6 @@ impl Client {
     /// # Errors
     /// Returns a [`ClientError`] if the server refuses the request or does not answer.
     pub async fn compact(&self, request: &CompactRequest) -> Result<CompactDocument, ClientError> {
-        self.compact_as(request).await
-    }
-
-    /// Works like [`compact`](Self::compact), for a caller that needs more members of the answer.
-    ///
-    /// # Errors
-    /// Returns the errors of that call.
-    pub async fn compact_as<T: DeserializeOwned>(&self, request: &CompactRequest) -> Result<T, ClientError> {
         let bad = |error: serde_json::Error| ClientError::Answer(error.to_string());
         let body = serde_json::to_vec(request).map_err(bad)?;
         let repeats = if request.dry_run { Repeats::AfterAnswer } else { Repeats::Never };

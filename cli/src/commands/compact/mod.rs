@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use strandline::bus::{BusSettings, EventBusError, Retention, TrimLimits};
 use strandline::tools::split_at;
 use strandline::{Config, Directory, OpenError, random_seed, timestamp};
@@ -163,14 +163,6 @@ struct EffectDocument {
     followers: Option<FollowerEffect>,
 }
 
-/// The answer of a running server.
-#[derive(Deserialize)]
-struct Answer {
-    #[serde(flatten)]
-    document: CompactDocument,
-    followers: Option<FollowerEffect>,
-}
-
 #[derive(Clone, Copy, Serialize)]
 struct Change {
     before: u64,
@@ -191,7 +183,7 @@ fn plan(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
     let request = flags.request();
     if flags.through.is_none()
         && let Some(answer) =
-            RunningServer::ask(&flags.directory, async |client| client.compact_as(&request).await)?
+            RunningServer::ask(&flags.directory, async |client| client.compact(&request).await)?
     {
         return Ok((before.of_faults, EffectDocument::from_server(flags, &before, answer)));
     }
@@ -219,7 +211,7 @@ fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
         }
         BusAccess::Server(server) => {
             let before = OfflineBus::read_to_maintain(&flags.directory)?;
-            let answer = server.answer(async |client| client.compact_as(&flags.request()).await)?;
+            let answer = server.answer(async |client| client.compact(&flags.request()).await)?;
             return Ok((before.of_faults, EffectDocument::from_server(flags, &before, answer)));
         }
     };
@@ -331,8 +323,8 @@ impl EffectDocument {
     }
 
     /// Describes the effect that a running server has reported.
-    fn from_server(flags: &Flags, before: &OfflineBus, answer: Answer) -> Self {
-        let CompactDocument { dry_run, first, dropped, retained, losses } = answer.document;
+    fn from_server(flags: &Flags, before: &OfflineBus, answer: CompactDocument) -> Self {
+        let CompactDocument { dry_run, first, dropped, retained, losses, followers, .. } = answer;
         flags.warn_if_covered(&before.events, Seq::new(first));
         let mut segments = before.events.segments();
         let cut = segments.find(|segment| segment.id().0.get() < first && first < segment.end().get());
@@ -354,7 +346,7 @@ impl EffectDocument {
             losses,
             newest_segment: flags.excess(&before.events, Seq::new(first)),
             warning: warning(&before.events, dropped),
-            followers: answer.followers,
+            followers,
         }
     }
 
