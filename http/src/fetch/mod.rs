@@ -6,7 +6,6 @@ mod fresh;
 mod newest;
 pub(crate) mod request;
 
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -15,7 +14,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use strandline::bus::EventQuery;
-use strandline_core::{ReadError, Seq, Timestamp};
+use strandline_core::{ReadError, Seq};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -119,7 +118,7 @@ pub(crate) async fn answer<S: Backend>(
     // The position of the client is at the end from which it reads.
     let position = if request.is_backwards { request.newest_named() } else { request.to_query().after };
     let last = backend.last();
-    let mut lost = lost_files(backend, request.to_query()).await?;
+    let mut lost = lost_files(backend, &request.to_query())?;
     let request = request.before(last.next());
     let mut query = request.to_query();
     let last_seen = query.before.map_or(last, Seq::previous);
@@ -177,12 +176,8 @@ pub(crate) async fn answer<S: Backend>(
 }
 
 /// Returns the first number in the range of a query at which the bus has lost its newest files.
-async fn lost_files(backend: &impl Backend, query: EventQuery) -> Result<Option<Seq>, Problem> {
-    // With an empty range of times, no event is read.
-    let never = Timestamp::from_millis(i64::MIN);
-    let query = EventQuery { times: Some(never..never), ..query };
-    let by = query.filter.clone().into();
-    match backend.query(query, by, (), |(), _| ControlFlow::Break(())).await {
+fn lost_files(backend: &impl Backend, query: &EventQuery) -> Result<Option<Seq>, Problem> {
+    match backend.check_files(query) {
         Err(ReadError::Unaccepted { from }) => Ok(Some(from)),
         Err(error) => Err(unreadable(error)),
         Ok(()) => Ok(None),

@@ -35,6 +35,7 @@ impl<S: Backend> OwnStore<S> {
     /// it is used as a store.
     pub(crate) async fn has_followers(&self, after: Option<Seq>) -> Result<bool, Failure> {
         let query = EventQuery { after, ..EventQuery::default() };
+        self.backend.check_files(&query)?;
         let searched = self.backend.query(query, events_of_followers().into(), false, |is_found, found| {
             *is_found = matches!(found, Found::Event(_));
             if *is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

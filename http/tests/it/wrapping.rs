@@ -43,6 +43,7 @@ impl Backend for Wrapper {
         fn shares_history(history: HistoryId, last: Seq) -> bool;
         fn subscribe_in(history: HistoryId, request: SubscribeRequest) -> impl Future<Output = Result<Self::Subscriber, EventBusError>>;
         fn store_reads() -> Option<StoreHandle>;
+        fn check_files(query: &EventQuery) -> Result<(), ReadError>;
         fn acknowledge(ack: AckRequest) -> impl Future<Output = Result<(), EventBusError>>;
         fn force_acknowledge(name: &str, sequence: Seq) -> impl Future<Output = Result<(), EventBusError>>;
         fn trim(limits: TrimLimits, is_dry_run: bool) -> impl Future<Output = Result<RetentionPlan, EventBusError>>;

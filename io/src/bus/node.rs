@@ -22,6 +22,7 @@ use crate::directory::files::membership::read_membership;
 use crate::disk::Disk;
 use crate::journal::EventJournal;
 use crate::journal::error::AppendError;
+use crate::journal::read::open_journal::OpenJournalFiles;
 use crate::sync::Locked as _;
 
 #[doc(hidden)]
@@ -84,9 +85,17 @@ impl EventBus {
         }
     }
 
-    /// Works like [`query`](Self::query), but `by` takes the place of the filter, and `each` also gets the stored
-    /// tags. It returns the events around lost files, so the caller must ask `query` for those. It ends early once
-    /// `is_wanted` returns `false`.
+    /// Checks the range of a query for the place where the bus has lost its newest files.
+    ///
+    /// # Errors
+    /// Returns [`ReadError::Unaccepted`].
+    pub fn check_files(&self, query: &EventQuery) -> Result<(), ReadError> {
+        let files = OpenJournalFiles::new(Arc::clone(self.events().shared()));
+        files.with_view(|view| query.check_files(view))?
+    }
+
+    /// Works like [`query`](Self::query), but `by` takes the place of the filter. It reads past the loss that
+    /// [`check_files`](Self::check_files) reports, and ends early once `is_wanted` returns `false`.
     ///
     /// # Errors
     /// Returns the errors of [`query`](Self::query).
