@@ -25,10 +25,7 @@ impl Rows {
     #[cfg(unix)]
     pub fn erased_flags(&self) -> Vec<bool> {
         match self {
-            Self::Frames(frames) => frames
-                .iter()
-                .map(|frame| EventFraming::decode(frame).is_some_and(|event| event.is_erased()))
-                .collect(),
+            Self::Frames(frames) => frames.iter().map(|frame| EventFraming::is_erased(frame)).collect(),
             Self::Received(rows) => rows.iter().map(|Row(.., is_erased)| *is_erased).collect(),
         }
     }

@@ -288,6 +288,10 @@ impl Append {
         for event in &events {
             event.check()?;
             check_no_notice(event.as_draft())?;
+            // A request has no member for the mark of an erasure.
+            if event.tags().is_erased() {
+                return Err(DraftError::CopyOfErased.into());
+            }
         }
         check_own_tags(&events)?;
 

@@ -64,6 +64,9 @@ fn each_way_in_refuses_invalid_tags_and_the_copy_of_an_erased_event() {
         let empty = DraftError::LabelLength { field: "tag", len: 0, max: 255 };
         assert_eq!(way(&bus, sale().tag("").as_draft()), Err(empty.into()));
         assert_eq!(way(&bus, erased.as_event().into()), Err(DraftError::CopyOfErased.into()));
+        let reply =
+            EventDraft { tags: erased.tags().verbatim(), ..EventDraft::new("mailed", "/shop", b"{}") };
+        assert_eq!(way(&bus, reply), Err(DraftError::CopyOfErased.into()));
     }
     assert_eq!(bus.events().next_seq(), Seq::new(2));
 }

@@ -194,6 +194,7 @@ fn a_node_publishes_a_draft_with_its_tags_or_refuses_it() {
     let erased = draft("a").erased(None);
     let copy = EventDraft { tags: erased.tags().without_call(), ..erased.as_draft() };
     assert_eq!(refusal(copy), Some(DraftError::CopyOfErased.into()));
+    assert_eq!(refusal(erased.as_draft()), Some(DraftError::CopyOfErased.into()));
 
     runtime.block_on(a.publish(draft("b a").as_draft()).unwrap()).unwrap();
     assert_eq!(tags(&b, 1), ["b a"]);

@@ -47,7 +47,8 @@ pub struct EventDraft<'a> {
     pub event_type: &'a str,
     /// Source, 1 to 1,024 bytes without control characters.
     pub source: &'a str,
-    /// Tags. [`OwnedDraft::tag`](crate::storage::OwnedDraft::tag) creates them.
+    /// Tags. [`OwnedDraft::tag`](super::OwnedDraft::tag) creates them. The tags of a stored event also state whether
+    /// it is erased, so give them to a new event with [`OwnedDraft::tagged`](super::OwnedDraft::tagged).
     pub tags: Tags<'a>,
     /// Payload, any bytes.
     pub payload: &'a [u8],
@@ -135,6 +136,12 @@ impl EventFraming {
         frame.get(DOMAIN_AT) == Some(&DOMAIN_MARK) && frame.get(VERSION_AT) != Some(&1)
     }
 
+    /// Whether the event of a frame is erased. Does not verify the frame.
+    #[must_use]
+    pub fn is_erased(frame: &[u8]) -> bool {
+        matches!(frame.get(VERSION_AT), Some(&(ERASURE_VERSION | TAGGED_ERASURE_VERSION)))
+    }
+
     /// Returns a copy of a verified frame, in which the event is the last of its atomic batch.
     pub(crate) fn ending_batch(frame: &[u8]) -> Bytes {
         let mut copy = frame.to_vec();
@@ -191,6 +198,10 @@ impl Framing for EventFraming {
     }
 
     fn measure(draft: EventDraft<'_>, payload_bytes_max: usize) -> Result<usize, DraftError> {
+        // The remains of the erased event would take the place of this payload.
+        if draft.tags.is_erased() && !draft.payload.is_empty() {
+            return Err(DraftError::CopyOfErased);
+        }
         let draft = as_stored(draft);
         let max = payload_bytes_max.min(PAYLOAD_BYTES_MAX);
         if draft.domain == DOMAIN_MARK {
@@ -346,7 +357,8 @@ impl Framing for EventFraming {
         } else {
             (source, "")
         };
-        let (payload, remains) = if is_erased(frame) { (&[][..], Some(payload)) } else { (payload, None) };
+        let (payload, remains) =
+            if EventFraming::is_erased(frame) { (&[][..], Some(payload)) } else { (payload, None) };
         Some(Event {
             seq: Seq::new(u64_at(frame, SEQ_AT)?),
             timestamp: Timestamp::from_millis(i64_at(frame, TIMESTAMP_AT)?),
@@ -448,10 +460,6 @@ fn payload_field(frame: &[u8]) -> Option<(Links, u32)> {
 
 fn has_tags(frame: &[u8]) -> bool {
     matches!(frame.get(VERSION_AT), Some(&(TAGS_VERSION | TAGGED_ERASURE_VERSION)))
-}
-
-fn is_erased(frame: &[u8]) -> bool {
-    matches!(frame.get(VERSION_AT), Some(&(ERASURE_VERSION | TAGGED_ERASURE_VERSION)))
 }
 
 /// Puts the remains of an erased event in place of its payload.

@@ -119,7 +119,7 @@ impl OwnedEvent {
     /// fields are as before.
     #[must_use]
     pub fn is_erased(&self) -> bool {
-        self.as_event().is_erased()
+        EventFraming::is_erased(&self.frame)
     }
 
     /// Returns whether the next event of the journal belongs to the same atomic batch. That event need not
