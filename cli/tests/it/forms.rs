@@ -322,7 +322,7 @@ fn an_appended_part_in_another_encoding_stops_the_command() {
         let (plain, wide) = (text.as_bytes(), &*utf16(text));
         for parts in [[plain, wide], [plain, &wide[2..]], [wide, plain], [plain, &gzip(plain)]] {
             let (ran, stored) = store("record", &[], &parts.concat());
-            ran.fails(1, &["is the first"]);
+            ran.fails(1, &["is the first", "in one encoding", "instead of skipping it"]);
             assert_eq!(stored, "{\"a\":1}\n");
         }
     }
