@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::strandline;
 
-/// Creates the stream `shop`, a node that reports the returned health, and a node of the earlier release.
+/// Creates the stream `shop`, a node that reports the returned health, and a node that reports no health.
 async fn start(servers: &Servers) -> (jetstream::Context, watch::Sender<Health>) {
     let settings = NatsSettings { monitors: servers.monitors(), ..NatsSettings::default() };
     open(&servers.addresses(), connect_options(), "shop", &settings).await.unwrap();

@@ -21,15 +21,15 @@
 //!   index and conditions already handle it. A table of request ids would need its own file, log record and
 //!   recovery.
 //! - **A cluster names a position by a digest of its event.** The alternative is one history for all nodes. But
-//!   that history would have to survive trims of the log, and older nodes would have to read it. Clients of a
+//!   that history would have to survive trims of the log. Clients of a
 //!   single server use digests for their cached states too. So they notice if another tool has replaced the
 //!   files of the server with an older copy. A directory checks a digest with the same lookup, and continues
 //!   with its own position of that event (`io/src/journal/read/digests.rs`).
 //!
 //! # Named followers
 //!
-//! - **A follower is a client.** Its checkpoints are ordinary events under a condition, so backups, restores,
-//!   clusters and older servers need nothing new. The subscriptions of a bus do not fit: they lack tags, the
+//! - **A follower is a client.** Its checkpoints are ordinary events under a condition, so backups, restores
+//!   and clusters need nothing new. The subscriptions of a bus do not fit: they lack tags, the
 //!   newest connection evicts the holder, and a plain directory has no bus.
 //! - **Its steps are async functions of the core,** over a trait with reads, appends and waits
 //!   (`named/store.rs`). Rust awaits them. Python polls them, and performs each call that they post. So both

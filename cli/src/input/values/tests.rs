@@ -213,8 +213,14 @@ fn the_nul_bytes_of_a_crash_do_not_make_an_input_binary() {
 fn the_cut_end_of_compressed_input_is_not_a_value() {
     let whole = gzip(b"1\n23");
     let cut = &whole[..whole.len() - 4];
-    assert_eq!(parts(cut, PLAIN), "1=1 the gzip data ends too early; get a complete copy");
-    assert_eq!(parts(cut, SALVAGE), "1=1 ?23 the gzip data ends too early; get a complete copy");
+    assert_eq!(
+        parts(cut, PLAIN),
+        "1=1 the gzip data ends too early, or other bytes follow it; check it with `gzip -t`, and get a complete copy"
+    );
+    assert_eq!(
+        parts(cut, SALVAGE),
+        "1=1 ?23 the gzip data ends too early, or other bytes follow it; check it with `gzip -t`, and get a complete copy"
+    );
 }
 
 #[test]
