@@ -102,8 +102,9 @@ fn binary_data_is_refused_as_a_whole() {
         ];
         for (command, flags) in commands {
             let (ran, stored) = store(command, flags, input);
-            ran.fails(1, &["line 1", "begins with binary data, `", "expected JSON in UTF-8"]);
-            assert_eq!(stored, "", "{command} {flags:?}");
+            let words = ["line 1", "begins with binary data, `", "expected JSON in UTF-8"];
+            assert!(words.iter().all(|word| ran.err.contains(word)), "{ran:?}");
+            assert_eq!((ran.code, &*stored), (1, ""), "{command} {flags:?}");
         }
     }
 }

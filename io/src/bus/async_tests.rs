@@ -230,7 +230,7 @@ fn a_worker_builds_a_missing_index_and_collects_a_selection() {
     let open =
         || Journal::open_with(&Directory::on(disk.clone()), EVENT_JOURNAL, Config::default()).unwrap().0;
     let journal: Journal<EventFraming> = open();
-    journal.append_all([draft(b"old"); 2_048]).unwrap();
+    journal.append_all(vec![draft(b"old"); 2_048]).unwrap();
     drop(journal);
     let journal = open();
     let (events, unchanged) =

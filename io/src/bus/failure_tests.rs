@@ -155,7 +155,7 @@ fn a_corrupt_event_becomes_a_gap() {
     let mut settings = BusSettings::default();
     settings.bus.replay_events_max = 5_000;
     let bus = open_with(&disk, settings.clone());
-    bus.publish_all([draft(&[b'x'; 1_000]); 3_000]).unwrap();
+    bus.publish_all(vec![draft(&[b'x'; 1_000]); 3_000]).unwrap();
     bus.close().unwrap();
     let bus = open_with(&disk, settings);
     let place = bus.events().view().first_match(&Filter::all(), Seq::new(500), Seq::new(501)).unwrap();
