@@ -80,7 +80,11 @@ fn assert_whole(place: &Place, directory: &str) {
         for subscription in
             expected[0].get_mut("subscriptions").and_then(Value::as_array_mut).into_iter().flatten()
         {
-            subscription.as_object_mut().unwrap().retain(|name, _| name != "since" && name != "lag_bytes");
+            let members = subscription.as_object_mut().unwrap();
+            members.retain(|name, _| name != "since" && name != "lag_bytes");
+            if let Some(number) = members.remove("pointer") {
+                members.insert("acknowledged".into(), number);
+            }
         }
         assert_eq!(found.len(), expected.len(), "{command}");
         for (found, expected) in found.iter().zip(&expected) {
