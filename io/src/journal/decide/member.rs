@@ -208,9 +208,7 @@ impl<S: Clone + Send + Sync + 'static> AnyState for TypedState<S> {
         if !frames.is_empty() {
             self.slot.change(value, |value| {
                 for (count, frame) in (1..).zip(frames) {
-                    let event = OwnedEvent { frame };
-                    (self.kind.fold)(value, &event)
-                        .map_err(|error| DecideError::Fold { seq: event.seq(), error })?;
+                    (self.kind.fold)(value, OwnedEvent { frame })?;
                     progress(count);
                 }
                 Ok::<_, DecideError>(())

@@ -7,10 +7,11 @@ use std::sync::{Arc, Weak};
 use strandline_core::storage::{Position, Query};
 
 use super::cache::{Cache, Key, Slot, Start};
+use crate::journal::error::DecideError;
 use crate::journal::read::record_iter::OwnedEvent;
 use crate::sync::{Locked as _, Mutex};
 
-type Fold<S> = dyn Fn(&mut S, &OwnedEvent) -> Result<(), Box<dyn Error + Send + Sync>> + Send + Sync;
+type Fold<S> = dyn Fn(&mut S, OwnedEvent) -> Result<(), DecideError> + Send + Sync;
 
 /// One kind of state, such as the balance of an account: how to compute it from events, and a cache of the results.
 /// [`EventStore`](crate::EventStore) has an example.
@@ -42,9 +43,17 @@ impl<S: Clone + Send + Sync + 'static> States<S> {
         initial: S,
         fold: impl Fn(&mut S, &OwnedEvent) -> Result<(), Box<dyn Error + Send + Sync>> + Send + Sync + 'static,
     ) -> Self {
+        let lending = move |value: &mut S, event: OwnedEvent| {
+            fold(value, &event).map_err(|error| DecideError::Fold { seq: event.seq(), error })
+        };
+        Self::owning(capacity, initial, Box::new(lending))
+    }
+
+    /// Works like [`new`](Self::new), with a fold that can keep an event without a clone.
+    pub(super) fn owning(capacity: usize, initial: S, fold: Box<Fold<S>>) -> Self {
         let initial = Start::new(initial, Position::START, None);
         let cache = Mutex::new(Cache::new());
-        Self { kind: Arc::new(Kind { fold: Box::new(fold), initial, capacity, cache }) }
+        Self { kind: Arc::new(Kind { fold, initial, capacity, cache }) }
     }
 
     /// Names the state that results from the events that match a query. This reads nothing yet.

@@ -19,7 +19,7 @@ use crate::threads::effort::Effort;
 use crate::threads::fork::empty_view;
 
 /// Folds and feeds get their events in parts of about this size.
-pub(super) const PART_BYTES: usize = 256 * 1024;
+pub(in crate::journal) const PART_BYTES: usize = 256 * 1024;
 
 /// An iterator over the events that match a filter, oldest first. [`Journal::select`] and
 /// [`Journal::matching`] create it.
@@ -194,14 +194,14 @@ impl Selection {
     }
 
     /// Returns the frames of the first events, and whether these are all.
-    pub(crate) fn first_frames(self) -> Result<(Vec<Bytes>, bool), ReadError> {
+    pub(crate) fn first_frames(self, part_bytes: usize) -> Result<(Vec<Bytes>, bool), ReadError> {
         let mut frames = Vec::new();
         let mut bytes = 0;
         for event in self {
             let frame = event?.frame;
             bytes += frame.len();
             frames.push(frame);
-            if bytes >= PART_BYTES {
+            if bytes >= part_bytes {
                 return Ok((frames, false));
             }
         }
