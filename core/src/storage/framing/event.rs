@@ -202,7 +202,7 @@ impl Framing for EventFraming {
         if draft.tags.is_erased() && !draft.payload.is_empty() {
             return Err(DraftError::CopyOfErased);
         }
-        let draft = as_stored(draft);
+        let payload = stored_payload(&draft);
         let max = payload_bytes_max.min(PAYLOAD_BYTES_MAX);
         if draft.domain == DOMAIN_MARK {
             return Err(DraftError::DomainReserved);
@@ -210,14 +210,14 @@ impl Framing for EventFraming {
         check_label("type", draft.event_type, LABEL_BYTES_MAX)?;
         check_label("source", draft.source, LABEL_BYTES_MAX)?;
         if draft.event_type.starts_with(RESERVED_TYPES)
-            && draft != (EventDraft { timestamp: draft.timestamp, ..EventDraft::lost() })
+            && (EventDraft { payload, timestamp: None, ..draft }) != EventDraft::lost()
         {
             return Err(DraftError::TypeReserved);
         }
         draft.tags.check()?;
 
         // The tags count as payload, so that every frame fits into the room that a bus reserves.
-        let len = draft.payload.len() + draft.tags.as_stored().len();
+        let len = payload.len() + draft.tags.as_stored().len();
         if len > max {
             return Err(DraftError::PayloadTooLong { len, max });
         }
@@ -247,7 +247,7 @@ impl Framing for EventFraming {
 
         assert!(!tags.is_erased() || layout.has_erasures(), "an older version cannot show an erasure");
         let version = if tags.is_erased() { layout.version } else { layout.plain_version() };
-        let draft = as_stored(draft);
+        let payload = stored_payload(&draft);
         let tags = tags.as_stored();
 
         let start = out.len();
@@ -257,21 +257,21 @@ impl Framing for EventFraming {
         // `measure` has checked that every length fits its field.
         out.put_u16_le(u16::try_from(draft.event_type.len()).unwrap_or(u16::MAX));
         out.put_u16_le(u16::try_from(draft.source.len() + tags.len()).unwrap_or(u16::MAX));
-        out.put_u32_le(links.join(draft.payload.len()));
+        out.put_u32_le(links.join(payload.len()));
         out.put_u64_le(seq.get());
         out.put_i64_le(Self::time(draft, now).as_millis());
         out.put_u32_le(0);
         out.put_slice(draft.event_type.as_bytes());
         out.put_slice(draft.source.as_bytes());
         out.put_slice(tags.as_bytes());
-        out.put_slice(draft.payload);
+        out.put_slice(payload);
 
         let Some(frame) = out.get_mut(start..) else { return };
         let Some((header, body)) = frame.split_at_mut_checked(HEADER) else { return };
         let (fields, mut checksum) = header.split_at_mut(CHECKSUM_AT);
         checksum.put_u32_le(match (layout.version, layout.checksum) {
-            (1, Checksum::Castagnoli) => crc32c::crc32c(draft.payload),
-            (1, Checksum::IsoHdlc | Checksum::Undecided) => crc32fast::hash(draft.payload),
+            (1, Checksum::Castagnoli) => crc32c::crc32c(payload),
+            (1, Checksum::IsoHdlc | Checksum::Undecided) => crc32fast::hash(payload),
             _ => crc32c::crc32c_append(crc32c::crc32c(fields), body),
         });
     }
@@ -462,9 +462,9 @@ fn has_tags(frame: &[u8]) -> bool {
     matches!(frame.get(VERSION_AT), Some(&(TAGS_VERSION | TAGGED_ERASURE_VERSION)))
 }
 
-/// Puts the remains of an erased event in place of its payload.
-fn as_stored(draft: EventDraft<'_>) -> EventDraft<'_> {
-    EventDraft { payload: draft.tags.remains.unwrap_or(draft.payload), ..draft }
+/// Returns the payload, or the remains of an erased event in its place.
+fn stored_payload<'a>(draft: &EventDraft<'a>) -> &'a [u8] {
+    draft.tags.remains.unwrap_or(draft.payload)
 }
 
 /// The type and the tags of an event, not yet checked as UTF-8. Comparing them is much faster than decoding the event.

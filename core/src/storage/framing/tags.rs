@@ -42,17 +42,27 @@ pub struct Tags<'a> {
     stored: &'a str,
     /// For an erased event, its identity or no bytes.
     pub(super) remains: Option<&'a [u8]>,
-    /// Whether these are tags as a program reads them, and not [verbatim](Self::verbatim) ones.
-    is_shown: bool,
+    form: Form,
+}
+
+/// It fills a word, because copies of a draft are slow if the tags have padding.
+#[derive(Clone, Copy, Default)]
+#[repr(usize)]
+enum Form {
+    /// [All stored tags](Tags::verbatim).
+    #[default]
+    Verbatim,
+    /// The tags as a program reads them.
+    Shown,
 }
 
 impl<'a> Tags<'a> {
     /// The tags of an event that has none.
-    pub const NONE: Self = Self { stored: "", remains: None, is_shown: false };
+    pub const NONE: Self = Self { stored: "", remains: None, form: Form::Verbatim };
 
     /// Returns the tags of a decoded event. They are not parsed until a caller asks for them.
     pub(super) const fn read(stored: &'a str, remains: Option<&'a [u8]>) -> Self {
-        Self { stored, remains, is_shown: true }
+        Self { stored, remains, form: Form::Shown }
     }
 
     /// Iterates over the tags.
@@ -100,7 +110,10 @@ impl<'a> Tags<'a> {
     #[must_use]
     #[inline]
     pub fn as_stored(self) -> &'a str {
-        if self.is_shown { before_call(self.stored).unwrap_or(self.stored) } else { self.stored }
+        match self.form {
+            Form::Shown => before_call(self.stored).unwrap_or(self.stored),
+            Form::Verbatim => self.stored,
+        }
     }
 
     /// Reads the result of [`as_stored`](Self::as_stored). Returns `None` if it has text before the first tag.
@@ -112,14 +125,14 @@ impl<'a> Tags<'a> {
     /// server has added.
     #[must_use]
     pub const fn without_call(self) -> Self {
-        Self { is_shown: true, ..self }
+        Self { form: Form::Shown, ..self }
     }
 
     /// Returns all stored tags, for an index or an exact copy. They include the id of a request. With them, an append
     /// stores an erased event as erased, instead of refusing it.
     #[must_use]
     pub const fn verbatim(self) -> Self {
-        Self { is_shown: false, ..self }
+        Self { form: Form::Verbatim, ..self }
     }
 
     /// Checks that a program may append these tags.
@@ -134,7 +147,7 @@ impl<'a> Tags<'a> {
 
     /// Whether a program has copied these tags from an erased event. Not every way to a journal can carry the mark.
     const fn is_copy_of_erased(self) -> bool {
-        self.is_shown && self.is_erased()
+        matches!(self.form, Form::Shown) && self.is_erased()
     }
 
     #[inline]
@@ -291,7 +304,8 @@ impl OwnedDraft {
     /// Returns the tags.
     #[must_use]
     pub fn tags(&self) -> Tags<'_> {
-        Tags { stored: &self.tags, remains: self.remains.as_deref(), is_shown: self.is_copy_of_erased }
+        let form = if self.is_copy_of_erased { Form::Shown } else { Form::Verbatim };
+        Tags { stored: &self.tags, remains: self.remains.as_deref(), form }
     }
 
     /// Returns the length of the frame.
