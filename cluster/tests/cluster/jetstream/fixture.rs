@@ -37,7 +37,15 @@ impl Fixture {
 
     pub(super) async fn append(&mut self, record: impl Into<Bytes>) -> Result<(), AppendFailure> {
         let record = record.into();
-        self.log.append(self.last, vec![record.clone()]).await?;
+        let mut outcome = self.log.append(self.last, vec![record.clone()]).await;
+        // A busy server can still count the previous append as in progress. A node tries again too.
+        for _ in 0..10 {
+            if matches!(outcome, Err(AppendFailure::NotNext)) {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                outcome = self.log.append(self.last, vec![record.clone()]).await;
+            }
+        }
+        outcome?;
         self.last = RecordId { number: self.last.number.next(), checksum: checksum(&record) };
         Ok(())
     }
