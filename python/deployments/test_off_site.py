@@ -159,6 +159,41 @@ def test_the_scripts_follow_changed_settings(machine, monkeypatch):
     assert run("Recover") == 0
 
 
+def end_backups_with(code, folder, monkeypatch):
+    """Lets each `strandline backup` make its copy, and then exit with this code."""
+    wrapper = folder / "wrapper/strandline"
+    wrapper.parent.mkdir()
+    wrapper.write_text(f'#!/bin/sh -e\n"{shutil.which("strandline")}" "$@"\n[ "$1" != backup ] || exit {code}\n')
+    wrapper.chmod(0o755)
+    monkeypatch.setenv("PATH", str(wrapper.parent), prepend=os.pathsep)
+
+
+@pytest.mark.parametrize("command", ["off-site-upload", "off-site-upload quick", "off-site-forget --yes"])
+def test_a_node_that_may_be_behind_is_uploaded_but_fails_and_deletes_nothing(machine, tmp_path, monkeypatch, command):
+    monkeypatch.setenv("KEEP_VERIFIED", "--keep-last 1")
+    sell(machine / "data")
+    assert run("Set up") == 0
+    earlier = upload_at("2 days ago")
+    sell(machine / "data")
+    end_backups_with(3, tmp_path, monkeypatch)
+    failed = subprocess.run(command.split(), capture_output=True, text=True, check=False)
+    assert failed.returncode == 3
+    assert "is uploaded, but this cluster node is not known to be current" in failed.stderr
+    assert snapshots() > earlier
+    shutil.rmtree(machine)
+    assert run("Recover") == 0
+    assert counts(machine / "data") == [2, 2, 2]
+
+
+@pytest.mark.parametrize("code", [1, 2])
+def test_nothing_is_uploaded_after_any_other_failure_of_the_backup(machine, tmp_path, monkeypatch, code):
+    sell(machine / "data")
+    assert run("Set up") == 0
+    end_backups_with(code, tmp_path, monkeypatch)
+    assert run("Upload") == code
+    assert not snapshots()
+
+
 def test_no_snapshot_is_forgotten_if_the_repository_is_corrupt(machine, tmp_path, monkeypatch):
     monkeypatch.setenv("KEEP_VERIFIED", "--keep-last 1")
     sell(machine / "data", size=1 << 20)
