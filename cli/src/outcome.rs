@@ -24,6 +24,8 @@ pub(crate) enum Outcome {
     Sound,
     /// A problem that the command has already reported, or skipped input: exit code 1.
     Problem,
+    /// A backup of a node that is not known to have the newest events: exit code 3.
+    MayBeBehind,
 }
 
 impl Outcome {
@@ -43,7 +45,7 @@ impl Outcome {
     /// Returns the worse outcome.
     #[must_use]
     pub(crate) fn and(self, other: Self) -> Self {
-        if self == Self::Sound { other } else { self }
+        if self == Self::Sound || other == Self::Problem { other } else { self }
     }
 
     /// Returns this outcome, or the error that occurred while it was printed. A closed pipe is not an error
@@ -192,6 +194,7 @@ pub(crate) fn exit_code(outcome: Result<Outcome, Failure>) -> ExitCode {
     match outcome {
         Ok(Outcome::Sound) | Err(Failure::ReaderGone) => ExitCode::SUCCESS,
         Ok(Outcome::Problem) => ExitCode::from(1),
+        Ok(Outcome::MayBeBehind) => ExitCode::from(3),
         Err(Failure::Problem(error)) => {
             warn(one_line(&error));
             ExitCode::from(1)

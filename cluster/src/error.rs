@@ -47,9 +47,14 @@ pub enum ClusterOpenError {
     /// The directory may not use this log, or the file with its cluster cannot be used.
     #[error("{0}")]
     Membership(Box<str>),
+    /// A takeover has not found the log of the directory. The text describes where it was.
+    #[error(
+        "the stream of the directory is not on these servers; connect to {0}. If those servers are lost for good, run `strandline cluster takeover DIR --force --servers-lost`"
+    )]
+    OtherServers(Box<str>),
     /// The journal is longer than the log, and the log cannot get the rest.
     #[error(
-        "the log lacks number {number}, and this node cannot append it: {why}; stop all nodes, and delete the stream or choose a new name (`--cluster`). Then start this node, and give the others copies of its directory (`strandline backup`)"
+        "the log lacks number {number}, and this node cannot append it: {why}; stop all nodes, and delete the stream with `nats stream rm`. Then start all nodes, and give those that are refused copies of this directory (`strandline backup`)"
     )]
     #[non_exhaustive]
     CannotAppend {

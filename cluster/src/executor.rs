@@ -215,7 +215,7 @@ impl<E: Engine + Send + 'static> Executor<E> {
     fn repeat_answer(&self, applied: Applied) -> Outcome {
         let Applied { command, first_event, events: count, .. } = applied;
         let count = usize::try_from(count).unwrap_or(usize::MAX);
-        let recorded = match read_records(&self.session, SessionJournal::Events, first_event, count) {
+        let recorded = match read_records(self.session.reader(SessionJournal::Events, first_event), count) {
             Ok(recorded) if recorded.len() == count => recorded,
             _ => return Err(SubmitError::Trimmed { command }),
         };

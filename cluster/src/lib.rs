@@ -46,6 +46,7 @@
 mod alone;
 #[cfg(feature = "http")]
 mod bus;
+mod catch_up;
 mod clients;
 mod driver;
 mod error;
@@ -66,7 +67,8 @@ mod vitals;
 use std::sync::{Arc, Mutex};
 
 use strandline::session::SessionSettings;
-use strandline::{Directory, Disk, Engine, Seq};
+use strandline::tools::check_no_node;
+use strandline::{Directory, Disk, Engine};
 use strandline_core::cluster::SharedLog;
 use tokio::runtime::Runtime;
 
@@ -77,8 +79,6 @@ pub use alone::{LocalLog, NoNetwork};
 pub use bus::{EventTicket, ReplicatedBus};
 pub use clients::Ticket;
 pub use error::{ClusterOpenError, SubmitError};
-#[cfg(feature = "nats")]
-pub use membership::running_nodes;
 pub use network::{Labels, Network, Receiver};
 pub use session::{COMMAND_BYTES_MAX, ReplicatedSession};
 /// The state machines, and the interface of the shared log.
@@ -173,20 +173,20 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         std::any::TypeId::of::<L>() == std::any::TypeId::of::<LocalLog>()
     }
 
-    /// Connects a directory to the log and the other nodes, unless it belongs elsewhere. `end` is the end of its journal.
-    fn link(&self, disk: &Arc<dyn Disk>, end: Seq) -> Result<link::Link<L, N>, ClusterOpenError> {
-        let is_renamed = self.check_membership(&**disk, end)?;
-        let mut seat = Seat::open(&self.node, Arc::clone(disk))?;
-        if is_renamed {
-            seat.registrar.allow_new_name();
+    /// Connects a directory to the log and the other nodes.
+    fn link(&self, disk: &Arc<dyn Disk>) -> Result<link::Link<L, N>, ClusterOpenError> {
+        if Self::is_alone() {
+            check_no_node(&**disk).map_err(membership::refused)?;
         }
+        let seat = Seat::open(&self.node, Arc::clone(disk), self.network.address().unwrap_or_default())?;
         let cluster = self.clone();
         self.runtime.run(async move { link::Link::new(&cluster, seat) }).ok_or(ClusterOpenError::Closed)
     }
 
     /// Opens the session in this directory, or creates it. The first node of the cluster decides the setup.
     ///
-    /// Blocks until the log answers. If the log was lost, that takes until all nodes run. Up to `settings.unanswered_max` commands of this node wait for answers,
+    /// Blocks until the log answers. If the log was lost or restored, that takes until all nodes run, and a new node
+    /// needs a running one. Up to `settings.unanswered_max` commands of this node wait for answers,
     /// but never more than 10,000.
     ///
     /// # Errors
@@ -197,8 +197,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         setup: &[u8],
         settings: SessionSettings,
     ) -> Result<ReplicatedSession<E>, ClusterOpenError> {
-        let was_node = false;
         session::open(self, directory, setup, settings)
-            .inspect_err(|error| self.note_refusal(&**directory.disk(), was_node, error))
+            .inspect_err(|error| self.note_refusal(&**directory.disk(), error))
     }
 }

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use strandline::session::{Session, SessionJournal};
-use strandline::{Engine, ReadError, ReadStep, Seq};
+use strandline::{Engine, ReadError, ReadStep, Reader, RecordFraming, Seq};
 use strandline_core::cluster::{
-    Admitted, Beginning, Candidate, JoinError, LogEnd, LogUnavailable, Numbered, OwnCommands, PositionError,
-    SharedLog, Status, StoredSeat, begin_session_log, compare_commands, join_session, recall_commands,
+    Beginning, Candidate, JoinError, LogEnd, LogUnavailable, Numbered, OwnCommands, PositionError, SharedLog,
+    Status, StoredSeat, begin_session_log, compare_commands, join_session, recall_commands,
 };
 
 use crate::error::ClusterOpenError;
-use crate::link::{Attempt, Link};
+use crate::link::{Attempt, Entry, Link};
 use crate::network::{Network, read_label};
 
 /// The session of this node.
@@ -29,17 +29,24 @@ impl<E: Engine + Send + 'static> LocalSession<'_, E> {
         log: &impl SharedLog,
         network: &impl Network,
         stored_seat: StoredSeat,
-    ) -> Result<(LogEnd, Admitted), ClusterOpenError> {
-        let end = join_session(log, &self).await.map_err(about_commands)?;
+    ) -> Result<Entry<LogEnd>, ClusterOpenError> {
         let label = read_label(network).await.map_err(PositionError::from)?;
-        let candidate = Candidate {
+        let mut candidate = Candidate {
             stored_seat: &stored_seat,
             label: label.as_ref(),
-            position: end.position,
+            position: Seq::ZERO,
             is_from_other_log: false,
         };
-        let admitted = candidate.admit_session(log, &self).await.map_err(about_commands)?;
-        Ok((end, admitted))
+        let found = async {
+            let end = join_session(log, &self).await?;
+            candidate.position = end.position;
+            let admitted = candidate.admit_session(log, &self).await?;
+            Ok(Entry { found: end, admitted, identity: None })
+        };
+        match found.await {
+            Ok(entry) => Ok(entry),
+            Err(error) => Err(about_commands(candidate.explain(log, error).await)),
+        }
     }
 
     /// Reads commands that the log lacks.
@@ -61,11 +68,11 @@ impl<E: Engine + Send + 'static> OwnCommands for LocalSession<'_, E> {
     }
 
     fn read(&self, from: Seq, count: usize) -> Result<Vec<Bytes>, ReadError> {
-        read_records(self.0, SessionJournal::Input, from, count)
+        read_records(self.0.reader(SessionJournal::Input, from), count)
     }
 }
 
-fn about_commands(error: JoinError) -> ClusterOpenError {
+pub(crate) fn about_commands(error: JoinError) -> ClusterOpenError {
     match error {
         JoinError::Differs(number) => ClusterOpenError::Differs { what: "command", number },
         error => error.into(),
@@ -74,13 +81,7 @@ fn about_commands(error: JoinError) -> ClusterOpenError {
 
 /// Reads up to `count` records of a journal. Returns fewer if the journal ends before, or if they were
 /// trimmed.
-pub(crate) fn read_records<E: Engine + Send + 'static>(
-    session: &Session<Numbered<E>>,
-    journal: SessionJournal,
-    from: Seq,
-    count: usize,
-) -> Result<Vec<Bytes>, ReadError> {
-    let mut reader = session.reader(journal, from);
+pub(crate) fn read_records(mut reader: Reader<RecordFraming>, count: usize) -> Result<Vec<Bytes>, ReadError> {
     let mut records = Vec::new();
     while records.len() < count {
         let ReadStep::Records(batch) = reader.next_batch(Some(Duration::ZERO))? else { break };
@@ -116,7 +117,7 @@ pub(crate) async fn rejoin<E: Engine + Send + 'static, L: SharedLog, N: Network>
     link: &mut Link<L, N>,
     session: &Session<Numbered<E>>,
     replaces: bool,
-    mut status: impl FnMut() -> Option<Status>,
+    status: impl FnMut() -> Option<Status>,
 ) -> Result<LogEnd, ClusterOpenError> {
     let log = &link.log.clone();
     let network = &link.network.clone();
@@ -125,9 +126,5 @@ pub(crate) async fn rejoin<E: Engine + Send + 'static, L: SharedLog, N: Network>
         begin(log, Some(session), setup, first, replaces).await?;
         LocalSession(session).find_in(log, network, stored_seat).await
     };
-    let (end, admitted) = link.search(find, &mut status).await?;
-    if !link.is_alone {
-        link.enter(admitted, None, status).await?;
-    }
-    Ok(end)
+    link.join(find, status).await
 }

@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use strandline_core::cluster::{ClusterAddress, Label, LogConnection, LogLabel, LogUnavailable, OtherLog};
+use strandline_core::cluster::{ClusterAddress, Label, LogConnection, LogLabel, LogUnavailable};
 use strandline_core::remote::StoreIdentity;
-use strandline_core::storage::HistoryId;
 
 /// Sends messages to all other nodes. Messages may get lost, or arrive late or twice.
 pub trait Network: Clone + Send + Sync + 'static {
@@ -27,13 +26,13 @@ pub trait Network: Clone + Send + Sync + 'static {
         None
     }
 
-    /// Returns the labels of the logs on the same servers. Without them, the nodes state no identity.
+    /// Returns the labels of the log. Without them, the nodes state no identity.
     fn labels(&self) -> Option<&dyn Labels> {
         None
     }
 }
 
-/// What the servers of a log keep beside it, and beside their other logs.
+/// What the servers of a log keep beside it.
 pub trait Labels: Sync {
     /// Returns the label of this cluster's log.
     fn read(&self) -> BoxFuture<'_, Result<LogLabel, LogUnavailable>>;
@@ -41,17 +40,14 @@ pub trait Labels: Sync {
     /// Stores the identity of this cluster's log.
     fn write(&self, identity: StoreIdentity) -> BoxFuture<'_, Result<(), LogUnavailable>>;
 
-    /// Returns the register and the mark of this cluster's log.
+    /// Returns the register of this cluster's log.
     fn read_register(&self) -> BoxFuture<'_, Result<Label, LogUnavailable>>;
 
-    /// Stores them, together with what another node has added meanwhile.
+    /// Stores it, together with what another node has added meanwhile.
     fn write_register(&self, label: Label) -> BoxFuture<'_, Result<(), LogUnavailable>>;
 
     /// Whether the servers say that this cluster has no log.
     fn is_deleted(&self) -> BoxFuture<'_, bool>;
-
-    /// Returns the other logs that are known to have this store.
-    fn others_with(&self, store: HistoryId) -> BoxFuture<'_, Vec<OtherLog>>;
 }
 
 /// Returns the label of the log, if its servers can keep one.
@@ -61,8 +57,8 @@ pub(crate) async fn read_label(network: &impl Network) -> Result<Option<Label>, 
 }
 
 /// Writes the label of the log. The nodes work without it, so a failure is only logged.
-pub(crate) async fn write_label(network: &impl Network, label: Option<Label>) -> bool {
-    let Some((labels, label)) = network.labels().zip(label) else { return true };
+pub(crate) async fn write_label(network: &impl Network, label: Label) -> bool {
+    let Some(labels) = network.labels() else { return true };
     let written = labels.write_register(label).await;
     if let Err(error) = &written {
         tracing::warn!("the roster cannot be kept with the stream: {}; check the permissions", error.0);

@@ -1,39 +1,68 @@
 //! Stores in the directory of a node what its [`Registrar`] decides.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use strandline::tools::{read_stored_seat, replace_membership, write_membership, write_stored_seat};
+use strandline::tools::{read_any_membership, replace_membership, show_ready, write_membership};
 use strandline::{Disk, random_seed};
 use strandline_core::cluster::{ClusterAddress, Membership, Registrar};
 use strandline_core::remote::StoreIdentity;
+use tokio::task::spawn_blocking;
 
 use crate::error::ClusterOpenError;
 use crate::membership::refused;
 use crate::session::instance;
 
+/// The time between two signs that the node is ready. A backup waits for one.
+const SHOW_READY_EVERY: Duration = Duration::from_millis(500);
+
 /// The register of a node, and the directory that keeps it.
 pub(crate) struct Seat {
     pub(crate) registrar: Registrar,
     disk: Arc<dyn Disk>,
+    /// The log that the node uses.
+    address: ClusterAddress,
+    /// The file, apart from the seat.
+    membership: Membership,
+    /// Whether the file lacks its address.
+    has_new_address: bool,
     /// Whether the last write has failed.
     is_failing: bool,
+    shown_ready: Option<Instant>,
 }
 
 impl Seat {
-    pub(crate) fn open(node: &str, disk: Arc<dyn Disk>) -> Result<Self, ClusterOpenError> {
-        let stored = read_stored_seat(&*disk).map_err(refused)?.unwrap_or_default();
+    pub(crate) fn open(
+        node: &str,
+        disk: Arc<dyn Disk>,
+        address: ClusterAddress,
+    ) -> Result<Self, ClusterOpenError> {
+        let mut membership =
+            read_any_membership(&*disk).map_err(refused)?.unwrap_or_else(Membership::outside);
+        let registrar = Registrar::new(node, &membership, &address, instance(), random_seed());
+        let has_new_address = membership.is_outside && membership.address != address;
+        if has_new_address {
+            // A takeover finds the log there, if the node never gets to join it.
+            membership.address = address.clone();
+        }
         Ok(Self {
-            registrar: Registrar::new(node, stored, instance(), random_seed()),
+            registrar,
             disk,
+            address,
+            membership,
+            has_new_address,
             is_failing: false,
+            shown_ready: None,
         })
     }
 
     /// Stores the seat and the register, if they have changed.
     pub(crate) fn store(&mut self) -> Result<(), String> {
-        if self.registrar.is_unstored() {
-            write_stored_seat(&*self.disk, self.registrar.stored_seat())?;
+        if self.registrar.is_unstored() || self.has_new_address {
+            self.membership.stored_seat = self.registrar.stored_seat().clone();
+            replace_membership(&*self.disk, &self.membership)?;
             self.registrar.handle_stored();
+            self.has_new_address = false;
         }
         Ok(())
     }
@@ -49,21 +78,28 @@ impl Seat {
         self.is_failing = failure.is_some();
     }
 
-    /// Makes the directory that of a node in the log that it has joined.
-    pub(crate) fn adopt(
-        &mut self,
-        address: Option<ClusterAddress>,
-        identity: Option<StoreIdentity>,
-    ) -> Result<(), ClusterOpenError> {
-        let mut membership = Membership::new(address.unwrap_or_default());
-        membership.lineage.identity = identity;
-        membership.stored_seat = self.registrar.stored_seat().clone();
-        match replace_membership(&*self.disk, &membership) {
+    /// Makes the directory that of a node in the log that it has joined. That ends the permission of a takeover.
+    pub(crate) fn adopt(&mut self, identity: Option<StoreIdentity>) -> Result<(), ClusterOpenError> {
+        self.membership = Membership::new(self.address.clone());
+        self.has_new_address = false;
+        self.membership.lineage.identity = identity;
+        self.membership.stored_seat = self.registrar.stored_seat().clone();
+        match replace_membership(&*self.disk, &self.membership) {
             Ok(()) => self.registrar.handle_stored(),
             Err(why) if self.registrar.must_store() => return Err(refused(why)),
             // A node with a full disk can restart.
-            Err(_) => write_membership(&*self.disk, &membership).map_err(refused)?,
+            Err(_) => write_membership(&*self.disk, &self.membership).map_err(refused)?,
         }
         Ok(())
+    }
+
+    /// Lets a backup of the directory know that the node is ready. Must be called in a task.
+    pub(crate) fn show_ready(&mut self) {
+        let is_due = self.shown_ready.is_none_or(|at| at.elapsed() >= SHOW_READY_EVERY);
+        if is_due && let Some(directory) = self.disk.location() {
+            self.shown_ready = Some(Instant::now());
+            // After a failure, a backup only reports its doubt.
+            spawn_blocking(move || _ = show_ready(&directory));
+        }
     }
 }

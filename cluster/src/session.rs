@@ -195,7 +195,7 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
         None => Setup { engine: Numbered::<E>::ID, setup }.encode(),
     };
 
-    let mut link = cluster.link(directory.disk(), next_command)?;
+    let mut link = cluster.link(directory.disk())?;
     let was_node =
         !Cluster::<L, N>::is_alone() && matches!(read_membership(&**directory.disk()), Ok(Some(_)));
     let status =

@@ -4,20 +4,23 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use strandline::maintenance::Target;
-use strandline::tools::{
-    inspect_on, manifest_of, observe_log, read_membership, read_stored_seat, write_stored_seat,
-};
-use strandline::{Directory, Disk, EventFraming, RecordFraming, ScanOptions, Seq, random_seed};
+use strandline::tools::{inspect_on, is_backup, manifest_of, read_any_membership, replace_membership};
+use strandline::{Directory, Disk, DraftError, EventFraming, RecordFraming, ScanOptions, Seq, random_seed};
 use strandline_core::base::Verify;
-use strandline_core::cluster::{Claim, Label, LogObservation, Report, SharedLog, StoredSeat, Takeover};
+use strandline_core::cluster::{
+    Claim, GivenUp, LogReader as _, LogUnavailable, PositionError, PreparedTakeover, Report, SharedLog,
+    Takeover,
+};
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
 use strandline_core::{Framing, JournalName};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::membership::refused;
-use crate::network::{Receiver as _, read_label, write_label};
+use crate::network::{Receiver as _, read_label};
 use crate::patient::Patient;
+use crate::vitals::DEADLINE;
 use crate::{Cluster, ClusterOpenError, Network};
 
 /// The time in which every running node reports several times.
@@ -31,157 +34,156 @@ pub struct TakenOver {
     pub end: Seq,
     /// Whether the log is closed now. Otherwise, it was lost.
     pub has_closed_log: bool,
-    /// The nodes that may have later events, which are given up. Always empty without force.
-    pub given_up: Vec<Box<str>>,
-}
-
-/// A stopped directory and its log, at one moment.
-struct Situation {
-    stored_seat: StoredSeat,
-    end: Seq,
-    is_session: bool,
-    is_forced: bool,
-    heard: Vec<Report>,
-    label: Option<Label>,
-}
-
-impl Situation {
-    fn takeover(&self) -> Takeover<'_> {
-        Takeover {
-            stored_seat: &self.stored_seat,
-            end: self.end,
-            is_session: self.is_session,
-            is_forced: self.is_forced,
-            heard: &self.heard,
-            label: self.label.as_ref(),
-            random: random_seed(),
-        }
-    }
+    /// What is known about the later events that are given up. Always `None` without force.
+    pub given_up: Option<GivenUp>,
 }
 
 impl<L: SharedLog, N: Network> Cluster<L, N> {
-    /// Makes the directory of a stopped node the only one that can continue the cluster. It can then run alone, be
+    /// Makes the directory of a stopped node the only one that can continue the cluster. Only then can it run alone, be
     /// erased, or begin another log without waiting for the other nodes.
     ///
-    /// All nodes must be stopped. A bus first gets the events that it lacks, and a session must have all commands. The
-    /// log is then closed, until this directory joins it again.
+    /// All nodes must be stopped. The directory first gets the events or commands that it lacks. The log is then closed,
+    /// until this directory joins it again. If the call is interrupted, repeat it.
     ///
-    /// `force` also accepts a lost log, and one that another directory has closed. **That gives up the events that
-    /// only other directories have,** so first start all nodes that survive.
+    /// `force` also accepts a copy, a lost or restored log, and one that another directory has closed. **That gives up the
+    /// events that only other directories have,** so first start all nodes that survive.
     ///
     /// # Errors
     /// Returns a [`ClusterOpenError`] with the reason and the next step. With force, a running node that has more
     /// events is such a reason.
     pub fn take_over(&self, directory: &Directory, force: bool) -> Result<TakenOver, ClusterOpenError> {
-        let disk = directory.disk();
-        let mut situation = read_directory(disk, force)?;
-        situation.heard = self.on_runtime(async |cluster| Ok(listen(&cluster.network).await))?;
-        if self.on_runtime(async |cluster| cluster.is_log_lost().await)? {
-            self.check_log_is_nowhere(&**disk)?;
-            let (claim, given_up) = situation.takeover().of_lost_log().map_err(refused)?;
-            write_stored_seat(&**disk, &claim.stored_seat).map_err(refused)?;
-            return Ok(TakenOver { end: situation.end, has_closed_log: false, given_up });
-        }
-
-        let is_session = situation.is_session;
-        write_stored_seat(&**disk, &situation.stored_seat).map_err(refused)?;
-        let given_up = self.on_runtime(async move |cluster| {
-            situation.label = read_label(&cluster.network).await.map_err(|error| error.to_string())?;
-            situation.takeover().prepare(&Patient(cluster.log.clone())).await
-        })?;
-        if !is_session {
-            self.catch_up(directory)?;
-        }
-
-        let mut situation = read_directory(disk, force)?;
-        let end = situation.end;
-        let Claim { stored_seat, label } = self.on_runtime(async move |cluster| {
-            situation.label = read_label(&cluster.network).await.map_err(|error| error.to_string())?;
-            situation.takeover().close(&Patient(cluster.log.clone())).await
-        })?;
-        write_stored_seat(&**disk, &stored_seat).map_err(refused)?;
-        if !self.on_runtime(async |cluster| Ok(write_label(&cluster.network, label).await))? {
-            return Err(refused(
-                "the stream is closed, but its metadata cannot be written, so another directory could still run alone; check the permissions of the NATS user, and run this command again".into(),
-            ));
-        }
-        Ok(TakenOver { end, has_closed_log: true, given_up: Vec::from_iter(given_up) })
+        let takeover = read_directory(directory, &self.node, force)?;
+        let cluster = self.clone();
+        let directory = directory.clone();
+        // Without optimisation, the copies of this large future would overflow the stack.
+        let steps = Box::pin(async move { cluster.take_over_log(&directory, takeover).await });
+        self.runtime.run(steps).ok_or(ClusterOpenError::Closed)?
     }
 
-    fn on_runtime<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
+    async fn take_over_log(
         &self,
-        work: impl FnOnce(Self) -> F,
-    ) -> Result<T, ClusterOpenError> {
-        self.runtime.run(work(self.clone())).ok_or(ClusterOpenError::Closed)?.map_err(refused)
+        directory: &Directory,
+        mut takeover: Takeover,
+    ) -> Result<TakenOver, ClusterOpenError> {
+        let log = Patient(self.log.clone());
+        let is_session = takeover.is_session;
+        takeover.heard = listen(&self.network).await;
+        let is_lost = self.is_log_lost().await.map_err(PositionError::from)?;
+        let label =
+            if is_lost { None } else { read_label(&self.network).await.map_err(PositionError::from)? };
+        if takeover.is_elsewhere(&self.network.address().unwrap_or_default(), label.as_ref()) {
+            return Err(ClusterOpenError::OtherServers(takeover.membership.address.to_string().into()));
+        }
+        if is_lost {
+            return claim_lost_log(directory, takeover);
+        }
+
+        let mut prepared = takeover.prepare(&log, label.as_ref()).await.map_err(refused)?;
+        match (prepared.must_catch_up(), is_session) {
+            (false, _) => store_prepared(directory, &mut prepared),
+            (true, true) => Box::pin(crate::catch_up::catch_up_session(&log, directory, &mut prepared)).await,
+            (true, false) => Box::pin(self.catch_up_bus(directory, &mut prepared)).await,
+        }
+        .map_err(cannot_catch_up)?;
+
+        let end = end_of(directory, is_session)?;
+        let Claim { membership, given_up } = prepared.close(&log, end).await.map_err(refused)?;
+        replace_membership(&**directory.disk(), &membership).map_err(refused)?;
+        Ok(TakenOver { end, has_closed_log: true, given_up })
     }
 
-    async fn is_log_lost(&self) -> Result<bool, String> {
+    async fn is_log_lost(&self) -> Result<bool, LogUnavailable> {
         if let Some(labels) = self.network.labels()
             && labels.is_deleted().await
         {
             return Ok(true);
         }
-        let last = Patient(self.log.clone()).last().await.map_err(|error| error.to_string())?;
-        Ok(last == Seq::ZERO)
+        Ok(Patient(self.log.clone()).last().await? == Seq::ZERO)
     }
 
-    /// Refuses a takeover that has only asked the wrong servers for the log.
-    fn check_log_is_nowhere(&self, disk: &dyn Disk) -> Result<(), ClusterOpenError> {
-        let Some(stored) = read_membership(disk).map_err(refused)? else { return Ok(()) };
-        let LogObservation::Found(_) = observe_log(&stored) else { return Ok(()) };
-        Err(refused(format!(
-            "the stream `{}` is not on these servers, but still exists on those of the directory; pass `--servers {}`, with the login of the nodes",
-            stored.address.name.escape_debug(),
-            stored.address.servers.join(",")
-        )))
-    }
-
-    /// Runs a bus as a node until it has all events and changes of the log.
-    #[cfg(feature = "http")]
-    fn catch_up(&self, directory: &Directory) -> Result<(), ClusterOpenError> {
-        use strandline::bus::{BusSettings, EventBus};
-        use strandline_core::cluster::Condition;
-        use strandline_core::directory::LimitsFrom;
-
-        let mut settings = BusSettings::keep_all();
-        settings.events.verify = Verify::Quick;
-        let (bus, _) =
-            EventBus::open_limited(directory, settings, LimitsFrom::Maintenance).map_err(unusable)?;
-        let node = self.bus(bus.clone())?;
-        while node.health().condition == Condition::CatchingUp {
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        if let Some(why) = node.health().trouble() {
-            return Err(refused(format!("the directory cannot catch up: {why}")));
-        }
-        drop(node);
-        bus.close().map_err(unusable)
-    }
-
-    /// Without the feature, the directory of a bus must already have all events.
     #[cfg(not(feature = "http"))]
-    fn catch_up(&self, _: &Directory) -> Result<(), ClusterOpenError> {
-        Ok(())
+    async fn catch_up_bus(&self, _: &Directory, _: &mut PreparedTakeover) -> Result<(), ClusterOpenError> {
+        Err(refused("this program lacks the feature `http` of `strandline-cluster`".into()))
     }
 }
 
-fn read_directory(disk: &Arc<dyn Disk>, is_forced: bool) -> Result<Situation, ClusterOpenError> {
-    let no_node = || {
-        refused("the directory belongs to no cluster; pass that of a node, or a restored copy of one".into())
-    };
-    let mut stored_seat = read_stored_seat(&**disk).map_err(refused)?.ok_or_else(no_node)?;
-    stored_seat.take_seat(random_seed());
-
-    let input = JournalName::own(INPUT);
-    let is_session = manifest_of(&**disk, &input).is_some_and(|manifest| manifest.is_session);
-    let end = match is_session {
-        true => end_of::<RecordFraming>(disk, input)?,
-        false => end_of::<EventFraming>(disk, JournalName::own(EVENT_JOURNAL))?,
-    };
-    Ok(Situation { stored_seat, end, is_session, is_forced, heard: Vec::new(), label: None })
+/// Takes over by force, although no server of the log answers.
+#[cfg(feature = "nats")]
+pub(crate) fn take_over_lost_log(directory: &Directory, node: &str) -> Result<TakenOver, ClusterOpenError> {
+    let is_forced = true;
+    claim_lost_log(directory, read_directory(directory, node, is_forced)?)
 }
 
-fn end_of<F: Framing>(disk: &Arc<dyn Disk>, journal: JournalName) -> Result<Seq, ClusterOpenError> {
+fn claim_lost_log(directory: &Directory, takeover: Takeover) -> Result<TakenOver, ClusterOpenError> {
+    let end = end_of(directory, takeover.is_session)?;
+    let Claim { membership, given_up } = takeover.of_lost_log(end).map_err(refused)?;
+    replace_membership(&**directory.disk(), &membership).map_err(refused)?;
+    Ok(TakenOver { end, has_closed_log: false, given_up })
+}
+
+pub(crate) fn store_prepared(
+    directory: &Directory,
+    prepared: &mut PreparedTakeover,
+) -> Result<(), ClusterOpenError> {
+    replace_membership(&**directory.disk(), prepared.membership()).map_err(refused)
+}
+
+/// Passes the records after `after` to `record`, up to the one that the takeover follows. `record` may block.
+pub(crate) async fn read_log(
+    log: &impl SharedLog,
+    mut after: Seq,
+    prepared: &PreparedTakeover,
+    mut record: impl FnMut(Seq, Bytes) -> Result<(), ClusterOpenError>,
+) -> Result<(), ClusterOpenError> {
+    let mut reader = log.read(after.next());
+    while after < prepared.log_end().position {
+        let next =
+            timeout(DEADLINE, reader.next()).await.unwrap_or_else(|late| Err(LogUnavailable::new(&late)));
+        let (position, bytes) = next.map_err(PositionError::from)?;
+        tokio::task::block_in_place(|| record(position, bytes))?;
+        after = position;
+    }
+    Ok(())
+}
+
+fn cannot_catch_up(error: ClusterOpenError) -> ClusterOpenError {
+    let advice = match error {
+        ClusterOpenError::Session(_) => "Correct that, and repeat this command",
+        ClusterOpenError::Position(PositionError::Unavailable(_)) => "Then repeat this command",
+        _ => {
+            "Take over with another directory instead. If this is the last one, and you give up the events of the stream, delete it with `nats stream rm`, and repeat this command with `--force`"
+        }
+    };
+    refused(format!("nothing was closed, because the directory cannot catch up: {error}. {advice}"))
+}
+
+fn read_directory(directory: &Directory, node: &str, is_forced: bool) -> Result<Takeover, ClusterOpenError> {
+    let disk = &**directory.disk();
+    if is_backup(disk) {
+        return Err(refused(DraftError::Backup.to_string()));
+    }
+    let membership = read_any_membership(disk).map_err(refused)?.ok_or_else(|| {
+        refused("the directory belongs to no cluster; pass that of a node, or a restored copy of one".into())
+    })?;
+    let is_session = manifest_of(disk, &JournalName::own(INPUT)).is_some_and(|manifest| manifest.is_session);
+    Ok(Takeover {
+        membership,
+        node: node.into(),
+        is_session,
+        is_forced,
+        heard: Vec::new(),
+        random: random_seed(),
+    })
+}
+
+fn end_of(directory: &Directory, is_session: bool) -> Result<Seq, ClusterOpenError> {
+    match is_session {
+        true => end_of_journal::<RecordFraming>(directory.disk(), JournalName::own(INPUT)),
+        false => end_of_journal::<EventFraming>(directory.disk(), JournalName::own(EVENT_JOURNAL)),
+    }
+}
+
+fn end_of_journal<F: Framing>(disk: &Arc<dyn Disk>, journal: JournalName) -> Result<Seq, ClusterOpenError> {
     let options = ScanOptions { verify: Verify::Quick, ..ScanOptions::default() };
     let inspection =
         inspect_on::<F>(Arc::clone(disk), Target::Journal(journal), options).map_err(unusable)?;
@@ -189,7 +191,7 @@ fn end_of<F: Framing>(disk: &Arc<dyn Disk>, journal: JournalName) -> Result<Seq,
     Ok(inspection.report.end)
 }
 
-fn unusable(error: impl Error + Send + Sync + 'static) -> ClusterOpenError {
+pub(crate) fn unusable(error: impl Error + Send + Sync + 'static) -> ClusterOpenError {
     ClusterOpenError::Session(Box::new(error))
 }
 

@@ -207,7 +207,7 @@
       <field name="id" id="2" type="uint64" offset="0"/>
       <!-- The first number that was given out in the epoch, or 0 if that is unknown. -->
       <field name="first" id="3" type="uint64" offset="8"/>
-      <!-- 0: a log. 1: a directory that continues the cluster alone. 2: any other directory. -->
+      <!-- 0: a log. 1: a directory that has taken over. 2: any other directory. -->
       <field name="origin" id="4" type="uint8" offset="16"/>
     </group>
     <!-- Of two entries for a seat, the one with the higher generation counts, and then the higher `retired`. -->
@@ -227,18 +227,24 @@
   </sbe:message>
   <!-- With its Register in hexadecimal digits, the metadata `strandline.register` of a stream. -->
   <sbe:message name="Mark" id="20" blockLength="16">
-    <!-- The log has at least the events or commands before this number. -->
+    <!-- Only 0.7.0 sets and reads these two fields. Later releases write 0. -->
     <field name="end" id="1" type="uint64" offset="0"/>
-    <!-- The seat that has closed the log, or 0. -->
     <field name="closedBy" id="2" type="uint64" offset="8"/>
   </sbe:message>
   <!-- Follows Features in the same message between nodes. Nothing stores it. -->
   <sbe:message name="Answer" id="21" blockLength="8">
-    <!-- The creation of the empty log for which the node waits, in microseconds. 1 if that is unknown, 0 if it waits for none. -->
+    <!-- The creation of the log for which the node waits, in microseconds. 1 if that is unknown, 0 if it waits for none. -->
     <field name="log" id="1" type="uint64" offset="0"/>
   </sbe:message>
   <!-- A record of the log, together with the empty Block or Events that follows it. Only this seat may append the next record. -->
   <sbe:message name="Closed" id="22" blockLength="8">
     <field name="seat" id="1" type="uint64" offset="0"/>
   </sbe:message>
+  <!-- Follows the Register of a StoredSeat. With it, a last epoch of origin 1 permits writes outside the log. 0.7.0 ignores it. -->
+  <sbe:message name="Served" id="23" blockLength="8">
+    <!-- The creation of the log that the directory has last served, in microseconds. 1 if that is unknown, 0 if there is none. -->
+    <field name="log" id="1" type="uint64" offset="0"/>
+  </sbe:message>
+  <!-- Can follow Served in the file of a membership. The directory has left its cluster for good, or has not joined yet. -->
+  <sbe:message name="Outside" id="24" blockLength="0"/>
 </sbe:messageSchema>

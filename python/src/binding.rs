@@ -6,7 +6,7 @@ use pyo3::prelude::*;
 use strandline::core::JournalName;
 use strandline::core::remote::{check_store, parse_store_id};
 use strandline::core::storage::HistoryId;
-use strandline::tools::{open_to_read, read_membership, store_id_of};
+use strandline::tools::{open_to_read, store_id_of};
 
 use crate::failure::{Failure, Kind};
 
@@ -17,13 +17,6 @@ pub fn check_store_id(path: PathBuf, name: &str, store_id: &str) -> Result<(), F
     let name = JournalName::parse(name).map_err(|error| Kind::ValueError.with(format!("name: {error}")))?;
     let found = open_to_read(&path).ok().and_then(|disk| store_id_of(&*disk, &name));
     check_store(expected, found).map_err(|refusal| Kind::Refused.with(refusal.at(&path.display()).message))
-}
-
-/// Returns the warning for a directory that can be written without its cluster.
-#[pyfunction]
-pub fn lone_warning(path: PathBuf) -> Option<String> {
-    let disk = strandline::disk::StdDisk::open(path).ok()?;
-    read_membership(&disk).ok()??.lone_warning()
 }
 
 pub fn parse(store_id: &str) -> Result<HistoryId, Failure> {

@@ -32,7 +32,7 @@ mod _native {
     use strandline::disk::StdDisk;
 
     #[pymodule_export]
-    use crate::binding::{check_store_id, lone_warning};
+    use crate::binding::check_store_id;
     use crate::calls::Calls;
     #[pymodule_export]
     use crate::client_state::{ClientState, Outage, parse_addresses};

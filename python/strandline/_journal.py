@@ -20,7 +20,7 @@ from ._gathering import TaskLine, ThreadLine
 from ._group import Call
 from ._loading import Slot
 from ._named import NamedFollower
-from ._native import PATIENCE_MS, check_store_id, lone_warning
+from ._native import PATIENCE_MS, check_store_id
 from ._places import load_fresh, turn_of
 from ._reading import Feed, Selection
 from ._server import addresses
@@ -101,8 +101,6 @@ def open(
             check_store_id(directory, name, store_id)
         if read_only:
             return Journal(ReadOnlyStore(directory, name, verify, seconds))
-        if warning := lone_warning(directory):
-            logging.getLogger("strandline").warning("%s: %s", directory, warning)
         return Journal(DirectoryStore(directory, name, shared, seconds, settings))
 
     if name != NAME:

@@ -9,16 +9,16 @@ use strandline::ReadStep;
 use strandline::bus::EVENT_JOURNAL;
 use strandline::maintenance::{BackupError, JournalBackup};
 use strandline::tools::{
-    CopyKind, CopyOutcome, CopyRequest, known_journals, manifest_of, observe_log, open_to_read,
-    read_membership, served_at,
+    CopyKind, CopyOutcome, CopyRequest, await_ready, check_no_node, is_backup, known_journals, manifest_of,
+    open_to_read,
 };
 use strandline_core::base::IoCause;
-use strandline_core::cluster::Membership;
 use strandline_core::directory::copy::Cut;
 use strandline_core::storage::{FramingKind, Verdict};
 use strandline_core::{EventFraming, Seq, Timestamp};
 
 use crate::input::filter_flags::ZoneFlag;
+use crate::input::running_server::is_locked;
 use crate::input::source::Source;
 use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
@@ -36,6 +36,9 @@ use crate::output::terminal::print_json;
 ///
 /// After `erase`, each update erases the same payloads in the backup. The exit code is 1 while files that only
 /// the backup has may still have them.
+///
+/// The directory of a cluster is copied in any state. The exit code is 3 if the copy may lack the newest events,
+/// because no ready node runs on the directory, and it has not taken over.
 ///
 /// By default, an update also verifies all other records in both directories. With `--verify quick` or `tail`,
 /// it compares only the ends of the older segments that the backup already has. It then neither notices nor
@@ -98,35 +101,24 @@ struct JournalLine<'a> {
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let mut request = CopyRequest::new(CopyKind::Backup);
     request.verify = flags.verify.into();
-    // A node that is ready has all events that the stream had before the copy began.
-    let node = membership_of(&flags.directory).filter(|membership| membership.left_at.is_none());
-    let log = node.as_ref().map(observe_log);
+    // A node that is ready has all events that the stream had a moment ago, so this comes before the copy.
+    let may_be_behind = may_be_behind(&flags.directory);
     let outcome = copy(&request, &flags.directory, &flags.to)?;
-
-    let end = membership_of(&flags.to).and_then(|copy| copy.left_at);
-    let lacking = node.as_ref().zip(log).zip(end).and_then(|((node, log), end)| node.lacking_from(&log, end));
-    if let Some(lacking) = lacking {
-        warn(format_args!(
-            "{}: this node is behind its cluster, so the backup lacks at least the numbers from {} to {}; back up a node that is ready",
-            flags.directory.display(),
-            lacking.start,
-            lacking.end.previous()
-        ));
-    } else if node.is_some_and(|node| is_stopped_bus(&node, &flags.directory)) {
-        warn(format_args!(
-            "{}: `strandline serve` does not run this node, so the others may have newer events; back up a node that is ready",
-            flags.directory.display()
-        ));
+    if !may_be_behind {
+        return Ok(outcome);
     }
-    Ok(outcome)
+    warn(format_args!(
+        "{}: the backup was made, but no ready node runs on this directory, so its cluster may have newer events; back up a node that is ready",
+        flags.directory.display()
+    ));
+    Ok(outcome.and(Outcome::MayBeBehind))
 }
 
-fn is_stopped_bus(node: &Membership, path: &Path) -> bool {
-    node.lineage.identity.is_some() && served_at(path).is_none()
-}
-
-fn membership_of(path: &Path) -> Option<Membership> {
-    read_membership(&*open_to_read(path).ok()?).ok()?
+/// Whether the directory depends on its cluster for the newest events, and is not known to have them.
+fn may_be_behind(path: &Path) -> bool {
+    let is_of_cluster =
+        open_to_read(path).is_ok_and(|disk| !is_backup(&*disk) && check_no_node(&*disk).is_err());
+    is_of_cluster && !(is_locked(path) && await_ready(path))
 }
 
 pub(crate) fn restore(flags: &RestoreFlags) -> Result<Outcome, Failure> {

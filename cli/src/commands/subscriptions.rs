@@ -7,7 +7,7 @@ use serde::Serialize;
 use strandline::bus::BusConfig;
 use strandline_http::{FilterDescription, Gap, SubscriptionDescription, SubscriptionDocument};
 
-use crate::input::membership::{Writes, leave_cluster};
+use crate::input::membership::check_no_backup;
 use crate::input::offline_bus::{OfflineBus, open_to_maintain};
 use crate::input::running_server::BusAccess;
 use crate::outcome::{Failure, Outcome, warn};
@@ -74,7 +74,7 @@ fn remove(directory: &Path, name: &str) -> Result<Outcome, Failure> {
     match BusAccess::open(directory)? {
         BusAccess::Files(locked) => {
             let bus = open_to_maintain(&locked)?;
-            let _departure = leave_cluster(&locked, directory, bus.events(), Writes::Subscriptions)?;
+            check_no_backup(directory, bus.events())?;
             let removed = bus.remove(name);
             bus.close().map_err(Failure::problem)?;
             removed.map_err(Failure::problem)?;

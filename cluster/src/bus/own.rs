@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use strandline::bus::EventBus;
-use strandline::tools::{history_of, read_membership};
+use strandline::tools::{history_of, read_any_membership};
 use strandline::{ReadError, Seq, random_seed};
 use strandline_core::cluster::{Lineage, LogPlace, OwnBus, encode_in_batch};
 use strandline_core::store::erase::numbers_in_notice;
@@ -36,12 +36,12 @@ impl OwnBus for LocalBus<'_> {
     }
 
     fn left_at(&self) -> Option<Seq> {
-        let membership = read_membership(&**self.0.disk()).ok()?;
+        let membership = read_any_membership(&**self.0.disk()).ok()?;
         membership?.left_at
     }
 
     fn lineage_of_new_log(&self) -> Lineage {
-        let membership = read_membership(&**self.0.disk()).unwrap_or_default();
+        let membership = read_any_membership(&**self.0.disk()).unwrap_or_default();
         let own = membership.map(|membership| membership.lineage).unwrap_or_default();
         own.of_new_log(history_of(self.0), instance(), random_seed())
     }

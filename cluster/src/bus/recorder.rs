@@ -97,7 +97,7 @@ impl Recorder {
         }
     }
 
-    fn apply(&self, Work { steps, mut clients }: Work) -> Result<(), String> {
+    pub(super) fn apply(&self, Work { steps, mut clients }: Work) -> Result<(), String> {
         steps.iter().try_for_each(|step| match step {
             GroupStep::Changes(records) => self.apply_changes(records, &mut clients),
             GroupStep::Events(block) => self.with_space(|| self.record(block)),

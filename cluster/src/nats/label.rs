@@ -1,18 +1,12 @@
 //! Keeps the identity of a store and the register of its cluster in the metadata of the stream, where no trim removes them.
 
-use std::sync::Arc;
-
 use async_nats::jetstream::stream::Info;
 use futures_util::future::BoxFuture;
-use strandline::tools::other_logs;
-use strandline_core::Seq;
-use strandline_core::cluster::{Label, LogLabel, LogRecord, LogUnavailable, OtherLog};
+use strandline_core::cluster::{Label, LogLabel, LogUnavailable};
 use strandline_core::remote::StoreIdentity;
-use strandline_core::storage::HistoryId;
-use tokio::task::spawn_blocking;
 
 use super::NatsNetwork;
-use super::api::{ApiError, StreamApi};
+use super::api::ApiError;
 use crate::network::Labels;
 
 impl Labels for NatsNetwork {
@@ -49,29 +43,9 @@ impl Labels for NatsNetwork {
     fn is_deleted(&self) -> BoxFuture<'_, bool> {
         Box::pin(async { matches!(self.api.info().await, Err(ApiError::Deleted)) })
     }
-
-    fn others_with(&self, store: HistoryId) -> BoxFuture<'_, Vec<OtherLog>> {
-        Box::pin(async move {
-            let address = Arc::clone(&self.address);
-            let mut others = spawn_blocking(move || other_logs(&address, store)).await.unwrap_or_default();
-            for other in &mut others {
-                other.end = self.end_of(other).await;
-            }
-            others
-        })
-    }
 }
 
 pub(super) fn label_of(info: &Info) -> Label {
     let created = u64::try_from(info.created.unix_timestamp_nanos() / 1_000).unwrap_or_default();
     Label::parse(created, info.config.metadata.get(Label::KEY).map(String::as_str))
-}
-
-impl NatsNetwork {
-    /// Returns the end of the events in another log. The user of this node may lack the permission.
-    async fn end_of(&self, other: &OtherLog) -> Option<Seq> {
-        let api = StreamApi { name: other.name.as_str().into(), ..self.api.clone() };
-        let (_, record) = api.record(other.last_record).await.ok()?;
-        Some(LogRecord::decode(&record).ok()?.next_number())
-    }
 }

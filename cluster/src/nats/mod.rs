@@ -17,6 +17,7 @@ mod monitor;
 mod presence;
 mod reader;
 mod relay;
+mod takeover;
 mod watch;
 
 use std::sync::Arc;
@@ -41,9 +42,9 @@ use crate::{Background, Cluster};
 pub use error::NatsError;
 pub use log::JetStreamLog;
 pub use presence::NodeReport;
-pub use presence::running_nodes;
 pub use reader::JetStreamReader;
 pub use relay::{Relay, RelayedEvent};
+pub use takeover::{Force, take_over};
 pub use watch::{ClusterReport, ClusterView, inspect, trim, watch};
 
 /// The time after which a request to the server counts as failed.
@@ -151,29 +152,6 @@ pub async fn open(
     guard.warn_without_login();
     create::allow_batches(&api, info.config).await?;
     Ok((JetStreamLog::new(api, guard), network))
-}
-
-/// Connects to the cluster of a stopped directory for a takeover. Neither creates a stream, nor checks the servers.
-///
-/// # Errors
-/// Returns a [`NatsError`] if no server answers.
-pub fn attach(
-    servers: &str,
-    options: ConnectOptions,
-    stored: ClusterAddress,
-    node: &str,
-) -> Result<Cluster<JetStreamLog, NatsNetwork>, NatsError> {
-    let runtime = Background::new().map_err(NatsError::Thread)?;
-    let addresses = Addresses::parse(servers)?;
-    let opened = runtime.run(async move {
-        let api = StreamApi::connect(&addresses, options, &stored.name).await?;
-        let found = create::find(&api).await?;
-        let config = found.map(|info| info.config).unwrap_or_default();
-        let network = NatsNetwork::new(api.clone(), addresses, stored.monitors);
-        Ok((JetStreamLog::new(api.clone(), Guard::new(api, config, None)), network))
-    });
-    let (log, network) = opened.ok_or(NatsError::Closed)??;
-    Ok(Cluster::on(node, log, network, runtime))
 }
 
 fn stream_config(name: &str, settings: &NatsSettings) -> stream::Config {

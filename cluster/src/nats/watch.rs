@@ -1,8 +1,9 @@
 //! Watches a cluster from outside.
 
 use async_nats::{ConnectOptions, jetstream};
+use bytes::Bytes;
 use strandline_core::Seq;
-use strandline_core::cluster::{Label, LogRecord, Role, Status};
+use strandline_core::cluster::{LogRecord, Register, Role, Status, closer_of};
 
 use super::address::Addresses;
 use super::api::{ApiError, StreamApi, followers};
@@ -35,8 +36,8 @@ pub struct ClusterReport {
     pub servers: usize,
     /// The problems of the stream, each with its remedy.
     pub problems: Vec<String>,
-    /// The register in the stream's metadata.
-    pub label: Option<Label>,
+    /// The seats that the stream's metadata and the running nodes list.
+    pub register: Register,
 }
 
 /// Reports the health of the cluster `name`. Waits up to about three seconds for a server that is behind.
@@ -46,7 +47,7 @@ pub struct ClusterReport {
 pub async fn inspect(servers: &str, options: ConnectOptions, name: &str) -> Result<ClusterReport, NatsError> {
     let api = connect(servers, options, name).await?;
     let (observed, complete) = tokio::join!(observe(api.clone()), copies::complete_servers(&api));
-    let Observation { nodes, end, stream, .. } = observed?;
+    let Observation { nodes, end, stream, last_record, .. } = observed?;
     let is_complete = |peer: &jetstream::stream::PeerInfo| complete.contains(&peer.name);
     let (servers, mut problems) = match &stream {
         Ok(info) => {
@@ -60,7 +61,13 @@ pub async fn inspect(servers: &str, options: ConnectOptions, name: &str) -> Resu
         problems.push(format!("stream {name}: only one server stores it; correct it with `{edit}`"));
     }
     let label = stream.as_ref().ok().map(label_of);
-    Ok(ClusterReport { nodes, end, stream: stream.ok(), servers, problems, label })
+    let register = Register::merged(label.as_ref(), nodes.iter().filter_map(|node| node.report.as_ref()));
+    if let Some(closer) = last_record.and_then(|record| closer_of(&record, &register)) {
+        problems.push(format!(
+            "{closer} has taken over and closed the stream; to open it again, start that directory as a node"
+        ));
+    }
+    Ok(ClusterReport { nodes, end, stream: stream.ok(), servers, problems, register })
 }
 
 /// Listens to the nodes of the cluster `name`.
@@ -131,7 +138,11 @@ async fn last_recorded(api: &StreamApi, view: &ClusterView) -> Result<u64, ApiEr
 /// Returns the number of the command or event after a record. `None` for a record of another program.
 async fn end_at(api: &StreamApi, position: u64) -> Result<Option<Seq>, ApiError> {
     let (_, record) = api.record(Seq::new(position)).await?;
-    Ok(LogRecord::decode(&record).ok().map(|record| record.next_number()))
+    Ok(end_after(&record))
+}
+
+fn end_after(record: &Bytes) -> Option<Seq> {
+    LogRecord::decode(record).ok().map(|record| record.next_number())
 }
 
 struct Observation {
@@ -139,6 +150,7 @@ struct Observation {
     nodes: Vec<NodeReport>,
     end: Seq,
     stream: Result<jetstream::stream::Info, ApiError>,
+    last_record: Option<Bytes>,
 }
 
 impl Observation {
@@ -155,8 +167,8 @@ async fn connect(servers: &str, options: ConnectOptions, name: &str) -> Result<S
 
 async fn observe(api: StreamApi) -> Result<Observation, NatsError> {
     let (nodes, stream) = listen(api.client(), &api.name, api.info()).await?;
-    let end = match &stream {
-        Ok(info) => end_at(&api, info.state.last_sequence).await.ok().flatten(),
+    let last_record = match &stream {
+        Ok(info) => api.record(Seq::new(info.state.last_sequence)).await.ok().map(|(_, record)| record),
         Err(ApiError::Deleted) if nodes.is_empty() => {
             return Err(
                 api.failed(&"it does not exist, and no node runs; check the name, or start all nodes")
@@ -164,6 +176,7 @@ async fn observe(api: StreamApi) -> Result<Observation, NatsError> {
         }
         Err(_) => None,
     };
+    let end = last_record.as_ref().and_then(end_after);
     let end = nodes.iter().map(|node| node.status.journal_end).chain(end).max().unwrap_or_default();
-    Ok(Observation { api, nodes, end, stream })
+    Ok(Observation { api, nodes, end, stream, last_record })
 }

@@ -13,7 +13,11 @@ use super::position::{
 };
 use super::record::LogRecord;
 use super::register::Beginning;
+use super::tail::BLOCK_BYTES;
 use crate::{ReadError, Seq};
+
+/// The number of commands at which [`recall_block`] stops reading. A record can count twice as many.
+const BLOCK_COMMANDS_MAX: usize = 16_000;
 
 /// The journal `input` of a node.
 pub trait OwnCommands {
@@ -120,6 +124,26 @@ pub fn recall_commands(own: &impl OwnCommands, range: Range<Seq>) -> Result<Vec<
         return Err(JoinError::CannotAppend(range.start, "it was trimmed from the journal".into()));
     }
     Ok(commands)
+}
+
+/// Reads commands that the log lacks: at least one, and as many as fit into a record.
+pub(super) fn recall_block(own: &impl OwnCommands, range: Range<Seq>) -> Result<Vec<Bytes>, JoinError> {
+    let mut block = Vec::new();
+    let mut bytes = 0;
+    let mut next = range.start;
+    while next < range.end && block.len() < BLOCK_COMMANDS_MAX {
+        // Each step doubles the block, so that few long commands are read in vain.
+        let end = range.end.min(Seq::new(next.get() + block.len() as u64 + 1));
+        for command in recall_commands(own, next..end)? {
+            bytes += command.len() + 4;
+            if bytes > BLOCK_BYTES && !block.is_empty() {
+                return Ok(block);
+            }
+            block.push(command);
+        }
+        next = end;
+    }
+    Ok(block)
 }
 
 /// Begins an empty log with the command `first`, or after the journal if that one was trimmed. If the log

@@ -6,10 +6,8 @@
 //! Only one node can append that record. The metadata of the stream survives trims, but nodes could overwrite each other
 //! there, so it is only a copy.
 
-use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 use core::hash::Hasher as _;
 
 use bytes::{BufMut as _, BytesMut};
@@ -17,6 +15,7 @@ use siphasher::sip::SipHasher13;
 
 use super::Joining;
 use super::record::SCHEMA;
+use super::register::OTHER_CLUSTER;
 use crate::Seq;
 use crate::base::sbe::{SbeError, Template};
 use crate::remote::{StoreHost, StoreIdentity};
@@ -115,21 +114,6 @@ impl LogLabel {
     }
 }
 
-/// Another log of the same store, on the same servers.
-#[derive(Clone, Debug)]
-pub struct OtherLog {
-    /// The name of its cluster.
-    pub name: String,
-    /// The identity in its label.
-    pub identity: StoreIdentity,
-    /// The number of its last record.
-    pub last_record: Seq,
-    /// The end of its events, if that record could be read.
-    pub end: Option<Seq>,
-    /// Its connected nodes.
-    pub running: Vec<Box<str>>,
-}
-
 /// The directory of a bus that wants to join a log.
 #[derive(Clone, Copy, Debug)]
 pub struct Applicant<'a> {
@@ -173,51 +157,6 @@ impl Applicant<'_> {
         Ok(identity)
     }
 
-    /// Checks that the first node of a new log has all events of the log that it replaces.
-    ///
-    /// # Errors
-    /// Returns the refusal if it lacks some, unless a restore has left them out on purpose.
-    pub fn check_successor(&self, identity: StoreIdentity, others: &[OtherLog]) -> Result<(), String> {
-        let of_cluster = others.iter().filter(|other| other.identity.host == identity.host);
-        let newest = of_cluster.max_by_key(|other| other.identity.run);
-        let Some(OtherLog { name, identity: replaced, end: Some(end), .. }) = newest else { return Ok(()) };
-        let was_replaced_earlier = self.lineage.identity.is_some_and(|own| own.run > replaced.run);
-        if *end <= self.end || was_replaced_earlier || self.lineage.restored_end.is_some() {
-            return Ok(());
-        }
-        let name = name.escape_debug();
-        Err(format!(
-            "the directory ends with event {}, but the stream `{name}` has events up to {}; start with `--cluster {name}` to get them. To give them up, delete that stream first",
-            self.end.previous(),
-            end.previous()
-        ))
-    }
-
-    /// Lets a store run in only one log. Returns a warning if the other one is no proof of a mistake.
-    ///
-    /// # Errors
-    /// Returns the refusal if the other log has replaced this one, or if it runs while the directory is new here.
-    pub fn check_other(&self, identity: StoreIdentity, other: &OtherLog) -> Result<Option<String>, String> {
-        let name = other.name.escape_debug();
-        if other.identity.host == identity.host && other.identity.run > identity.run {
-            let message = format!(
-                "the store has moved to the cluster `{name}`, by a restore or a new name; give this node a copy of one of its nodes, and `--cluster {name}`. If that move was a mistake, stop those nodes, save their new events, delete the stream `{name}`, and restart the clients"
-            );
-            // A start that was refused leaves only the first record.
-            let is_used = other.last_record > Seq::new(1);
-            return if is_used || !other.running.is_empty() { Err(message) } else { Ok(Some(message)) };
-        }
-        // A refused node is connected during each of its attempts, and must not keep the members out.
-        if other.running.is_empty() || self.lineage.identity == Some(identity) {
-            return Ok(None);
-        }
-        let message = format!(
-            "the store also runs in the cluster `{name}` ({}); join it with `--cluster {name}`, or stop those nodes if this cluster replaces it. For a separate store, copy it with `strandline restore --separate`",
-            other.running.join(", ").escape_debug()
-        );
-        if self.past == Past::UnknownCluster { Ok(Some(message)) } else { Err(message) }
-    }
-
     /// Returns a warning if the directory cannot show what its operator has intended.
     #[must_use]
     pub fn doubt(&self, joining: &Joining, identity: StoreIdentity) -> Option<String> {
@@ -255,7 +194,7 @@ impl Applicant<'_> {
         let has_events = self.end > Seq::new(1);
         match self.lineage.store(self.history) {
             Some(own) if own != logged && is_known && has_events => Err(format!(
-                "the directory has the store {own}, but the cluster has the store {logged}; check `--cluster` and `--servers`. If an empty node has begun this stream by mistake, stop it, and start this node first, with a new name (`--cluster`)"
+                "the directory has the store {own}, but the cluster has the store {logged}, so {OTHER_CLUSTER}"
             )),
             _ => Ok(()),
         }
@@ -286,7 +225,7 @@ impl Applicant<'_> {
 
 fn undoes_restore(end: Seq) -> String {
     format!(
-        "the directory was restored with `--until` up to event {}, but this stream would bring the later events back, or no longer shows that it is restored too; if another node has already restored the cluster, give this one a copy of it (`strandline backup`). Otherwise, to restore the whole cluster, stop all nodes, and start this one first, with a new name (`--cluster`). To replace only this node, restore without `--until`",
+        "the directory was restored with `--until` up to event {}, but this stream would bring the later events back, or no longer shows that it is restored too; if another node has already restored the cluster, give this one a copy of it (`strandline backup`). Otherwise, to restore the whole cluster, stop all nodes, run `strandline cluster takeover DIR --force` on this directory unless you already have, and start it first, with a new name (`--cluster`). To replace only this node, restore without `--until`",
         end.previous()
     )
 }

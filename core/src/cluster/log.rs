@@ -19,7 +19,8 @@ pub trait SharedLog: Clone + Send + Sync + 'static {
 
     /// Appends records after the record `after`. Fails if another record is the last one, so only one of
     /// several machines gets each number. The log has all records durably when this succeeds. When it
-    /// fails with [`NotNext`](AppendFailure::NotNext), this call has appended none of them.
+    /// fails with [`NotNext`](AppendFailure::NotNext), this call has appended none of them. After any other
+    /// failure, the log has all of them or none.
     fn append(
         &self,
         after: RecordId,
@@ -115,6 +116,12 @@ impl LogUnavailable {
     #[must_use]
     pub fn empty() -> Self {
         Self("it is empty, and the nodes compare their journals before one begins it".into())
+    }
+
+    /// Returns the error for a log on which a node has not yet heard the others.
+    #[must_use]
+    pub fn listening() -> Self {
+        Self("the node listens for the others, which must admit it".into())
     }
 
     /// Creates the error from its cause.

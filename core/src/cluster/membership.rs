@@ -1,10 +1,10 @@
 //! The cluster to which a directory belongs, and whether a writer may use the directory without it.
 
-use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::fmt;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
@@ -16,8 +16,7 @@ use crate::directory::{EVENT_JOURNAL, INPUT};
 use crate::{JournalName, Seq};
 
 pub(super) const MEMBERSHIP: Template = Template { id: 13, block_len: 8 };
-
-const ERASURE_STEPS: &str = "stop the clients and all nodes, and run `strandline cluster takeover` on one directory, unless you already have. Then delete the stream (`nats stream rm`), erase in that directory, start that node first, and give the others copies of its directory";
+pub(super) const OUTSIDE: Template = Template { id: 24, block_len: 0 };
 
 /// The address of a cluster. It is stored, so it must contain no secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,8 +31,24 @@ pub struct ClusterAddress {
 }
 
 impl ClusterAddress {
-    pub(super) fn shares_server(&self, other: &Self) -> bool {
-        self.servers.iter().any(|server| other.servers.contains(server))
+    /// Whether both have the same name, and a server in common. A custom log has neither.
+    #[must_use]
+    pub fn may_be(&self, other: &Self) -> bool {
+        let shares_server = self.servers.iter().any(|server| other.servers.contains(server));
+        self.name == other.name && (shares_server || self.servers == other.servers)
+    }
+
+    fn is_custom(&self) -> bool {
+        self.servers.is_empty()
+    }
+}
+
+impl fmt::Display for ClusterAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_custom() {
+            return f.write_str("a cluster");
+        }
+        write!(f, "the cluster `{}` at {}", self.name.escape_debug(), self.servers.join(",").escape_debug())
     }
 }
 
@@ -48,8 +63,10 @@ pub struct Membership {
     pub left_at: Option<Seq>,
     /// The store of a bus.
     pub lineage: Lineage,
-    /// The stored seat and register. Read them with [`stored_seat`](Self::stored_seat).
+    /// The seat and the register. They also have the permission of a takeover.
     pub stored_seat: StoredSeat,
+    /// Whether the directory has left its cluster for good, or has not joined one yet. The file then restricts nothing.
+    pub is_outside: bool,
 }
 
 impl Membership {
@@ -60,13 +77,7 @@ impl Membership {
     #[must_use]
     pub const fn new(address: ClusterAddress) -> Self {
         let lineage = Lineage { identity: None, restored_end: None };
-        Self { address, left_at: None, lineage, stored_seat: StoredSeat::NONE }
-    }
-
-    /// Whether the membership has only a stored seat. Nobody can ask such a cluster, so it blocks no writer.
-    #[must_use]
-    pub fn is_of_custom_log(&self) -> bool {
-        self.address == ClusterAddress::default() && self.stored_seat != StoredSeat::NONE
+        Self { address, left_at: None, lineage, stored_seat: StoredSeat::NONE, is_outside: false }
     }
 
     /// Whether the log of a cluster numbers the records of this journal.
@@ -75,63 +86,71 @@ impl Membership {
         [EVENT_JOURNAL, INPUT].contains(&journal.as_str())
     }
 
-    /// Returns the membership of a copy that ends at `end`. A copy may be all that is left of its cluster, so it is
-    /// refused only while nodes are seen.
+    /// Returns the membership of a copy that ends at `end`. It never has the permission of its original. `is_cut` states
+    /// whether a restore has left out later events on purpose.
     #[must_use]
-    pub fn of_copy(&self, end: Seq) -> Self {
+    pub fn of_copy(&self, end: Seq, is_cut: bool) -> Self {
+        if self.is_outside {
+            return self.ended();
+        }
+        let restored_end = if is_cut { Some(end) } else { self.lineage.restored_end };
         Self {
             left_at: Some(self.first_own(end)),
+            lineage: Lineage { restored_end, ..self.lineage },
             stored_seat: self.stored_seat_of_copy(end),
             ..self.clone()
         }
     }
 
-    /// Checks that the directory is a copy, or has left its cluster. A writer then only needs [stopped](Self::check_stopped)
-    /// nodes.
-    ///
-    /// # Errors
-    /// Returns the refusal if it is still the directory of a node.
-    pub fn check_left(&self) -> Result<(), String> {
-        if self.left_at.is_some() {
-            return Ok(());
-        }
-        Err(format!(
-            "the directory belongs to a node of the cluster `{}`, whose other nodes may have newer events; connect to the addresses of the nodes instead, or start it as a node (`--servers`, `--node`). To leave the cluster, stop all nodes, and run `strandline cluster takeover` and then `strandline serve` on it, or delete the file `{}`, which also has the id of the store",
-            self.address.name.escape_debug(),
-            Self::FILE
-        ))
+    /// Returns a file that keeps only the id of the store.
+    fn ended(&self) -> Self {
+        Self { lineage: Lineage { restored_end: None, ..self.lineage }, ..Self::outside() }
     }
 
-    /// Returns the warning for a program that opens a directory which may be written without its cluster.
+    /// Whether the directory may give out numbers without a log.
     #[must_use]
-    pub fn lone_warning(&self) -> Option<String> {
-        self.left_at?;
-        Some(format!(
-            "the directory comes from the cluster `{}`, which does not get the events that are stored here; keep all its nodes stopped, or make a separate store with `strandline restore --separate`",
-            self.address.name.escape_debug()
-        ))
+    pub fn is_writable(&self) -> bool {
+        self.is_outside || self.stored_seat.is_claimed()
     }
 
-    /// Checks that no node of this cluster is among those that run.
+    /// Checks that the directory is [writable](Self::is_writable). `path` is its path, as a word of a command.
     ///
     /// # Errors
-    /// Returns the refusal, which names the flags of a node.
-    pub fn check_stopped(&self, running: &[Box<str>]) -> Result<(), String> {
-        if running.is_empty() {
+    /// Returns the refusal, which names the ways out.
+    pub fn check_writable(&self, path: &str) -> Result<(), String> {
+        if self.is_writable() {
             return Ok(());
         }
-        let name = self.address.name.escape_debug();
-        let servers = self.address.servers.join(",");
-        let advice = match self.lineage.restored_end {
-            Some(_) => "to restore the whole cluster, stop all nodes first".into(),
-            None => format!(
-                "start it as a node (`--servers {servers} --cluster {name} --node NAME`), or use a running node. If it has replaced the cluster, stop those nodes instead, and start it again"
+        let address = &self.address;
+        if address.is_custom() {
+            return Err("the directory belongs to a node of a cluster, whose other nodes may have newer events; start it as a node. To write here without the cluster, stop all nodes, and call `Cluster::take_over`".into());
+        }
+
+        let takeover = format!("strandline cluster takeover {path}");
+        let flags = format!("--servers {} --cluster {} --node NAME", address.servers.join(","), address.name);
+        let flags = flags.escape_debug();
+        let separate =
+            "For a separate store, such as one for staging, copy it with `strandline restore --separate`";
+        Err(match (self.lineage.restored_end, self.stored_seat.seat()) {
+            (None, Some(_)) => format!(
+                "the directory belongs to a node of {address}, whose other nodes may have newer events; connect to the addresses of the nodes instead, or start it as a node (`{flags}`). To write here without the cluster, stop all nodes, and run `{takeover}`"
             ),
-        };
-        Err(format!(
-            "the directory belongs to the cluster `{name}`, whose nodes are running ({}), so it would give their numbers to other events; {advice}. For a separate store, such as one for staging, copy it with `strandline restore --separate`",
-            running.join(", ").escape_debug()
-        ))
+            (None, None) => format!(
+                "the directory is a copy from {address}, which may have newer events; start it as a node (`{flags}`). {separate}. To let it replace the whole cluster, stop all nodes, and run `{takeover} --force`"
+            ),
+            (Some(_), _) => format!(
+                "the directory is a copy from {address}, and was restored with `--until`; to let it replace the whole cluster, stop all nodes, and run `{takeover} --force`. {separate}"
+            ),
+        })
+    }
+
+    /// Returns the file of a directory that leaves its cluster for good. Its copies are plain stores with the same id.
+    ///
+    /// # Errors
+    /// Returns the refusal unless it is [writable](Self::check_writable).
+    pub fn leave(&self, path: &str) -> Result<Self, String> {
+        self.check_writable(path)?;
+        Ok(self.ended())
     }
 
     /// Returns the first number that may be the directory's own, if all from `end` on may be.
@@ -140,85 +159,26 @@ impl Membership {
         self.left_at.map_or(end, |earlier| earlier.min(end))
     }
 
-    /// Returns whether a node that joins `joined` leaves this cluster. Other addresses can lead to the same
-    /// servers, so they count only if the log there is empty.
-    #[must_use]
-    pub fn is_left_for(&self, joined: &ClusterAddress, is_empty: bool) -> bool {
-        joined.name != self.address.name || is_empty && !self.address.shares_server(joined)
-    }
-
-    /// Decides whether a writer may use the directory without the cluster, and notes the branch. `running`
-    /// has the nodes that are seen, or the reason why they are unknown. `end` is the end of the journal.
-    /// Returns the warning.
+    /// Checks that no stream would keep the payloads that a [writable](Self::check_writable) directory erases, and returns
+    /// the warning. `streams` has the [streams](Self::streams_in) at each monitor, or `None` if it has not answered.
     ///
     /// # Errors
-    /// Returns the refusal if a node runs.
-    pub fn leave(&mut self, running: Result<Vec<Box<str>>, String>, end: Seq) -> Result<String, String> {
-        let name = self.address.name.escape_debug();
-        let seen = match running {
-            Ok(nodes) => {
-                self.check_stopped(&nodes)?;
-                "none of its nodes runs".into()
-            }
-            Err(why) => format!("its nodes may be running, but cannot be asked ({why})"),
-        };
-
-        let left_at = self.first_own(end);
-        self.left_at = Some(left_at);
-        Ok(format!(
-            "the directory belongs to the cluster `{name}`, and continues alone from number {left_at}; {seen}. Keep all other nodes stopped, and start this one first when you return"
-        ))
-    }
-
-    /// Decides whether events of the directory may be erased, and returns the warning. `running` has the nodes that
-    /// are seen, or the reason why they are unknown. `streams` has the [streams](Self::streams_in) at each monitor, or
-    /// `None` if that monitor has not answered.
-    ///
-    /// # Errors
-    /// Returns the refusal if a node or a stream is seen. The directory of a node also needs all answers.
-    pub fn check_erasable(
-        &self,
-        running: &Result<Vec<Box<str>>, String>,
-        streams: &[Option<Vec<String>>],
-    ) -> Result<String, String> {
-        let name = self.address.name.escape_debug();
-        let is_node = self.left_at.is_none();
-        if let Some(seen) = describe_holders(running.as_deref().unwrap_or_default(), streams) {
-            return Err(match is_node {
-                true => format!(
-                    "the directory belongs to a node of the cluster `{name}`, and {seen}; {ERASURE_STEPS}"
-                ),
-                false => format!(
-                    "the directory comes from the cluster `{name}`, and {seen}; to erase only in a copy, make it with `strandline restore --separate`. To erase in the cluster, {ERASURE_STEPS}"
-                ),
-            });
-        }
-
-        let have_all_answered = running.is_ok() && !streams.is_empty() && streams.iter().all(Option::is_some);
-        if have_all_answered {
-            let others = format!("the other directories of the cluster `{name}`");
-            let doubt = match self.stored_seat.is_claimed() {
-                true => "",
-                false => {
-                    "ACKNOWLEDGED EVENTS MAY BE LOST. This directory has not taken over, so the cluster will lack any later events of its other nodes. Keep their directories until `strandline stat` shows that none has more events than this one had; if you have run `strandline cluster takeover` on another directory, erase there instead. Also, "
-                }
-            };
-            return Ok(format!(
-                "{doubt}{others} keep the payloads, and cannot join this one afterwards. After the erasure, start this node first, and give the others copies of its directory"
-            ));
-        }
-        let unknown = format!(
-            "the stream of the cluster `{name}` may still have the payloads, because not all monitors of its NATS servers answer ({})",
-            self.address.monitors.join(", ").escape_debug()
-        );
-        if is_node {
+    /// Returns the refusal if a stream is seen, or a monitor does not answer.
+    pub fn check_erasable(&self, path: &str, streams: &[Option<Vec<String>>]) -> Result<String, String> {
+        if let Some(name) = BTreeSet::from_iter(streams.iter().flatten().flatten()).first() {
+            let name = name.escape_debug();
             return Err(format!(
-                "{unknown}; start all NATS servers, {ERASURE_STEPS}. If the servers are gone for good, first leave the cluster by running `strandline serve` once without `--servers`"
+                "the stream `{name}` would keep the payloads; keep all nodes stopped, delete it with `nats stream rm {name}`, and repeat this command"
             ));
         }
-        Ok(format!(
-            "{unknown}; delete that stream and the other directories of the cluster, if they still exist"
-        ))
+        if streams.iter().any(Option::is_none) {
+            return Err(format!(
+                "the stream of {} may still have the payloads, because not all monitors of its NATS servers answer ({}); start all NATS servers, delete the stream, and repeat this command. If the servers are gone for good, run `strandline cluster leave {path}` instead",
+                self.address,
+                self.address.monitors.join(", ").escape_debug()
+            ));
+        }
+        Ok("the other directories of the cluster keep the payloads, and cannot join this one afterwards. After the erasure, start this node first, and give the others copies of its directory".into())
     }
 
     /// Returns the bytes of the file.
@@ -238,11 +198,14 @@ impl Membership {
         if has_stored_seat {
             self.stored_seat.encode(&mut out);
         }
+        if has_stored_seat && self.is_outside {
+            SCHEMA.put_header(OUTSIDE, &mut out);
+        }
         out.put_u32_le(checksum(&out));
         out.freeze()
     }
 
-    /// Decodes the file. Returns `None` if it is corrupt.
+    /// Decodes the file. Returns `None` if it is corrupt. Pass the result to [`upgraded`](Self::upgraded).
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (bytes, sum) = bytes.split_last_chunk()?;
@@ -259,19 +222,15 @@ impl Membership {
         let monitors = group(&mut rest, "monitors").ok()?;
         let name = rest.text("name").ok()?.into();
         let (lineage, rest) = Lineage::decode(rest.rest).ok()?;
-        let stored_seat = if rest.is_empty() { StoredSeat::NONE } else { StoredSeat::decode(rest).ok()? };
-        Some(Self { address: ClusterAddress { name, servers, monitors }, left_at, lineage, stored_seat })
+        let (stored_seat, rest) =
+            if rest.is_empty() { (StoredSeat::NONE, rest) } else { StoredSeat::decode(rest).ok()? };
+        let is_outside = SCHEMA.open(rest, &[OUTSIDE]).is_ok();
+        Some(Self {
+            address: ClusterAddress { name, servers, monitors },
+            left_at,
+            lineage,
+            stored_seat,
+            is_outside,
+        })
     }
-}
-
-/// Names the nodes and streams that would keep erased payloads, if there are any.
-fn describe_holders(running: &[Box<str>], streams: &[Option<Vec<String>>]) -> Option<String> {
-    let mut holders = Vec::new();
-    if !running.is_empty() {
-        holders.push(format!("its running nodes ({})", running.join(", ").escape_debug()));
-    }
-    for name in BTreeSet::from_iter(streams.iter().flatten().flatten()) {
-        holders.push(format!("the stream `{}`", name.escape_debug()));
-    }
-    (!holders.is_empty()).then(|| format!("{} would keep the payloads", holders.join(" and ")))
 }

@@ -142,6 +142,8 @@ fn ids_offsets_and_lengths_match_the_schema() {
         ("Mark", super::super::register::MARK),
         ("Answer", super::super::register::ANSWER),
         ("Closed", super::super::register::CLOSED),
+        ("Served", super::super::register::SERVED),
+        ("Outside", super::super::membership::OUTSIDE),
     ];
     let messages: Vec<_> = root.children().filter(|node| node.tag_name().name() == "message").collect();
     assert_eq!(messages.len(), templates.len());

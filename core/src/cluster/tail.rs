@@ -77,6 +77,17 @@ pub enum ReplicaError {
     /// A takeover has closed the log with this record. The node may continue only if it can join again.
     #[error("a takeover has closed the log with record {0}")]
     Closed(Seq),
+    /// The log was created again, perhaps from a backup. The node may continue only if it can join again.
+    #[error("the log was created again")]
+    Replaced,
+}
+
+impl ReplicaError {
+    /// Whether the node may continue after it has found its position in the log again.
+    #[must_use]
+    pub const fn needs_search(&self) -> bool {
+        matches!(self, Self::Lost(_) | Self::Closed(_) | Self::Replaced)
+    }
 }
 
 impl Status {

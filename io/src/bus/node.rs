@@ -18,7 +18,7 @@ use super::{
 };
 use crate::clock::random_seed;
 use crate::directory::files::directory::Directory;
-use crate::directory::files::membership::read_membership;
+use crate::directory::files::membership::read_any_membership;
 use crate::disk::Disk;
 use crate::journal::EventJournal;
 use crate::journal::error::AppendError;
@@ -172,7 +172,7 @@ impl EventBus {
 pub(super) fn served_store(events: &EventJournal, core: &Core) -> ServedStore {
     let shared = events.shared();
     // If the file is unreadable, the journal already has the refusal.
-    let membership = read_membership(&**shared.performer.disk()).unwrap_or_default();
+    let membership = read_any_membership(&**shared.performer.disk()).unwrap_or_default();
     let is_separate = membership.is_none() && shared.history.is_separated();
     let lineage = membership.map(|membership| membership.lineage).unwrap_or_default();
     ServedStore {

@@ -14,7 +14,7 @@ use strandline_core::store::{LookedUp, Place, Request, StoreAnswer, check_own_ta
 use super::error::StoreError;
 use crate::bus::EventBus;
 use crate::clock::random_seed;
-use crate::directory::files::membership::{read_membership, store_id_of};
+use crate::directory::files::membership::{check_no_node, store_id_of};
 use crate::journal::EventJournal;
 use crate::journal::decide::running::Waits;
 use crate::journal::decide::sets::StateSet;
@@ -28,8 +28,6 @@ pub(super) struct Local {
     is_closed: AtomicBool,
     /// The reason to refuse calls, if the directory is that of a node.
     node_refusal: Option<String>,
-    /// Whether the directory is written without its cluster, which can return.
-    is_alone: bool,
 }
 
 /// The error of a rule or of the store, while a decision passes through the journal.
@@ -44,21 +42,8 @@ impl<E: From<StoreError>> From<DecideError> for DecisionError<E> {
 impl Local {
     pub(super) fn new(journal: EventJournal, bus: Option<EventBus>) -> Arc<Self> {
         // A node can have attached to the journal since it was opened.
-        let (node_refusal, warning) = match read_membership(&**journal.shared().performer.disk()) {
-            Ok(Some(membership)) => (membership.check_left().err(), membership.lone_warning()),
-            Ok(None) => (None, None),
-            Err(unreadable) => (Some(unreadable), None),
-        };
-        if let Some(warning) = &warning {
-            tracing::warn!("{warning}");
-        }
-        Arc::new(Self {
-            journal,
-            bus,
-            is_closed: AtomicBool::new(false),
-            node_refusal,
-            is_alone: warning.is_some(),
-        })
+        let node_refusal = check_no_node(&**journal.shared().performer.disk()).err();
+        Arc::new(Self { journal, bus, is_closed: AtomicBool::new(false), node_refusal })
     }
 
     pub(super) fn expect(&self, store: HistoryId) -> Result<(), StoreError> {
@@ -83,9 +68,8 @@ impl Local {
 
     /// Returns the journal, unless a cluster decides on its events.
     fn own_journal(&self) -> Result<&EventJournal, StoreError> {
-        let refusal = if self.is_alone { self.journal.node_refusal() } else { self.node_refusal.clone() };
-        match refusal {
-            Some(message) => Err(StoreError::Locked { message }),
+        match &self.node_refusal {
+            Some(message) => Err(StoreError::Locked { message: message.clone() }),
             None => Ok(&self.journal),
         }
     }

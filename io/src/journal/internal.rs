@@ -30,11 +30,15 @@ use crate::threads::effort::Effort;
 const TASK_VALUES_MAX: usize = 64;
 
 /// Makes a journal refuse local writes until it is dropped. It does not keep the journal open.
-#[must_use = "the journal accepts local writes again when this is dropped"]
+#[must_use = "the journal may accept local writes again when this is dropped"]
 pub struct NodeGuard<F: Framing>(Arc<Shared<F>>);
 
 impl<F: Framing> Drop for NodeGuard<F> {
     fn drop(&mut self) {
+        // The directory may have joined a cluster since the journal was opened.
+        if self.0.process.check().is_ok() {
+            self.0.check_membership();
+        }
         self.0.with_core(&mut Core::detach_node);
     }
 }

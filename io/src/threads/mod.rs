@@ -11,7 +11,6 @@
 //! | `snapshots` | makes snapshots | while a session is open | `session/open.rs` |
 //! | `digest` | hashes events | during a check of a session | `session/check/digest.rs` |
 //! | `client` | watches the sockets and timers of a store on a server | until its last handle is dropped | `strandline-http` |
-//! | `lookout` | asks whether the cluster of a directory has returned | while that directory is written without it | `journal/membership.rs` |
 //! | `close` | closes a bus or session | if its own thread drops the last handle | `bus/`, `session/` |
 
 pub(crate) mod effort;

@@ -1,5 +1,6 @@
 //! `cluster`: the commands for a session or an event bus that runs on several machines.
 
+mod leave;
 mod takeover;
 #[cfg(feature = "nats")]
 mod view;
@@ -9,7 +10,7 @@ use clap::{Args, Subcommand};
 use crate::commands::relay::NatsFlags;
 use crate::outcome::{Failure, Outcome};
 
-/// Show, trim or take over a session or an event bus that runs on several machines.
+/// Show, trim, take over or leave a session or an event bus that runs on several machines.
 #[derive(Args)]
 pub(crate) struct Flags {
     #[command(subcommand)]
@@ -21,6 +22,7 @@ enum ClusterCommand {
     Status(StatusFlags),
     Trim(TrimFlags),
     Takeover(takeover::Flags),
+    Leave(leave::Flags),
 }
 
 /// Remove old records from the log of a session.
@@ -51,8 +53,8 @@ pub(crate) struct TrimFlags {
 ///
 /// `roster` has the nodes for which a new stream would wait if this one were lost.
 ///
-/// The exit code is 1 if no node leads, or if a node is missing, is not ready, warns or has another digest.
-/// It is also 1 if the stream is deleted or over 80% full, has one replica, or lacks a leader or a server.
+/// The exit code is 1 if no node leads, or if a node is not ready, warns or has another digest, or if one in
+/// the roster is absent. It is also 1 if the stream is deleted or over 80% full, has one replica, or lacks a leader or a server.
 #[derive(Args)]
 pub(crate) struct StatusFlags {
     /// Name of the cluster
@@ -60,7 +62,7 @@ pub(crate) struct StatusFlags {
     /// Addresses of the NATS servers, separated by commas
     #[arg(long, value_name = "URLS")]
     servers: String,
-    /// Number of nodes that must run; by default, all that the running nodes have heard
+    /// Number of nodes that must run, even if the roster has fewer
     #[arg(long, value_name = "N")]
     nodes: Option<usize>,
     /// Print one JSON document
@@ -70,19 +72,18 @@ pub(crate) struct StatusFlags {
     nats: NatsFlags,
 }
 
-/// Fails, because all these commands need NATS.
-#[cfg(not(feature = "nats"))]
-pub(crate) fn run(_: &Flags) -> Result<Outcome, Failure> {
-    Err(super::relay::missing())
-}
-
 /// Runs the command of the flags.
-#[cfg(feature = "nats")]
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     match &flags.command {
+        ClusterCommand::Leave(flags) => leave::run(flags),
+        #[cfg(feature = "nats")]
         ClusterCommand::Status(flags) => status(flags),
+        #[cfg(feature = "nats")]
         ClusterCommand::Trim(flags) => trim(flags),
+        #[cfg(feature = "nats")]
         ClusterCommand::Takeover(flags) => takeover::run(flags),
+        #[cfg(not(feature = "nats"))]
+        _ => Err(super::relay::missing()),
     }
 }
 

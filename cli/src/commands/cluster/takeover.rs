@@ -10,66 +10,92 @@ use crate::outcome::{Failure, Outcome};
 
 /// Make one directory the only one that can continue a stopped cluster.
 ///
-/// Run this before you erase, go back to one machine, or move to other NATS servers. Stop all nodes first. The
-/// directory of a store or a bus gets the events that it lacks. That of a session must have all commands.
+/// Only this command lets the directory of a node, or a copy of it, write outside its stream. Run it before you erase,
+/// import, go back to one machine, rename the cluster, or move to other NATS servers. Stop all nodes first.
 ///
-/// The command then closes the stream, so the other nodes are refused, even after a reboot. To undo that, start
-/// this directory as a node again.
+/// The directory gets the events or commands that it lacks. The command then closes the stream, so the other nodes are
+/// refused, even after a reboot. To undo that, start this directory as a node again. If the command is interrupted,
+/// repeat it.
 #[derive(Args)]
 pub(crate) struct Flags {
-    /// Directory of a stopped node
+    /// Directory of a stopped node, or a restored copy of one
     directory: PathBuf,
-    /// Addresses of the NATS servers, separated by commas
+    /// Addresses of the NATS servers, separated by commas [default: those that the node has last used]
     #[arg(long, value_name = "URLS")]
-    servers: String,
-    /// Also accept a lost or closed stream, and give up the events that only other directories have; first start
-    /// all nodes that survive
+    servers: Option<String>,
+    /// Also accept a copy, or a lost, restored or closed stream, and give up the events that only other directories
+    /// have; first start all nodes that survive
     #[arg(long)]
     force: bool,
+    /// Confirm that the NATS servers and their stream are lost for good, if none of them answers
+    #[arg(long, requires = "force")]
+    servers_lost: bool,
     #[command(flatten)]
     nats: NatsFlags,
 }
 
 #[cfg(feature = "nats")]
 pub(super) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    use std::io::Write as _;
-
     use strandline::Directory;
-    use strandline::tools::read_membership;
+    use strandline::tools::read_any_membership;
+    use strandline_cluster::nats::{Force, take_over};
 
     use crate::input::directory::open_disk;
-    use crate::output::terminal::printable;
 
     let path = &flags.directory;
     let refused = |why: String| Failure::cannot_run(anyhow::anyhow!("{}: {why}", path.display()));
     // This comes first, because taking the lock would create a missing directory.
-    let membership = read_membership(&*open_disk(path)?).map_err(refused)?.ok_or_else(|| {
-        refused(
-            "the directory belongs to no cluster on NATS; pass that of a node, or a restored copy of one"
-                .into(),
-        )
-    })?;
+    let membership = read_any_membership(&*open_disk(path)?).map_err(refused)?;
+    let address = membership.map(|membership| membership.address).unwrap_or_default();
     let directory = Directory::open(path)?;
 
-    let node = membership.stored_seat.seat().map_or("takeover", |seat| seat.name);
-    let login = flags.nats.node_login(&flags.servers)?.name(node);
-    let cluster = strandline_cluster::nats::attach(&flags.servers, login, membership.address.clone(), node)?;
-    let taken = cluster.take_over(&directory, flags.force).map_err(|error| refused(error.to_string()))?;
+    let servers = flags.servers.as_deref();
+    let login = flags.nats.node_login(servers.unwrap_or_default())?;
+    let force = match (flags.force, flags.servers_lost) {
+        (false, _) => Force::None,
+        (true, false) => Force::OtherDirectories,
+        (true, true) => Force::LostServers,
+    };
+    let taken = take_over(&directory, servers, &login, force).map_err(|error| refused(error.to_string()))?;
+    Outcome::Sound.once_printed(print(path, &address.name, &taken))
+}
+
+#[cfg(feature = "nats")]
+fn print(
+    path: &std::path::Path,
+    cluster: &str,
+    taken: &strandline_cluster::TakenOver,
+) -> std::io::Result<()> {
+    use std::io::Write as _;
+
+    use crate::output::terminal::printable;
 
     let mut out = std::io::stdout();
-    let name = printable(&membership.address.name);
     let last = taken.end.previous();
-    writeln!(out, "{} continues the cluster {name} after number {last}", path.display())?;
+    writeln!(out, "{} continues the cluster {} after number {last}", path.display(), printable(cluster))?;
     match taken.has_closed_log {
         true => writeln!(out, "the stream is closed, until you start this directory as a node again")?,
+        false => {
+            writeln!(out, "it can run alone, or begin a new stream as a node, without the missing ones")?
+        }
+    }
+
+    let Some(given_up) = &taken.given_up else { return Ok(()) };
+    if given_up.log_end > taken.end {
+        writeln!(
+            out,
+            "given up: the numbers from {} to {} in the stream",
+            taken.end,
+            given_up.log_end.previous()
+        )?;
+    }
+    let nodes: Vec<_> = given_up.nodes.iter().map(|node| printable(node)).collect();
+    match nodes.is_empty() {
+        true => writeln!(out, "given up: any numbers after {last} that the cluster has acknowledged"),
         false => writeln!(
             out,
-            "start this directory as a node, and it begins a new stream without the missing ones"
-        )?,
+            "given up: any numbers after {last} that only these nodes have: {}",
+            nodes.join(", ")
+        ),
     }
-    if !taken.given_up.is_empty() {
-        let nodes: Vec<_> = taken.given_up.iter().map(|node| printable(node)).collect();
-        writeln!(out, "given up: any numbers after {last} that only these nodes have: {}", nodes.join(", "))?;
-    }
-    Ok(Outcome::Sound)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use serde::Serialize;
-use strandline_cluster::core::{Label, Register, Role};
+use strandline_cluster::core::Role;
 use strandline_cluster::nats::{ClusterReport, NodeReport};
 
 use crate::output::terminal::{print_table, printable};
@@ -13,7 +13,7 @@ use crate::output::terminal::{print_table, printable};
 #[derive(Serialize)]
 pub(super) struct StatusDocument {
     nodes: Vec<Node>,
-    /// The nodes that others have heard or wait for, and that are silent now.
+    /// The silent nodes that are in the roster, or that others have heard.
     missing: BTreeSet<Box<str>>,
     roster: Roster,
     stream: Stream,
@@ -55,8 +55,7 @@ struct Roster {
 
 impl Roster {
     fn new(view: &ClusterReport) -> Self {
-        let reports = view.nodes.iter().filter_map(|node| node.report.as_ref());
-        let register = Register::merged(view.label.as_ref(), reports);
+        let register = &view.register;
         let nodes: BTreeSet<String> = register.seats().map(|seat| seat.name.into()).collect();
         let has_provisional_seat = register.seats().any(|seat| seat.is_provisional());
         Self { protected: !nodes.is_empty() && !has_provisional_seat, nodes }
@@ -120,19 +119,17 @@ impl StatusDocument {
         let nodes: Vec<_> = nodes.collect();
         let missed =
             view.nodes.iter().flat_map(|node| &node.health).flat_map(|health| health.missing.clone());
-        let missing = missed.filter(|name| nodes.iter().all(|node| node.name != **name)).collect();
+        let roster = Roster::new(view);
+        let listed = roster.nodes.iter().map(|name| name.as_str().into());
+        let missing =
+            missed.chain(listed).filter(|name| nodes.iter().all(|node| node.name != **name)).collect();
         let mut problems = problems(&nodes, &view.problems);
-        if let Some(node) = view.label.as_ref().and_then(Label::closer) {
-            problems.push(format!(
-                "node {node} has taken over and closed the stream; to open it again, start that node first"
-            ));
-        }
         // Nodes that wait for an empty stream name the missing ones, with the right advice.
         let is_empty = view.stream.as_ref().is_some_and(|info| info.state.last_sequence == 0);
         if !is_empty || nodes.iter().all(|node| node.reason.is_none()) {
-            problems.extend(absences(nodes.len(), &missing, expected));
+            problems.extend(absences(nodes.len(), &missing, &roster, expected));
         }
-        Self { nodes, missing, roster: Roster::new(view), stream, problems }
+        Self { nodes, missing, roster, stream, problems }
     }
 
     pub(super) fn print(&self, out: &mut impl Write) -> io::Result<()> {
@@ -216,14 +213,22 @@ fn problems(nodes: &[Node], of_stream: &[String]) -> Vec<String> {
     problems
 }
 
-fn absences(running: usize, missing: &BTreeSet<Box<str>>, expected: Option<usize>) -> Vec<String> {
-    let describe =
-        |name| format!("node {name} is missing; start it, or state the number of nodes with `--nodes`");
-    match expected {
-        Some(expected) if running < expected => {
-            vec![format!("only {running} of {expected} nodes run; start the others")]
-        }
-        Some(_) => Vec::new(),
-        None => missing.iter().map(describe).collect(),
+fn absences(
+    running: usize,
+    missing: &BTreeSet<Box<str>>,
+    roster: &Roster,
+    expected: Option<usize>,
+) -> Vec<String> {
+    let describe = |name| {
+        format!(
+            "node {name} is missing; start it, or replace it. To remove it from the roster, stop all nodes, and run `strandline cluster takeover DIR --force` on one of the others"
+        )
+    };
+    // Without a roster, the nodes that the others have heard are all that is known.
+    let is_listed = |name: &&Box<str>| roster.nodes.is_empty() || roster.nodes.contains(&***name);
+    let mut problems: Vec<_> = missing.iter().filter(is_listed).map(describe).collect();
+    if let Some(expected) = expected.filter(|expected| running < *expected) {
+        problems.push(format!("only {running} of {expected} nodes run; start the others"));
     }
+    problems
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use strandline::Directory;
-use strandline::tools::{StoreCalls, read_membership};
+use strandline::tools::{StoreCalls, check_no_node};
 use strandline_core::{EventFraming, Seq, View, store};
 use strandline_http::connect_with;
 use strandline_http::tools::{FollowerEffect, FollowerTrim, events_of_followers};
@@ -134,7 +134,7 @@ fn plan_by_reading(path: &Path, first: Seq) -> Result<FollowerTrim, Failure> {
 
 /// Whether an append would take a number that the cluster may give to another event.
 fn is_of_cluster(path: &Path) -> Result<bool, Failure> {
-    Ok(!matches!(read_membership(&*open_disk(path)?), Ok(None)))
+    Ok(check_no_node(&*open_disk(path)?).is_err())
 }
 
 fn check_needs_no_renewal(trim: &FollowerTrim, path: &Path) -> Result<(), Failure> {

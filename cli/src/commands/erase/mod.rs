@@ -9,14 +9,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use strandline::tools::{
-    EraseError, ErasePreview, check_cluster_gone, manifest_of, read_membership, read_stored_seat,
-    write_stored_seat,
-};
+use strandline::tools::{EraseError, ErasePreview, check_cluster_gone, check_no_node, manifest_of};
 use strandline::{Config, Directory, DirectoryError, Disk, random_seed, timestamp};
+use strandline_core::JournalName;
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
 use strandline_core::store::erase::{Choice, Unerasable};
-use strandline_core::{JournalName, Seq};
 use strandline_http::event_identity;
 
 use crate::input::directory::open_disk;
@@ -79,13 +76,16 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     drop(unlocked);
 
     let directory = lock(path)?;
+    if journal.as_str() == EVENT_JOURNAL {
+        // A node may have run until the lock was taken.
+        check_no_node(&**directory.disk()).map_err(|why| refusal(path, why))?;
+    }
     let preview = search(flags, Arc::clone(directory.disk()), &journal, choice)?;
     // A closed pipe must not end the command with the exit code 0 before it has erased anything.
     Outcome::Sound.once_printed(report::print_plan(&preview, &mut stdout()))?;
     if !flags.yes {
         confirm()?;
     }
-    claim_cluster(path, &**directory.disk(), &journal, preview.end)?;
 
     // Each file is read, and then read back.
     let progress = CopyProgress::of_bytes("erasing", preview.bytes.saturating_mul(2));
@@ -119,22 +119,10 @@ fn check_cluster(path: &Path, disk: &dyn Disk, journal: &JournalName) -> Result<
     if journal.as_str() != EVENT_JOURNAL {
         return Ok(());
     }
-    let refused = |why| refusal(path, why);
-    let Some(membership) = read_membership(disk).map_err(refused)? else { return Ok(()) };
-    let warning = check_cluster_gone(&membership).map_err(refused)?;
-    warn(format_args!("{}: {warning}", path.display()));
-    Ok(())
-}
-
-/// Lets the directory of a node begin the next stream alone. No other directory could join it anyway.
-fn claim_cluster(path: &Path, disk: &dyn Disk, journal: &JournalName, end: Seq) -> Result<(), Failure> {
-    if journal.as_str() != EVENT_JOURNAL {
-        return Ok(());
+    if let Some(warning) = check_cluster_gone(disk).map_err(|why| refusal(path, why))? {
+        warn(format_args!("{}: {warning}", path.display()));
     }
-    let refused = |why| refusal(path, why);
-    let Some(mut stored_seat) = read_stored_seat(disk).map_err(refused)? else { return Ok(()) };
-    stored_seat.claim(end, random_seed());
-    write_stored_seat(disk, &stored_seat).map_err(refused)
+    Ok(())
 }
 
 fn lock(path: &Path) -> Result<Directory, Failure> {

@@ -15,7 +15,7 @@ use strandline_core::{Config, EventFraming, JournalName, Seq};
 use super::imported::Imported;
 use super::renumbered::Renumbered;
 use crate::input::lock_flags::LockFlags;
-use crate::input::membership::{Departure, Writes, leave_cluster};
+use crate::input::membership::check_writable;
 use crate::input::values::place::InputPlace;
 use crate::outcome::Failure;
 use crate::output::extent::Extent;
@@ -37,7 +37,6 @@ pub(super) struct Writer {
     /// Whether exported events get new numbers.
     renumber: bool,
     journal: Option<EventJournal>,
-    departure: Option<Departure>,
     /// The number that the next appended event gets.
     next: Seq,
     /// Events that are not appended yet, the lengths of their atomic batches, and their size.
@@ -68,7 +67,6 @@ impl Writer {
             name,
             renumber,
             journal: None,
-            departure: None,
             next: Seq::ZERO,
             waiting: Vec::new(),
             batches: Vec::new(),
@@ -152,7 +150,6 @@ impl Writer {
 
     pub(super) fn close(&mut self) -> Result<(), Failure> {
         let Some(journal) = self.journal.take() else { return Ok(()) };
-        let _departure = self.departure.take();
         journal.close().map_err(Failure::problem)
     }
 
@@ -176,7 +173,7 @@ impl Writer {
         let (journal, _) =
             EventJournal::open_as_stored(&directory, self.name.as_str(), config, Accepts::Nothing)
                 .map_err(|error| Failure::from(error).context(self.directory.display().to_string()))?;
-        self.departure = Some(leave_cluster(&directory, &self.directory, &journal, Writes::Events)?);
+        check_writable(&directory, &self.directory, &journal)?;
         self.next = journal.durable_end();
         if first_seq == Some(self.next) && journal.events(..).next().is_none() {
             self.renumbered.begin_at(self.next.get());

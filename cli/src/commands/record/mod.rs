@@ -24,7 +24,7 @@ use strandline_core::{Config, EventFraming, JournalName, Report};
 
 use crate::input::event_lines::{DEFAULT_TYPE, Defaults};
 use crate::input::lock_flags::LockFlags;
-use crate::input::membership::{Departure, Writes, leave_cluster};
+use crate::input::membership::check_writable;
 use crate::input::units::{parse_duration, parse_size};
 use crate::input::values::options::Options;
 use crate::input::values::place::may_be_missing;
@@ -123,7 +123,7 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
         preallocate_bytes: PREALLOCATE_BYTES,
         ..Config::default()
     };
-    let (journal, _departure) = open(&directory, &name, config, lock)?;
+    let journal = open(&directory, &name, config, lock)?;
 
     signals::defer();
     if ack {
@@ -173,7 +173,7 @@ fn open(
     name: &JournalName,
     config: Config,
     lock: LockFlags,
-) -> Result<(Journal<EventFraming>, Departure), Failure> {
+) -> Result<Journal<EventFraming>, Failure> {
     let directory = lock.open(path)?;
     match strandline::tools::detect(path, name) {
         Ok(Some(FramingKind::Record)) => {
@@ -189,8 +189,8 @@ fn open(
     let (journal, report) = EventJournal::open_as_stored(&directory, name.as_str(), config, Accepts::Nothing)
         .map_err(|error| Failure::from(error).context(path.display().to_string()))?;
     report_recovery(name, &report);
-    let departure = leave_cluster(&directory, path, &journal, Writes::Events)?;
-    Ok((journal, departure))
+    check_writable(&directory, path, &journal)?;
+    Ok(journal)
 }
 
 fn report_recovery(name: &JournalName, report: &Report) {

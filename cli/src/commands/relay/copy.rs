@@ -6,7 +6,7 @@ use async_nats::HeaderMap;
 use bytes::Bytes;
 use strandline::bus::EVENT_JOURNAL;
 use strandline::session::{EVENTS, INPUT};
-use strandline::tools::{faults_after, read_membership};
+use strandline::tools::{faults_after, read_any_membership};
 use strandline::{FollowError, InspectError, ReadStep};
 use strandline_cluster::nats::{Relay, RelayedEvent};
 use strandline_core::cluster::Lineage;
@@ -89,7 +89,7 @@ impl<'a, F: Printable> Copier<'a, F> {
         let histories = source.manifest().unwrap_or_default().history;
         let history = histories.current();
         let membership =
-            read_membership(source.disk()).map_err(|why| Failure::problem(anyhow::anyhow!(why)))?;
+            read_any_membership(source.disk()).map_err(|why| Failure::problem(anyhow::anyhow!(why)))?;
         let lineage = match membership {
             Some(membership) if source.name() == EVENT_JOURNAL => membership.lineage,
             _ => Lineage::default(),

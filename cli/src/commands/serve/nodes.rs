@@ -5,13 +5,13 @@ use std::path::Path;
 use clap::Args;
 use strandline::Directory;
 use strandline::bus::EventBus;
-use strandline::tools::read_membership;
+use strandline::tools::read_any_membership;
 use strandline_core::cluster::Membership;
 use strandline_http::{Server, ServerSettings};
 
 use super::joining::Waiting;
 use crate::commands::relay::NatsFlags;
-use crate::input::membership::{Writes, check_stopped, leave_cluster};
+use crate::input::membership::check_writable;
 use crate::input::units::parse_size;
 use crate::outcome::{Failure, warn};
 
@@ -40,7 +40,7 @@ pub(super) struct NodeFlags {
 }
 
 impl NodeFlags {
-    /// Refuses the directory of a running cluster unless the flags name it, before any stream is created.
+    /// Refuses the directory of a cluster unless the flags name one, or it has taken over. This happens before any stream is created.
     pub(super) fn check_directory(
         &self,
         directory: &Directory,
@@ -48,7 +48,7 @@ impl NodeFlags {
         bus: &EventBus,
     ) -> Result<(), Failure> {
         self.check()?;
-        match (&self.servers, read_membership(&**directory.disk())) {
+        match (&self.servers, read_any_membership(&**directory.disk())) {
             (None, _) if bus.events().is_backup() => {
                 warn(format_args!("{}: {}", path.display(), strandline::DraftError::Backup));
             }
@@ -60,7 +60,7 @@ impl NodeFlags {
                 "{}: the bus comes from a node of a cluster, and runs alone now; to make it a node, stop it before the first event, and add `--servers` and `--node`",
                 path.display()
             )),
-            _ => leave_cluster(directory, path, bus.events(), Writes::Events)?.keep(),
+            _ => check_writable(directory, path, bus.events())?,
         }
         Ok(())
     }
@@ -69,17 +69,14 @@ impl NodeFlags {
         self.cluster.as_deref().unwrap_or("bus")
     }
 
-    /// Lets a directory change the name of its cluster only on purpose, and after a full stop.
+    /// Lets a directory change the name of its cluster only on purpose.
     fn check_name(&self, stored: &Membership) -> Result<(), String> {
-        if stored.address.name == self.cluster() {
+        if self.cluster.is_some() || stored.is_outside || stored.address.name == self.cluster() {
             return Ok(());
-        }
-        if self.cluster.is_some() {
-            return check_stopped(stored);
         }
         let name = stored.address.name.escape_debug();
         Err(format!(
-            "the directory belongs to the cluster `{name}`; add `--cluster {name}`. To change that name, stop all nodes, and pass the new one"
+            "the directory belongs to the cluster `{name}`; add `--cluster {name}`. To change that name, stop all nodes, run `strandline cluster takeover` on one directory, and pass the new name"
         ))
     }
 

@@ -5,33 +5,40 @@
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::ops::Range;
 
 use bytes::Bytes;
 
 use super::chain::{Chain, Epoch, Origin};
-use super::messages::{Label, Register, StoredSeat, split_closing};
+use super::closing::{Closer, closer_of, split_closing};
+use super::messages::{Label, Register};
+use super::roster::Seat;
+use super::stored_seat::{StoredSeat, is_same_time};
 use crate::Seq;
-use crate::cluster::join::{JoinError, OwnBus, compare_record};
-use crate::cluster::join_session::{OwnCommands, compare_block};
+use crate::cluster::join::{JoinError, OwnBus, compare_record, recall};
+use crate::cluster::join_session::{OwnCommands, compare_block, recall_block};
 use crate::cluster::lineage::Lineage;
 use crate::cluster::log::{LogUnavailable, SharedLog};
 use crate::cluster::position::{LogEnd, PositionError, confirm_end, end_of, find_bus_position};
 use crate::cluster::record::LogRecord;
 
 /// The register and the end of a log that has records.
+#[derive(Clone, Debug)]
 pub(super) struct Survey {
     pub(super) register: Register,
+    /// The time at which the log was created, if it has a label.
+    pub(super) created: Option<u64>,
     pub(super) end: LogEnd,
-    pub(super) last_record: Bytes,
+    last_record: Bytes,
 }
 
 impl Survey {
-    /// Surveys a log that has the record `reached`. `own` is the chain of the directory.
+    /// Surveys a log that has the record `reached`.
     pub(super) async fn of<L: SharedLog>(
         log: &L,
         label: Option<&Label>,
-        own: &Chain,
+        own: &StoredSeat,
         reached: Seq,
     ) -> Result<Self, PositionError> {
         let last = log.last().await?.max(reached);
@@ -43,7 +50,8 @@ impl Survey {
         let end = confirm_end(log, end_of(position, &record)?).await?;
         let (position, last_record) = log.fetch(end.position).await?;
         let end = end_of(position, &last_record)?;
-        Ok(Self { register: register_of(&oldest, label, own), end, last_record })
+        let created = label.map(|label| label.created);
+        Ok(Self { register: register_of(&oldest, label, own), created, end, last_record })
     }
 
     /// Returns the seat that has closed the log, unless a later record has opened it again.
@@ -51,41 +59,64 @@ impl Survey {
         split_closing(&self.last_record).map(|(seat, _)| seat)
     }
 
+    /// Describes the directory that has closed the log, unless it is this one.
+    pub(super) fn other_closer(&self, own: &StoredSeat) -> Option<String> {
+        let mut known = self.register.clone();
+        known.roster.merge(&own.register.roster);
+        closer_of(&self.last_record, &known).filter(|_| self.closed_by() != Some(own.seat))
+    }
+
+    /// Refuses a log that another directory has closed.
+    pub(super) fn check_open_to(&self, own: &StoredSeat) -> Result<(), String> {
+        let Some(closer) = self.other_closer(own) else { return Ok(()) };
+        Err(format!(
+            "{closer} has taken over and closed the stream, so only its directory can continue the cluster; to continue on this stream, start that directory as a node, and then this one. If the cluster has moved, start this node with the flags of the new stream. If it has gone back to one machine, keep this node stopped. If that directory is lost for good, run `strandline cluster takeover DIR --force` on this one"
+        ))
+    }
+
     /// Refuses a log that the directory has left for a newer one.
     pub(super) fn check_not_older(&self, own: &Chain) -> Result<(), String> {
-        if self.register.chain.log().is_none_or(|log| Some(log) >= own.log()) {
+        let logged = &self.register.chain;
+        if logged.log().is_none_or(|log| Some(log) >= own.log()) {
             return Ok(());
         }
-        Err("the directory has followed a newer stream than this one, so the cluster has moved or was restored; start the node with the `--servers` and the `--cluster` of the newer stream. To return to this stream instead, save the newer events, and give the node a copy of a directory that has stayed here".into())
+        if own.is_foreign_to(logged) {
+            return Err(OTHER_CLUSTER.into());
+        }
+        Err("the directory has followed a newer stream than this one; if the cluster has moved, start the node with the `--servers` and the `--cluster` of the newer stream. If this stream comes from an old backup, delete it with `nats stream rm`, and start all nodes. To return to this stream instead, save the newer events, and give the node a copy of a directory that has stayed here".into())
     }
 }
 
+/// The refusal of a log that shares no past with the directory.
+pub(in crate::cluster) const OTHER_CLUSTER: &str = "the stream belongs to another cluster than the directory; check `--cluster`, `--servers` and the login. If a node with an empty directory has begun the stream by mistake, stop that node, move its directory aside, delete the stream with `nats stream rm`, and start the other nodes. If this directory is the wrong one, move it aside, and give the node a copy of a running one (`strandline backup`)";
+
 /// Returns the register of a log. The first record is the authority, and the label has the later seats.
-fn register_of(oldest: &Bytes, label: Option<&Label>, own: &Chain) -> Register {
+fn register_of(oldest: &Bytes, label: Option<&Label>, own: &StoredSeat) -> Register {
     let started = register_in_start(oldest);
     let Some(label) = label else { return started.unwrap_or_default() };
-    if let Some(mut register) = started {
-        if register.chain.log() == label.register.chain.log() {
-            register.roster.merge(&label.register.roster);
-        }
-        return register;
-    }
-    if label.register.chain.log().is_some() {
-        return label.register.clone();
-    }
+    // A label can be missing or outdated, so a directory that has served this log knows better.
+    let has_served = own.served_log().is_some_and(|served| is_same_time(served, label.created));
+    let labelled = Some(&label.register).filter(|register| register.chain.log().is_some() && !has_served);
 
-    // An earlier release has begun the log. Nodes that are upgraded at once all find the same id.
-    let mut chain = own.without_lone();
-    if chain.log() != Some(label.created) {
-        chain.push(Epoch { id: label.created, first: Seq::ZERO, origin: Origin::Log });
+    let mut register = started.or_else(|| labelled.cloned()).unwrap_or_else(|| {
+        let mut chain = own.register.chain.without_lone();
+        if chain.log().is_none() {
+            // An earlier release has begun the log. Nodes that are upgraded at once all find the same id.
+            chain.push(Epoch { id: label.created, first: Seq::ZERO, origin: Origin::Log });
+        }
+        Register { chain, ..Register::default() }
+    });
+    if register.chain.log() == label.register.chain.log() {
+        register.roster.merge(&label.register.roster);
     }
-    Register { chain, ..Register::default() }
+    register
 }
 
 fn register_in_start(record: &Bytes) -> Option<Register> {
     let start @ LogRecord::Start { .. } = LogRecord::decode(record).ok()? else { return None };
     let (_, rest) = Lineage::decode(record.get(start.encode().len()..)?).ok()?;
-    Register::decode(rest).ok()
+    let (register, _) = Register::decode(rest).ok()?;
+    Some(register)
 }
 
 /// A directory that has found its position in a log.
@@ -101,7 +132,7 @@ pub struct Candidate<'a> {
     pub is_from_other_log: bool,
 }
 
-/// The permission to [join](super::Registrar::join) a log.
+/// The proof that a directory has the past of a log. Pass it to [`Registrar::join`](super::Registrar::join).
 #[derive(Clone, Debug)]
 pub struct Admitted {
     pub(super) register: Register,
@@ -112,43 +143,121 @@ pub struct Admitted {
     pub(super) unshared: Range<Seq>,
 }
 
+impl Admitted {
+    /// Returns the register that the directory has once it follows the log.
+    pub(super) fn register_for(&self, own: &StoredSeat, node: &str) -> Register {
+        let mut register = self.register.clone();
+        if register.roster.0.is_empty() || register.chain.log() == own.register.chain.log() {
+            register.roster.merge(&own.register.roster);
+        }
+        register.roster.list(Seat { id: own.seat, name: node });
+        if !self.unshared.is_empty() {
+            register.chain.push_own(self.unshared.start);
+        }
+        register
+    }
+
+    /// Appends the events that a closed log lacks, and keeps it closed meanwhile. Otherwise, a crash would leave their
+    /// numbers to the other nodes.
+    async fn hand_back<L: SharedLog>(
+        &mut self,
+        log: &L,
+        closer: Closer,
+        end: Seq,
+        recall: impl Fn(Range<Seq>) -> Result<Vec<Bytes>, JoinError>,
+    ) -> Result<(), JoinError> {
+        while self.log_end.next_command < end {
+            let events = recall(self.log_end.next_command..end)?;
+            let appended = closer.append(log, self.log_end, events).await;
+            self.log_end = appended.map_err(|error| LogUnavailable::new(&error))?;
+        }
+        self.unshared = end..end;
+        Ok(())
+    }
+}
+
 impl Candidate<'_> {
-    /// Checks that a bus may join.
+    /// Checks that a bus may join. If it has closed the log, first appends the events that it has stored since.
     ///
     /// # Errors
     /// Returns a [`JoinError`] if it may not, or has to try again.
     pub async fn admit_bus<L: SharedLog>(&self, log: &L, own: &impl OwnBus) -> Result<Admitted, JoinError> {
-        let (admitted, doubtful) = self.admit(log, own.retained().end).await?;
-        let is_retained = own.retained().start <= doubtful.start;
-        compare_all(log, doubtful, is_retained, |record| compare_record(own, record)).await?;
+        let survey = self.survey(log).await?;
+        let mut admitted = self.compare_bus(log, &survey, own).await?;
+        if let Some(seat) = survey.closed_by() {
+            let closer = Closer { seat, is_session: false };
+            admitted.hand_back(log, closer, own.retained().end, |range| recall(own, range)).await?;
+        }
         Ok(admitted)
     }
 
-    /// Checks that a session may join.
+    /// Works like [`admit_bus`](Self::admit_bus) for a session.
     ///
     /// # Errors
-    /// Returns a [`JoinError`] if it may not, or has to try again.
+    /// Returns a [`JoinError`] if it may not join, or has to try again.
     pub async fn admit_session<L: SharedLog>(
         &self,
         log: &L,
         own: &impl OwnCommands,
     ) -> Result<Admitted, JoinError> {
-        let (admitted, doubtful) = self.admit(log, own.end()).await?;
+        let survey = self.survey(log).await?;
+        let mut admitted = self.compare_session(log, &survey, own).await?;
+        if let Some(seat) = survey.closed_by() {
+            let closer = Closer { seat, is_session: true };
+            admitted.hand_back(log, closer, own.end(), |range| recall_block(own, range)).await?;
+        }
+        Ok(admitted)
+    }
+
+    /// Returns a better error if the directory does not fit because the log belongs to another cluster. The advice for
+    /// other events would mix the two.
+    pub async fn explain<L: SharedLog>(&self, log: &L, error: JoinError) -> JoinError {
+        let is_misfit =
+            matches!(error, JoinError::Differs(_) | JoinError::Position(PositionError::Trimmed { .. }));
+        if is_misfit
+            && let Ok(survey) = Survey::of(log, self.label, self.stored_seat, self.position).await
+            && self.stored_seat.register.chain.is_foreign_to(&survey.register.chain)
+        {
+            return JoinError::Refused(OTHER_CLUSTER.into());
+        }
+        error
+    }
+
+    async fn survey<L: SharedLog>(&self, log: &L) -> Result<Survey, JoinError> {
+        let survey = Survey::of(log, self.label, self.stored_seat, self.position).await?;
+        survey.check_not_older(&self.stored_seat.register.chain).map_err(JoinError::Refused)?;
+        survey.check_open_to(self.stored_seat).map_err(JoinError::Refused)?;
+        Ok(survey)
+    }
+
+    pub(super) async fn compare_bus<L: SharedLog>(
+        &self,
+        log: &L,
+        survey: &Survey,
+        own: &impl OwnBus,
+    ) -> Result<Admitted, JoinError> {
+        let (admitted, doubtful) = self.compare_chains(survey, own.retained().end)?;
+        let is_retained = own.retained().start <= doubtful.start;
+        compare_all(log, doubtful, is_retained, |record| compare_record(own, record)).await?;
+        Ok(admitted)
+    }
+
+    pub(super) async fn compare_session<L: SharedLog>(
+        &self,
+        log: &L,
+        survey: &Survey,
+        own: &impl OwnCommands,
+    ) -> Result<Admitted, JoinError> {
+        let (admitted, doubtful) = self.compare_chains(survey, own.end())?;
         let is_retained =
             doubtful.is_empty() || !own.read(doubtful.start, 1).map_err(JoinError::Read)?.is_empty();
         compare_all(log, doubtful, is_retained, |record| compare_block(own, record)).await?;
         Ok(admitted)
     }
 
-    /// Returns the permission, and the events that must first equal those in the log.
-    async fn admit<L: SharedLog>(&self, log: &L, end: Seq) -> Result<(Admitted, Range<Seq>), JoinError> {
+    /// Returns the proof, and the events that must first equal those in the log.
+    fn compare_chains(&self, survey: &Survey, end: Seq) -> Result<(Admitted, Range<Seq>), JoinError> {
         let own = &self.stored_seat.register.chain;
-        let survey = Survey::of(log, self.label, own, self.position).await?;
-        survey.check_not_older(own).map_err(JoinError::Refused)?;
-        if let Some(seat) = survey.closed_by().filter(|seat| *seat != self.stored_seat.seat) {
-            return Err(JoinError::Refused(taken_over(&survey.register, seat)));
-        }
-
         let chain = &survey.register.chain;
         let log_end = survey.end.next_command;
         let mut shared_end = own.shared_end(chain);
@@ -165,26 +274,18 @@ impl Candidate<'_> {
             return Err(JoinError::Differs(shared_end));
         }
         let admitted = Admitted {
-            created: self.label.map(|label| label.created),
+            created: survey.created,
             log_end: survey.end,
             unshared: own_from.max(log_end)..end,
-            register: survey.register,
+            register: survey.register.clone(),
         };
         Ok((admitted, shared_end..end.min(log_end)))
     }
 }
 
-pub(super) fn taken_over(register: &Register, seat: u64) -> String {
-    let node = register.roster.find(seat).map_or("?", |seat| seat.name);
+fn unfinished(chain: &Chain) -> String {
     format!(
-        "node `{}` has taken over and closed the stream, so only its directory can continue the cluster; keep this node stopped, or give it the flags of the new stream if the cluster has moved. To continue on this stream, start that node here first. If that directory is lost for good, run `strandline cluster takeover --force` on this one. If the cluster has gone back to one machine, delete the stream",
-        node.escape_debug()
-    )
-}
-
-pub(super) fn unfinished(chain: &Chain) -> String {
-    format!(
-        "it still lacks numbers up to {}, which the node that has begun it must append again; start all nodes. If that node is lost for good, delete the stream, and run `strandline cluster takeover --force` on the furthest directory",
+        "it still lacks numbers up to {}, which the node that has begun it must append again; start all nodes. If that node is lost for good, delete the stream with `nats stream rm`, and run `strandline cluster takeover DIR --force` on the furthest directory",
         chain.floor().previous()
     )
 }

@@ -15,7 +15,7 @@ const EPOCHS_MAX: usize = 64;
 pub(super) enum Origin {
     /// A log. A later log has a higher id.
     Log,
-    /// A directory that continues its cluster alone, on purpose.
+    /// A directory that has taken over.
     Claim,
     /// A directory that has no such right, such as a copy.
     Own,
@@ -71,8 +71,8 @@ impl Chain {
 
     /// Notes that no other directory may have the same events from `first` on.
     pub(super) fn push_own(&mut self, first: Seq) {
-        let is_noted = self.0.last().is_some_and(|last| last.id == 0 && last.first <= first);
-        if !is_noted {
+        let covers = |last: &Epoch| last.id == 0 && last.origin == Origin::Own && last.first <= first;
+        if !self.0.last().is_some_and(covers) {
             self.push(Epoch { id: 0, first, origin: Origin::Own });
         }
     }

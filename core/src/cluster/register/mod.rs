@@ -3,39 +3,42 @@
 //! Each directory has a *seat*, which is a random id. It stores a *register*: the roster of all seats, and the
 //! chain of epochs in which its events were numbered. The first record and the label of a log have a register too.
 //!
-//! 1. **A node lists itself before it serves,** and waits until the running nodes have stored that. Once it has
-//!    caught up, a new seat replaces its silent namesake, or else one silent seat (`registrar.rs`). Otherwise, only a
+//! 1. **Only a takeover lets a directory write outside its log.** It catches up, closes the log, and then *claims* the
+//!    numbers that follow. That is stored in the chain of this one directory, until it joins a log (`takeover.rs`).
+//! 2. **A directory joins only its own past,** and never an older or a closed log (`admission.rs`).
+//! 3. **A log that the directory has not served before counts as lost,** unless a running member serves it
+//!    (`registrar/entry.rs`). The node then waits until all seats answer, and nobody is further. Only a claim skips the
+//!    missing seats (`roll_call.rs`).
+//! 4. **A node lists itself before it serves,** and waits until the running nodes have stored that. Once it has
+//!    caught up, a new seat replaces its silent namesake, or else one silent seat (`registrar/`). Otherwise, only a
 //!    forced takeover retires a seat.
-//! 2. **A node begins an empty log once all seats answer, and nobody is further** (`roll_call.rs`).
-//! 3. **A deliberate act skips that wait, unless the old log contradicts it.** Going alone, erasing and a takeover
-//!    *claim* the numbers that follow. A copy has no roster, and a new name keeps the old log as its proof
-//!    (`departure.rs`, `takeover.rs`).
-//! 4. **A directory joins only its own past,** and never an older or a closed log (`admission.rs`).
 //!
-//! The roster matters only for rule 2. So there is no admission to a running cluster, and a backup can join a log
-//! whose nodes are all lost. Rosters are merged, and are no records of the log, because a roster that is too long
-//! only costs a wait.
+//! Rosters are merged, and are no records of the log, because a roster that is too long only costs a wait. Anybody can
+//! remove or overwrite a label, so a label never permits anything.
 
 mod admission;
 mod chain;
-mod departure;
+mod closing;
 mod messages;
 mod registrar;
 mod roll_call;
 mod roster;
+mod stored_seat;
 mod takeover;
 
 pub use admission::{Admitted, Candidate};
-pub use departure::LogObservation;
-pub use messages::{Label, Register, Report, StoredSeat};
+pub use closing::closer_of;
+pub use messages::{Label, Register, Report};
 pub use registrar::Registrar;
 pub use roll_call::Beginning;
 pub use roster::Seat;
-pub use takeover::{Claim, Takeover};
+pub use stored_seat::StoredSeat;
+pub use takeover::{Claim, GivenUp, PreparedTakeover, Takeover};
 
-pub(super) use messages::split_closing;
+pub(super) use admission::OTHER_CLUSTER;
+pub(super) use closing::split_closing;
 #[cfg(test)]
-pub(super) use messages::{ANSWER, CLOSED, MARK, REGISTER, STORED_SEAT};
+pub(super) use messages::{ANSWER, CLOSED, MARK, REGISTER, SERVED, STORED_SEAT};
 
 #[cfg(test)]
 mod tests;

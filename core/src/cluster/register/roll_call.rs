@@ -1,4 +1,4 @@
-//! Decides which node begins an empty log.
+//! Decides which node begins an empty log, or first continues one that no running node serves.
 //!
 //! If a log was lost, any seat may be the only one with its last events. An answer also brings the roster of its
 //! node, so the wait includes the seats that have joined while this directory was away.
@@ -55,25 +55,42 @@ impl From<Seq> for Beginning {
 pub(super) struct Answer<'a> {
     pub(super) report: &'a Report,
     pub(super) is_running: bool,
-    /// Whether the node runs, and waits for this empty log.
+    /// Whether the node runs, and waits for this log.
     pub(super) is_waiting: bool,
 }
 
 pub(super) struct RollCall<'a> {
     pub(super) own: &'a Report,
     pub(super) answers: Vec<Answer<'a>>,
+    /// The register of the log, unless it is empty.
+    pub(super) logged: Option<&'a Register>,
 }
 
 impl RollCall<'_> {
-    /// Returns all seats that may have events. A roster from an earlier log has been replaced.
+    /// Returns all seats that may have events.
     pub(super) fn roster(&self) -> Roster {
-        let mut roster = self.own.stored_seat.register.roster.clone();
-        for Answer { report, .. } in &self.answers {
-            if report.chain().log().is_none_or(|log| Some(log) >= self.own.chain().log()) {
-                roster.merge(&report.stored_seat.register.roster);
+        let mut roster = self.roster_of_others();
+        roster.merge(&self.own.stored_seat.register.roster);
+        roster
+    }
+
+    /// Returns the seats that the log and the answers list. A roster from an earlier log has been replaced.
+    fn roster_of_others(&self) -> Roster {
+        let mut roster = Roster::default();
+        for register in self.reports().map(|report| &report.stored_seat.register).chain(self.logged) {
+            if register.chain.log().is_none_or(|log| Some(log) >= self.own.chain().log()) {
+                roster.merge(&register.roster);
             }
         }
         roster
+    }
+
+    /// Whether a later roll call would wait for this directory, or the cluster is new.
+    fn is_listed(&self) -> bool {
+        let own = &self.own.stored_seat;
+        let others = self.roster_of_others();
+        let is_first = own.register.chain.0.is_empty() && others.listed().all(|seat| seat.is_provisional());
+        is_first || own.served_log().is_some() || others.find(own.seat).is_some()
     }
 
     /// Returns the names of the seats that do not answer.
@@ -117,16 +134,13 @@ impl RollCall<'_> {
             ));
         }
 
-        let missing = if skips_missing { BTreeSet::new() } else { self.missing() };
-        if !missing.is_empty() {
-            let furthest = self.further().unwrap_or(self.own);
-            let nodes = if missing.len() == 1 { "node" } else { "nodes" };
-            return Some(format!(
-                "the missing {nodes} {} may have acknowledged events that no other node has; start all nodes with their own directories, and check them with `strandline cluster status`. If a directory has already taken over, start that one instead, or stop this node if the cluster has gone back to one machine. So far, node `{}` is furthest, at number {}. Only if all surviving nodes run, and a directory is lost for good, stop the furthest node, and run `strandline cluster takeover --force` on its directory",
-                quoted(&missing),
-                furthest.name(),
-                furthest.end().previous()
-            ));
+        if !skips_missing {
+            if let Some(reason) = self.wait_for_missing() {
+                return Some(reason);
+            }
+            if !self.is_listed() && self.further().is_none() {
+                return Some("no node lists this directory, because it is a copy or new; start the other nodes with their own directories. To restore the whole cluster from this one, stop all nodes, and run `strandline cluster takeover DIR --force` on it".into());
+            }
         }
 
         let other = self.further()?;
@@ -140,6 +154,19 @@ impl RollCall<'_> {
                 other.name()
             ),
         })
+    }
+
+    fn wait_for_missing(&self) -> Option<String> {
+        let missing = Some(self.missing()).filter(|missing| !missing.is_empty())?;
+        let furthest = self.further().unwrap_or(self.own);
+        let nodes = if missing.len() == 1 { "node" } else { "nodes" };
+        let stopped = if self.logged.is_some() { "all nodes" } else { "the furthest node" };
+        Some(format!(
+            "the missing {nodes} {} may have acknowledged events that no other node has; start all nodes with their own directories, and check them with `strandline cluster status`. If a directory has already taken over, start that one instead, or stop this node if the cluster has gone back to one machine. So far, node `{}` is furthest, at number {}. Only if all surviving nodes run, and a directory is lost for good, stop {stopped}, and run `strandline cluster takeover DIR --force` on the furthest directory",
+            quoted(&missing),
+            furthest.name(),
+            furthest.end().previous()
+        ))
     }
 
     /// Returns the first record of a log that was created at this time.
@@ -171,6 +198,8 @@ struct Rank {
     end: Seq,
     /// Such a node need not wait for the missing ones.
     is_claimed: bool,
+    /// A copy may not begin.
+    has_served: bool,
     log: Option<u64>,
     /// The record up to which a bus has the changes of subscriptions.
     position: Seq,
@@ -201,7 +230,14 @@ impl Report {
     fn rank(&self) -> Rank {
         let is_bus = matches!(self.status.role, Role::Peer | Role::WaitingPeer);
         let position = if is_bus { self.status.position } else { Seq::ZERO };
-        Rank { end: self.end(), is_claimed: self.chain().is_claimed(), log: self.chain().log(), position }
+        let has_served = self.stored_seat.served_log().is_some();
+        Rank {
+            end: self.end(),
+            is_claimed: self.chain().is_claimed(),
+            has_served,
+            log: self.chain().log(),
+            position,
+        }
     }
 
     /// Returns the end of the events that count against another node. The events that this one has stored alone do

@@ -1,41 +1,41 @@
 //! Lets one directory take over a stopped cluster.
 //!
-//! The directory closes the log with a record. Each append names the last record, so no node can append without
-//! reading that one.
+//! The steps have one order: check, catch up, close the log, and store the claim. Only the checks and the catching up
+//! can be refused, and they append nothing. A repetition finds its own closing record, and only stores the claim.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString as _};
-use alloc::vec;
 use alloc::vec::Vec;
 
-use bytes::{BufMut as _, BytesMut};
-
-use super::admission::{Survey, taken_over, unfinished};
-use super::messages::{CLOSED, Label, Report, StoredSeat};
+use super::admission::{Admitted, Candidate, OTHER_CLUSTER, Survey};
+use super::closing::Closer;
+use super::messages::{Label, Report};
 use super::roll_call::{Answer, RollCall, quoted};
+use super::roster::Seat;
+use super::stored_seat::{StoredSeat, UNLABELLED, is_same_time};
 use crate::Seq;
-use crate::cluster::bus_record::EventBlock;
+use crate::cluster::join::{JoinError, OwnBus};
+use crate::cluster::join_session::OwnCommands;
 use crate::cluster::log::SharedLog;
+use crate::cluster::membership::{ClusterAddress, Membership};
 use crate::cluster::position::LogEnd;
-use crate::cluster::record::{Block, Checked, LogRecord, Role, SCHEMA, Status};
+use crate::cluster::record::{Checked, Role, Status};
 
 /// A directory that wants to take over.
-#[derive(Clone, Copy, Debug)]
-pub struct Takeover<'a> {
-    /// Its stored seat, which must be [taken](StoredSeat::take_seat).
-    pub stored_seat: &'a StoredSeat,
-    /// The end of its events or commands.
-    pub end: Seq,
+#[derive(Clone, Debug)]
+pub struct Takeover {
+    /// What the directory has stored.
+    pub membership: Membership,
+    /// The name under which the roster lists it afterwards.
+    pub node: Box<str>,
     /// Whether it has a session instead of a bus.
     pub is_session: bool,
     /// Whether the operator gives up the events that only other directories have.
     pub is_forced: bool,
     /// The reports of the nodes that run.
-    pub heard: &'a [Report],
-    /// The label of the log, if its servers can keep one.
-    pub label: Option<&'a Label>,
+    pub heard: Vec<Report>,
     /// A random number.
     pub random: u64,
 }
@@ -43,167 +43,264 @@ pub struct Takeover<'a> {
 /// The result of a takeover.
 #[derive(Clone, Debug)]
 pub struct Claim {
-    /// What the directory must store.
-    pub stored_seat: StoredSeat,
-    /// The label to write afterwards.
-    pub label: Option<Label>,
+    /// What the directory must store. It has the permission to write outside the log.
+    pub membership: Membership,
+    /// `None` if the directory is known to have all acknowledged events.
+    pub given_up: Option<GivenUp>,
 }
 
-impl Takeover<'_> {
-    /// Takes over a log that is missing or empty. Also returns the nodes whose events this gives up.
+/// What is known about the events that a forced takeover gives up. They follow the end of the directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GivenUp {
+    /// The end of the events that the log is known to have.
+    pub log_end: Seq,
+    /// The nodes that may have later events. A copy knows none.
+    pub nodes: Vec<Box<str>>,
+}
+
+impl Takeover {
+    /// Whether the log at `address`, which has this label, says nothing about that of the directory. A log that is missing
+    /// or empty has no label. Look at the stored address then, so that a mistake in the flags gives up nothing.
+    #[must_use]
+    pub fn is_elsewhere(&self, address: &ClusterAddress, label: Option<&Label>) -> bool {
+        let own = &self.membership.stored_seat;
+        let is_own_log = |label: &Label| {
+            let has_served = own.served_log().is_some_and(|served| is_same_time(served, label.created));
+            let is_related =
+                label.register.chain.log().is_some() && !self.membership.is_foreign(&label.register);
+            has_served || is_related
+        };
+        !self.membership.address.may_be(address) && !label.is_some_and(is_own_log)
+    }
+
+    /// Takes over a log that is missing or empty, with a journal that ends at `end`. The log must not be
+    /// [elsewhere](Self::is_elsewhere), unless the operator has confirmed that its servers are lost.
     ///
     /// # Errors
     /// Returns the refusal without force, or if a running node has more events.
-    pub fn of_lost_log(&self) -> Result<(Claim, Vec<Box<str>>), String> {
+    pub fn of_lost_log(mut self, end: Seq) -> Result<Claim, String> {
         if !self.is_forced {
-            return Err("the stream is lost, so any node may be the only one with its last events; start all nodes, which begin it again. If the cluster has moved to another stream, give this node its flags, or a copy of another node. Only if a directory is lost for good, add `--force`".into());
+            if self.membership.stored_seat.is_claimed() {
+                return Ok(Claim { membership: self.membership, given_up: None });
+            }
+            return Err("the stream is lost, so any node may be the only one with its last events; start all nodes, which begin it again, and then stop them and repeat this command. To restore the whole cluster from this directory, or if another directory is lost for good, add `--force`".into());
         }
-        let status = Status {
-            node: self.stored_seat.seat().map_or("", |seat| seat.name).into(),
-            instance: 0,
-            epoch: 0,
-            role: Role::Follower,
-            position: Seq::ZERO,
-            journal_end: self.end,
-            checked: Checked::default(),
-        };
-        let own = Report::of(status, self.stored_seat.clone());
+
+        self.membership.stored_seat.take_seat(self.random);
+        let own = self.report(end);
         let answers = self.heard.iter().map(|report| Answer { report, is_running: true, is_waiting: true });
-        let roll_call = RollCall { own: &own, answers: answers.collect() };
+        let roll_call = RollCall { own: &own, answers: answers.collect(), logged: None };
         if let Some(other) = roll_call.with_more_events() {
             return Err(format!(
-                "node `{}` runs, and has events that this directory lacks, up to number {}; stop that node, and run this command on its directory",
+                "node `{}` runs, and has events that this directory lacks, up to number {}; stop that node, and run this command on its directory. To give up its events instead, keep it stopped, and repeat this command",
                 other.name(),
                 other.end().previous()
             ));
         }
 
-        let roster = roll_call.roster();
-        let mut stored_seat = self.stored_seat.clone();
-        stored_seat.register.roster = roster.clone();
-        stored_seat
-            .register
-            .roster
-            .retire(|id| roster.find(id).is_some_and(|seat| !roll_call.has_answered(seat)));
-        stored_seat.claim(self.end, self.random);
-        Ok((Claim { stored_seat, label: None }, roll_call.missing().into_iter().collect()))
+        let listed = roll_call.roster();
+        let mut roster = listed.clone();
+        roster.retire(|id| listed.find(id).is_some_and(|seat| !roll_call.has_answered(seat)));
+        let given_up = GivenUp { log_end: Seq::ZERO, nodes: roll_call.missing().into_iter().collect() };
+        self.membership.stored_seat.register.roster = roster;
+        Ok(self.claim(end, Some(given_up)))
     }
 
-    /// Checks a log that has records. Afterwards, the directory may catch up as a node, and then [close](Self::close) it.
-    /// Returns the node whose own takeover this gives up.
+    /// Checks a log that has records. `label` is its label, if its servers can keep one.
     ///
     /// # Errors
     /// Returns the refusal.
-    pub async fn prepare<L: SharedLog>(&self, log: &L) -> Result<Option<Box<str>>, String> {
+    pub async fn prepare<L: SharedLog>(
+        mut self,
+        log: &L,
+        label: Option<&Label>,
+    ) -> Result<PreparedTakeover, String> {
         let running: BTreeSet<_> = self.heard.iter().map(|report| &report.status.node).collect();
         if !running.is_empty() {
             return Err(format!(
-                "nodes of the cluster are running ({}); stop all nodes first",
+                "nodes of the cluster are running ({}); stop all nodes, and repeat this command",
                 quoted(running)
             ));
         }
-        let survey = self.survey(log).await?;
-        let register = &survey.register;
-        if survey.end.next_command.max(self.end) < register.chain.floor() {
-            return Err(format!("the stream is unfinished: {}", unfinished(&register.chain)));
-        }
 
-        if let Some(seat) = survey.closed_by().filter(|seat| *seat != self.stored_seat.seat) {
-            if !self.is_forced {
-                return Err(taken_over(register, seat));
-            }
-            self.append_closing(log, survey.end).await?;
-            return Ok(Some(register.roster.find(seat).map_or("?", |seat| seat.name).into()));
+        self.membership.stored_seat.take_seat(self.random);
+        let own = &self.membership.stored_seat;
+        let survey = Survey::of(log, label, own, Seq::ZERO).await.map_err(|error| error.to_string())?;
+        if self.membership.is_foreign(&survey.register) {
+            return Err(OTHER_CLUSTER.into());
         }
+        survey.check_not_older(&own.register.chain)?;
 
-        // Once the closed log is deleted, only their rosters keep the other nodes from beginning a new one.
-        let mut roster = self.stored_seat.register.roster.clone();
-        roster.merge(&register.roster);
-        let is_known = roster.find(self.stored_seat.seat).is_some();
-        if !self.is_forced && (!is_known || roster.listed().any(|seat| seat.is_provisional())) {
-            return Err("the other nodes would not wait for this directory, because it is a copy or was replaced, or because a node has not stored the roster yet; first run all nodes together, until `strandline cluster status` lists them as protected. If the others stay stopped for good, add `--force`".into());
+        let doubt = self.check_complete(&survey).err();
+        match doubt {
+            Some(refusal) if !self.is_forced => Err(refusal),
+            _ => Ok(PreparedTakeover { takeover: self, survey, may_lack: doubt.is_some() }),
         }
-        Ok(None)
     }
 
-    /// Closes a log of which the directory has all events.
+    /// Checks that the log has all acknowledged events, and that the others would wait for this seat if it were deleted.
+    fn check_complete(&self, survey: &Survey) -> Result<(), String> {
+        let own = &self.membership.stored_seat;
+        survey.check_open_to(own)?;
+        if own.is_claimed() && survey.closed_by().is_some() {
+            return Ok(());
+        }
+        if let Some(end) = self.membership.lineage.restored_end {
+            return Err(format!(
+                "the directory was restored with `--until`, so a takeover gives up all events after number {}; to confirm that, add `--force`",
+                end.previous()
+            ));
+        }
+        let mut seats = own.register.seats().chain(survey.register.seats());
+        if !own.is_member_of(&survey.register, survey.created) || seats.any(|seat| seat.is_provisional()) {
+            return Err("the directory has not served this stream together with the other nodes, because it is a copy, its node was replaced, or the stream was restored; start all nodes, including this one, and when they are ready, stop them and repeat this command. To restore the whole cluster from this directory, or if another directory is lost for good, add `--force`".into());
+        }
+        Ok(())
+    }
+
+    fn report(&self, end: Seq) -> Report {
+        let status = Status {
+            node: self.node.clone(),
+            instance: 0,
+            epoch: 0,
+            role: Role::Follower,
+            position: Seq::ZERO,
+            journal_end: end,
+            checked: Checked::default(),
+        };
+        Report::of(status, self.membership.stored_seat.clone())
+    }
+
+    fn claim(self, end: Seq, given_up: Option<GivenUp>) -> Claim {
+        let mut membership = self.membership;
+        let own = &mut membership.stored_seat;
+        own.register.roster.keep_listed(Seat { id: own.seat, name: &self.node });
+        own.claim(end, self.random);
+        membership.left_at = Some(membership.first_own(end));
+        membership.is_outside = false;
+        Claim { membership, given_up }
+    }
+}
+
+/// A takeover that has checked its log, and changed nothing yet. Take these steps:
+///
+/// 1. If it [must catch up](Self::must_catch_up), admit the bus or the session.
+/// 2. Store its [membership](Self::membership).
+/// 3. If it must catch up, record the log up to [its end](Self::log_end).
+/// 4. [Close](Self::close) the log, and store the claim.
+#[derive(Clone, Debug)]
+pub struct PreparedTakeover {
+    takeover: Takeover,
+    survey: Survey,
+    /// Whether acknowledged events may be missing, even after catching up.
+    may_lack: bool,
+}
+
+impl PreparedTakeover {
+    fn own(&self) -> &StoredSeat {
+        &self.takeover.membership.stored_seat
+    }
+
+    fn is_cut(&self) -> bool {
+        self.takeover.membership.lineage.restored_end.is_some()
+    }
+
+    fn has_closed(&self) -> bool {
+        self.survey.closed_by() == Some(self.own().seat)
+    }
+
+    /// Whether the directory needs the records of the log. One from a restore to an earlier point must not get them.
+    #[must_use]
+    pub fn must_catch_up(&self) -> bool {
+        !self.is_cut() && !self.has_closed()
+    }
+
+    /// Returns the end of the log. The takeover fails if another record follows it.
+    #[must_use]
+    pub const fn log_end(&self) -> LogEnd {
+        self.survey.end
+    }
+
+    /// Returns what the directory must store before it records or closes anything. It has no new permission.
+    #[must_use]
+    pub const fn membership(&mut self) -> &mut Membership {
+        &mut self.takeover.membership
+    }
+
+    /// Checks that a bus has the past of the log.
+    ///
+    /// # Errors
+    /// Returns a [`JoinError`] if it has not, or the log does not answer.
+    pub async fn admit_bus<L: SharedLog>(&mut self, log: &L, own: &impl OwnBus) -> Result<(), JoinError> {
+        let admitted = self.candidate().compare_bus(log, &self.survey, own).await?;
+        self.follow(&admitted);
+        Ok(())
+    }
+
+    /// Checks that a session has the past of the log.
+    ///
+    /// # Errors
+    /// Returns a [`JoinError`] if it has not, or the log does not answer.
+    pub async fn admit_session<L: SharedLog>(
+        &mut self,
+        log: &L,
+        own: &impl OwnCommands,
+    ) -> Result<(), JoinError> {
+        let admitted = self.candidate().compare_session(log, &self.survey, own).await?;
+        self.follow(&admitted);
+        Ok(())
+    }
+
+    fn candidate(&self) -> Candidate<'_> {
+        Candidate { stored_seat: self.own(), label: None, position: Seq::ZERO, is_from_other_log: false }
+    }
+
+    /// Takes the chain of the log, because the next events of the directory come from there.
+    fn follow(&mut self, admitted: &Admitted) {
+        let is_member = self.own().is_member_of(&admitted.register, admitted.created);
+        let Takeover { membership, node, .. } = &mut self.takeover;
+        let own = &mut membership.stored_seat;
+        own.register = admitted.register_for(own, node);
+        if !is_member {
+            // No other node has stored this listing, so it must not count after an interruption.
+            own.served = Some(0);
+        }
+        membership.left_at = Some(admitted.unshared.start).filter(|_| !admitted.unshared.is_empty());
+        membership.is_outside = false;
+    }
+
+    /// Closes the log, if it still has the same end. `end` is the end of the journal.
     ///
     /// # Errors
     /// Returns the refusal.
-    pub async fn close<L: SharedLog>(&self, log: &L) -> Result<Claim, String> {
-        let survey = self.survey(log).await?;
-        let own = &self.stored_seat.register.chain;
-        let chain = &survey.register.chain;
-        let needed = survey.end.next_command.max(chain.floor());
-        let has_missed_log = own.log().is_some() && own.log() < chain.log();
-        if has_missed_log || self.end.min(own.shared_end(chain)) < needed {
+    pub async fn close<L: SharedLog>(self, log: &L, end: Seq) -> Result<Claim, String> {
+        let log_end = self.survey.end.next_command;
+        if end < log_end && !self.is_cut() {
             return Err(format!(
-                "the directory has not followed the stream up to number {}; start its node, wait until it is ready, stop it, and run this command again",
-                needed.previous()
+                "the directory lacks the numbers up to {}; start its node, wait until it is ready, stop it, and repeat this command",
+                log_end.previous()
             ));
         }
-        match survey.closed_by() {
-            Some(seat) if seat == self.stored_seat.seat => {}
-            Some(seat) => return Err(taken_over(&survey.register, seat)),
-            None => self.append_closing(log, survey.end).await?,
+        let seat = self.own().seat;
+        if !self.has_closed() {
+            let closer = Closer { seat, is_session: self.takeover.is_session };
+            let appended = closer.append(log, self.survey.end, Vec::new()).await;
+            appended.map_err(|error| {
+                format!("{error}; check that all nodes are stopped, and repeat this command")
+            })?;
         }
 
-        let mut stored_seat = self.stored_seat.clone();
-        stored_seat.register.roster.merge(&survey.register.roster);
-        if self.is_forced {
-            stored_seat.register.roster.retire(|seat| seat != self.stored_seat.seat);
+        let Self { mut takeover, survey, may_lack } = self;
+        let own = &mut takeover.membership.stored_seat;
+        own.served = Some(survey.created.unwrap_or(UNLABELLED));
+        own.register.roster.merge(&survey.register.roster);
+        let others = own.register.seats().filter(|other| other.id != seat);
+        let nodes: BTreeSet<_> = others.map(|other| other.name.into()).collect();
+        if takeover.is_forced {
+            own.register.roster.retire(|other| other != seat);
         }
-        stored_seat.claim(self.end, self.random);
-
-        let mut register = survey.register;
-        register.roster = stored_seat.register.roster.clone();
-        let mark = survey.end.next_command;
-        let label = self.label.map(|label| Label {
-            created: label.created,
-            mark,
-            closed_by: stored_seat.seat,
-            register,
-        });
-        Ok(Claim { stored_seat, label })
-    }
-
-    async fn survey<L: SharedLog>(&self, log: &L) -> Result<Survey, String> {
-        let own = &self.stored_seat.register.chain;
-        let survey = Survey::of(log, self.label, own, Seq::ZERO).await.map_err(|error| error.to_string())?;
-        survey.check_not_older(own)?;
-        if own.is_foreign_to(&survey.register.chain) {
-            return Err(
-                "the stream belongs to another cluster than the directory; check `--servers` and the login"
-                    .into(),
-            );
-        }
-        Ok(survey)
-    }
-
-    async fn append_closing<L: SharedLog>(&self, log: &L, after: LogEnd) -> Result<(), String> {
-        let LogEnd { checksum: previous, epoch, next_command: first, .. } = after;
-        let empty = match self.is_session {
-            true => LogRecord::Block(Block {
-                previous,
-                epoch,
-                first,
-                checked: Checked::default(),
-                commands: vec![],
-            }),
-            false => LogRecord::Events(EventBlock {
-                previous,
-                instance: 0,
-                first,
-                events: vec![],
-                changes: vec![],
-            }),
-        };
-        let mut record = BytesMut::new();
-        SCHEMA.put_header(CLOSED, &mut record);
-        record.put_u64_le(self.stored_seat.seat);
-        record.put(empty.encode());
-        let appended = log.append(after.id(), vec![record.freeze()]).await;
-        appended
-            .map_err(|error| format!("{error}; check that all nodes are stopped, and run this command again"))
+        let given_up = may_lack.then(|| GivenUp { log_end, nodes: nodes.into_iter().collect() });
+        Ok(takeover.claim(end, given_up))
     }
 }

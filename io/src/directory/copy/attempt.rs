@@ -215,7 +215,7 @@ impl CopyAttempt<'_> {
             && wanted == Wanted::Earlier
         {
             stage.notes.push(format!(
-                "the stream of the cluster `{}` may still have later events, so this copy cannot join it; stop all nodes, and start this one first, with a new name (`--cluster`)",
+                "the stream of the cluster `{}` may still have later events, so this copy cannot join it; stop all nodes, run `strandline cluster takeover DIR --force` on this copy, and start it first, with a new name (`--cluster`)",
                 membership.address.name.escape_debug()
             ));
         }

@@ -19,7 +19,7 @@ pub(super) enum Wanted {
     Earlier,
 }
 
-/// Stages the membership of `from`, after the manifests of the copied `journals`. Returns it if it is readable.
+/// Stages the membership of `from`, after the manifests of the copied `journals`. Returns it if it has a cluster.
 pub(super) fn stage_membership(
     from: &dyn Disk,
     to: &Destination,
@@ -39,13 +39,9 @@ pub(super) fn stage_membership(
     let staging = to.staging();
     let original = Membership::decode(&bytes);
     if let Some((original, manifest)) = original.as_ref().zip(manifest_of(&staging, shared)) {
-        let mut copy = original.of_copy(manifest.end);
-        if wanted == Wanted::Earlier {
-            copy.lineage.restored_end = Some(manifest.end);
-        }
-        bytes = copy.encode().into();
+        bytes = original.of_copy(manifest.end, wanted == Wanted::Earlier).encode().into();
     }
     let file = create_anew(&staging, Membership::FILE)?;
     write_synced(&staging, &file, 0, &bytes)?;
-    Ok(original)
+    Ok(original.filter(|original| !original.is_outside))
 }

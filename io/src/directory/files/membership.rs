@@ -1,42 +1,30 @@
 //! The file in which a directory remembers its cluster.
 
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime};
+
+use strandline_core::JournalName;
 use strandline_core::base::IoFailure;
-use strandline_core::cluster::{Lineage, Membership, StoredSeat};
-use strandline_core::directory::EVENT_JOURNAL;
+use strandline_core::cluster::{Lineage, Membership};
+use strandline_core::directory::{EVENT_JOURNAL, INPUT};
 use strandline_core::storage::HistoryId;
-use strandline_core::{JournalName, Seq};
 
 use crate::directory::files::manifest::{manifest_of, unless_short};
-use crate::directory::files::monitors::{check_not_renamed, connected_nodes, observe_log, rival_nodes};
 use crate::disk::Disk;
 use crate::disk::whole_file::{read_whole, replace_whole, sync_directory};
+use crate::shell::shell_quoted;
 
 const FILE: &str = Membership::FILE;
+
+/// The time in which a ready node [shows](show_ready) that several times. Some file systems round to two seconds.
+const READY_WITHIN: Duration = Duration::from_secs(3);
 
 /// Returns the cluster of a directory, if it has one.
 ///
 /// # Errors
 /// Returns a message if the file cannot be read.
 pub fn read_membership(disk: &dyn Disk) -> Result<Option<Membership>, String> {
-    Ok(read_any(disk)?.filter(|membership| !membership.is_of_custom_log()))
-}
-
-/// Returns the stored seat of a directory, also on a custom log. `None` if it has never had a cluster.
-///
-/// # Errors
-/// Returns a message if the file cannot be read.
-pub fn read_stored_seat(disk: &dyn Disk) -> Result<Option<StoredSeat>, String> {
-    Ok(read_any(disk)?.map(|membership| membership.stored_seat()))
-}
-
-/// Stores the seat and the register of a directory, unless it has never had a cluster.
-///
-/// # Errors
-/// Returns a message if the file cannot be written.
-pub fn write_stored_seat(disk: &dyn Disk, stored_seat: &StoredSeat) -> Result<(), String> {
-    let Some(mut membership) = read_any(disk)? else { return Ok(()) };
-    membership.stored_seat = stored_seat.clone();
-    replace_membership(disk, &membership)
+    Ok(read_any_membership(disk)?.filter(|membership| !membership.is_outside))
 }
 
 /// Works like [`write_membership`], but a full disk is an error too.
@@ -51,16 +39,21 @@ fn explain(failure: IoFailure) -> String {
     format!("{FILE}: {failure}; {}", failure.remedy())
 }
 
-fn read_any(disk: &dyn Disk) -> Result<Option<Membership>, String> {
-    let bytes = read_file(disk).map_err(explain)?;
+/// Works like [`read_membership`], but also for a directory that has left its cluster for good, or has not joined yet.
+///
+/// # Errors
+/// Returns a message if the file cannot be read.
+pub fn read_any_membership(disk: &dyn Disk) -> Result<Option<Membership>, String> {
     let corrupt = || {
         format!(
-            "{FILE}: the file is corrupt, so the cluster of the directory is unknown; delete the file, and start the node with its servers, or alone if no other node runs"
+            "{FILE}: the file is corrupt, so the cluster of the directory is unknown; give the node a copy of another one (`strandline backup`). If no other node or stream is left, delete the file instead"
         )
     };
-    let Some(bytes) = bytes else { return Ok(None) };
+    let Some(bytes) = read_file(disk).map_err(explain)? else { return Ok(None) };
     let membership = Membership::decode(&bytes).ok_or_else(corrupt)?;
-    Ok(Some(membership))
+    let manifest =
+        [INPUT, EVENT_JOURNAL].into_iter().find_map(|name| manifest_of(disk, &JournalName::own(name)));
+    Ok(Some(membership.upgraded(manifest.unwrap_or_default().end)))
 }
 
 pub(crate) fn read_file(disk: &dyn Disk) -> Result<Option<Vec<u8>>, IoFailure> {
@@ -74,38 +67,63 @@ pub fn store_id_of(disk: &dyn Disk, journal: &JournalName) -> Option<HistoryId> 
     if journal.as_str() != EVENT_JOURNAL {
         return history.first();
     }
-    match read_membership(disk).ok()? {
-        Some(Membership { lineage: Lineage { identity: None, .. }, left_at: None, .. }) => None,
+    match read_any_membership(disk).ok()? {
+        Some(Membership {
+            lineage: Lineage { identity: None, .. },
+            left_at: None,
+            is_outside: false,
+            ..
+        }) => None,
         Some(membership) => membership.lineage.store(&history),
         None => history.first(),
     }
 }
 
-/// Checks that a writer may use a directory without being a node. For a copy of a node, or a node that has continued
-/// alone, this asks whether the cluster runs.
+/// Returns the path of a directory as a word of a command.
+pub fn path_in_command(disk: &dyn Disk) -> String {
+    disk.location().map_or_else(|| "DIR".into(), |path| shell_quoted(path.as_os_str()))
+}
+
+/// Checks that a writer may use a directory without being a node.
 ///
 /// # Errors
 /// Returns the refusal.
 pub fn check_no_node(disk: &dyn Disk) -> Result<(), String> {
-    let Some(membership) = read_membership(disk)? else { return Ok(()) };
-    membership.check_left()?;
-    check_not_renamed(&membership)?;
-    match rival_nodes(&membership, connected_nodes(&membership.address)) {
-        Ok(running) => membership.check_stopped(&running),
-        Err(why) => {
-            let name = membership.address.name.escape_debug();
-            tracing::warn!(
-                "the directory comes from the cluster `{name}`, whose nodes may be running, because {why}"
-            );
-            Ok(())
-        }
-    }
+    read_membership(disk)?.map_or(Ok(()), |membership| membership.check_writable(&path_in_command(disk)))
 }
 
-/// Checks that the log of a directory's cluster has no events after `end`, and that no other directory has closed it.
-pub(crate) fn check_not_behind(disk: &dyn Disk, end: Seq) -> Result<(), String> {
-    let Some(membership) = read_membership(disk)? else { return Ok(()) };
-    membership.check_departure(&observe_log(&membership), end)
+/// Shows other programs that the node of a directory is ready, through the modification time of the file.
+///
+/// # Errors
+/// Returns an error if the time cannot be set.
+pub fn show_ready(directory: &Path) -> std::io::Result<()> {
+    std::fs::File::options().write(true).open(directory.join(FILE))?.set_modified(SystemTime::now())
+}
+
+/// Waits until the node of a directory [shows](show_ready) that it is ready. Returns false after a few seconds.
+#[must_use]
+pub fn await_ready(directory: &Path) -> bool {
+    let path = directory.join(FILE);
+    // A node that is not ready can replace the file, so a new time counts only while the contents stay the same.
+    let look = || {
+        let before = std::fs::read(&path).ok()?;
+        let time = path.metadata().ok()?.modified().ok()?;
+        (std::fs::read(&path).ok()? == before).then_some((before, time))
+    };
+    let deadline = Instant::now() + READY_WITHIN;
+    let mut last = look();
+    while Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(20));
+        let found = look();
+        if let (Some((old_bytes, old_time)), Some((bytes, time))) = (&last, &found)
+            && bytes == old_bytes
+            && time != old_time
+        {
+            return true;
+        }
+        last = found;
+    }
+    false
 }
 
 /// Stores the cluster of a directory. A full disk is ignored if the file already has the same address.
@@ -114,7 +132,7 @@ pub(crate) fn check_not_behind(disk: &dyn Disk, end: Seq) -> Result<(), String> 
 /// Returns a message if the file cannot be written.
 pub fn write_membership(disk: &dyn Disk, membership: &Membership) -> Result<(), String> {
     let write = || replace_whole(disk, FILE, &membership.encode());
-    let written = match read_any(disk)? {
+    let written = match read_any_membership(disk)? {
         // An earlier call may have renamed the file, and then failed or been killed.
         Some(stored) if stored == *membership => sync_directory(disk),
         Some(stored) if stored.address == membership.address => unless_short(write()),

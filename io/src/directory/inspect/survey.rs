@@ -96,7 +96,8 @@ pub(crate) fn glance(disk: &dyn Disk, name: &JournalName) -> Result<Survey, Insp
     Ok(survey)
 }
 
-pub(crate) fn is_backup(disk: &dyn Disk) -> bool {
+/// Whether the directory is a backup.
+pub fn is_backup(disk: &dyn Disk) -> bool {
     disk.open(names::SOURCE, Access::Read).is_ok()
 }
 

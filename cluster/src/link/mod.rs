@@ -1,5 +1,7 @@
 //! The connection of a node to the log and to the other nodes.
 
+mod joining;
+
 use std::collections::BTreeSet;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -9,21 +11,19 @@ use bytes::Bytes;
 use strandline_core::Seq;
 use strandline_core::base::Monotonic;
 use strandline_core::cluster::{
-    Activity, Admitted, AppendFailure, Beginning, Health, Label, LogReader as _, LogState, LogUnavailable,
-    Monitor, PositionError, RecordId, Report, SharedLog, Status, StoredSeat, reread,
+    Activity, AppendFailure, Condition, Health, Label, LogReader as _, LogState, LogUnavailable, Monitor,
+    RecordId, ReplicaError, Report, SharedLog, Status, reread,
 };
-use strandline_core::remote::StoreIdentity;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep, sleep_until};
 
-use crate::error::ClusterOpenError;
-use crate::membership::refused;
 use crate::network::{Network, Receiver as _, read_label, write_label};
-use crate::patient::{Patient, RETRY};
+use crate::patient::Patient;
 use crate::seat::Seat;
 use crate::source::Source;
 use crate::vitals::Vitals;
 use crate::{Cluster, WaitingReason};
+pub(crate) use joining::{Attempt, Entry};
 
 /// The time between two requests for the state of the log.
 const STATE_EVERY: Duration = Duration::from_secs(1);
@@ -31,29 +31,17 @@ const STATE_EVERY: Duration = Duration::from_secs(1);
 /// The time between two reports of a node that waits.
 const REPORT_EVERY: Duration = Duration::from_millis(200);
 
-/// The time between two checks whether a node that has joined may serve.
-const JOINED_TICK: Duration = Duration::from_millis(10);
-
 /// The pause after a label could not be written. A missing permission would otherwise fill the logs.
 const LABEL_RETRY: Duration = Duration::from_secs(30);
-
-/// The longest time for which a node that stops tries to write the label.
-const LAST_LABEL_WITHIN: Duration = Duration::from_secs(1);
 
 type Outstanding<T> = Option<Pin<Box<dyn Future<Output = T> + Send>>>;
 type Appended = (RecordId, Vec<Bytes>, Result<(), AppendFailure>);
 
 /// The state of the log and its label, which are requested together.
 struct Polled {
+    asked: Instant,
     state: Result<LogState, LogUnavailable>,
     label: Result<Option<Label>, LogUnavailable>,
-}
-
-/// What one search for the position in the log starts from.
-pub(crate) struct Attempt {
-    /// The beginning of an empty log, or the reason to wait.
-    pub(crate) first: Result<Beginning, LogUnavailable>,
-    pub(crate) stored_seat: StoredSeat,
 }
 
 /// Everything that a node has requested from the log and the network, and has not received yet.
@@ -76,6 +64,8 @@ pub(crate) struct Link<L, N> {
     /// The nodes whose reports were logged as unusable.
     without_seat: BTreeSet<Box<str>>,
     waiting: WaitingReason,
+    /// The last reason to wait that was logged.
+    logged_reason: Option<Box<str>>,
     /// The task that writes the label.
     label_writer: Option<JoinHandle<()>>,
     messages: Source<Bytes>,
@@ -91,8 +81,8 @@ pub(crate) enum LinkEvent {
     Appended(RecordId, Vec<Bytes>, Result<(), AppendFailure>),
     /// The next record of the log.
     Record(Seq, Bytes),
-    /// The next record, which has this number, closes the log.
-    Closed(Seq),
+    /// The log was closed or created again, so the node must search its position.
+    Left(ReplicaError),
     /// The log does not answer.
     Unavailable,
     /// A record that was read again. `None` if the log no longer has it.
@@ -116,12 +106,13 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         });
 
         let log = Patient(cluster.log.clone());
-        let asked = log.clone();
+        let polled = log.clone();
         let labelled = network.clone();
         let states = Source::spawn(|sender| async move {
             loop {
-                let (state, label) = tokio::join!(asked.state(), read_label(&labelled));
-                if sender.send(Polled { state, label }).await.is_err() {
+                let asked = Instant::now();
+                let (state, label) = tokio::join!(polled.state(), read_label(&labelled));
+                if sender.send(Polled { asked, state, label }).await.is_err() {
                     return;
                 }
                 sleep(STATE_EVERY).await;
@@ -141,6 +132,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
             seat,
             without_seat: BTreeSet::new(),
             waiting: Arc::clone(&cluster.waiting),
+            logged_reason: None,
             label_writer: None,
             messages,
             states,
@@ -151,7 +143,11 @@ impl<L: SharedLog, N: Network> Link<L, N> {
     }
 
     pub(crate) fn now(&self) -> Monotonic {
-        Monotonic::from_millis(u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX))
+        self.time_of(Instant::now())
+    }
+
+    fn time_of(&self, instant: Instant) -> Monotonic {
+        Monotonic::from_millis(u64::try_from((instant - self.started).as_millis()).unwrap_or(u64::MAX))
     }
 
     /// Reads the log from `next` on, unless it is being read already. `None` ends the reading.
@@ -172,8 +168,16 @@ impl<L: SharedLog, N: Network> Link<L, N> {
     pub(crate) fn append(&mut self, after: RecordId, records: Vec<Bytes>) {
         let log = self.log.clone();
         let sent = records.clone();
+        let unconfirmed = self.seat.registrar.unconfirmed_label(self.now());
+        let confirmation = unconfirmed.map(|label| Box::pin(confirm_log(self.network.clone(), label)));
+        let appended = async move {
+            if let Some(confirmation) = confirmation {
+                confirmation.await.map_err(|error| AppendFailure::Unknown(error.into()))?;
+            }
+            log.append(after, sent).await
+        };
         self.append = Some(Box::pin(async move {
-            let outcome = log.append(after, sent).await;
+            let outcome = appended.await;
             (after, records, outcome)
         }));
     }
@@ -198,6 +202,9 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         self.activity = Activity { full: self.vitals.full(), is_joined, ..activity };
         let mut health = self.monitor.assess(now, &status, &self.activity);
         let message = self.seat.registrar.report(now, &status, &mut health);
+        if health.condition == Condition::Ready && !self.is_alone {
+            self.seat.show_ready();
+        }
         self.vitals.update(status, &health);
         self.reported = Some(Instant::now());
         self.send(message).await;
@@ -217,18 +224,11 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         {
             let network = self.network.clone();
             self.label_writer = Some(tokio::spawn(async move {
-                if !write_label(&network, Some(label)).await {
+                if !write_label(&network, label).await {
                     sleep(LABEL_RETRY).await;
                 }
             }));
         }
-    }
-
-    /// Leaves the end of the events in the label, for the nodes that have stopped earlier.
-    pub(crate) async fn finish(mut self, status: &Status, activity: &Activity) {
-        let now = self.now();
-        self.seat.registrar.handle_progress(now, status, activity);
-        let _ = timeout(LAST_LABEL_WITHIN, write_label(&self.network, self.seat.registrar.label())).await;
     }
 
     /// Updates the health without waiting for the next report, if the node has lost or regained its servers.
@@ -260,7 +260,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                     due = Instant::now() + REPORT_EVERY;
                     let status = status()?;
                     // A journal that may not belong to the log must not make the others wait.
-                    if self.reported.is_some() || self.monitor.is_log_empty() {
+                    if self.reported.is_some() || self.seat.registrar.is_waiting() {
                         self.announce(status, Activity::default()).await;
                     }
                 }
@@ -268,82 +268,19 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         }
     }
 
-    /// Repeats a search for the position until the log answers. The node must have recorded all that it has read.
-    pub(crate) async fn search<T, F: Future<Output = Result<T, ClusterOpenError>>>(
-        &mut self,
-        attempt: impl Fn(Attempt) -> F,
-        mut status: impl FnMut() -> Option<Status>,
-    ) -> Result<T, ClusterOpenError> {
-        self.records = None;
-        self.append = None;
-        self.reread = None;
-        self.seat.registrar.leave_log();
-
-        let mut logged = LogUnavailable::empty().0;
-        loop {
-            let own = status().ok_or(ClusterOpenError::Closed)?;
-            // Without optimisation, the copies of this large future would overflow the stack.
-            let searched = Box::pin(attempt(self.prepare_attempt(&own)?));
-            let found = self.meanwhile(searched, &mut status).await.ok_or(ClusterOpenError::Closed)?;
-            let Err(ClusterOpenError::Position(PositionError::Unavailable(error))) = found else {
-                self.note_waiting(None);
-                return found;
-            };
-
-            self.note_waiting(Some(&error));
-            if error.0 != logged {
-                tracing::warn!("waiting for the log: {}", error.0);
-                logged = error.0;
-            }
-            self.meanwhile(sleep(RETRY), &mut status).await;
-        }
-    }
-
-    fn prepare_attempt(&mut self, own: &Status) -> Result<Attempt, ClusterOpenError> {
+    fn take_state(&mut self, Polled { asked, state, label }: Polled) -> LinkEvent {
         let now = self.now();
-        let first =
-            if self.is_alone { Ok(own.journal_end.into()) } else { self.seat.registrar.beginning(now, own) };
-        if first.is_ok() && !self.is_alone {
-            self.seat.store().map_err(refused)?;
-        }
-        Ok(Attempt { first, stored_seat: self.seat.registrar.stored_seat().clone() })
-    }
-
-    fn note_waiting(&mut self, error: Option<&LogUnavailable>) {
-        self.monitor.handle_read(error);
-        if let Ok(mut waiting) = self.waiting.lock() {
-            *waiting = error.map(|error| error.0.clone());
-        }
-    }
-
-    /// Makes this directory a node of the log that has admitted it, and waits until the running nodes know that.
-    pub(crate) async fn enter(
-        &mut self,
-        admitted: Admitted,
-        identity: Option<StoreIdentity>,
-        mut status: impl FnMut() -> Option<Status>,
-    ) -> Result<(), ClusterOpenError> {
-        let now = self.now();
-        let own = status().ok_or(ClusterOpenError::Closed)?;
-        let label = self.seat.registrar.join(now, admitted, own.journal_end);
-        self.seat.adopt(self.network.address(), identity)?;
-        self.announce(own, Activity::default()).await;
-
-        let network = self.network.clone();
-        self.meanwhile(write_label(&network, label), &mut status).await.ok_or(ClusterOpenError::Closed)?;
-        while !self.seat.registrar.may_serve(self.now()) {
-            self.meanwhile(sleep(JOINED_TICK), &mut status).await.ok_or(ClusterOpenError::Closed)?;
-        }
-        Ok(())
-    }
-
-    fn take_state(&mut self, Polled { state, label }: Polled) -> LinkEvent {
-        let now = self.now();
+        let asked = self.time_of(asked);
+        let mut event = state.as_ref().map_or(LinkEvent::Unavailable, |state| LinkEvent::Last(state.last));
         match (&state, label) {
-            (Ok(state), Ok(label)) => self.seat.registrar.handle_log(now, state.last, label),
+            (Ok(state), Ok(label)) => {
+                if label.as_ref().is_some_and(|label| !self.seat.registrar.confirm_log(asked, label)) {
+                    event = LinkEvent::Left(ReplicaError::Replaced);
+                }
+                self.seat.registrar.handle_log(now, state.last, label);
+            }
             _ => self.seat.registrar.handle_unavailable(),
         }
-        let event = state.as_ref().map_or(LinkEvent::Unavailable, |state| LinkEvent::Last(state.last));
         self.monitor.handle_state(now, state);
         event
     }
@@ -405,7 +342,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                     self.monitor.handle_read(record.as_ref().err());
                     let Ok((position, record)) = record else { return LinkEvent::Unavailable };
                     if self.seat.registrar.is_closed_by(position, &record) {
-                        return LinkEvent::Closed(position);
+                        return LinkEvent::Left(ReplicaError::Closed(position));
                     }
                     if self.unconfirmed.take_if(|own| *own == record).is_some() {
                         self.monitor.handle_late_record();
@@ -420,6 +357,14 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                 }
             }
         }
+    }
+}
+
+/// Checks that the log is still the one with this label.
+async fn confirm_log(network: impl Network, expected: Label) -> Result<(), LogUnavailable> {
+    match read_label(&network).await? {
+        Some(found) if !found.is_of_same_log(&expected) => Err(LogUnavailable::new(&ReplicaError::Replaced)),
+        _ => Ok(()),
     }
 }
 

@@ -1,19 +1,22 @@
 //! The state machine that keeps the register of one node.
 
+mod entry;
+
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
 use super::admission::Admitted;
-use super::messages::{Label, Report, StoredSeat, put_answer, split_closing};
-use super::roll_call::{Answer, Beginning, RollCall};
+use super::closing::split_closing;
+use super::messages::{Label, Report, put_answer};
 use super::roster::Seat;
+use super::stored_seat::{StoredSeat, UNLABELLED, is_same_time};
 use crate::Seq;
 use crate::base::Monotonic;
 use crate::cluster::health::Health;
-use crate::cluster::log::LogUnavailable;
+use crate::cluster::membership::{ClusterAddress, Membership};
 use crate::cluster::monitor::Activity;
 use crate::cluster::peers::RUNNING_FOR;
 use crate::cluster::record::Status;
@@ -21,11 +24,8 @@ use crate::cluster::record::Status;
 /// The time in which a node hears all running ones, in milliseconds.
 const LISTEN_FOR: u64 = 700;
 
-/// The time for which a node listens before it replaces a lost log. The others notice the loss meanwhile.
-const LISTEN_AFTER_LOSS: u64 = RUNNING_FOR + LISTEN_FOR;
-
-/// Stands for each log that has no label.
-const UNLABELLED: u64 = 1;
+/// The time for which a node relies on its last look at the log, in milliseconds. Then it looks again before it appends.
+const CONFIRMED_FOR: u64 = 3_000;
 
 /// Decides when a node may begin a log and serve, and what its directory and the label of the log must store.
 #[derive(Debug)]
@@ -39,19 +39,25 @@ pub struct Registrar {
     stored: StoredSeat,
     /// Whether the seat is new, and may still replace a silent one.
     is_new: bool,
-    /// Whether this process may begin a log without the missing seats, after a claim or under a new name.
+    /// Whether this process may go on without the missing seats, because its directory had taken over.
     skips_missing: bool,
+    /// The stored address, if the node has started with another one.
+    moved_from: Option<ClusterAddress>,
+    /// The creation of the log that this process was allowed to begin.
+    may_begin: Option<u64>,
     /// Since when the log has answered. The reports of the others come through the same servers.
     listening_since: Option<Monotonic>,
-    empty_log: Option<EmptyLog>,
+    awaited: Option<AwaitedLog>,
     /// The newest report of each other node, by its name and its seat.
     peers: BTreeMap<(Box<str>, u64), PeerReport>,
     joined: Option<Joined>,
 }
 
+/// A log that the node may not use yet. It gives out no number meanwhile, and answers the roll calls of the others.
 #[derive(Clone, Copy, Debug)]
-struct EmptyLog {
+struct AwaitedLog {
     created: u64,
+    is_empty: bool,
     since: Monotonic,
 }
 
@@ -74,13 +80,21 @@ struct Joined {
     since: Monotonic,
     /// The end of the events that both the journal and the log have.
     end: Seq,
+    /// The end of the journal when the node joined.
+    own_end: Seq,
+    /// Whether the node may not serve until a member has stored its seat.
+    needs_witness: bool,
+    /// When the node has last asked for the label, if that showed the same log.
+    confirmed: Option<Monotonic>,
     /// A label that was read, and is not checked yet.
     label: Option<Label>,
-    /// The number of seats that are silent or lag.
-    slow_seats: usize,
-    /// The own end when that number last grew. A mark beyond it shows that the seat is behind.
-    passed: Seq,
     replacement: Option<Replacement>,
+}
+
+impl Joined {
+    fn is_of(&self, label: &Label) -> bool {
+        self.admitted.created.is_some_and(|created| is_same_time(created, label.created))
+    }
 }
 
 /// What a node must have before it retires a seat: all that the log had while the seat was silent.
@@ -93,29 +107,33 @@ struct Replacement {
 }
 
 impl Registrar {
-    /// Creates the registrar of a process that has started at this time, in microseconds.
+    /// Creates the registrar of a process that uses the log at `address`. It has started at this time, in microseconds.
     #[must_use]
-    pub fn new(node: &str, stored: StoredSeat, started: u64, random: u64) -> Self {
-        let mut own = stored.clone();
+    pub fn new(
+        node: &str,
+        membership: &Membership,
+        address: &ClusterAddress,
+        started: u64,
+        random: u64,
+    ) -> Self {
+        let mut own = membership.stored_seat.clone();
         own.take_seat(random);
+        let has_moved = !membership.is_outside && !membership.address.may_be(address);
         Self {
             node: node.into(),
             started,
             random,
             is_new: !own.register.roster.0.contains_key(&own.seat),
             skips_missing: own.is_claimed(),
+            moved_from: has_moved.then(|| membership.address.clone()),
+            may_begin: None,
+            stored: StoredSeat { served: own.served, ..membership.stored_seat.clone() },
             own,
-            stored,
             listening_since: None,
-            empty_log: None,
+            awaited: None,
             peers: BTreeMap::new(),
             joined: None,
         }
-    }
-
-    /// Lets the node begin its first log without the other seats. See [`check_move`](crate::cluster::Membership::check_move).
-    pub const fn allow_new_name(&mut self) {
-        self.skips_missing = true;
     }
 
     /// Returns the stored seat that the directory should have.
@@ -133,7 +151,10 @@ impl Registrar {
     /// Whether it lacks more than news of the roster. The node must then neither begin a log nor serve.
     #[must_use]
     pub fn must_store(&self) -> bool {
-        self.own.seat != self.stored.seat || self.own.register.chain != self.stored.register.chain
+        let has_lost_membership = self.own.served == Some(0) && self.stored.served != Some(0);
+        self.own.seat != self.stored.seat
+            || self.own.register.chain != self.stored.register.chain
+            || has_lost_membership
     }
 
     /// Notes that the stored seat is durable.
@@ -145,8 +166,11 @@ impl Registrar {
     pub fn handle_log(&mut self, now: Monotonic, last: Seq, label: Option<Label>) {
         self.listening_since.get_or_insert(now);
         let created = label.as_ref().map_or(UNLABELLED, |label| label.created);
-        let known = self.empty_log.filter(|empty| empty.created == created);
-        self.empty_log = (last == Seq::ZERO).then(|| known.unwrap_or(EmptyLog { created, since: now }));
+        let is_empty = last == Seq::ZERO;
+        self.awaited = self.known_log(created, is_empty);
+        if is_empty {
+            self.awaited.get_or_insert(AwaitedLog { created, is_empty, since: now });
+        }
 
         let replaced = self.replaced_seat(now);
         let Some(joined) = &mut self.joined else { return };
@@ -157,7 +181,7 @@ impl Registrar {
         if let Some(seat) = replaced {
             joined.replacement.get_or_insert(Replacement { seat, position: last, end: None });
         }
-        joined.label = label.filter(|label| Some(label.created) == joined.admitted.created);
+        joined.label = label.filter(|label| joined.is_of(label));
         if let Some(Label { register, .. }) = &joined.label
             && register.chain.log() == self.own.register.chain.log()
         {
@@ -166,10 +190,37 @@ impl Registrar {
         }
     }
 
+    /// Returns the log for which the node waits, if it is still the same one.
+    fn known_log(&self, created: u64, is_empty: bool) -> Option<AwaitedLog> {
+        self.awaited.filter(|known| is_same_time(known.created, created) && known.is_empty == is_empty)
+    }
+
+    /// Takes a label that the node has requested at the time `asked`. Returns false if the log was created again, for
+    /// example from a backup. The node must then search its position again.
+    pub fn confirm_log(&mut self, asked: Monotonic, label: &Label) -> bool {
+        let Some(joined) = self.joined.as_mut().filter(|joined| asked >= joined.since) else { return true };
+        joined.confirmed = joined.is_of(label).then_some(asked);
+        joined.confirmed.is_some()
+    }
+
+    /// Returns a label if the node must first check that it [belongs to the log](Label::is_of_same_log) before it appends.
+    /// While the node was stalled or cut off, the log may have been restored to exactly the last record that it has read.
+    #[must_use]
+    pub fn unconfirmed_label(&self, now: Monotonic) -> Option<Label> {
+        let confirmed = self.joined.as_ref()?.confirmed;
+        if confirmed.is_some_and(|asked| now < asked.after(CONFIRMED_FOR)) {
+            return None;
+        }
+        self.label()
+    }
+
     /// Notes that the log does not answer.
     pub const fn handle_unavailable(&mut self) {
         self.listening_since = None;
-        self.empty_log = None;
+        self.awaited = None;
+        if let Some(joined) = &mut self.joined {
+            joined.confirmed = None;
+        }
     }
 
     /// Takes the report of another node.
@@ -202,7 +253,7 @@ impl Registrar {
     }
 
     fn learn_seats(&mut self, report: &Report) {
-        if self.shares_log(report) {
+        if self.own.has_log_of(&report.stored_seat.register) {
             self.own.register.roster.merge(&report.stored_seat.register.roster);
         }
         // One of the two directories is a raw copy of the other.
@@ -210,11 +261,6 @@ impl Registrar {
             self.own.seat = Seat::draw(self.random);
         }
         self.keep_listed();
-    }
-
-    fn shares_log(&self, report: &Report) -> bool {
-        let logs = self.own.register.chain.log().zip(report.chain().log());
-        logs.is_none_or(|(own, other)| own == other)
     }
 
     fn keep_listed(&mut self) {
@@ -227,90 +273,16 @@ impl Registrar {
         self.joined = None;
     }
 
+    /// Whether the node waits for a log, and must report that although it has not joined.
+    #[must_use]
+    pub const fn is_waiting(&self) -> bool {
+        self.awaited.is_some()
+    }
+
     /// Whether the node follows a log.
     #[must_use]
     pub const fn is_joined(&self) -> bool {
         self.joined.is_some()
-    }
-
-    fn own_report(&self, status: &Status) -> Report {
-        Report::of(status.clone(), self.own.clone())
-    }
-
-    fn roll_call<'a>(&'a self, now: Monotonic, own: &'a Report, empty: EmptyLog) -> RollCall<'a> {
-        let answer = |peer: &'a PeerReport| {
-            let is_running = peer.is_running(now);
-            let waits = peer.report.waits_for == Some(empty.created);
-            Answer { report: &peer.report, is_running, is_waiting: is_running && waits }
-        };
-        RollCall { own, answers: self.peers.values().map(answer).collect() }
-    }
-
-    /// Returns the first record with which this node may begin an empty log. Store the seat before you append it.
-    ///
-    /// # Errors
-    /// Returns the reason to wait.
-    pub fn beginning(&mut self, now: Monotonic, status: &Status) -> Result<Beginning, LogUnavailable> {
-        let empty = self.empty_log.ok_or_else(LogUnavailable::empty)?;
-        let own = self.own_report(status);
-        let knows_past = |peer: &PeerReport| peer.report.has_past() || peer.report.end() > Seq::new(1);
-        let may_replace_log = own.has_past() || self.peers.values().any(knows_past);
-        let listen_for = if may_replace_log { LISTEN_AFTER_LOSS } else { LISTEN_FOR };
-        if now < empty.since.after(listen_for) {
-            return Err(LogUnavailable::empty());
-        }
-
-        if let Some(obstacle) = self.roll_call(now, &own, empty).obstacle(self.skips_missing) {
-            return Err(LogUnavailable::new(&format_args!("it is empty, and {obstacle}")));
-        }
-
-        // Others can follow the log from its first record on, so the right to skip them must not survive a crash.
-        let chain = &self.own.register.chain;
-        if self.skips_missing && (chain.is_claimed() || chain.lone().is_empty()) {
-            self.own.register.chain.push_own(status.journal_end);
-        }
-        self.own.register.chain.name_epochs(self.random);
-        let own = self.own_report(status);
-        let created = if empty.created == UNLABELLED { self.started } else { empty.created };
-        Ok(self.roll_call(now, &own, empty).beginning(created))
-    }
-
-    /// Follows a log with a journal that ends at `end`. Store the seat, send a report, and wait until the node
-    /// [may serve](Self::may_serve). Returns the label to write.
-    pub fn join(&mut self, now: Monotonic, admitted: Admitted, end: Seq) -> Option<Label> {
-        let mut register = admitted.register.clone();
-        if register.roster.0.is_empty() || register.chain.log() == self.own.register.chain.log() {
-            register.roster.merge(&self.own.register.roster);
-        }
-        register.roster.list(Seat { id: self.own.seat, name: &self.node });
-        if !admitted.unshared.is_empty() {
-            register.chain.push_own(admitted.unshared.start);
-        }
-
-        self.own.register = register;
-        self.skips_missing = false;
-        self.empty_log = None;
-        self.joined = Some(Joined {
-            end: end.min(admitted.log_end.next_command),
-            admitted,
-            since: now,
-            label: None,
-            slow_seats: 0,
-            passed: Seq::ZERO,
-            replacement: None,
-        });
-        self.label()
-    }
-
-    /// Whether the running nodes have stored this seat. A node that cannot, for lack of space, delays that only briefly.
-    #[must_use]
-    pub fn may_serve(&self, now: Monotonic) -> bool {
-        let Some(joined) = &self.joined else { return false };
-        let entry = |stored_seat: &StoredSeat| stored_seat.register.roster.0.get(&self.own.seat).cloned();
-        let is_witness = |report: &Report| entry(&report.stored_seat) == entry(&self.stored);
-        let mut running = self.peers.values().filter(|peer| peer.is_running(now));
-        let is_known = running.all(|peer| is_witness(&peer.report) || peer.report.waits_for.is_some());
-        self.has_listened(now) && is_known || now >= joined.since.after(RUNNING_FOR)
     }
 
     fn has_listened(&self, now: Monotonic) -> bool {
@@ -340,8 +312,6 @@ impl Registrar {
 
     /// Takes the progress of the node. Call this before each report.
     pub fn handle_progress(&mut self, now: Monotonic, status: &Status, activity: &Activity) {
-        let lagging = self.peers.values().filter(|peer| peer.is_running(now) && peer.report.lags);
-        let slow_seats = self.silent_seats(now).len() + lagging.count();
         let replaced = self.replaced_seat(now);
         let has_listened = self.has_listened(now);
         let Some(joined) = &mut self.joined else { return };
@@ -350,10 +320,6 @@ impl Registrar {
         }
 
         joined.end = joined.end.max(status.journal_end.min(activity.read_end));
-        if slow_seats > joined.slow_seats {
-            joined.passed = joined.end;
-        }
-        joined.slow_seats = slow_seats;
         if joined.end >= joined.admitted.unshared.end {
             self.own.register.chain = self.own.register.chain.without_lone();
         }
@@ -368,40 +334,40 @@ impl Registrar {
             self.is_new = false;
         }
         // While the log does not answer, it may be lost, and the last report of a silent node is evidence.
-        self.peers.retain(|_, peer| peer.is_running(now) || !has_listened || self.empty_log.is_some());
+        self.peers.retain(|_, peer| peer.is_running(now) || !has_listened || self.awaited.is_some());
+        self.note_served();
     }
 
-    /// Returns the message for the other nodes. While the log is empty, adds the missing seats to the health.
+    /// Returns the message for the other nodes. Adds the missing seats to the health.
     pub fn report(&self, now: Monotonic, status: &Status, health: &mut Health) -> Bytes {
-        let empty = if self.is_joined() { None } else { self.empty_log };
-        if let Some(empty) = empty
-            && self.has_listened(now)
-        {
-            let mut missing = self.roll_call(now, &self.own_report(status), empty).missing();
-            missing.extend(health.missing.drain(..));
-            health.missing = missing.into_iter().collect();
+        let awaited = if self.is_joined() { None } else { self.awaited };
+        let mut missing = BTreeSet::from_iter(health.missing.drain(..));
+        match awaited {
+            Some(awaited) if self.has_listened(now) => {
+                missing.extend(self.roll_call(now, &self.own_report(status), awaited, None).missing());
+            }
+            _ => {
+                let others = self.silent_seats(now).into_iter().filter(|seat| *seat.name != *self.node);
+                missing.extend(others.map(|seat| seat.name.into()));
+            }
         }
+        health.missing = missing.into_iter().collect();
+
         let mut message = BytesMut::from(health.encode_after(status));
-        put_answer(empty.map(|empty| empty.created), &self.stored, &mut message);
+        put_answer(awaited.map(|awaited| awaited.created), &self.stored, &mut message);
         message.freeze()
     }
 
-    /// Returns the label as this node knows it. Write it when the node stops, so that its mark is current.
-    #[must_use]
-    pub fn label(&self) -> Option<Label> {
-        let joined = self.joined.as_ref()?;
+    fn label(&self) -> Option<Label> {
         let mut register = self.own.register.clone();
         register.chain = register.chain.without_lone();
-        Some(Label { created: joined.admitted.created?, mark: joined.end, closed_by: 0, register })
+        Some(Label { created: self.joined.as_ref()?.admitted.created?, register })
     }
 
-    /// Returns the label to write, if the last one that was read lacks a seat, or does not show that a slow seat is behind.
+    /// Returns the label to write, if the last one that was read has another chain or lists other seats.
     pub fn poll_label(&mut self) -> Option<Label> {
         let found = self.joined.as_mut()?.label.take()?;
-        let joined = self.joined.as_ref()?;
-        let label = self.label()?;
-        let lacks_mark = joined.slow_seats > 0 && found.mark <= joined.passed && found.mark < label.mark;
-        (lacks_mark || found.register != label.register || found.closed_by != 0).then_some(label)
+        self.label()?.written_over(&found)
     }
 
     /// Whether this record closes the log, as far as the node knows. It must then not read it, but join again.

@@ -1,0 +1,88 @@
+//! Gives a bus that takes over the events and changes that it lacks. Unlike a node, it appends nothing.
+
+use std::sync::Arc;
+
+use strandline::Directory;
+use strandline::bus::{BusSettings, EventBus};
+use strandline::tools::LimitsFrom;
+use strandline_core::base::{Monotonic, Verify};
+use strandline_core::cluster::{
+    BusMember, BusReplica, LogEnd, LogUnavailable, MemberStep, PreparedTakeover, SharedLog, join_bus,
+};
+use tokio::sync::{mpsc, watch};
+
+use super::Stop;
+use super::identity::{admit, explain};
+use super::own::LocalBus;
+use super::recorder::{Clients, Recorder, Work};
+use crate::membership::refused;
+use crate::patient::Patient;
+use crate::takeover::{read_log, store_prepared, unusable};
+use crate::vitals::Vitals;
+use crate::{Cluster, ClusterOpenError, Network};
+
+impl<L: SharedLog, N: Network> Cluster<L, N> {
+    pub(crate) async fn catch_up_bus(
+        &self,
+        directory: &Directory,
+        prepared: &mut PreparedTakeover,
+    ) -> Result<(), ClusterOpenError> {
+        let mut settings = BusSettings::keep_all();
+        settings.events.verify = Verify::Quick;
+        let (bus, _) =
+            EventBus::open_limited(directory, settings, LimitsFrom::Maintenance).map_err(unusable)?;
+
+        let log = Patient(self.log.clone());
+        let joining = match join_bus(&log, &LocalBus(&bus), Err(LogUnavailable::empty())).await {
+            Ok(joining) => joining,
+            Err(error) => return Err(explain(&self.network, &bus, error).await),
+        };
+        let identity = admit(&self.network, &bus, &joining).await?;
+        prepared.admit_bus(&log, &LocalBus(&bus)).await?;
+        prepared.membership().lineage.identity = identity.map(|identity| identity.stated);
+        store_prepared(directory, prepared)?;
+
+        // The time stands still, so the member never decides to append.
+        let now = Monotonic::default();
+        let end = bus.events().durable_end();
+        let mut member =
+            BusMember::new(BusReplica::new((&self.node, 0), |_| None, LogEnd::default(), end, now));
+        bus.with_core(|core, _| member.join(now, joining, core, end));
+        let recorder = recorder_of(&bus);
+        let apply = |member: &mut BusMember, steps| {
+            recorder.apply(Work { steps, clients: Clients::default() }).map_err(refused)?;
+            member.handle_applied(now);
+            Ok::<_, ClusterOpenError>(())
+        };
+
+        let read = read_log(&log, joining.position(), prepared, |position, record| {
+            member.replica.handle_record(now, position, &record).map_err(unusable)?;
+            while let Some(step) = member.poll(now) {
+                if let MemberStep::Apply(steps) = step {
+                    apply(&mut member, steps)?;
+                }
+            }
+            Ok(())
+        });
+        read.await?;
+        while let Some(steps) = member.flush() {
+            apply(&mut member, steps)?;
+        }
+        drop(recorder);
+        bus.close().map_err(unusable)
+    }
+}
+
+/// Returns a recorder that no node listens to, and that fails instead of waiting for space.
+fn recorder_of(bus: &EventBus) -> Recorder {
+    let stop = Arc::<Stop>::default();
+    stop.set("the disk is full; free some space, and repeat this command");
+    Recorder {
+        bus: bus.clone(),
+        stop,
+        recorded: watch::Sender::default(),
+        applied: mpsc::unbounded_channel().0,
+        vitals: Vitals::new(),
+        _guard: Arc::new(bus.events().attach_node()),
+    }
+}
