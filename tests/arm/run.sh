@@ -45,8 +45,7 @@ open_pinned_data() {
     for journal in "${journals[@]}"; do "$check" strandline cat pinned --journal "$journal"; done
     directories=$((directories + 1))
 
-    # A node would look for its cluster. A session or a backup refuses the append, and must do so on both machines.
-    [ ! -e pinned/cluster-membership ] || continue
+    # A node, a session or a backup refuses the append, and must do so on both machines.
     cp -R pinned twin
     if ! echo 1 | native strandline record twin --ack >native.txt 2>/dev/null; then
       ! echo 1 | arm strandline record pinned >/dev/null 2>&1 || fail "only Arm has appended to $directory"

@@ -17,6 +17,11 @@ def run(*arguments):
     subprocess.run(["strandline", *arguments], check=True)
 
 
+def needs_takeover():
+    """The releases without `cluster leave` erase in any stopped node."""
+    return b"  leave " in subprocess.check_output(["strandline", "cluster", "-h"])
+
+
 def mail(served, *invoices):
     """Appends invoices, and lets the mailer handle them."""
     with strandline.open(served.addresses[0], timeout=LONG) as journal:
@@ -53,6 +58,8 @@ def write():
         stop(served)
         shutil.copytree(others[0], "unerased-node")
 
+        if needs_takeover():
+            run("cluster", "takeover", first)
         delete_stream(nats)
         run("erase", first, "--event", "1", "--yes")
         served.start(0)

@@ -2,17 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::fs;
 
 use serde_json::{Value, json};
-use strandline::bus::{BusSettings, EventBus, Filter};
+use strandline::bus::{EventBus, Filter};
 use strandline::session::SessionSettings;
 use strandline::{Directory, Engine, EventDraft, Events, OwnedDraft, Query};
-use strandline_cluster::core::RecordId;
-use strandline_cluster::{Cluster, NoNetwork};
+use strandline_cluster::ReplicatedBus;
 use strandline_http::Backend;
-use strandline_sim::cluster::ModelLog;
 
+use crate::nodes::{Nodes, open_unlimited};
 use crate::place::{PATIENCE, Place, json_lines};
 
 /// The engine of the example `votes` in 25d379c.
@@ -33,29 +31,19 @@ impl Engine for Votes {
     }
 }
 
-/// Appends the records of a stored stream to an empty log.
-pub(crate) fn fill(log: &ModelLog, place: &Place, stream: &str) {
-    let bytes = |line: &str| {
-        (0..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16).unwrap()).collect()
-    };
-    let text = fs::read_to_string(place.path(stream)).unwrap();
-    assert!(log.try_append(RecordId::default(), text.lines().map(bytes).collect()));
-}
-
 /// Opens the bus of a node. A new one keeps all events, because the default limit would refuse the tags of the log.
 fn open_bus(place: &Place, name: &str) -> EventBus {
     let path = place.path(name);
     if path.exists() {
         return EventBus::open(path).unwrap();
     }
-    let directory = Directory::open(path).unwrap();
-    EventBus::open_with(&directory, BusSettings::keep_all()).unwrap().0
+    open_unlimited(place, name)
 }
 
-pub(crate) fn join(place: &Place, node: &str, stream: &str) -> Cluster<ModelLog, NoNetwork> {
-    let log = ModelLog::default();
-    fill(&log, place, stream);
-    Cluster::new(node, log, NoNetwork).unwrap()
+/// Starts a node alone on the stored log of the bus.
+fn start_bus(place: &Place, node: &str, directory: &str) -> ReplicatedBus {
+    let cluster = Nodes::with_log(place, "node-bus.log").connect(node, directory);
+    cluster.bus(open_bus(place, directory)).unwrap()
 }
 
 #[test]
@@ -71,8 +59,8 @@ fn a_replicated_session_continues_and_knows_its_clients() {
         ("fcdb7779", "b", "new"),
     ] {
         let place = Place::with_data(release);
-        let (cluster, directory) =
-            (join(&place, node, "node-votes.log"), Directory::open(place.path(directory)).unwrap());
+        let cluster = Nodes::with_log(&place, "node-votes.log").connect(node, directory);
+        let directory = Directory::open(place.path(directory)).unwrap();
         let session = cluster.session::<Votes>(&directory, b"", SessionSettings::default()).unwrap();
         for (client, number, choice, command, event) in
             [("b", 2, "tea", 4, "tea has 3"), ("a", 2, "milk", 3, "milk has 1")]
@@ -97,7 +85,7 @@ async fn a_replicated_bus_continues_with_its_events_and_subscriptions() {
     ] {
         let place = Place::with_data(release);
         let expected = place.run("strandline cat node-bus");
-        let bus = join(&place, node, "node-bus.log").bus(open_bus(&place, directory)).unwrap();
+        let bus = start_bus(&place, node, directory);
         let published = bus.publish(EventDraft::new("t0", "/shop", b"7")).unwrap();
         let sequence = tokio::time::timeout(PATIENCE, published).await.unwrap().unwrap();
         assert_eq!(sequence.get(), 7);
@@ -113,7 +101,7 @@ async fn a_replicated_bus_continues_with_its_events_and_subscriptions() {
 async fn a_new_node_stores_the_batch_of_the_log_as_a_batch_and_recognises_it() {
     for release in ["648618e7", "fcdb7779"] {
         let place = Place::with_data(release);
-        let bus = join(&place, "b", "node-bus.log").bus(open_bus(&place, "new")).unwrap();
+        let bus = start_bus(&place, "b", "new");
         let original = open_bus(&place, "node-bus");
         let stored = original.events().select(Filter::all()).skip(3).map(Result::unwrap);
         let batch = Vec::from_iter(stored.map(|event| {
@@ -132,7 +120,7 @@ async fn a_new_node_stores_the_batch_of_the_log_as_a_batch_and_recognises_it() {
 async fn an_old_node_and_a_new_one_select_by_the_tags_of_the_log() {
     for (node, directory) in [("a", "node-bus"), ("b", "new")] {
         let place = Place::with_data("fcdb7779");
-        let bus = join(&place, node, "node-bus.log").bus(open_bus(&place, directory)).unwrap();
+        let bus = start_bus(&place, node, directory);
         let published = bus.publish_atomic(&[OwnedDraft::new("t1", "/shop", "7").tag("odd")], None);
         tokio::time::timeout(PATIENCE, published).await.unwrap().unwrap();
         for (tag, expected) in [("odd", &[1, 3, 5, 7][..]), ("room:Main Hall", &[1, 3, 5])] {
@@ -146,12 +134,15 @@ async fn an_old_node_and_a_new_one_select_by_the_tags_of_the_log() {
 async fn a_node_that_ran_alone_knows_where_it_left_and_shares_its_removal() {
     for release in ["6e8fa46", "648618e7", "fcdb7779"] {
         let place = Place::with_data(release);
-        let (cluster, alone) =
-            (join(&place, "a", "node-bus.log"), EventBus::open(place.path("alone-bus")).unwrap());
+        let alone = EventBus::open(place.path("alone-bus")).unwrap();
         let stored = strandline::tools::read_membership(&**alone.disk()).unwrap().unwrap();
         assert_eq!((&*stored.address.name, stored.left_at), ("bus", Some(7.into())));
-        for bus in [alone, EventBus::open(place.path("node-bus")).unwrap()] {
-            let bus = cluster.bus(bus).unwrap();
+
+        // That directory has no seat and looks like a copy, so a running node must admit it.
+        let nodes = Nodes::with_log(&place, "node-bus.log");
+        let _member = nodes.start("new").unwrap();
+        for (directory, bus) in [("alone-bus", alone), ("node-bus", open_bus(&place, "node-bus"))] {
+            let bus = nodes.connect(directory, directory).bus(bus).unwrap();
             bus.confirm(strandline::Seq::LAST).await.unwrap();
             assert_eq!(bus.subscriptions(), []);
         }
@@ -163,12 +154,11 @@ async fn a_restored_directory_reuses_numbers_only_in_a_new_log() {
     for is_new in [false, true] {
         let place = Place::with_data("25d379c");
         place.run("strandline restore node-bus --to copy");
-        let cluster = if is_new {
-            Cluster::new("b", ModelLog::default(), NoNetwork).unwrap()
-        } else {
-            join(&place, "b", "node-bus.log")
-        };
-        let bus = cluster.bus(EventBus::open(place.path("copy")).unwrap()).unwrap();
+        let nodes = Nodes::with_empty_log(&place);
+        if !is_new {
+            nodes.fill("node-bus.log");
+        }
+        let bus = nodes.connect("b", "copy").bus(EventBus::open(place.path("copy")).unwrap()).unwrap();
         bus.publish(EventDraft::new("t0", "/shop", b"7")).unwrap().await.unwrap();
         bus.subscribe(strandline::bus::SubscribeRequest::durable("even").after(7)).await.unwrap();
         assert_eq!(bus.subscriptions()[0].gap.is_some(), is_new);

@@ -11,6 +11,7 @@ mod handovers; // The stored handovers of sessions.
 mod interface; // Commands, flags, routes, JSON members, SSE messages and metrics.
 mod manifests; // The stored manifests.
 mod membership; // The stored memberships, and the log of an erased cluster.
+mod nodes; // Helpers: nodes on a stored log.
 mod place; // Helpers: a copy of the data of a release, and programs that run in it.
 mod positions; // The saved positions.
 mod probe; // Helpers: describes the interface of the programs.
@@ -20,3 +21,4 @@ mod side_files; // The stored indexes and ids.
 mod stored; // The directories that releases wrote.
 mod summaries; // The stored summary.
 mod tags; // The stored index of tags.
+mod takeovers; // The directories that may write outside their cluster.

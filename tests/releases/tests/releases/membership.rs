@@ -2,24 +2,22 @@
 
 use std::fs;
 
-use strandline::bus::{BusSettings, EventBus};
-use strandline::{Directory, EventStore, OwnedDraft, Seq, StoreError};
+use strandline::{EventStore, OwnedDraft, Seq, StoreError};
+use strandline_cluster::ClusterOpenError;
 use strandline_cluster::core::{Membership, PositionError};
-use strandline_cluster::{ClusterOpenError, ReplicatedBus};
 use strandline_http::Backend as _;
 use tokio::runtime::Runtime;
 
-use crate::cluster::join;
 use crate::followers::catch_up;
+use crate::nodes::{Nodes, stored_membership};
 use crate::place::{Place, json_lines};
 use crate::stored::FOLLOWER_RELEASES;
 
 pub(crate) fn membership(place: &Place, directory: &str) -> Membership {
-    let path = place.path(directory).join(Membership::FILE);
-    Membership::decode(&fs::read(path).unwrap()).unwrap()
+    stored_membership(place, directory).unwrap()
 }
 
-fn store_id(place: &Place, directory: &str) -> String {
+pub(crate) fn store_id(place: &Place, directory: &str) -> String {
     let stat = json_lines(&place.run(&format!("strandline stat {directory} --journal event-journal --json")));
     stat[0]["journals"][0]["store_id"].as_str().unwrap().to_string()
 }
@@ -78,12 +76,6 @@ fn a_membership_knows_where_a_copy_and_a_restore_end() {
     }
 }
 
-fn join_erased(place: &Place, node: &str) -> Result<ReplicatedBus, ClusterOpenError> {
-    let directory = Directory::open(place.path(node)).unwrap();
-    let (local, _) = EventBus::open_with(&directory, BusSettings::keep_all()).unwrap();
-    join(place, node, "erased.log").bus(local)
-}
-
 #[test]
 fn nodes_and_their_follower_continue_on_the_log_of_an_erased_cluster() {
     for node in ["erased-node", "replaced-node", "restored"] {
@@ -94,7 +86,9 @@ fn nodes_and_their_follower_continue_on_the_log_of_an_erased_cluster() {
             // This backup ends with the notice, so its node needs all events of the log.
             place.run("strandline restore erased-copy --to restored");
 
-            let bus = join_erased(&place, node).unwrap();
+            let nodes = Nodes::with_log(&place, "erased.log");
+            let _member = (node == "restored").then(|| nodes.start("erased-node").unwrap());
+            let bus = nodes.start(node).unwrap();
             Runtime::new().unwrap().block_on(bus.confirm(Seq::LAST)).unwrap();
             assert_eq!(place.run(&format!("strandline export {node}")), expected);
 
@@ -109,7 +103,7 @@ fn nodes_and_their_follower_continue_on_the_log_of_an_erased_cluster() {
 #[test]
 fn the_log_of_an_erased_cluster_refuses_a_node_without_that_erasure() {
     for place in FOLLOWER_RELEASES.map(Place::with_data) {
-        let refusal = join_erased(&place, "unerased-node").err();
+        let refusal = Nodes::with_log(&place, "erased.log").start("unerased-node").err();
         let has_other_erasure =
             matches!(refusal, Some(ClusterOpenError::Position(PositionError::OtherErasure { .. })));
         assert!(has_other_erasure, "{refusal:?}");

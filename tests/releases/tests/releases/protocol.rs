@@ -5,16 +5,15 @@
 use std::fs;
 
 use serde_json::Value;
-use strandline::bus::{BusSettings, EventBus};
-use strandline::{Directory, Filter, OwnedDraft, Position, Query, Seq, States, StoreError};
+use strandline::{Filter, OwnedDraft, Position, Query, Seq, States, StoreError};
 use strandline_http::{Backend as _, ConnectionLimits, Server, ServerSettings};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-use crate::cluster::join;
+use crate::nodes::Nodes;
 use crate::place::{PATIENCE, Place, json_lines};
 use crate::probe::Answer;
-use crate::stored::{STORE_RELEASES, extends};
+use crate::stored::{STORE_RELEASES, WRITER_OF_CALLS, extends};
 
 /// The members whose absence has a meaning, so an answer must not gain them.
 const OUTCOMES: [&str; 4] = ["stored", "conflict", "turn", "kind"];
@@ -42,10 +41,10 @@ fn assert_answers(place: &Place, address: &str, file: &str) {
 
 /// Serves a directory as a node on the stored log, and repeats the calls of the cluster.
 fn assert_node_answers(place: &Place, node: &str) {
-    let directory = Directory::open(place.path(node)).unwrap();
-    let (local, _) = EventBus::open_with(&directory, BusSettings::keep_all()).unwrap();
-    let cluster = join(place, node, "cluster.log");
-    let bus = cluster.bus(local).unwrap();
+    let nodes = Nodes::with_log(place, "cluster.log");
+    // A new directory and a copy need a running node that admits them.
+    let _member = (!node.starts_with("node-")).then(|| nodes.start("node-0").unwrap());
+    let bus = nodes.start(node).unwrap();
     let runtime = Runtime::new().unwrap();
     runtime.block_on(bus.confirm(Seq::LAST)).unwrap();
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
@@ -87,6 +86,11 @@ fn a_restored_store_accepts_only_the_released_positions_that_its_backup_has() {
     for (release, name) in STORE_RELEASES.into_iter().flat_map(|it| [(it, "store"), (it, "cluster")]) {
         let place = Place::with_data(release);
         place.run(&format!("strandline restore {name}-copy --to restored"));
+        // The backups of that release have no membership.
+        if name == "cluster" && release != WRITER_OF_CALLS {
+            let force = true;
+            Nodes::with_empty_log(&place).take_over("restored", force).unwrap();
+        }
         let (_server, address) = place.serve("restored --max-size none");
         let store = strandline_http::connect(&address).unwrap();
         store.append(&[OwnedDraft::new("other", "/hotel", "")]).unwrap();

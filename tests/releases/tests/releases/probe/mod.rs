@@ -4,6 +4,7 @@ mod batches;
 mod commands;
 mod erasure;
 mod followers;
+mod nodes;
 mod roles;
 mod server;
 mod store;
@@ -33,6 +34,7 @@ pub(crate) fn probe() -> Facts {
     roles::probe(&place, &mut facts);
     followers::probe(&place, &mut facts);
     erasure::probe(&place, &mut facts);
+    nodes::probe(&Place::with_data("d448f9c3"), &mut facts);
     facts
 }
 
