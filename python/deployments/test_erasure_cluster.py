@@ -23,6 +23,7 @@ import strandline
 NODES = {"node-0", "node-1", "node-2"}
 NATS_SERVERS = {"0", "1", "2"}
 STATUS = 'strandline cluster status bus --nodes 3 --servers "$SERVERS"'
+TAKEOVER_ADVICE = "stop all nodes, and run `strandline cluster takeover "
 DATA = Path(__file__).resolve().parents[2] / "tests/releases/data"
 
 
@@ -77,11 +78,13 @@ def test_the_secret_leaves_all_nodes_and_nats_servers(nats, served, tmp_path):
     first, *others = served.directories
     with running_clients(served):
         assert "to erase: 2 events" in shell(block("Preview"), DATA=first)
-        assert "its running nodes" in shell(block("Erase"), 2, DATA=first)
+        assert TAKEOVER_ADVICE in shell(block("Erase"), 2, DATA=first)
+        wait_until_ready(3)
         shell(block("Back up"), DATA=first)
         until(lambda: holders(tmp_path) == NODES | NATS_SERVERS | {"copy"})
 
         stop(served, 0, 1, 2)
+        assert TAKEOVER_ADVICE in shell(block("Erase"), 2, DATA=first)
         assert "after number 5" in shell(block("Take over"), DATA=first)
         assert "`node-0` has taken over" in refusal(served, 1)
         assert "the stream `bus` would keep" in shell(block("Erase"), 2, DATA=first)
@@ -139,21 +142,49 @@ def load_stream(nats, pinned):
     return config["name"]
 
 
-@pytest.mark.parametrize("release", ["328475e2", "d448f9c3"])
-def test_nodes_continue_on_the_stream_of_a_released_erasure(nats, tmp_path, release):
+def crc32c(data):
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = (crc >> 1) ^ (0x82F63B78 if crc & 1 else 0)
+    return crc ^ 0xFFFFFFFF
+
+
+def readdress(directory, nats):
+    """Stores the addresses of these servers in a directory of a release, because other ones would be a move."""
+    file = directory / "cluster-membership"
+    stored = file.read_bytes()[:-4]
+    addresses = iter(nats.clients + nats.monitors)
+    changed, count = re.subn(rb"127\.0\.0\.1:\d{5}", lambda _: next(addresses).encode(), stored)
+    assert (count, len(changed)) == (6, len(stored))
+    file.write_bytes(changed + crc32c(changed).to_bytes(4, "little"))
+
+
+@pytest.mark.parametrize(("release", "has_roster"), [("328475e2", False), ("d448f9c3", True)])
+def test_nodes_continue_on_the_stream_of_a_released_erasure(nats, tmp_path, release, has_roster):
     pinned = DATA / release
     label = json.loads((pinned / "erased.stream").read_text())["config"]["metadata"]["strandline.store"]
     store_id = label.partition("/")[0]
-    served = Served(tmp_path, nats)
+    served = Served(tmp_path, nats, first_nodes=[0])
     served.flags[served.flags.index("--cluster") + 1] = load_stream(nats, pinned)
     first, second, third = served.directories
     shutil.copytree(pinned / "erased-node", first)
     shutil.copytree(pinned / "replaced-node", second)
     backup = shutil.copytree(pinned / "erased-copy", tmp_path / "copy")
     subprocess.run(["strandline", "restore", backup, "--to", third], check=True)
+    for directory in served.directories:
+        readdress(directory, nats)
+    if has_roster:
+        # The stream counts as restored, and the release has not kept the directory of the third seat.
+        assert "add `--force`" in shell('strandline cluster takeover "$DATA"', 2, DATA=first)
+        shell('strandline cluster takeover "$DATA" --force', DATA=first)
+
     with served:
-        with strandline.open(served.address, timeout=LONG, store_id=store_id) as journal:
+        with strandline.open(served.addresses[0], timeout=LONG, store_id=store_id) as journal:
             journal.append(INVOICE)
+        served.start(1, 2)
+        with strandline.open(served.address, timeout=LONG, store_id=store_id) as journal:
             catch_up(mailer_of(journal), send)
         for address in served.addresses:
             with strandline.open(address, timeout=LONG, store_id=store_id) as journal:

@@ -70,10 +70,11 @@ def fetch(url):
 
 
 class Served(Processes):
-    """One `strandline serve`, or three nodes of a new cluster."""
+    """One `strandline serve`, or three nodes of a new cluster. With `first_nodes`, only those start at first."""
 
-    def __init__(self, folder, nats=None, flags=("--max-size", "none"), program="strandline"):
+    def __init__(self, folder, nats=None, flags=("--max-size", "none"), program="strandline", first_nodes=()):
         super().__init__()
+        self._first_nodes = first_nodes
         self.program = program
         folder.mkdir(parents=True, exist_ok=True)
         self.directories = [folder / f"node-{n}" for n in range(3 if nats else 1)]
@@ -86,7 +87,7 @@ class Served(Processes):
         self._ports = [self.reserve_port() for _ in self.directories]
         self.addresses = [f"http://{port}" for port in self._ports]
         self.address = ",".join(self.addresses)
-        self.start()
+        self.start(*self._first_nodes)
         return self
 
     def start(self, *nodes):

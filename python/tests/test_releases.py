@@ -166,6 +166,17 @@ def test_the_directory_of_a_node_refuses_a_program():
         journal.append(INVOICE)
 
 
+@since_followers
+@pytest.mark.usefixtures("writer")
+def test_a_restored_copy_of_a_node_refuses_appends_and_names_the_takeover(command):
+    command("backup", "node-0", "--to", "copy", code=3)
+    command("restore", "copy", "--to", "restored")
+    with strandline.open("restored") as journal:
+        with pytest.raises(strandline.Locked, match=r"`strandline cluster takeover \S*restored\S* --force`"):
+            journal.append(INVOICE)
+        assert len(journal.select()) == 5
+
+
 @pytest.mark.parametrize("release", ["d448f9c3"])
 @pytest.mark.usefixtures("writer")
 def test_a_named_follower_resumes_inside_a_batch():
