@@ -79,7 +79,7 @@ pub use alone::{LocalLog, NoNetwork};
 pub use bus::{EventTicket, ReplicatedBus};
 pub use clients::Ticket;
 pub use error::{ClusterOpenError, SubmitError};
-pub use network::{Labels, Network, Receiver};
+pub use network::{Network, Receiver};
 pub use session::{COMMAND_BYTES_MAX, ReplicatedSession};
 /// The state machines, and the interface of the shared log.
 #[doc(no_inline)]

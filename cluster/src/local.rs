@@ -12,7 +12,7 @@ use strandline_core::cluster::{
 
 use crate::error::ClusterOpenError;
 use crate::link::{Attempt, Entry, Link};
-use crate::network::{Network, read_label};
+use crate::network::Network;
 
 /// The session of this node.
 pub(crate) struct LocalSession<'a, E: Engine>(pub(crate) &'a Session<Numbered<E>>);
@@ -30,7 +30,7 @@ impl<E: Engine + Send + 'static> LocalSession<'_, E> {
         network: &impl Network,
         stored_seat: StoredSeat,
     ) -> Result<Entry<LogEnd>, ClusterOpenError> {
-        let label = read_label(network).await.map_err(PositionError::from)?;
+        let label = network.label().await.map_err(PositionError::from)?;
         let mut candidate = Candidate {
             stored_seat: &stored_seat,
             label: label.as_ref(),
@@ -41,7 +41,7 @@ impl<E: Engine + Send + 'static> LocalSession<'_, E> {
             let end = join_session(log, &self).await?;
             candidate.position = end.position;
             let admitted = candidate.admit_session(log, &self).await?;
-            Ok(Entry { found: end, admitted, identity: None })
+            Ok(Entry { found: end, admitted })
         };
         match found.await {
             Ok(entry) => Ok(entry),

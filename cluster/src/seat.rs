@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use strandline::tools::{read_any_membership, replace_membership, show_ready, write_membership};
+use strandline::tools::{read_any_membership, show_ready, write_membership};
 use strandline::{Disk, random_seed};
 use strandline_core::cluster::{ClusterAddress, Membership, Registrar};
 use strandline_core::remote::StoreIdentity;
@@ -24,8 +24,8 @@ pub(crate) struct Seat {
     address: ClusterAddress,
     /// The file, apart from the seat.
     membership: Membership,
-    /// Whether the file lacks its address.
-    has_new_address: bool,
+    /// Whether the file lacks a part of that.
+    is_changed: bool,
     /// Whether the last write has failed.
     is_failing: bool,
     shown_ready: Option<Instant>,
@@ -50,7 +50,7 @@ impl Seat {
             disk,
             address,
             membership,
-            has_new_address,
+            is_changed: has_new_address,
             is_failing: false,
             shown_ready: None,
         })
@@ -58,11 +58,11 @@ impl Seat {
 
     /// Stores the seat and the register, if they have changed.
     pub(crate) fn store(&mut self) -> Result<(), String> {
-        if self.registrar.is_unstored() || self.has_new_address {
+        if self.registrar.is_unstored() || self.is_changed {
             self.membership.stored_seat = self.registrar.stored_seat().clone();
-            replace_membership(&*self.disk, &self.membership)?;
+            write_membership(&*self.disk, &self.membership)?;
             self.registrar.handle_stored();
-            self.has_new_address = false;
+            self.is_changed = false;
         }
         Ok(())
     }
@@ -80,17 +80,16 @@ impl Seat {
 
     /// Makes the directory that of a node in the log that it has joined. That ends the permission of a takeover.
     pub(crate) fn adopt(&mut self, identity: Option<StoreIdentity>) -> Result<(), ClusterOpenError> {
-        self.membership = Membership::new(self.address.clone());
-        self.has_new_address = false;
-        self.membership.lineage.identity = identity;
-        self.membership.stored_seat = self.registrar.stored_seat().clone();
-        match replace_membership(&*self.disk, &self.membership) {
-            Ok(()) => self.registrar.handle_stored(),
-            Err(why) if self.registrar.must_store() => return Err(refused(why)),
+        let mut membership = Membership::new(self.address.clone());
+        membership.lineage.identity = identity;
+        let has_new_address = self.membership.is_outside || self.membership.address != self.address;
+        self.membership = membership;
+        self.is_changed = true;
+        match self.store() {
+            Err(why) if has_new_address || self.registrar.must_store() => Err(refused(why)),
             // A node with a full disk can restart.
-            Err(_) => write_membership(&*self.disk, &self.membership).map_err(refused)?,
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     /// Lets a backup of the directory know that the node is ready. Must be called in a task.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use strandline::maintenance::Target;
-use strandline::tools::{inspect_on, is_backup, manifest_of, read_any_membership, replace_membership};
+use strandline::tools::{inspect_on, is_backup, manifest_of, read_any_membership, write_membership};
 use strandline::{Directory, Disk, DraftError, EventFraming, RecordFraming, ScanOptions, Seq, random_seed};
 use strandline_core::base::Verify;
 use strandline_core::cluster::{
@@ -18,7 +18,7 @@ use strandline_core::{Framing, JournalName};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::membership::refused;
-use crate::network::{Receiver as _, read_label};
+use crate::network::Receiver as _;
 use crate::patient::Patient;
 use crate::vitals::DEADLINE;
 use crate::{Cluster, ClusterOpenError, Network};
@@ -68,9 +68,9 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         let log = Patient(self.log.clone());
         let is_session = takeover.is_session;
         takeover.heard = listen(&self.network).await;
-        let is_lost = self.is_log_lost().await.map_err(PositionError::from)?;
-        let label =
-            if is_lost { None } else { read_label(&self.network).await.map_err(PositionError::from)? };
+        let is_lost = self.network.is_log_deleted().await
+            || log.last().await.map_err(PositionError::from)? == Seq::ZERO;
+        let label = if is_lost { None } else { self.network.label().await.map_err(PositionError::from)? };
         if takeover.is_elsewhere(&self.network.address().unwrap_or_default(), label.as_ref()) {
             return Err(ClusterOpenError::OtherServers(takeover.membership.address.to_string().into()));
         }
@@ -88,17 +88,8 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
 
         let end = end_of(directory, is_session)?;
         let Claim { membership, given_up } = prepared.close(&log, end).await.map_err(refused)?;
-        replace_membership(&**directory.disk(), &membership).map_err(refused)?;
+        write_membership(&**directory.disk(), &membership).map_err(refused)?;
         Ok(TakenOver { end, has_closed_log: true, given_up })
-    }
-
-    async fn is_log_lost(&self) -> Result<bool, LogUnavailable> {
-        if let Some(labels) = self.network.labels()
-            && labels.is_deleted().await
-        {
-            return Ok(true);
-        }
-        Ok(Patient(self.log.clone()).last().await? == Seq::ZERO)
     }
 
     #[cfg(not(feature = "http"))]
@@ -107,17 +98,13 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     }
 }
 
-/// Takes over by force, although no server of the log answers.
-#[cfg(feature = "nats")]
-pub(crate) fn take_over_lost_log(directory: &Directory, node: &str) -> Result<TakenOver, ClusterOpenError> {
-    let is_forced = true;
-    claim_lost_log(directory, read_directory(directory, node, is_forced)?)
-}
-
-fn claim_lost_log(directory: &Directory, takeover: Takeover) -> Result<TakenOver, ClusterOpenError> {
+pub(crate) fn claim_lost_log(
+    directory: &Directory,
+    takeover: Takeover,
+) -> Result<TakenOver, ClusterOpenError> {
     let end = end_of(directory, takeover.is_session)?;
     let Claim { membership, given_up } = takeover.of_lost_log(end).map_err(refused)?;
-    replace_membership(&**directory.disk(), &membership).map_err(refused)?;
+    write_membership(&**directory.disk(), &membership).map_err(refused)?;
     Ok(TakenOver { end, has_closed_log: false, given_up })
 }
 
@@ -125,7 +112,7 @@ pub(crate) fn store_prepared(
     directory: &Directory,
     prepared: &mut PreparedTakeover,
 ) -> Result<(), ClusterOpenError> {
-    replace_membership(&**directory.disk(), prepared.membership()).map_err(refused)
+    write_membership(&**directory.disk(), prepared.membership()).map_err(refused)
 }
 
 /// Passes the records after `after` to `record`, up to the one that the takeover follows. `record` may block.
@@ -157,7 +144,11 @@ fn cannot_catch_up(error: ClusterOpenError) -> ClusterOpenError {
     refused(format!("nothing was closed, because the directory cannot catch up: {error}. {advice}"))
 }
 
-fn read_directory(directory: &Directory, node: &str, is_forced: bool) -> Result<Takeover, ClusterOpenError> {
+pub(crate) fn read_directory(
+    directory: &Directory,
+    node: &str,
+    is_forced: bool,
+) -> Result<Takeover, ClusterOpenError> {
     let disk = &**directory.disk();
     if is_backup(disk) {
         return Err(refused(DraftError::Backup.to_string()));

@@ -119,11 +119,7 @@ impl From<ReadError> for Failure {
 impl From<AppendError> for Failure {
     fn from(error: AppendError) -> Self {
         match error {
-            // The library's own message names a call that Python lacks.
-            AppendError::Draft(DraftError::LocalWrite) => Kind::Locked.with(
-                "the cluster of this directory runs again, so nothing was appended; connect to its nodes, or stop them and open the directory again",
-            ),
-            AppendError::Draft(DraftError::DefaultLimit | DraftError::Backup) => append_failure(error).into(),
+            AppendError::Draft(DraftError::DefaultLimit | DraftError::Backup | DraftError::LocalWrite) => append_failure(error).into(),
             AppendError::Draft(_) => Kind::ValueError.with(format!("events: {error}")),
             AppendError::Conflict { .. } => Kind::Conflict.with(error),
             // The journal has stored nothing, so the caller repeats the append at the next owner.

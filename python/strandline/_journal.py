@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import inspect
-import logging
 import math
 import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence

@@ -7,12 +7,12 @@ use strandline::bus::{BusSettings, EventBus};
 use strandline::tools::LimitsFrom;
 use strandline_core::base::{Monotonic, Verify};
 use strandline_core::cluster::{
-    BusMember, BusReplica, LogEnd, LogUnavailable, MemberStep, PreparedTakeover, SharedLog, join_bus,
+    BusMember, BusReplica, LogEnd, LogUnavailable, MemberStep, PreparedTakeover, SharedLog,
 };
 use tokio::sync::{mpsc, watch};
 
 use super::Stop;
-use super::identity::{admit, explain};
+use super::identity::{BusPosition, find_position};
 use super::own::LocalBus;
 use super::recorder::{Clients, Recorder, Work};
 use crate::membership::refused;
@@ -33,13 +33,10 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             EventBus::open_limited(directory, settings, LimitsFrom::Maintenance).map_err(unusable)?;
 
         let log = Patient(self.log.clone());
-        let joining = match join_bus(&log, &LocalBus(&bus), Err(LogUnavailable::empty())).await {
-            Ok(joining) => joining,
-            Err(error) => return Err(explain(&self.network, &bus, error).await),
-        };
-        let identity = admit(&self.network, &bus, &joining).await?;
+        let BusPosition { joining, identity, .. } =
+            find_position(&log, &self.network, &bus, Err(LogUnavailable::empty())).await?;
         prepared.admit_bus(&log, &LocalBus(&bus)).await?;
-        prepared.membership().lineage.identity = identity.map(|identity| identity.stated);
+        prepared.membership().lineage.identity = identity;
         store_prepared(directory, prepared)?;
 
         // The time stands still, so the member never decides to append.

@@ -5,7 +5,6 @@ use std::time::Duration;
 use strandline_core::cluster::{
     Activity, Admitted, Beginning, LogUnavailable, PositionError, SharedLog, Status, StoredSeat,
 };
-use strandline_core::remote::StoreIdentity;
 use tokio::time::sleep;
 
 use super::Link;
@@ -29,7 +28,6 @@ pub(crate) struct Entry<T> {
     /// Where the node continues.
     pub(crate) found: T,
     pub(crate) admitted: Admitted,
-    pub(crate) identity: Option<StoreIdentity>,
 }
 
 impl<L: SharedLog, N: Network> Link<L, N> {
@@ -40,9 +38,8 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         mut status: impl FnMut() -> Option<Status>,
     ) -> Result<T, ClusterOpenError> {
         loop {
-            let Entry { found, admitted, identity } = self.search(&attempt, &mut status).await?;
-            let entered =
-                if self.is_alone { Ok(()) } else { self.enter(admitted, identity, &mut status).await };
+            let Entry { found, admitted } = self.search(&attempt, &mut status).await?;
+            let entered = if self.is_alone { Ok(()) } else { self.enter(admitted, &mut status).await };
             let Err(ClusterOpenError::Position(PositionError::Unavailable(reason))) = entered else {
                 self.note_waiting(None);
                 return entered.map(|()| found);
@@ -111,11 +108,11 @@ impl<L: SharedLog, N: Network> Link<L, N> {
     async fn enter(
         &mut self,
         admitted: Admitted,
-        identity: Option<StoreIdentity>,
         status: &mut impl FnMut() -> Option<Status>,
     ) -> Result<(), ClusterOpenError> {
         let now = self.now();
         let own = status().ok_or(ClusterOpenError::Closed)?;
+        let identity = admitted.identity;
         self.seat.registrar.join(now, &own, admitted).map_err(PositionError::from)?;
         self.seat.adopt(identity)?;
         self.announce(own, Activity::default()).await;

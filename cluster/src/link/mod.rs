@@ -2,7 +2,6 @@
 
 mod joining;
 
-use std::collections::BTreeSet;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,13 +10,13 @@ use bytes::Bytes;
 use strandline_core::Seq;
 use strandline_core::base::Monotonic;
 use strandline_core::cluster::{
-    Activity, AppendFailure, Condition, Health, Label, LogReader as _, LogState, LogUnavailable, Monitor,
-    RecordId, ReplicaError, Report, SharedLog, Status, reread,
+    Activity, AppendFailure, Condition, Label, LogReader as _, LogState, LogUnavailable, Monitor, RecordId,
+    ReplicaError, Report, SharedLog, Status, reread,
 };
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, sleep_until};
 
-use crate::network::{Network, Receiver as _, read_label, write_label};
+use crate::network::{Network, Receiver as _};
 use crate::patient::Patient;
 use crate::seat::Seat;
 use crate::source::Source;
@@ -61,8 +60,6 @@ pub(crate) struct Link<L, N> {
     unconfirmed: Option<Bytes>,
     monitor: Monitor,
     seat: Seat,
-    /// The nodes whose reports were logged as unusable.
-    without_seat: BTreeSet<Box<str>>,
     waiting: WaitingReason,
     /// The last reason to wait that was logged.
     logged_reason: Option<Box<str>>,
@@ -111,7 +108,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         let states = Source::spawn(|sender| async move {
             loop {
                 let asked = Instant::now();
-                let (state, label) = tokio::join!(polled.state(), read_label(&labelled));
+                let (state, label) = tokio::join!(polled.state(), labelled.label());
                 if sender.send(Polled { asked, state, label }).await.is_err() {
                     return;
                 }
@@ -130,7 +127,6 @@ impl<L: SharedLog, N: Network> Link<L, N> {
             unconfirmed: None,
             monitor: Monitor::default(),
             seat,
-            without_seat: BTreeSet::new(),
             waiting: Arc::clone(&cluster.waiting),
             logged_reason: None,
             label_writer: None,
@@ -224,7 +220,12 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         {
             let network = self.network.clone();
             self.label_writer = Some(tokio::spawn(async move {
-                if !write_label(&network, label).await {
+                // The nodes work without the label, so a failure is only logged.
+                if let Err(error) = network.write_label(label).await {
+                    tracing::warn!(
+                        "the roster cannot be kept with the stream: {}; check the permissions",
+                        error.0
+                    );
                     sleep(LABEL_RETRY).await;
                 }
             }));
@@ -292,30 +293,14 @@ impl<L: SharedLog, N: Network> Link<L, N> {
             self.monitor.handle_echo();
             return Some(LinkEvent::Status(status));
         }
-        let Some(report) = Report::decode(&message) else {
-            self.log_missing_seat(status.node);
-            return None;
-        };
+        let report = Report::decode(&message)?;
 
         let now = self.now();
         self.monitor.handle_status(now, &status);
-        if let Ok(health) = Health::decode_after_status(&message) {
-            self.monitor.handle_health(&status, &health);
-        }
+        self.monitor.handle_health(&status, &report.health);
         let is_of_peer = self.seat.registrar.is_of_peer(&report);
         self.seat.registrar.handle_report(now, report);
         is_of_peer.then_some(LinkEvent::Status(status))
-    }
-
-    /// Logs once for each node that its reports are ignored.
-    fn log_missing_seat(&mut self, node: Box<str>) {
-        if !self.without_seat.contains(&node) {
-            tracing::error!(
-                "node `{}` reports no seat, so it counts as silent; stop it, and upgrade it to 0.7.0 or later",
-                node.escape_debug()
-            );
-            self.without_seat.insert(node);
-        }
     }
 
     /// Waits for the next event, but for a record only if `takes_records`. Dropping the future loses no event.
@@ -362,8 +347,8 @@ impl<L: SharedLog, N: Network> Link<L, N> {
 
 /// Checks that the log is still the one with this label.
 async fn confirm_log(network: impl Network, expected: Label) -> Result<(), LogUnavailable> {
-    match read_label(&network).await? {
-        Some(found) if !found.is_of_same_log(&expected) => Err(LogUnavailable::new(&ReplicaError::Replaced)),
+    match network.label().await? {
+        Some(found) if !expected.is_of_same_log(&found) => Err(LogUnavailable::new(&ReplicaError::Replaced)),
         _ => Ok(()),
     }
 }

@@ -134,20 +134,24 @@ impl StreamApi {
         .await
     }
 
-    /// Sets one entry of the stream's metadata, unless `value` returns none for the present state.
+    /// Sets the entries of the stream's metadata that `entries` returns for the present state, if there are any.
     pub(super) async fn set_metadata(
         &self,
-        key: &str,
-        value: impl FnOnce(&Info) -> Option<String>,
+        entries: impl FnOnce(&Info) -> Vec<(&'static str, String)>,
     ) -> Result<(), ApiError> {
         // As JSON, the settings keep the members that this client does not know.
         let mut info = self.request(format!("STREAM.INFO.{}", self.name), &json!({})).await?;
         let found = serde_json::from_value(info.clone()).map_err(|_| ApiError::Invalid)?;
-        let Some(value) = value(&found) else { return Ok(()) };
+        let entries = entries(&found);
+        if entries.is_empty() {
+            return Ok(());
+        }
         let config = info.get_mut("config").and_then(|config| config.as_object_mut());
         let config = config.ok_or(ApiError::Invalid)?;
         let metadata = config.entry("metadata").or_insert(json!({})).as_object_mut();
-        metadata.ok_or(ApiError::Invalid)?.insert(key.into(), value.into());
+        metadata
+            .ok_or(ApiError::Invalid)?
+            .extend(entries.into_iter().map(|(key, value)| (key.into(), value.into())));
         self.request(format!("STREAM.UPDATE.{}", self.name), &json!(config)).await.map(drop)
     }
 

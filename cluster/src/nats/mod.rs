@@ -29,19 +29,18 @@ use async_nats::connection::State;
 use async_nats::jetstream::stream;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use strandline_core::cluster::{ClusterAddress, LogConnection};
+use strandline_core::cluster::{ClusterAddress, Label, LogConnection, LogUnavailable};
 use tokio::time::timeout;
 
 use self::address::Addresses;
-use self::api::StreamApi;
+use self::api::{ApiError, StreamApi};
 use self::guard::Guard;
 use self::monitor::Monitors;
-use crate::network::{Labels, Network, Receiver};
+use crate::network::{Network, Receiver};
 use crate::{Background, Cluster};
 
 pub use error::NatsError;
 pub use log::JetStreamLog;
-pub use presence::NodeReport;
 pub use reader::JetStreamReader;
 pub use relay::{Relay, RelayedEvent};
 pub use takeover::{Force, take_over};
@@ -220,8 +219,18 @@ impl Network for NatsNetwork {
         Some(ClusterAddress::clone(&self.address))
     }
 
-    fn labels(&self) -> Option<&dyn Labels> {
-        Some(self)
+    async fn label(&self) -> Result<Option<Label>, LogUnavailable> {
+        let info = self.api.info().await.map_err(|error| self.api.unavailable(&error))?;
+        Ok(Some(label::label_of(&info)))
+    }
+
+    async fn write_label(&self, label: Label) -> Result<(), LogUnavailable> {
+        let written = self.api.set_metadata(|info| label::entries_for(&label, info)).await;
+        written.map_err(|error| self.api.unavailable(&error))
+    }
+
+    async fn is_log_deleted(&self) -> bool {
+        matches!(self.api.info().await, Err(ApiError::Deleted))
     }
 }
 

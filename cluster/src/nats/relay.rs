@@ -130,7 +130,7 @@ impl Relay {
     /// Returns a [`NatsError`] if the stream cannot be changed.
     pub async fn set_history(&self, history: HistoryId) -> Result<(), NatsError> {
         self.api
-            .set_metadata(HISTORY, |_| Some(history.to_string()))
+            .set_metadata(|_| vec![(HISTORY, history.to_string())])
             .await
             .map_err(|error| self.failed(&error))
     }

@@ -2,7 +2,6 @@
 
 use async_nats::{ConnectErrorKind, ConnectOptions};
 use strandline::Directory;
-use strandline::tools::read_any_membership;
 use strandline_core::cluster::ClusterAddress;
 
 use super::address::Addresses;
@@ -10,7 +9,7 @@ use super::api::StreamApi;
 use super::guard::Guard;
 use super::{JetStreamLog, NatsError, NatsNetwork, create};
 use crate::membership::refused;
-use crate::takeover::take_over_lost_log;
+use crate::takeover::{claim_lost_log, read_directory};
 use crate::{Background, Cluster, ClusterOpenError, TakenOver};
 
 /// The name of a directory that has never been listed.
@@ -38,20 +37,21 @@ pub fn take_over(
     options: &ConnectOptions,
     force: Force,
 ) -> Result<TakenOver, ClusterOpenError> {
-    let stored = read_any_membership(&**directory.disk()).map_err(refused)?;
-    let stored = stored.filter(|stored| !stored.address.servers.is_empty()).ok_or_else(|| {
-        refused(
-            "the directory belongs to no cluster on NATS; pass that of a node, or a restored copy of one"
+    let mut takeover = read_directory(directory, UNNAMED, force != Force::None)?;
+    let stored = takeover.membership.clone();
+    if stored.address.servers.is_empty() {
+        return Err(refused(
+            "the directory belongs to no cluster on NATS; for a log of your own, call `Cluster::take_over`"
                 .into(),
-        )
-    })?;
+        ));
+    }
     let node = stored.stored_seat.seat().map_or(UNNAMED, |seat| seat.name);
     let attach = |servers: &str| attach(servers, options.clone().name(node), &stored.address, node);
 
     let own_servers = stored.address.servers.join(",");
     let mut silence = String::new();
     for servers in servers.filter(|given| *given != own_servers).into_iter().chain([&*own_servers]) {
-        match attach(servers).map(|cluster| cluster.take_over(directory, force != Force::None)) {
+        match attach(servers).map(|cluster| cluster.take_over(directory, takeover.is_forced)) {
             Ok(Err(ClusterOpenError::OtherServers(_))) => {}
             Ok(result) => return result,
             Err(error) if is_silence(&error) => silence = error.to_string(),
@@ -59,7 +59,7 @@ pub fn take_over(
         }
     }
 
-    if force != Force::LostServers {
+    if force != Force::LostServers && (stored.is_outside || !stored.is_writable()) {
         return Err(refused(format!(
             "{silence}. Start these servers, or pass their new addresses with `--servers`. Only if they and their stream are lost for good, and all nodes are stopped, add `--force --servers-lost`"
         )));
@@ -72,7 +72,8 @@ pub fn take_over(
             "the server {server} still answers, so the stream may exist; repeat this command with the login of the nodes, or stop that server"
         )));
     }
-    take_over_lost_log(directory, node)
+    takeover.node = node.into();
+    claim_lost_log(directory, takeover)
 }
 
 /// Whether no server has answered. A refused login is an answer.

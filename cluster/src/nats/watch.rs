@@ -3,12 +3,12 @@
 use async_nats::{ConnectOptions, jetstream};
 use bytes::Bytes;
 use strandline_core::Seq;
-use strandline_core::cluster::{LogRecord, Register, Role, Status, closer_of};
+use strandline_core::cluster::{LogRecord, Register, Report, Role, Status, closer_of};
 
 use super::address::Addresses;
 use super::api::{ApiError, StreamApi, followers};
 use super::label::label_of;
-use super::presence::{NodeReport, OBSERVER, listen};
+use super::presence::{OBSERVER, listen};
 use super::{NatsError, checks, copies};
 
 /// The state of a cluster.
@@ -27,7 +27,7 @@ pub struct ClusterView {
 #[non_exhaustive]
 pub struct ClusterReport {
     /// The newest report of each node, in the order of their names.
-    pub nodes: Vec<NodeReport>,
+    pub nodes: Vec<Report>,
     /// The number after the last known command or event.
     pub end: Seq,
     /// The state and the settings of the stream. `None` if no leader has reported them.
@@ -61,7 +61,7 @@ pub async fn inspect(servers: &str, options: ConnectOptions, name: &str) -> Resu
         problems.push(format!("stream {name}: only one server stores it; correct it with `{edit}`"));
     }
     let label = stream.as_ref().ok().map(label_of);
-    let register = Register::merged(label.as_ref(), nodes.iter().filter_map(|node| node.report.as_ref()));
+    let register = Register::merged(label.as_ref(), &nodes);
     if let Some(closer) = last_record.and_then(|record| closer_of(&record, &register)) {
         problems.push(format!(
             "{closer} has taken over and closed the stream; to open it again, start that directory as a node"
@@ -147,7 +147,7 @@ fn end_after(record: &Bytes) -> Option<Seq> {
 
 struct Observation {
     api: StreamApi,
-    nodes: Vec<NodeReport>,
+    nodes: Vec<Report>,
     end: Seq,
     stream: Result<jetstream::stream::Info, ApiError>,
     last_record: Option<Bytes>,

@@ -16,8 +16,8 @@ use super::register::Beginning;
 use super::tail::BLOCK_BYTES;
 use crate::{ReadError, Seq};
 
-/// The number of commands at which [`recall_block`] stops reading. A record can count twice as many.
-const BLOCK_COMMANDS_MAX: usize = 16_000;
+/// The number of commands that [`recall_block`] reads. Each can be almost as long as a record.
+const BLOCK_COMMANDS_MAX: u64 = 256;
 
 /// The journal `input` of a node.
 pub trait OwnCommands {
@@ -128,22 +128,15 @@ pub fn recall_commands(own: &impl OwnCommands, range: Range<Seq>) -> Result<Vec<
 
 /// Reads commands that the log lacks: at least one, and as many as fit into a record.
 pub(super) fn recall_block(own: &impl OwnCommands, range: Range<Seq>) -> Result<Vec<Bytes>, JoinError> {
-    let mut block = Vec::new();
+    let end = range.end.min(Seq::new(range.start.get().saturating_add(BLOCK_COMMANDS_MAX)));
+    let mut commands = recall_commands(own, range.start..end)?;
     let mut bytes = 0;
-    let mut next = range.start;
-    while next < range.end && block.len() < BLOCK_COMMANDS_MAX {
-        // Each step doubles the block, so that few long commands are read in vain.
-        let end = range.end.min(Seq::new(next.get() + block.len() as u64 + 1));
-        for command in recall_commands(own, next..end)? {
-            bytes += command.len() + 4;
-            if bytes > BLOCK_BYTES && !block.is_empty() {
-                return Ok(block);
-            }
-            block.push(command);
-        }
-        next = end;
-    }
-    Ok(block)
+    let fitting = commands.iter().take_while(|command| {
+        bytes += command.len() + 4;
+        bytes <= BLOCK_BYTES
+    });
+    commands.truncate(fitting.count().max(1));
+    Ok(commands)
 }
 
 /// Begins an empty log with the command `first`, or after the journal if that one was trimmed. If the log

@@ -8,14 +8,12 @@
 
 use alloc::format;
 use alloc::string::String;
-use core::hash::Hasher as _;
 
 use bytes::{BufMut as _, BytesMut};
-use siphasher::sip::SipHasher13;
 
-use super::Joining;
 use super::record::SCHEMA;
-use super::register::OTHER_CLUSTER;
+use super::register::{Label, OTHER_CLUSTER};
+use super::{JoinError, Joining, PositionError};
 use crate::Seq;
 use crate::base::sbe::{SbeError, Template};
 use crate::remote::{StoreHost, StoreIdentity};
@@ -92,26 +90,10 @@ impl Lineage {
     }
 }
 
-/// What the servers of a log keep beside its records. Unlike the first record, it is never trimmed.
-#[derive(Clone, Copy, Debug)]
-pub struct LogLabel {
-    /// The identity that a node has stored there.
-    pub identity: Option<StoreIdentity>,
-    /// The time at which the log was created, in nanoseconds.
-    pub created: i128,
-}
-
-impl LogLabel {
-    /// The key of the identity in the metadata of a stream.
-    pub const KEY: &str = "strandline.store";
-
-    /// Returns an identity for a log of an earlier release. Nodes that are upgraded at once all find the same one.
-    fn derive_identity(&self) -> StoreIdentity {
-        let mut hasher = SipHasher13::new();
-        hasher.write(&self.created.to_le_bytes());
-        let id = hasher.finish().max(1);
-        StoreIdentity { store: HistoryId(id), history: HistoryId(id), run: 0, host: StoreHost::Node(id) }
-    }
+/// Returns an identity for a log of an earlier release. Nodes that are upgraded at once all find the same one.
+fn derive_identity(label: &Label) -> StoreIdentity {
+    let id = label.created.max(1);
+    StoreIdentity { store: HistoryId(id), history: HistoryId(id), run: 0, host: StoreHost::Node(id) }
 }
 
 /// The directory of a bus that wants to join a log.
@@ -123,19 +105,6 @@ pub struct Applicant<'a> {
     pub history: &'a History,
     /// The end of its events.
     pub end: Seq,
-    /// What the directory shows of an earlier cluster.
-    pub past: Past,
-}
-
-/// The relation of a directory to its last cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Past {
-    /// It has never had one.
-    Single,
-    /// It has a membership.
-    Member,
-    /// It comes from a node, but has no membership, like the backups of earlier releases.
-    UnknownCluster,
 }
 
 impl Applicant<'_> {
@@ -143,9 +112,14 @@ impl Applicant<'_> {
     ///
     /// # Errors
     /// Returns the refusal if the log has another store, or if joining could undo a restore or an erasure.
-    pub fn admit(&self, joining: &Joining, label: LogLabel) -> Result<StoreIdentity, String> {
-        let stated = joining.lineage.identity.or(label.identity).or(self.lineage.identity);
-        let identity = stated.unwrap_or_else(|| label.derive_identity());
+    pub fn admit(&self, joining: &Joining, label: &Label) -> Result<StoreIdentity, String> {
+        let own = self.lineage.identity;
+        // The metadata of an earlier log can be written back.
+        let is_outdated =
+            |stated: &StoreIdentity| own.is_some_and(|own| own.host == stated.host && own.run > stated.run);
+        let stated =
+            joining.lineage.identity.or(label.identity.filter(|stated| !is_outdated(stated))).or(own);
+        let identity = stated.unwrap_or_else(|| derive_identity(label));
         self.check_store(identity.store)?;
         self.check_restores(joining, identity)?;
         if joining.is_unproven && self.lineage.identity != Some(identity) {
@@ -157,23 +131,9 @@ impl Applicant<'_> {
         Ok(identity)
     }
 
-    /// Returns a warning if the directory cannot show what its operator has intended.
+    /// Returns a warning if a directory with events takes the id of another one.
     #[must_use]
     pub fn doubt(&self, joining: &Joining, identity: StoreIdentity) -> Option<String> {
-        let is_unused_copy = self.history.branch_points().last() == Some(self.end);
-        let may_be_cut = self.lineage.restored_end.is_some() || (is_unused_copy && self.past != Past::Member);
-        if may_be_cut && joining.log_end > self.end {
-            return Some(format!(
-                "the directory was restored up to event {}, and now gets the later events from its cluster; if you wanted to remove them with `restore --until`, stop all nodes, restore again, and start with a new name (`--cluster`)",
-                self.end.previous()
-            ));
-        }
-        if self.past == Past::UnknownCluster && joining.has_begun {
-            return Some(
-                "the bus comes from a node of a cluster, and begins a new cluster now; if the earlier one still runs, stop this node before the first event, and start a new copy with the `--cluster` and `--servers` of that one"
-                    .into(),
-            );
-        }
         let own = self.lineage.store(self.history)?;
         let changes_id = own != identity.store && self.end > joining.log_end;
         changes_id.then(|| {
@@ -184,11 +144,24 @@ impl Applicant<'_> {
         })
     }
 
-    /// Checks the store of a log.
-    ///
-    /// # Errors
-    /// Returns the refusal if the directory is known to have another one.
-    pub fn check_store(&self, logged: HistoryId) -> Result<(), String> {
+    /// Returns a better error for a bus that does not fit its log. The advice to copy another node would mix two stores,
+    /// or undo a restore.
+    #[must_use]
+    pub fn explain(&self, label: Option<&Label>, error: JoinError) -> JoinError {
+        let logged = label.and_then(|label| label.identity);
+        let refusal = match error {
+            JoinError::Differs(_) | JoinError::Position(PositionError::OtherErasure { .. }) => {
+                logged.and_then(|logged| self.check_store(logged.store).err())
+            }
+            JoinError::Position(PositionError::Trimmed { .. }) => {
+                self.lineage.restored_end.map(undoes_restore)
+            }
+            _ => None,
+        };
+        refusal.map_or(error, JoinError::Refused)
+    }
+
+    fn check_store(&self, logged: HistoryId) -> Result<(), String> {
         // Nodes of earlier releases that began empty all have different first histories.
         let is_known = self.lineage.identity.is_some() || self.history.is_separated();
         let has_events = self.end > Seq::new(1);
@@ -198,14 +171,6 @@ impl Applicant<'_> {
             )),
             _ => Ok(()),
         }
-    }
-
-    /// Checks a directory that lacks events which the log no longer has.
-    ///
-    /// # Errors
-    /// Returns the refusal if a restore has left them out, because a copy of another node could undo that restore.
-    pub fn check_behind(&self) -> Result<(), String> {
-        self.lineage.restored_end.map_or(Ok(()), |end| Err(undoes_restore(end)))
     }
 
     fn check_restores(&self, joining: &Joining, identity: StoreIdentity) -> Result<(), String> {

@@ -131,14 +131,15 @@ impl Membership {
         let flags = flags.escape_debug();
         let separate =
             "For a separate store, such as one for staging, copy it with `strandline restore --separate`";
-        Err(match (self.lineage.restored_end, self.stored_seat.seat()) {
-            (None, Some(_)) => format!(
+        let is_copy = self.left_at.is_some() && self.stored_seat.seat().is_none();
+        Err(match self.lineage.restored_end {
+            None if !is_copy => format!(
                 "the directory belongs to a node of {address}, whose other nodes may have newer events; connect to the addresses of the nodes instead, or start it as a node (`{flags}`). To write here without the cluster, stop all nodes, and run `{takeover}`"
             ),
-            (None, None) => format!(
+            None => format!(
                 "the directory is a copy from {address}, which may have newer events; start it as a node (`{flags}`). {separate}. To let it replace the whole cluster, stop all nodes, and run `{takeover} --force`"
             ),
-            (Some(_), _) => format!(
+            Some(_) => format!(
                 "the directory is a copy from {address}, and was restored with `--until`; to let it replace the whole cluster, stop all nodes, and run `{takeover} --force`. {separate}"
             ),
         })
@@ -159,19 +160,28 @@ impl Membership {
         self.left_at.map_or(end, |earlier| earlier.min(end))
     }
 
-    /// Checks that no stream would keep the payloads that a [writable](Self::check_writable) directory erases, and returns
-    /// the warning. `streams` has the [streams](Self::streams_in) at each monitor, or `None` if it has not answered.
+    /// Checks that the directory may erase, and that no stream would keep the payloads. Returns the warning. `streams` has
+    /// the [streams](Self::streams_in) at each monitor, or `None` if it has not answered. A backup needs no takeover and
+    /// no answer, because it never serves, and may be all that is left of its cluster.
     ///
     /// # Errors
-    /// Returns the refusal if a stream is seen, or a monitor does not answer.
-    pub fn check_erasable(&self, path: &str, streams: &[Option<Vec<String>>]) -> Result<String, String> {
+    /// Returns the refusal if the directory is not [writable](Self::check_writable), a stream is seen, or a monitor is silent.
+    pub fn check_erasable(
+        &self,
+        path: &str,
+        is_backup: bool,
+        streams: &[Option<Vec<String>>],
+    ) -> Result<String, String> {
+        if !is_backup {
+            self.check_writable(path)?;
+        }
         if let Some(name) = BTreeSet::from_iter(streams.iter().flatten().flatten()).first() {
             let name = name.escape_debug();
             return Err(format!(
                 "the stream `{name}` would keep the payloads; keep all nodes stopped, delete it with `nats stream rm {name}`, and repeat this command"
             ));
         }
-        if streams.iter().any(Option::is_none) {
+        if !is_backup && streams.iter().any(Option::is_none) {
             return Err(format!(
                 "the stream of {} may still have the payloads, because not all monitors of its NATS servers answer ({}); start all NATS servers, delete the stream, and repeat this command. If the servers are gone for good, run `strandline cluster leave {path}` instead",
                 self.address,

@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
 
 use super::connection::{LogConnection, Silence};
 use super::health::{CUT_OFF, Condition, Health};
@@ -171,10 +172,6 @@ impl Monitor {
 
     /// Takes the report of another node.
     pub fn handle_status(&mut self, now: Monotonic, status: &Status) {
-        // A new node or directory replaces a missing one only if the log has the events of that one.
-        if !self.may_log_be_lost() {
-            self.others.make_room_for(now, &status.node);
-        }
         self.others.hear(now, status);
     }
 
@@ -188,18 +185,7 @@ impl Monitor {
         }
     }
 
-    /// Whether the log says that it is empty.
-    #[must_use]
-    pub const fn is_log_empty(&self) -> bool {
-        self.is_log_empty
-    }
-
-    /// A deleted log does not answer until a node creates an empty one.
-    const fn may_log_be_lost(&self) -> bool {
-        self.unanswered.is_some() || self.is_log_empty()
-    }
-
-    /// Returns the health of the node. Call this several times a second.
+    /// Returns the health of the node, without the missing nodes. Call this several times a second.
     pub fn assess(&mut self, now: Monotonic, own: &Status, activity: &Activity) -> Health {
         let longest = self.others.running(now).map(|other| other.journal_end).fold(own.journal_end, Seq::max);
         self.pace.observe(now, longest, activity.read_end);
@@ -249,7 +235,7 @@ impl Monitor {
             reason: reason.into(),
             warning,
             behind: own.journal_end.until(end),
-            missing: self.others.silent(now).collect(),
+            missing: Vec::new(),
             log_covered_ms: self.state.as_ref().and_then(|state| state.covered_ms),
         }
     }

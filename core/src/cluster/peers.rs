@@ -53,23 +53,8 @@ impl Peers {
         is_new_process
     }
 
-    /// If a name is unknown, forgets one silent node, because the new one has probably replaced it.
-    pub(super) fn make_room_for(&mut self, now: Monotonic, node: &str) {
-        if self.by_name.contains_key(node) {
-            return;
-        }
-        let replaced = self.silent(now).next();
-        if let Some(replaced) = replaced {
-            self.by_name.remove(&replaced);
-        }
-    }
-
     pub(super) fn running(&self, now: Monotonic) -> impl Iterator<Item = &Status> {
         self.by_name.values().filter(move |peer| peer.is_running(now)).map(|peer| &peer.status)
-    }
-
-    pub(super) fn silent(&self, now: Monotonic) -> impl Iterator<Item = Box<str>> {
-        self.by_name.values().filter(move |peer| !peer.is_running(now)).map(|peer| peer.status.node.clone())
     }
 }
 

@@ -4,7 +4,7 @@ use alloc::borrow::Cow;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Label, LogLabel, Membership};
+use super::{Label, Membership};
 use crate::base::content::json::{Value, for_each_member};
 use crate::remote::StoreIdentity;
 
@@ -30,7 +30,8 @@ impl Membership {
     }
 
     fn owns(&self, stream: &str) -> bool {
-        let stated = metadata(stream, LogLabel::KEY).and_then(|text| text.parse::<StoreIdentity>().ok());
+        let stated =
+            metadata(stream, Label::IDENTITY_KEY).and_then(|text| text.parse::<StoreIdentity>().ok());
         if let Some((own, stated)) = self.lineage.identity.zip(stated) {
             return own.store == stated.store;
         }

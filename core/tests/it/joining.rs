@@ -8,8 +8,8 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use strandline_core::cluster::{
-    AppendFailure, Applicant, Block, Checked, EventBlock, JoinError, Lineage, LogLabel, LogPlace, LogReader,
-    LogRecord, LogUnavailable, OwnBus, OwnCommands, Past, PositionError, RecordId, SharedLog, checksum,
+    AppendFailure, Applicant, Block, Checked, EventBlock, JoinError, Label, Lineage, LogPlace, LogReader,
+    LogRecord, LogUnavailable, OwnBus, OwnCommands, PositionError, RecordId, SharedLog, checksum,
     encode_event, join_bus, join_session,
 };
 use strandline_core::remote::{StoreHost, StoreIdentity};
@@ -200,8 +200,10 @@ fn a_directory_of_an_earlier_log_needs_a_common_event_once_the_first_record_is_t
     let admit = |end, own| {
         let joining = run(join_bus(&log, &Returning { end, erasure: None }, Ok(Seq::new(1).into()))).unwrap();
         let lineage = Lineage { identity: own, restored_end: None };
-        let applicant = Applicant { lineage, history: &history, end: Seq::new(end), past: Past::Member };
-        applicant.admit(&joining, LogLabel { identity: Some(identity(2)), created: 0 })
+        let applicant = Applicant { lineage, history: &history, end: Seq::new(end) };
+        let mut label = Label::default();
+        label.identity = Some(identity(2));
+        applicant.admit(&joining, &label)
     };
 
     for earlier in [Some(identity(1)), None] {
@@ -210,6 +212,7 @@ fn a_directory_of_an_earlier_log_needs_a_common_event_once_the_first_record_is_t
         assert_eq!(admit(12, earlier), Ok(identity(2)));
     }
     assert_eq!(admit(11, Some(identity(2))), Ok(identity(2)));
+    assert_eq!(admit(11, Some(identity(3))), Ok(identity(3)), "the label is outdated");
 }
 
 /// A log that keeps its first record for the test.

@@ -1,6 +1,5 @@
 //! The health of a node, and the cluster of its directory.
 
-use strandline_core::Seq;
 use strandline_core::base::Monotonic;
 use strandline_core::cluster::{
     Activity, AppendFailure, Checked, ClusterAddress, Condition, Health, LogState, LogUnavailable,
@@ -73,7 +72,6 @@ fn each_trouble_has_its_condition_until_it_ends() {
         let health = observe(&mut monitor, 3..4, trouble);
         let message = health.encode_after(&status("a", 5, 9));
         assert_eq!((health.condition, Status::decode(&message)), (condition, Ok(status("a", 5, 9))));
-        assert_eq!(Health::decode_after_status(&message), Ok(health));
         assert_eq!(observe(&mut monitor, 4..5, |_| {}).trouble(), None);
     }
 }
@@ -112,41 +110,11 @@ fn a_follower_shares_the_trouble_of_its_leader_with_the_log() {
 }
 
 #[test]
-fn a_silent_node_is_missing_until_another_replaces_it() {
-    let mut monitor = Monitor::default();
-    observe(&mut monitor, 0..1, |_| {});
-    assert_eq!(observe(&mut monitor, 1..4, |it| it.other.node = "c".into()).missing, ["b".into()]);
-    assert_eq!(observe(&mut monitor, 4..5, |it| it.other.node = "d".into()).missing, []);
-}
-
-#[test]
-fn a_new_node_replaces_no_missing_one_while_the_log_is_deleted_or_empty() {
-    for state in [Err(LogUnavailable::new(&"deleted")), Ok(LogState::new(Seq::ZERO))] {
-        let mut monitor = Monitor::default();
-        observe(&mut monitor, 0..1, |_| {});
-        let now = Monotonic::from_millis(9_000);
-        monitor.handle_state(now, state);
-        monitor.handle_status(now, &status("d", 0, 1));
-        assert_eq!(monitor.assess(now, &status("a", 5, 9), &Activity::default()).missing, ["b".into()]);
-    }
-}
-
-#[test]
-fn a_node_can_return_with_an_empty_directory_while_the_log_has_records() {
-    let mut monitor = Monitor::default();
-    observe(&mut monitor, 0..1, |_| {});
-    let health = observe(&mut monitor, 9..10, |it| it.other = Status { instance: 2, ..status("b", 0, 1) });
-    assert_eq!(health.missing, []);
-}
-
-#[test]
-fn a_directory_leaves_its_cluster_only_if_no_node_is_seen() {
+fn the_bytes_of_a_membership_stay_the_same() {
     let mut address = ClusterAddress::default();
     (address.name, address.servers) = ("bus".into(), vec!["n1".into()]);
-    let mut stored = Membership::new(address.clone());
-    assert!(stored.leave(Ok(vec!["b".into()]), 3.into()).unwrap_err().contains("running (b)"));
-    assert!(stored.leave(Err("no route".into()), 5.into()).unwrap().contains("no route"));
-    assert!(stored.leave(Ok(vec![]), 9.into()).unwrap().contains("from number 5"));
+    let mut stored = Membership::new(address);
+    stored.left_at = Some(5.into());
 
     let mut bytes = stored.encode().to_vec();
     assert_eq!(
@@ -156,12 +124,20 @@ fn a_directory_leaves_its_cluster_only_if_no_node_is_seen() {
     assert_eq!(Membership::decode(&bytes).as_ref(), Some(&stored));
     bytes[8] ^= 1;
     assert_eq!(Membership::decode(&bytes), None);
+}
 
-    assert!(!stored.is_left_for(&address, true));
-    address.servers = vec!["alias".into()];
-    assert_eq!([false, true].map(|is_empty| stored.is_left_for(&address, is_empty)), [false, true]);
-    address.name = "other".into();
-    assert!(stored.is_left_for(&address, false));
+#[test]
+fn an_address_may_be_another_one_if_they_share_the_name_and_a_server() {
+    let address = |name: &str, servers: &[&str]| {
+        let mut address = ClusterAddress::default();
+        address.name = name.into();
+        address.servers = servers.iter().map(ToString::to_string).collect();
+        address
+    };
+    let others =
+        [address("bus", &["n2", "n3"]), address("bus", &["m1"]), address("new", &["n1"]), address("", &[])];
+    assert_eq!(others.map(|other| address("bus", &["n1", "n2"]).may_be(&other)), [true, false, false, false]);
+    assert!(address("", &[]).may_be(&address("", &[])));
 }
 
 #[test]
@@ -177,20 +153,4 @@ fn a_lineage_follows_the_membership_that_earlier_releases_read() {
     let expected = [&plain[..plain.len() - 4], b"\x28\0\x11\0\x87\x1c\0\0", &fields].concat();
     assert_eq!(bytes[..bytes.len() - 4], expected);
     assert_eq!(Membership::decode(&bytes), Some(stored));
-}
-
-#[test]
-fn only_the_listeners_of_a_cluster_that_are_no_observers_count_as_nodes() {
-    let mut address = ClusterAddress::default();
-    address.name = "bus".into();
-    let answer = r#"{"connections": [
-        {"name": "a", "subscriptions_list": ["_INBOX.1", "bus.nodes"]},
-        {"ip": "10.0.0.2", "port": 7, "subscriptions_list": ["bus.nodes"]},
-        {"name": "strandline observer", "subscriptions_list": ["bus.nodes"]},
-        {"name": "c", "subscriptions_list": ["bus-2.nodes"]},
-        {"name": "d"}
-    ]}"#;
-    assert_eq!(address.nodes_outside(&[], answer), Some(vec!["a".into(), "10.0.0.2:7".into()]));
-    assert_eq!(address.nodes_outside(&[], r#"{"connections": []}"#), Some(vec![]));
-    assert_eq!(address.nodes_outside(&[], &answer[..100]), None);
 }

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::value::RawValue;
 use strandline::core::base::content::content_of;
-use strandline::core::cluster::{ClusterAddress, LogObservation, Membership, OtherLog, next_page};
+use strandline::core::cluster::{ClusterAddress, Membership, next_page};
 use strandline::core::storage::OwnedDraft;
 use strandline::core::storage::side::repeats_cloud_event;
 use strandline_http::cloud_event::{CloudEvent, Members};
@@ -14,7 +14,7 @@ const ATTRIBUTES: &[u8] = br#"{"specversion":"1.0","id":"1","source":"s","type":
 /// Uses the input as a payload, and as the last parts of several CloudEvents.
 pub(super) fn run(bytes: &[u8]) {
     check(bytes);
-    check_connections(&String::from_utf8_lossy(bytes));
+    check_streams(&String::from_utf8_lossy(bytes));
     check_repeats(bytes);
     check(&[ATTRIBUTES, bytes, b"}"].concat());
     check(&[ATTRIBUTES, br#""data":"#, bytes, b"}"].concat());
@@ -33,20 +33,15 @@ fn check_repeats(data: &[u8]) {
     }
 }
 
-/// The same parser reads the streams and the connections of a NATS server.
-fn check_connections(text: &str) {
-    let streams = format!(r#"{{"streams":1,"account_details":[{{"id":"a","stream_detail":[{text}]}}]}}"#);
-    assert!(OtherLog::all_in(&streams).len() <= text.len());
+/// The same parser reads the streams of a NATS server.
+fn check_streams(text: &str) {
     assert!(next_page(text, 7).is_none_or(|next| next > 7));
-    let cluster = ClusterAddress::default();
-    let membership = Membership::new(cluster.clone());
-    assert!(membership.foreign_accounts_in(&streams).len() <= text.len());
-    let is_found = matches!(membership.observation_in(&[streams]), LogObservation::Found(_));
-    assert!(!is_found || text.contains("last_seq") || text.contains('\\'));
-    for list in [text, &format!(r#"[{{"subscriptions_list":[".nodes"],{text}}}]"#)] {
-        let nodes = cluster.nodes_outside(&[], &format!(r#"{{"connections":{list}}}"#));
-        if let Ok(connections) = serde_json::from_str::<Vec<&RawValue>>(list) {
-            assert!(nodes.is_some_and(|nodes| nodes.len() <= connections.len()), "{list}");
+    let membership = Membership::new(ClusterAddress::default());
+    for list in [text, &format!(r#"[{{"name":"",{text}}}]"#)] {
+        let found = membership
+            .streams_in(&format!(r#"{{"streams":1,"account_details":[{{"stream_detail":{list}}}]}}"#));
+        if let Ok(streams) = serde_json::from_str::<Vec<&RawValue>>(list) {
+            assert!(found.is_some_and(|found| found.len() <= streams.len()), "{list}");
         }
     }
 }

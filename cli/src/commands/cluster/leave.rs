@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use strandline::Directory;
-use strandline::tools::{is_backup, path_in_command, read_membership, replace_membership};
+use strandline::tools::{is_backup, path_in_command, read_membership, write_membership};
 
 use crate::input::directory::open_disk;
 use crate::outcome::{Failure, Outcome};
@@ -36,7 +36,7 @@ pub(super) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         return Ok(Outcome::Sound);
     };
     let left = membership.leave(&path_in_command(disk)).map_err(refused)?;
-    replace_membership(disk, &left).map_err(refused)?;
+    write_membership(disk, &left).map_err(refused)?;
     writeln!(out, "{} has left {}", path.display(), membership.address)?;
     writeln!(out, "back it up, and then delete the stream and the directories of the other nodes")?;
     Ok(Outcome::Sound)

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use serde::Serialize;
-use strandline_cluster::core::Role;
-use strandline_cluster::nats::{ClusterReport, NodeReport};
+use strandline_cluster::core::{Report, Role};
+use strandline_cluster::nats::ClusterReport;
 
 use crate::output::terminal::{print_table, printable};
 
@@ -13,7 +13,7 @@ use crate::output::terminal::{print_table, printable};
 #[derive(Serialize)]
 pub(super) struct StatusDocument {
     nodes: Vec<Node>,
-    /// The silent nodes that are in the roster, or that others have heard.
+    /// The nodes of the roster that are silent.
     missing: BTreeSet<Box<str>>,
     roster: Roster,
     stream: Stream,
@@ -28,7 +28,6 @@ struct Node {
     /// The last command or event in the journal.
     recorded: u64,
     behind: u64,
-    /// `unknown` if the release of the node reports none.
     condition: &'static str,
     /// The reason why the node is not ready.
     reason: Option<Box<str>>,
@@ -49,26 +48,22 @@ struct Checked {
 #[derive(Serialize)]
 struct Roster {
     nodes: BTreeSet<String>,
-    /// Whether all of them remember that after a full stop.
+    /// Whether the roster is known. Its nodes then remember it after a full stop.
     protected: bool,
 }
 
 impl Roster {
     fn new(view: &ClusterReport) -> Self {
-        let register = &view.register;
-        let nodes: BTreeSet<String> = register.seats().map(|seat| seat.name.into()).collect();
-        let has_provisional_seat = register.seats().any(|seat| seat.is_provisional());
-        Self { protected: !nodes.is_empty() && !has_provisional_seat, nodes }
+        let nodes: BTreeSet<String> = view.register.seats().map(|seat| seat.name.into()).collect();
+        Self { protected: !nodes.is_empty(), nodes }
     }
 
     fn print(&self, out: &mut impl Write) -> io::Result<()> {
         let nodes = printable(&Vec::from_iter(self.nodes.iter().cloned()).join(", "));
         if self.protected {
             writeln!(out, "roster: {nodes}; protected")
-        } else if self.nodes.is_empty() {
-            writeln!(out, "roster: unknown")
         } else {
-            writeln!(out, "roster: {nodes}; not protected until all these nodes have run together")
+            writeln!(out, "roster: unknown")
         }
     }
 }
@@ -88,7 +83,7 @@ struct Stream {
 
 impl StatusDocument {
     pub(super) fn new(view: &ClusterReport, expected: Option<usize>) -> Self {
-        let nodes = view.nodes.iter().map(|NodeReport { status: node, health, .. }| Node {
+        let nodes = view.nodes.iter().map(|Report { status: node, health, .. }| Node {
             name: node.node.to_string(),
             role: match node.role {
                 Role::Leader => "leader",
@@ -97,9 +92,9 @@ impl StatusDocument {
             },
             recorded: node.journal_end.previous().get(),
             behind: node.journal_end.until(view.end),
-            condition: health.as_ref().map_or("unknown", |health| health.condition.label()),
-            reason: health.as_ref().and_then(|health| health.trouble().map(Into::into)),
-            warning: health.as_ref().and_then(|health| health.warning.clone()),
+            condition: health.condition.label(),
+            reason: health.trouble().map(Into::into),
+            warning: health.warning.clone(),
             checked: matches!(node.role, Role::Leader | Role::Follower).then(|| Checked {
                 executed: node.checked.command.get(),
                 digest: format!("{:016x}", node.checked.digest),
@@ -117,17 +112,14 @@ impl StatusDocument {
         });
 
         let nodes: Vec<_> = nodes.collect();
-        let missed =
-            view.nodes.iter().flat_map(|node| &node.health).flat_map(|health| health.missing.clone());
         let roster = Roster::new(view);
-        let listed = roster.nodes.iter().map(|name| name.as_str().into());
-        let missing =
-            missed.chain(listed).filter(|name| nodes.iter().all(|node| node.name != **name)).collect();
+        let listed = roster.nodes.iter().map(|name| Box::<str>::from(name.as_str()));
+        let missing = listed.filter(|name| nodes.iter().all(|node| node.name != **name)).collect();
         let mut problems = problems(&nodes, &view.problems);
         // Nodes that wait for an empty stream name the missing ones, with the right advice.
         let is_empty = view.stream.as_ref().is_some_and(|info| info.state.last_sequence == 0);
         if !is_empty || nodes.iter().all(|node| node.reason.is_none()) {
-            problems.extend(absences(nodes.len(), &missing, &roster, expected));
+            problems.extend(absences(nodes.len(), &missing, expected));
         }
         Self { nodes, missing, roster, stream, problems }
     }
@@ -213,20 +205,13 @@ fn problems(nodes: &[Node], of_stream: &[String]) -> Vec<String> {
     problems
 }
 
-fn absences(
-    running: usize,
-    missing: &BTreeSet<Box<str>>,
-    roster: &Roster,
-    expected: Option<usize>,
-) -> Vec<String> {
+fn absences(running: usize, missing: &BTreeSet<Box<str>>, expected: Option<usize>) -> Vec<String> {
     let describe = |name| {
         format!(
             "node {name} is missing; start it, or replace it. To remove it from the roster, stop all nodes, and run `strandline cluster takeover DIR --force` on one of the others"
         )
     };
-    // Without a roster, the nodes that the others have heard are all that is known.
-    let is_listed = |name: &&Box<str>| roster.nodes.is_empty() || roster.nodes.contains(&***name);
-    let mut problems: Vec<_> = missing.iter().filter(is_listed).map(describe).collect();
+    let mut problems: Vec<_> = missing.iter().map(describe).collect();
     if let Some(expected) = expected.filter(|expected| running < *expected) {
         problems.push(format!("only {running} of {expected} nodes run; start the others"));
     }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use strandline::tools::{EraseError, ErasePreview, check_cluster_gone, check_no_node, manifest_of};
+use strandline::tools::{EraseError, ErasePreview, check_cluster_gone, manifest_of};
 use strandline::{Config, Directory, DirectoryError, Disk, random_seed, timestamp};
 use strandline_core::JournalName;
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
@@ -71,15 +71,12 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         report::print_unreached(&preview, &mut stdout())?;
         return Ok(Outcome::Sound);
     }
-    // The refusal for a running node is more useful than that of the lock.
-    check_cluster(path, &*unlocked, &journal)?;
     drop(unlocked);
 
-    let directory = lock(path)?;
-    if journal.as_str() == EVENT_JOURNAL {
-        // A node may have run until the lock was taken.
-        check_no_node(&**directory.disk()).map_err(|why| refusal(path, why))?;
-    }
+    // The refusal for a running node is more useful than that of the lock.
+    let directory = lock(path);
+    check_cluster(path, &journal)?;
+    let directory = directory?;
     let preview = search(flags, Arc::clone(directory.disk()), &journal, choice)?;
     // A closed pipe must not end the command with the exit code 0 before it has erased anything.
     Outcome::Sound.once_printed(report::print_plan(&preview, &mut stdout()))?;
@@ -115,11 +112,11 @@ fn journal_of(flags: &Flags, disk: &dyn Disk) -> Result<JournalName, Failure> {
     JournalName::parse(source.name()).map_err(Failure::cannot_run)
 }
 
-fn check_cluster(path: &Path, disk: &dyn Disk, journal: &JournalName) -> Result<(), Failure> {
+fn check_cluster(path: &Path, journal: &JournalName) -> Result<(), Failure> {
     if journal.as_str() != EVENT_JOURNAL {
         return Ok(());
     }
-    if let Some(warning) = check_cluster_gone(disk).map_err(|why| refusal(path, why))? {
+    if let Some(warning) = check_cluster_gone(&*open_disk(path)?).map_err(|why| refusal(path, why))? {
         warn(format_args!("{}: {warning}", path.display()));
     }
     Ok(())

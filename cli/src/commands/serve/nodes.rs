@@ -56,10 +56,6 @@ impl NodeFlags {
                 let checked = self.check_name(&stored);
                 checked.map_err(|why| Failure::cannot_run(anyhow::anyhow!("{}: {why}", path.display())))?;
             }
-            (None, Ok(None)) if bus.served_store().was_node => warn(format_args!(
-                "{}: the bus comes from a node of a cluster, and runs alone now; to make it a node, stop it before the first event, and add `--servers` and `--node`",
-                path.display()
-            )),
             _ => check_writable(directory, path, bus.events())?,
         }
         Ok(())

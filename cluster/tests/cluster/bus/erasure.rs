@@ -1,7 +1,7 @@
 //! Nodes never serve different payloads after an erasure.
 
 use strandline::maintenance::restore_directory;
-use strandline::tools::{ErasePreview, read_stored_seat, write_stored_seat};
+use strandline::tools::ErasePreview;
 use strandline::{Config, Directory, Filter, OwnedDraft, Timestamp, random_seed};
 use strandline_core::JournalName;
 use strandline_core::store::erase::Choice;
@@ -28,17 +28,21 @@ impl Nodes {
         Self { directories: self.directories, ..Self::new(0) }
     }
 
+    fn take_over_lost_log(&self, node: usize) {
+        let cluster =
+            Cluster::new(&format!("node {node}"), ModelLog::default(), MemoryNetwork::default()).unwrap();
+        cluster.take_over(&Directory::open(self.directories[node].path()).unwrap(), true).unwrap();
+    }
+
     /// Erases event 2, as the command does. The notice always has the same time.
     fn erase(&self, node: usize) {
+        if self.directories[node].path().join("cluster-membership").exists() {
+            self.take_over_lost_log(node);
+        }
         let directory = Directory::open(self.directories[node].path()).unwrap();
         let journal = JournalName::parse("event-journal").unwrap();
         let choice = Choice::new(Filter::all().into(), [Seq::new(2)]).unwrap();
         let preview = ErasePreview::search(directory.disk(), &journal, choice).unwrap();
-        if let Some(mut stored_seat) = read_stored_seat(&**directory.disk()).unwrap() {
-            stored_seat.claim(preview.end, random_seed());
-            write_stored_seat(&**directory.disk(), &stored_seat).unwrap();
-        }
-
         let config = Config::new(random_seed(), Timestamp::from_millis(2_000_000_000_000));
         preview.erase(directory.disk(), &config, event_identity).unwrap();
     }
@@ -95,6 +99,7 @@ async fn a_directory_with_later_events_than_the_erased_one_is_refused_and_keeps_
     let nodes = Nodes::before_erasure().await;
     nodes.erase(0);
     let _a = nodes.open(0);
+    nodes.take_over_lost_log(1);
     for last in 4..=5 {
         nodes.without_cluster(1).publish(EventDraft::new("t", "/s", b"later")).unwrap();
         nodes.assert_refused(1, &format!("ends with event {last}"));
@@ -132,9 +137,9 @@ async fn a_restore_without_the_notice_does_not_mix_with_an_old_directory() {
     let mut nodes = Nodes::before_erasure().await;
     nodes.erase(0);
     nodes.restore(0, 2, Some(Seq::new(4)));
-    nodes.take_over(1, true).unwrap();
     for (first, second) in [(2, 1), (1, 2)] {
         nodes = nodes.with_new_log();
+        nodes.take_over_lost_log(first);
         let first = nodes.open(first);
         assert_eq!(first.local().events().durable_end(), Seq::new(4));
         nodes.assert_refused(second, OTHER_ERASURE);
@@ -148,6 +153,7 @@ async fn the_log_gets_neither_an_erased_event_nor_a_notice() {
     for (node, end) in [(2, 2), (3, 4)] {
         nodes = nodes.with_new_log();
         nodes.restore(0, node, Some(Seq::new(end)));
+        nodes.take_over_lost_log(node);
         let _shorter = nodes.open(node);
         nodes.assert_refused(
             0,

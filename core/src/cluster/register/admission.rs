@@ -22,6 +22,7 @@ use crate::cluster::lineage::Lineage;
 use crate::cluster::log::{LogUnavailable, SharedLog};
 use crate::cluster::position::{LogEnd, PositionError, confirm_end, end_of, find_bus_position};
 use crate::cluster::record::LogRecord;
+use crate::remote::StoreIdentity;
 
 /// The register and the end of a log that has records.
 #[derive(Clone, Debug)]
@@ -70,7 +71,7 @@ impl Survey {
     pub(super) fn check_open_to(&self, own: &StoredSeat) -> Result<(), String> {
         let Some(closer) = self.other_closer(own) else { return Ok(()) };
         Err(format!(
-            "{closer} has taken over and closed the stream, so only its directory can continue the cluster; to continue on this stream, start that directory as a node, and then this one. If the cluster has moved, start this node with the flags of the new stream. If it has gone back to one machine, keep this node stopped. If that directory is lost for good, run `strandline cluster takeover DIR --force` on this one"
+            "{closer} has taken over and closed the stream, so only its directory can continue the cluster; to continue on this stream, start that directory as a node, and then this one. If the cluster has moved, start this node with the flags of the new stream. If it has gone back to one machine, keep this node stopped, or delete the stream with `nats stream rm` to begin a new cluster from that machine. If that directory is lost for good, run `strandline cluster takeover DIR --force` on another node's directory or a restored copy"
         ))
     }
 
@@ -141,6 +142,8 @@ pub struct Admitted {
     pub(super) log_end: LogEnd,
     /// The events that the directory has stored alone, and that it still has to append.
     pub(super) unshared: Range<Seq>,
+    /// The identity that the node states, and keeps in the label. The caller sets it for a bus.
+    pub identity: Option<StoreIdentity>,
 }
 
 impl Admitted {
@@ -278,6 +281,7 @@ impl Candidate<'_> {
             log_end: survey.end,
             unshared: own_from.max(log_end)..end,
             register: survey.register.clone(),
+            identity: None,
         };
         Ok((admitted, shared_end..end.min(log_end)))
     }
@@ -285,7 +289,7 @@ impl Candidate<'_> {
 
 fn unfinished(chain: &Chain) -> String {
     format!(
-        "it still lacks numbers up to {}, which the node that has begun it must append again; start all nodes. If that node is lost for good, delete the stream with `nats stream rm`, and run `strandline cluster takeover DIR --force` on the furthest directory",
+        "it still lacks numbers up to {}, which the node that has begun it must append again; start all nodes. If that node is lost for good, stop all nodes, delete the stream with `nats stream rm`, and run `strandline cluster takeover DIR --force` on the furthest directory",
         chain.floor().previous()
     )
 }

@@ -50,6 +50,16 @@ impl From<Seq> for Beginning {
     }
 }
 
+/// What a directory may do that its seat does not allow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Right {
+    None,
+    /// It belongs to no cluster, and so may begin a new one.
+    Found,
+    /// It has taken over, so only the nodes that were heard count.
+    SkipMissing,
+}
+
 /// The newest report of another node.
 #[derive(Clone, Copy)]
 pub(super) struct Answer<'a> {
@@ -85,11 +95,12 @@ impl RollCall<'_> {
         roster
     }
 
-    /// Whether a later roll call would wait for this directory, or the cluster is new.
-    fn is_listed(&self) -> bool {
+    /// Whether a later roll call would wait for this directory, or the cluster has no roster yet.
+    fn is_listed(&self, right: Right) -> bool {
         let own = &self.own.stored_seat;
         let others = self.roster_of_others();
-        let is_first = own.register.chain.0.is_empty() && others.listed().all(|seat| seat.is_provisional());
+        let is_of_earlier_release = self.logged.is_some() && own.register.chain.0.is_empty();
+        let is_first = (right == Right::Found || is_of_earlier_release) && others.listed().next().is_none();
         is_first || own.served_log().is_some() || others.find(own.seat).is_some()
     }
 
@@ -100,11 +111,7 @@ impl RollCall<'_> {
     }
 
     pub(super) fn has_answered(&self, seat: Seat<'_>) -> bool {
-        let holds_seat = |report: &Report| match seat.is_provisional() {
-            // Only the name is known, so only an empty directory can be recognised as the wrong one.
-            true => *report.status.node == *seat.name && (report.has_events() || !self.own.has_events()),
-            false => report.stored_seat.seat == seat.id,
-        };
+        let holds_seat = |report: &Report| report.stored_seat.seat == seat.id;
         holds_seat(self.own)
             || self.answers.iter().any(|answer| answer.is_waiting && holds_seat(answer.report))
     }
@@ -125,8 +132,8 @@ impl RollCall<'_> {
         self.answers.iter().map(|answer| answer.report)
     }
 
-    /// Returns the reason to wait, if there is one. With `skips_missing`, only the nodes that were heard count.
-    pub(super) fn obstacle(&self, skips_missing: bool) -> Option<String> {
+    /// Returns the reason to wait, if there is one.
+    pub(super) fn obstacle(&self, right: Right) -> Option<String> {
         if let Some(busy) = self.answers.iter().find(|answer| answer.is_running && !answer.is_waiting) {
             return Some(format!(
                 "node `{}` has not noticed that yet; wait, or restart it",
@@ -134,11 +141,11 @@ impl RollCall<'_> {
             ));
         }
 
-        if !skips_missing {
+        if right != Right::SkipMissing {
             if let Some(reason) = self.wait_for_missing() {
                 return Some(reason);
             }
-            if !self.is_listed() && self.further().is_none() {
+            if !self.is_listed(right) && self.further().is_none() {
                 return Some("no node lists this directory, because it is a copy or new; start the other nodes with their own directories. To restore the whole cluster from this one, stop all nodes, and run `strandline cluster takeover DIR --force` on it".into());
             }
         }
@@ -216,10 +223,6 @@ impl Report {
 
     pub(super) fn name(&self) -> impl core::fmt::Display {
         self.status.node.escape_debug()
-    }
-
-    fn has_events(&self) -> bool {
-        self.end() > Seq::new(1)
     }
 
     /// Whether the node may have followed an earlier log.

@@ -7,10 +7,6 @@ use alloc::vec::Vec;
 /// The number of retired seats that a roster keeps. An old directory can list an earlier one again.
 const RETIRED_MAX: usize = 64;
 
-/// The bit of a seat that stands for the name of a node, because its release had no seats. Only stored
-/// rosters have such seats.
-const PROVISIONAL: u64 = 1 << 63;
-
 /// A listed seat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seat<'a> {
@@ -21,13 +17,8 @@ pub struct Seat<'a> {
 
 impl Seat<'_> {
     pub(super) fn draw(random: u64) -> u64 {
-        (random & !PROVISIONAL).max(1)
-    }
-
-    /// Whether only the name of its node is known. The node replaces this seat when it joins.
-    #[must_use]
-    pub const fn is_provisional(&self) -> bool {
-        self.id & PROVISIONAL != 0
+        // 0.7.0 takes a seat with the highest bit for the mere name of a node.
+        (random >> 1).max(1)
     }
 }
 

@@ -24,6 +24,12 @@ pub(super) const fn is_same_time(one: u64, other: u64) -> bool {
     one.abs_diff(other) <= SAME_TIME_WITHIN_MICROS
 }
 
+/// Whether a log was created after a known one at the same address. After a slow restore, the server that has received it
+/// reports its end, and the others its start. So an earlier time still belongs to the known log.
+pub(super) const fn is_later(created: u64, known: u64) -> bool {
+    created > known.saturating_add(SAME_TIME_WITHIN_MICROS)
+}
+
 /// What a directory stores about its place in a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredSeat {
@@ -68,13 +74,19 @@ impl StoredSeat {
     }
 
     /// Whether this is the seat of a member of the log with this register. `created` is `None` if the log has no label.
+    /// At another address, also check that the directory has not [left that log](Self::has_left).
     pub(super) fn is_member_of(&self, register: &Register, created: Option<u64>) -> bool {
-        let is_same_log = |served| created.is_none_or(|created| is_same_time(created, served));
+        let is_same_log = |served| created.is_none_or(|created| !is_later(created, served));
         let mut roster = self.register.roster.clone();
         roster.merge(&register.roster);
         self.served_log().is_some_and(is_same_log)
             && self.has_log_of(register)
             && roster.find(self.seat).is_some()
+    }
+
+    /// Whether the directory has served a later log than one at another address, such as its restored backup.
+    pub(super) fn has_left(&self, created: u64) -> bool {
+        self.served_log().is_some_and(|served| is_later(served, created))
     }
 
     /// Whether the chain of the directory has the same newest log, as far as both are known.
@@ -118,7 +130,8 @@ impl StoredSeat {
 }
 
 impl Membership {
-    /// Returns what the file of an earlier release means today, in a directory whose journal ends at `end`.
+    /// Returns what the file of an earlier release means today, in a directory whose journal ends at `end`. Pass 0
+    /// for a copy that has stored nothing.
     ///
     /// A directory that has left its cluster stays writable. That includes a copy in which a program has stored events.
     /// A takeover alone does not count, because it could be undone in the label, unknown to the directory.

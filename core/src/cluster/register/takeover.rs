@@ -69,7 +69,7 @@ impl Takeover {
             let has_served = own.served_log().is_some_and(|served| is_same_time(served, label.created));
             let is_related =
                 label.register.chain.log().is_some() && !self.membership.is_foreign(&label.register);
-            has_served || is_related
+            has_served || is_related && !own.has_left(label.created)
         };
         !self.membership.address.may_be(address) && !label.is_some_and(is_own_log)
     }
@@ -84,7 +84,7 @@ impl Takeover {
             if self.membership.stored_seat.is_claimed() {
                 return Ok(Claim { membership: self.membership, given_up: None });
             }
-            return Err("the stream is lost, so any node may be the only one with its last events; start all nodes, which begin it again, and then stop them and repeat this command. To restore the whole cluster from this directory, or if another directory is lost for good, add `--force`".into());
+            return Err("the stream is lost, so any node may be the only one with its last events; start all nodes with their previous flags, so that they begin it again, and then stop them and repeat this command. To restore the whole cluster from this directory, or if another directory is lost for good, add `--force`".into());
         }
 
         self.membership.stored_seat.take_seat(self.random);
@@ -152,9 +152,8 @@ impl Takeover {
                 end.previous()
             ));
         }
-        let mut seats = own.register.seats().chain(survey.register.seats());
-        if !own.is_member_of(&survey.register, survey.created) || seats.any(|seat| seat.is_provisional()) {
-            return Err("the directory has not served this stream together with the other nodes, because it is a copy, its node was replaced, or the stream was restored; start all nodes, including this one, and when they are ready, stop them and repeat this command. To restore the whole cluster from this directory, or if another directory is lost for good, add `--force`".into());
+        if !own.is_member_of(&survey.register, survey.created) {
+            return Err("the directory has not served this stream together with the other nodes, because it is a copy, its node was replaced, or the stream was restored; start all nodes with their previous flags, including this one, and when they are ready, stop them and repeat this command. To restore the whole cluster from this directory, or if another directory or the previous servers are lost for good, add `--force`".into());
         }
         Ok(())
     }
@@ -293,7 +292,7 @@ impl PreparedTakeover {
 
         let Self { mut takeover, survey, may_lack } = self;
         let own = &mut takeover.membership.stored_seat;
-        own.served = Some(survey.created.unwrap_or(UNLABELLED));
+        own.served = own.served.max(Some(survey.created.unwrap_or(UNLABELLED)));
         own.register.roster.merge(&survey.register.roster);
         let others = own.register.seats().filter(|other| other.id != seat);
         let nodes: BTreeSet<_> = others.map(|other| other.name.into()).collect();

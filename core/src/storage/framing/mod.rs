@@ -445,7 +445,7 @@ pub enum DraftError {
     TagReserved,
     /// The journal belongs to a node of a cluster, which stores only the records of the shared log.
     #[error(
-        "the journal belongs to a node of a cluster, and a local write would bypass the other nodes; use `ReplicatedBus::store()`, or publish or submit through the node. To write without the cluster, go back to one machine, or make a copy with `strandline restore --separate`"
+        "the journal belongs to a node of a cluster, and a local write would bypass the other nodes; use `ReplicatedBus::store()`, or publish or submit through the node. To write without the cluster, stop all nodes, and run `strandline cluster takeover DIR`, or make a copy with `strandline restore --separate`"
     )]
     LocalWrite,
     /// The journal is set to format version 1, which has no erased events.

@@ -38,8 +38,9 @@ pub(super) fn stage_membership(
     // A corrupt file is copied as it is, so that the copy is refused like the original.
     let staging = to.staging();
     let original = Membership::decode(&bytes);
-    if let Some((original, manifest)) = original.as_ref().zip(manifest_of(&staging, shared)) {
-        bytes = original.of_copy(manifest.end, wanted == Wanted::Earlier).encode().into();
+    if let Some(original) = &original {
+        let end = manifest_of(&staging, shared).unwrap_or_default().end;
+        bytes = original.of_copy(end, wanted == Wanted::Earlier).encode().into();
     }
     let file = create_anew(&staging, Membership::FILE)?;
     write_synced(&staging, &file, 0, &bytes)?;

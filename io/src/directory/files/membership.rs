@@ -3,15 +3,15 @@
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
-use strandline_core::JournalName;
 use strandline_core::base::IoFailure;
 use strandline_core::cluster::{Lineage, Membership};
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
 use strandline_core::storage::HistoryId;
+use strandline_core::{JournalName, Seq};
 
-use crate::directory::files::manifest::{manifest_of, unless_short};
+use crate::directory::files::manifest::manifest_of;
 use crate::disk::Disk;
-use crate::disk::whole_file::{read_whole, replace_whole, sync_directory};
+use crate::disk::whole_file::{read_whole, replace_whole};
 use crate::shell::shell_quoted;
 
 const FILE: &str = Membership::FILE;
@@ -27,11 +27,11 @@ pub fn read_membership(disk: &dyn Disk) -> Result<Option<Membership>, String> {
     Ok(read_any_membership(disk)?.filter(|membership| !membership.is_outside))
 }
 
-/// Works like [`write_membership`], but a full disk is an error too.
+/// Stores the cluster of a directory.
 ///
 /// # Errors
 /// Returns a message if the file cannot be written.
-pub fn replace_membership(disk: &dyn Disk, membership: &Membership) -> Result<(), String> {
+pub fn write_membership(disk: &dyn Disk, membership: &Membership) -> Result<(), String> {
     replace_whole(disk, FILE, &membership.encode()).map_err(explain)
 }
 
@@ -53,7 +53,11 @@ pub fn read_any_membership(disk: &dyn Disk) -> Result<Option<Membership>, String
     let membership = Membership::decode(&bytes).ok_or_else(corrupt)?;
     let manifest =
         [INPUT, EVENT_JOURNAL].into_iter().find_map(|name| manifest_of(disk, &JournalName::own(name)));
-    Ok(Some(membership.upgraded(manifest.unwrap_or_default().end)))
+    let manifest = manifest.unwrap_or_default();
+    // A copy has its own history from its first opening on.
+    let is_unused_copy =
+        manifest.copied_from.is_some() || manifest.history.branch_points().last() == Some(manifest.end);
+    Ok(Some(membership.upgraded(if is_unused_copy { Seq::ZERO } else { manifest.end })))
 }
 
 pub(crate) fn read_file(disk: &dyn Disk) -> Result<Option<Vec<u8>>, IoFailure> {
@@ -124,19 +128,4 @@ pub fn await_ready(directory: &Path) -> bool {
         last = found;
     }
     false
-}
-
-/// Stores the cluster of a directory. A full disk is ignored if the file already has the same address.
-///
-/// # Errors
-/// Returns a message if the file cannot be written.
-pub fn write_membership(disk: &dyn Disk, membership: &Membership) -> Result<(), String> {
-    let write = || replace_whole(disk, FILE, &membership.encode());
-    let written = match read_any_membership(disk)? {
-        // An earlier call may have renamed the file, and then failed or been killed.
-        Some(stored) if stored == *membership => sync_directory(disk),
-        Some(stored) if stored.address == membership.address => unless_short(write()),
-        _ => write(),
-    };
-    written.map_err(explain)
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use strandline_core::cluster::next_page;
 
 use crate::directory::files::membership::{path_in_command, read_membership};
+use crate::directory::inspect::survey::is_backup;
 use crate::disk::Disk;
 
 /// The time for a connection, and for each part of an answer.
@@ -23,16 +24,13 @@ const STREAMS: &str = "/jsz?streams=true&config=true";
 /// Returns the refusal, which names the next step.
 pub fn check_cluster_gone(disk: &dyn Disk) -> Result<Option<String>, String> {
     let Some(membership) = read_membership(disk)? else { return Ok(None) };
-    let path = path_in_command(disk);
-    membership.check_writable(&path)?;
-
     let own_streams = |monitor: &String| {
         let pages = get_all(monitor, STREAMS)?;
         let streams = pages.iter().map(|page| membership.streams_in(page));
         Some(streams.collect::<Option<Vec<_>>>()?.concat())
     };
     let streams: Vec<_> = membership.address.monitors.iter().map(own_streams).collect();
-    membership.check_erasable(&path, &streams).map(Some)
+    membership.check_erasable(&path_in_command(disk), is_backup(disk), &streams).map(Some)
 }
 
 /// Returns all pages of an answer, or `None` if one is missing.

@@ -7,7 +7,7 @@ use alloc::format;
 
 use super::super::admission::Admitted;
 use super::super::messages::{Register, Report};
-use super::super::roll_call::{Answer, Beginning, RollCall};
+use super::super::roll_call::{Answer, Beginning, Right, RollCall};
 use super::super::stored_seat::{StoredSeat, UNLABELLED, is_same_time};
 use super::{AwaitedLog, Joined, LISTEN_FOR, PeerReport, Registrar};
 use crate::Seq;
@@ -57,10 +57,10 @@ impl Registrar {
 
         let obstacle = match &self.moved_from {
             // The answers of all seats prove nothing while each of them can return to the old log.
-            Some(old) if !self.skips_missing => Some(format!(
-                "the directory belongs to {old}, where a missing node may still give out numbers; start the directory that has taken over, or correct `--servers` and `--cluster`. To rename or move the cluster, stop all nodes, run `strandline cluster takeover DIR` on one directory, and start all nodes again"
+            Some(old) => Some(format!(
+                "the directory belongs to {old}, where a missing node may still give out numbers; start the directory that has taken over, or correct `--servers` and `--cluster`. To rename or move the cluster, stop all nodes, run `strandline cluster takeover DIR` on one directory, and start all nodes again. If the old servers are lost, choose the directory that `strandline cluster status` now shows as the furthest"
             )),
-            _ => self.roll_call(now, &own, awaited, logged).obstacle(self.skips_missing),
+            None => self.roll_call(now, &own, awaited, logged).obstacle(self.right),
         };
         let Some(obstacle) = obstacle else { return Ok(()) };
         Err(LogUnavailable::new(&match (logged, self.own.served_log()) {
@@ -111,11 +111,12 @@ impl Registrar {
         &mut self,
         now: Monotonic,
         status: &Status,
-        admitted: Admitted,
+        mut admitted: Admitted,
     ) -> Result<(), LogUnavailable> {
         let created = admitted.created.unwrap_or(UNLABELLED);
-        let is_known = self.own.is_member_of(&admitted.register, admitted.created)
-            || self.may_begin.is_some_and(|begun| is_same_time(begun, created));
+        let is_member = self.own.is_member_of(&admitted.register, admitted.created)
+            && !(self.moved_from.is_some() && self.own.has_left(created));
+        let is_known = is_member || self.may_begin.is_some_and(|begun| is_same_time(begun, created));
         let needs_witness = !is_known && self.members(now, &admitted).next().is_some();
         if !is_known && !needs_witness {
             let is_empty = false;
@@ -126,10 +127,11 @@ impl Registrar {
         }
 
         self.own.register = admitted.register_for(&self.own, &self.node);
-        if !is_known {
-            self.own.served = Some(0);
+        match is_member {
+            true => admitted.created = admitted.created.and(admitted.created.max(self.own.served)),
+            false => self.own.served = Some(0),
         }
-        self.skips_missing = false;
+        self.right = Right::None;
         self.moved_from = None;
         self.may_begin = None;
         self.awaited = None;

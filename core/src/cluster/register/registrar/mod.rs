@@ -3,7 +3,7 @@
 mod entry;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
@@ -11,8 +11,9 @@ use bytes::{Bytes, BytesMut};
 use super::admission::Admitted;
 use super::closing::split_closing;
 use super::messages::{Label, Report, put_answer};
+use super::roll_call::Right;
 use super::roster::Seat;
-use super::stored_seat::{StoredSeat, UNLABELLED, is_same_time};
+use super::stored_seat::{StoredSeat, UNLABELLED, is_later, is_same_time};
 use crate::Seq;
 use crate::base::Monotonic;
 use crate::cluster::health::Health;
@@ -39,8 +40,8 @@ pub struct Registrar {
     stored: StoredSeat,
     /// Whether the seat is new, and may still replace a silent one.
     is_new: bool,
-    /// Whether this process may go on without the missing seats, because its directory had taken over.
-    skips_missing: bool,
+    /// The right of the directory when the process started. It ends when the node joins.
+    right: Right,
     /// The stored address, if the node has started with another one.
     moved_from: Option<ClusterAddress>,
     /// The creation of the log that this process was allowed to begin.
@@ -93,7 +94,7 @@ struct Joined {
 
 impl Joined {
     fn is_of(&self, label: &Label) -> bool {
-        self.admitted.created.is_some_and(|created| is_same_time(created, label.created))
+        self.admitted.created.is_some_and(|created| !is_later(label.created, created))
     }
 }
 
@@ -118,13 +119,18 @@ impl Registrar {
     ) -> Self {
         let mut own = membership.stored_seat.clone();
         own.take_seat(random);
-        let has_moved = !membership.is_outside && !membership.address.may_be(address);
+        let right = match own.is_claimed() {
+            true => Right::SkipMissing,
+            false if membership.is_outside => Right::Found,
+            false => Right::None,
+        };
+        let has_moved = right == Right::None && !membership.address.may_be(address);
         Self {
             node: node.into(),
             started,
             random,
             is_new: !own.register.roster.0.contains_key(&own.seat),
-            skips_missing: own.is_claimed(),
+            right,
             moved_from: has_moved.then(|| membership.address.clone()),
             may_begin: None,
             stored: StoredSeat { served: own.served, ..membership.stored_seat.clone() },
@@ -338,19 +344,15 @@ impl Registrar {
         self.note_served();
     }
 
-    /// Returns the message for the other nodes. Adds the missing seats to the health.
+    /// Returns the message for the other nodes. Puts the missing seats into the health.
     pub fn report(&self, now: Monotonic, status: &Status, health: &mut Health) -> Bytes {
         let awaited = if self.is_joined() { None } else { self.awaited };
-        let mut missing = BTreeSet::from_iter(health.missing.drain(..));
-        match awaited {
+        let missing = match awaited {
             Some(awaited) if self.has_listened(now) => {
-                missing.extend(self.roll_call(now, &self.own_report(status), awaited, None).missing());
+                self.roll_call(now, &self.own_report(status), awaited, None).missing()
             }
-            _ => {
-                let others = self.silent_seats(now).into_iter().filter(|seat| *seat.name != *self.node);
-                missing.extend(others.map(|seat| seat.name.into()));
-            }
-        }
+            _ => self.silent_seats(now).into_iter().map(|seat| seat.name.into()).collect(),
+        };
         health.missing = missing.into_iter().collect();
 
         let mut message = BytesMut::from(health.encode_after(status));
@@ -361,7 +363,8 @@ impl Registrar {
     fn label(&self) -> Option<Label> {
         let mut register = self.own.register.clone();
         register.chain = register.chain.without_lone();
-        Some(Label { created: self.joined.as_ref()?.admitted.created?, register })
+        let admitted = &self.joined.as_ref()?.admitted;
+        Some(Label { created: admitted.created?, register, identity: admitted.identity })
     }
 
     /// Returns the label to write, if the last one that was read has another chain or lists other seats.
