@@ -144,9 +144,16 @@ pub struct Admitted {
     pub(super) unshared: Range<Seq>,
     /// The identity that the node states, and keeps in the label. The caller sets it for a bus.
     pub identity: Option<StoreIdentity>,
+    /// Whether the directory must wait until the log has reached its floor. Nothing is compared until then.
+    pub(super) is_early: bool,
 }
 
 impl Admitted {
+    /// Checks that the log or the directory has all that the node had which has begun the log.
+    pub(super) fn check_floor(&self) -> Result<(), LogUnavailable> {
+        if self.is_early { Err(LogUnavailable::new(&unfinished(&self.register.chain))) } else { Ok(()) }
+    }
+
     /// Returns the register that the directory has once it follows the log.
     pub(super) fn register_for(&self, own: &StoredSeat, node: &str) -> Register {
         let mut register = self.register.clone();
@@ -169,6 +176,7 @@ impl Admitted {
         end: Seq,
         recall: impl Fn(Range<Seq>) -> Result<Vec<Bytes>, JoinError>,
     ) -> Result<(), JoinError> {
+        self.check_floor()?;
         while self.log_end.next_command < end {
             let events = recall(self.log_end.next_command..end)?;
             let appended = closer.append(log, self.log_end, events).await;
@@ -267,22 +275,23 @@ impl Candidate<'_> {
         if self.is_from_other_log && own.log().is_none() && chain.floor() > Seq::ZERO {
             shared_end = shared_end.min(chain.floor());
         }
-        if log_end.max(end.min(shared_end)) < chain.floor() {
-            return Err(LogUnavailable::new(&unfinished(chain)).into());
-        }
-
-        // Only the events that the directory has stored alone may be missing in the log. A later log has given up the others.
         let own_from = own.own_from(chain).min(end);
-        if shared_end.max(log_end) < own_from {
-            return Err(JoinError::Differs(shared_end));
-        }
         let admitted = Admitted {
             created: survey.created,
             log_end: survey.end,
             unshared: own_from.max(log_end)..end,
+            is_early: log_end.max(end.min(shared_end)) < chain.floor(),
             register: survey.register.clone(),
             identity: None,
         };
+        if admitted.is_early {
+            return Ok((admitted, end..end));
+        }
+
+        // Only the events that the directory has stored alone may be missing in the log. A later log has given up the others.
+        if shared_end.max(log_end) < own_from {
+            return Err(JoinError::Differs(shared_end));
+        }
         Ok((admitted, shared_end..end.min(log_end)))
     }
 }

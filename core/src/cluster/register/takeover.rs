@@ -233,6 +233,7 @@ impl PreparedTakeover {
     /// Returns a [`JoinError`] if it has not, or the log does not answer.
     pub async fn admit_bus<L: SharedLog>(&mut self, log: &L, own: &impl OwnBus) -> Result<(), JoinError> {
         let admitted = self.candidate().compare_bus(log, &self.survey, own).await?;
+        admitted.check_floor()?;
         self.follow(&admitted);
         Ok(())
     }
@@ -247,6 +248,7 @@ impl PreparedTakeover {
         own: &impl OwnCommands,
     ) -> Result<(), JoinError> {
         let admitted = self.candidate().compare_session(log, &self.survey, own).await?;
+        admitted.check_floor()?;
         self.follow(&admitted);
         Ok(())
     }

@@ -118,11 +118,13 @@ impl Registrar {
             && !(self.moved_from.is_some() && self.own.has_left(created));
         let is_known = is_member || self.may_begin.is_some_and(|begun| is_same_time(begun, created));
         let needs_witness = !is_known && self.members(now, &admitted).next().is_some();
-        if !is_known && !needs_witness {
+        // A node that is early answers roll calls too, because the one that has begun the log may hold one after a crash.
+        if admitted.is_early || !is_known && !needs_witness {
             let is_empty = false;
             let awaited =
                 self.known_log(created, is_empty).unwrap_or(AwaitedLog { created, is_empty, since: now });
             self.awaited = Some(awaited);
+            admitted.check_floor()?;
             self.check_first(now, status, awaited, Some(&admitted.register))?;
         }
 
