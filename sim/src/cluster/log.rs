@@ -7,7 +7,7 @@ use std::task::{Poll, Waker};
 use bytes::Bytes;
 use strandline_core::Seq;
 use strandline_core::cluster::{
-    AppendFailure, LogReader, LogRecord, LogUnavailable, RecordId, SharedLog, checksum,
+    AppendFailure, LogReader, LogRecord, LogUnavailable, RecordId, Register, SharedLog, checksum, closer_of,
 };
 
 /// A shared log in memory. Clones are handles on the same log.
@@ -22,6 +22,7 @@ struct LogState {
     trimmed: usize,
     records: Vec<Bytes>,
     is_down: bool,
+    fails_after_append: bool,
     /// The last record of a server that does not lead, but answers every fifth request for it.
     stale: Option<Seq>,
     requests: u64,
@@ -52,6 +53,7 @@ impl ModelLog {
         let is_next = after == RecordId { number: Seq::new(state.last() as u64), checksum: last };
         if is_next {
             state.records.extend(records);
+            state.is_down |= state.fails_after_append;
             state.waiting.drain(..).for_each(Waker::wake);
         }
         is_next
@@ -67,6 +69,11 @@ impl ModelLog {
     #[must_use]
     pub fn end(&self) -> Seq {
         Seq::new(self.lock().last() as u64)
+    }
+
+    /// Whether the last record is that of a takeover.
+    pub(super) fn is_closed(&self) -> bool {
+        self.lock().records.last().is_some_and(|record| closer_of(record, &Register::default()).is_some())
     }
 
     /// Removes all records after `last`, as a power loss does if the log had not synced them. Keeps at least
@@ -97,6 +104,18 @@ impl ModelLog {
     pub fn delete(&self) {
         let mut state = self.lock();
         (state.trimmed, state.records) = (0, Vec::new());
+    }
+
+    /// Replaces the records by those of another log.
+    pub(super) fn restore(&self, backup: &Self) {
+        let (mut state, backup) = (self.lock(), backup.lock());
+        state.trimmed = backup.trimmed;
+        state.records.clone_from(&backup.records);
+    }
+
+    /// Decides whether the log goes down after an append, so that its writer gets no further.
+    pub(super) fn fail_after_append(&self, fails: bool) {
+        self.lock().fails_after_append = fails;
     }
 
     /// Lets a server that does not lead give some of the answers. `last` is its last record.

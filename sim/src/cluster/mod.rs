@@ -39,9 +39,9 @@ mod world;
 use std::fmt;
 
 use bytes::Bytes;
-use strandline_core::cluster::{LogRecord, NumberedCommand};
+use strandline_core::Engine as _;
+use strandline_core::cluster::NumberedCommand;
 use strandline_core::session::Setup;
-use strandline_core::{Engine as _, Seq};
 
 pub use log::{ModelLog, ModelReader};
 pub use scenario::ClusterScenario;
@@ -56,11 +56,6 @@ use world::World;
 /// The time that the machines get after the last fault, in milliseconds. Within it, every client must get an
 /// answer to an order that it sent after the fault.
 const SETTLE: u64 = 15_000;
-
-/// Returns the first record of the log.
-fn start_record(next_command: Seq) -> Bytes {
-    LogRecord::Start { next_command, setup: &setup() }.encode()
-}
 
 fn setup() -> Bytes {
     Setup { engine: strandline_core::cluster::Numbered::<node::Book>::ID, setup: b"" }.encode()

@@ -13,7 +13,7 @@ use strandline_core::cluster::{
 use strandline_core::{Engine, Events, Part, ReadError, Seq};
 
 use super::log::ModelLog;
-use super::registration::Registration;
+use super::registration::{Registration, take_over};
 use super::scenario::RETAINED_MIN;
 
 /// Records which orders it executed.
@@ -145,7 +145,7 @@ impl Node {
         run(begin_session_log(log, (Some(&*self), &super::setup()), first, true))?;
         let position = run(join_session(log, self))?;
         let admitted = run(self.registration.candidate(position.position).admit_session(log, self))?;
-        self.registration.join(now, admitted, status.journal_end);
+        self.registration.enter(now, &status, admitted)?;
         self.instance += 1;
         let mut replica = Replica::new(&self.name, self.instance, position, self.durable_end(), now);
         if self.instance.is_multiple_of(2) {
@@ -155,6 +155,14 @@ impl Node {
         replica.handle_executed(self.durable_end(), self.checked());
         self.replica = Some(replica);
         Ok(())
+    }
+
+    /// Runs `cluster takeover` while all nodes are stopped. Returns whether the directory may be written alone now.
+    pub(super) fn take_over(&mut self, log: &ModelLog, random: u64) -> bool {
+        let is_session = true;
+        let takeover = self.registration.takeover(&self.name, is_session, random);
+        let claimed = take_over(takeover, log, self.end(), |prepared| run(prepared.admit_session(log, self)));
+        self.registration.claim(claimed)
     }
 
     /// Ends the process. `survive` of the commands that are not synced reach the disk.

@@ -97,7 +97,7 @@ enum Event {
     Start(usize),
     LogUp,
     LogFresh,
-    /// The other nodes start once the log has all commands of this one.
+    /// The other nodes start once this one has opened the log again.
     Follow(usize),
     Fault(Fault),
 }
@@ -123,7 +123,6 @@ impl<'a> World<'a> {
             statistics: ClusterStatistics::default(),
             trace,
         };
-        world.log.try_append(RecordId::default(), vec![super::start_record(Seq::new(1))]);
         (0..scenario.nodes).for_each(|node| world.schedule.add(0, Event::Start(node)));
         (0..scenario.clients).for_each(|client| world.schedule.add(1, Event::Send { client, number: 1 }));
         scenario.faults.iter().for_each(|(at, fault)| world.schedule.add(*at, Event::Fault(*fault)));

@@ -4,7 +4,7 @@ use rand::Rng as _;
 use strandline_core::Seq;
 use strandline_core::base::Monotonic;
 use strandline_core::bus::SubscribeRequest;
-use strandline_core::cluster::{ClusterAddress, GroupStep, Membership};
+use strandline_core::cluster::GroupStep;
 
 use super::batches::Order;
 use super::node::{BusNode, WALL};
@@ -137,13 +137,16 @@ impl BusWorld<'_> {
                 }
                 self.schedule.retain(|event| !matches!(event, Event::Append { .. }));
                 self.nodes.iter_mut().for_each(|node| node.crash(0));
-                self.write_alone(node);
+                if self.nodes[node].take_over(&self.log, self.random.random()) {
+                    self.publish_alone(node);
+                }
+                self.change_stopped(node);
                 self.schedule.add(TICK, Event::Follow(node));
             }
             Operation::ChangeStopped | Operation::Replace if self.nodes.len() == 1 => {}
             Operation::ChangeStopped => {
                 self.nodes[node].crash(0);
-                self.write_alone(node);
+                self.change_stopped(node);
             }
             Operation::Replace => {
                 self.nodes[node].replace(&[], Seq::ZERO, Vec::new());
@@ -156,23 +159,19 @@ impl BusWorld<'_> {
         Ok(())
     }
 
-    /// Changes a stopped node, and starts it again. It may be killed while it returns.
-    fn write_alone(&mut self, at: usize) {
-        let running = self
-            .nodes
-            .iter()
-            .filter(|node| node.member.is_some())
-            .map(|node| node.name.as_str().into())
-            .collect();
+    fn publish_alone(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        if Membership::new(ClusterAddress::default()).leave(Ok(running), node.end()).is_ok() {
-            for _ in 0..self.random.random_range(0..3) {
-                let (len, tags) = (self.random.random_range(1..4), self.random.random_range(0..8));
-                let order = Order { source: "/shop", len: Some(len), tags, condition: None, retained: 0 };
-                node.append(&order.encode(&format!("alone {}", node.end()), WALL));
-            }
+        for _ in 0..self.random.random_range(0..3) {
+            let (len, tags) = (self.random.random_range(1..4), self.random.random_range(0..8));
+            let order = Order { source: "/shop", len: Some(len), tags, condition: None, retained: 0 };
+            node.append(&order.encode(&format!("alone {}", node.end()), WALL));
         }
-        // A writer that cannot reach the servers does this even while the others run.
+    }
+
+    /// Changes the subscriptions of a stopped node, which needs no takeover, and starts it again. It may be killed while
+    /// it returns.
+    fn change_stopped(&mut self, at: usize) {
+        let node = &mut self.nodes[at];
         for _ in 0..4 {
             let (name, mut last) = (
                 format!("o{}", self.random.random_range(0..3)),
@@ -218,7 +217,7 @@ impl BusWorld<'_> {
 
     /// Starts all nodes once this one has returned.
     pub(super) fn follow(&mut self, node: usize) {
-        match self.nodes[node].joined() {
+        match self.nodes[node].joined().filter(|_| !self.log.is_closed()) {
             Some(_) => (0..self.nodes.len()).for_each(|other| self.start(other)),
             None => self.schedule.add(TICK, Event::Follow(node)),
         }

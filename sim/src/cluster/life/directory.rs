@@ -1,25 +1,27 @@
-//! What survives a stop: the directories of the nodes, and the logs with their labels.
+//! What survives the stop of a node.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use strandline_core::cluster::{
-    ClusterAddress, Label, LogObservation, LogPlace, LogRecord, Membership, OwnBus, OwnCommands, StoredSeat,
+    Block, EventBlock, JoinError, LogPlace, LogRecord, Membership, OwnBus, OwnCommands,
 };
 use strandline_core::{ReadError, Seq};
-
-use crate::cluster::log::ModelLog;
 
 #[derive(Clone)]
 pub(super) struct Directory {
     pub(super) name: String,
     /// The events or commands. The first one has the number 1.
     pub(super) events: Vec<Bytes>,
-    pub(super) membership: Option<Membership>,
+    pub(super) membership: Membership,
     /// The notice of the newest erasure.
     pub(super) notice: Option<Seq>,
     /// Why its last process could not join.
     pub(super) refusal: Option<Refusal>,
+    /// Whether another directory has retired its seat, and none has listed it since.
+    pub(super) is_replaced: bool,
+    /// Whether the operator has continued the cluster without its past, by force or with an erasure.
+    pub(super) is_outdated: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,29 +33,68 @@ pub(super) enum Refusal {
 
 impl Directory {
     pub(super) fn empty(name: &str) -> Self {
-        let name = name.into();
-        Self { name, events: Vec::new(), membership: None, notice: None, refusal: None }
+        Self {
+            name: name.into(),
+            events: Vec::new(),
+            membership: Membership::outside(),
+            notice: None,
+            refusal: None,
+            is_replaced: false,
+            is_outdated: false,
+        }
+    }
+
+    pub(super) fn store(&mut self, membership: &Membership) {
+        let decoded = Membership::decode(&membership.encode()).expect("the file is sound");
+        self.membership = decoded.upgraded(self.end());
+    }
+
+    /// Compares a record with the events that the directory has, and stores the others.
+    pub(super) fn record(&mut self, record: &Bytes) -> Result<(), JoinError> {
+        let (first, events) = match LogRecord::decode(record).expect("a node has appended the record") {
+            LogRecord::Events(EventBlock { first, events, .. }) => (first, events),
+            LogRecord::Block(Block { first, commands, .. }) => (first, commands),
+            _ => return Ok(()),
+        };
+        assert!(first <= self.end(), "node {} skips the numbers before {first}", self.name);
+
+        let known: Vec<_> = self.slice(first..Seq::LAST).take(events.len()).map(|(_, event)| event).collect();
+        let new = events.strip_prefix(&known[..]).ok_or(JoinError::Differs(first))?;
+        self.events.extend_from_slice(new);
+        Ok(())
     }
 
     pub(super) fn end(&self) -> Seq {
         Seq::new(self.events.len() as u64 + 1)
     }
 
-    pub(super) fn stored_seat(&self) -> StoredSeat {
-        self.membership.as_ref().map(Membership::stored_seat).unwrap_or_default()
+    /// Whether it has never had anything from a cluster.
+    pub(super) fn is_new(&self) -> bool {
+        self.membership.is_outside && self.events.is_empty()
     }
 
-    pub(super) fn store(&mut self, stored_seat: &StoredSeat) {
-        if let Some(membership) = &mut self.membership {
-            membership.stored_seat = stored_seat.clone();
-        }
+    /// Whether its roster lists the seat of another directory.
+    pub(super) fn lists(&self, other: &Self) -> bool {
+        let seat = other.membership.stored_seat.seat();
+        self.membership.stored_seat.register.seats().any(|listed| Some(listed) == seat)
+    }
+
+    /// Returns how many of the first events equal these.
+    pub(super) fn shared_with(&self, events: &[Bytes]) -> usize {
+        self.events.iter().zip(events).take_while(|(own, other)| own == other).count()
     }
 
     /// Returns a restored backup for the node with this name.
     pub(super) fn copy(&self, name: &str) -> Self {
-        let membership = self.membership.as_ref().map(|membership| membership.of_copy(self.end()));
-        let membership = membership.and_then(|membership| Membership::decode(&membership.encode()));
-        Self { name: name.into(), membership, refusal: None, ..self.clone() }
+        self.copy_until(name, self.events.len())
+    }
+
+    /// Returns a restored backup with only the first `count` events.
+    pub(super) fn copy_until(&self, name: &str, count: usize) -> Self {
+        let mut copy = Self { name: name.into(), refusal: None, is_replaced: false, ..self.clone() };
+        copy.events.truncate(count);
+        copy.store(&self.membership.of_copy(copy.end(), count < self.events.len()));
+        copy
     }
 
     pub(super) fn slice(&self, range: Range<Seq>) -> impl Iterator<Item = (Seq, Bytes)> {
@@ -78,7 +119,7 @@ impl OwnBus for Directory {
     }
 
     fn left_at(&self) -> Option<Seq> {
-        self.membership.as_ref()?.left_at
+        self.membership.left_at
     }
 
     fn erasure(&self) -> Option<u64> {
@@ -97,52 +138,5 @@ impl OwnCommands for Directory {
 
     fn read(&self, from: Seq, count: usize) -> Result<Vec<Bytes>, ReadError> {
         Ok(self.slice(from..Seq::LAST).take(count).map(|(_, command)| command).collect())
-    }
-}
-
-/// One name on one set of servers.
-pub(super) struct Site {
-    pub(super) address: ClusterAddress,
-    pub(super) log: ModelLog,
-    /// `None` while there is no log, not even an empty one.
-    pub(super) created: Option<u64>,
-    label: Option<String>,
-}
-
-impl Site {
-    pub(super) fn new(name: &str, server: &str) -> Self {
-        let mut address = ClusterAddress::default();
-        address.name = name.into();
-        address.servers = vec![server.into()];
-        Self { address, log: ModelLog::default(), created: None, label: None }
-    }
-
-    pub(super) fn label(&self) -> Option<Label> {
-        Some(Label::parse(self.created?, self.label.as_deref()))
-    }
-
-    pub(super) fn write_label(&mut self, label: Option<Label>) {
-        if let Some(label) = label.zip(self.label()).and_then(|(label, found)| label.written_over(&found)) {
-            self.label = Some(label.text());
-        }
-    }
-
-    pub(super) fn is_lost(&self) -> bool {
-        self.log.end() == Seq::ZERO
-    }
-
-    pub(super) fn observation(&self) -> LogObservation {
-        self.label().filter(|_| !self.is_lost()).map_or(LogObservation::Lost, LogObservation::Found)
-    }
-
-    /// Returns the number after the last event.
-    pub(super) fn end(&self) -> Option<Seq> {
-        Some(LogRecord::decode(&self.log.get(self.log.end())?.1).ok()?.next_number())
-    }
-
-    pub(super) fn lose(&mut self) {
-        self.log.delete();
-        self.created = None;
-        self.label = None;
     }
 }

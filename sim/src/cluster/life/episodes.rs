@@ -2,210 +2,220 @@
 
 use rand::Rng as _;
 
-use super::directory::Directory;
-use super::{NODES, Weather, World};
-
-const ALL: [usize; NODES] = [0, 1, 2];
-
-/// The faults of a storm, besides crashes and late messages.
-#[derive(Clone, Copy)]
-struct Storm<'a> {
-    nodes: &'a [usize],
-    loses_log: bool,
-    /// A site at which the nodes can start by mistake, and the one node that never does.
-    wrong_site: Option<(usize, usize)>,
-}
-
-const STORM: Storm<'static> = Storm { nodes: &ALL, loses_log: true, wrong_site: None };
+use super::storm::{STORM, Storm};
+use super::takeover::Failure;
+use super::{NODES, World, others_than};
 
 impl World<'_> {
     pub(super) fn found(&mut self) -> Result<(), String> {
-        ALL.into_iter().for_each(|node| self.start_first(node));
-        self.heal(&[])
+        self.heal()
     }
 
     pub(super) fn episode(&mut self) -> Result<(), String> {
         let node = self.random.random_range(0..NODES);
-        let others: Vec<_> = ALL.into_iter().filter(|other| *other != node).collect();
-        let kind = self.random.random_range(0..11);
+        let kind = self.random.random_range(0..16);
         self.note(node, format_args!("episode {kind}"));
         match kind {
-            0 => self.storm(STORM).and_then(|()| self.heal(&[])),
-            1 => self.wrong_flags(node),
-            2 | 3 => self.replace(node, others[0]),
-            4 => self.lose_furthest(node, &others),
-            5 => self.restore(node, &others),
-            6 => self.forget_servers(node),
-            7 if !self.is_session => self.rename(node),
-            8 if !self.is_session => self.erase_in_cluster(node, &others),
-            9 => self.move_away(node),
-            _ => self.go_alone_and_return(node, &others),
-        }
-    }
-
-    fn storm(&mut self, storm: Storm<'_>) -> Result<(), String> {
-        self.weather = Weather { is_stormy: true, loses_log: storm.loses_log };
-        for _ in 0..self.random.random_range(5..25) {
-            let node = storm.nodes[self.random.random_range(0..storm.nodes.len())];
-            match (self.random.random_range(0..12), storm.wrong_site) {
-                (0 | 1, _) => self.kill(node),
-                (2, _) => self.stop(node),
-                (3, _) if storm.loses_log => self.lose_log(),
-                (4, _) => self.trim_log(),
-                (5..8, Some((site, careful))) if node != careful => self.start(node, site),
-                _ => self.start(node, self.home),
+            0 => self.storm(STORM)?,
+            1 => self.wrong_flags()?,
+            2 | 3 => self.replace(node)?,
+            4 => self.lose_furthest(node)?,
+            5 => self.restore_cluster(node)?,
+            6 | 7 => self.restore_older_log(node)?,
+            8 => self.erase_in_cluster(node)?,
+            9 => self.move_away(node)?,
+            10 => self.leave_for_good(node)?,
+            11 | 12 => self.go_alone_and_return(node)?,
+            _ => {
+                let [has_wrong_flags, replaces, takes_over] = self.random.random();
+                self.storm(Storm { has_wrong_flags, replaces, takes_over, ..STORM })?;
             }
-            let pause = self.random.random_range(0..4_000);
-            self.run_for(pause)?;
         }
-        self.weather = Weather::default();
-        Ok(())
+        self.heal()
     }
 
-    fn site_on_other_servers(&self) -> usize {
-        if self.home == 2 { 0 } else { 2 }
-    }
-
-    /// Some service files have the addresses of other servers, or another name after the log was lost.
-    fn wrong_flags(&mut self, careful: usize) -> Result<(), String> {
+    /// Some service files have the addresses of other servers, or another name.
+    fn wrong_flags(&mut self) -> Result<(), String> {
         self.stop_in_turn()?;
-        if self.home < 2 && self.random.random() {
-            self.lose_log();
-            for node in ALL.into_iter().filter(|node| *node != careful) {
-                self.start(node, 1 - self.home);
-                self.run_for(6_000)?;
-            }
-        } else {
-            self.storm(Storm { wrong_site: Some((self.site_on_other_servers(), careful)), ..STORM })?;
-        }
-        self.heal(&[])
-    }
-
-    /// A node gets an empty directory or a copy, perhaps with a new name.
-    fn replace(&mut self, node: usize, source: usize) -> Result<(), String> {
-        self.kill(node);
-        self.run_for(200)?;
-        let is_renamed = self.random.random_bool(0.3);
-        let name = if is_renamed {
-            format!("n{}", self.messages.new_number())
-        } else {
-            self.directories[node].name.clone()
-        };
-        let is_empty = self.random.random() && self.directories[source].notice.is_none();
-        self.directories[node] =
-            if is_empty { Directory::empty(&name) } else { self.directories[source].copy(&name) };
-
-        let had_lost_seat = std::mem::replace(&mut self.has_lost_seat, true);
         if self.random.random() {
-            self.heal(&[])?;
-            self.has_lost_seat = had_lost_seat;
-        } else if self.random.random() {
-            // This node does not learn of the new seat.
-            self.kill(source);
+            let site = self.other_site();
+            self.shuffled().into_iter().for_each(|node| self.start(node, site));
+            self.run_for(8_000)?;
         }
-        self.storm(STORM)?;
-        self.heal(&[])
+        self.storm(Storm { has_wrong_flags: true, ..STORM })
     }
 
-    /// The cluster continues without a node, whose directory returns later.
-    fn lose_furthest(&mut self, node: usize, others: &[usize]) -> Result<(), String> {
+    fn other_site(&mut self) -> usize {
+        (self.home + self.random.random_range(1..self.sites.len())) % self.sites.len()
+    }
+
+    /// A node gets an empty directory or a copy. If all others run, it replaces the old seat.
+    fn replace(&mut self, node: usize) -> Result<(), String> {
+        let had_lost_seat = self.has_lost_seat;
+        self.replace_directory(node);
+        match self.random.random_range(0..4) {
+            0 => {
+                self.heal()?;
+                self.has_lost_seat = had_lost_seat;
+            }
+            // This node does not learn of the new seat.
+            1 => self.kill(others_than(node)[0]),
+            2 => {
+                self.start(node, self.home);
+                let pause = self.random.random_range(0..1_000);
+                self.run_for(pause)?;
+                others_than(node).into_iter().for_each(|other| self.kill(other));
+            }
+            _ => {}
+        }
+        let replaces = self.random.random();
+        self.storm(Storm { replaces, ..STORM })
+    }
+
+    /// The cluster continues without a node, whose directory returns later. The log is lost, or comes from a backup.
+    fn lose_furthest(&mut self, node: usize) -> Result<(), String> {
+        let others = others_than(node);
+        let backup = self.back_up_log();
         self.stop_in_turn()?;
-        self.lose_log();
-        let forced = self.force(others)?;
+        if self.random.random() {
+            self.lose_log();
+        } else {
+            self.restore_log(&backup)?;
+        }
+        _ = self.take_over(others[0], false)?;
+        self.sell_alone(others[0])?;
+
+        let forced = self.force(&others)?;
         self.run_until_ready(&[forced])?;
-        self.storm(Storm { nodes: others, ..STORM })?;
-        self.kill(forced);
-        others.iter().for_each(|other| self.start(*other, self.home));
-        self.run_for(10_000)?;
-        self.heal(&[node])
+        self.storm(Storm { nodes: &others, ..STORM })?;
+        self.revive(&others).map(drop)
     }
 
     /// The whole cluster is restored from an older backup, and the other old directories return.
-    fn restore(&mut self, node: usize, others: &[usize]) -> Result<(), String> {
-        let backup = self.directories[node].copy(&self.directories[node].name);
+    fn restore_cluster(&mut self, node: usize) -> Result<(), String> {
+        let directory = &self.directories[node];
+        let is_cut = directory.notice.is_none() && directory.events.len() > 3 && self.random.random_bool(0.3);
+        let count = directory.events.len() - if is_cut { 2 } else { 0 };
+        let backup = directory.copy_until(&directory.name, count);
         self.run_for(2_000)?;
         self.stop_in_turn()?;
-        self.lose_log();
-        self.acknowledged.clone_from(&backup.events);
         self.directories[node] = backup;
-        self.start_first(node);
-        self.run_until_ready(&[node])?;
-        self.run_for(15_000)?;
-        self.storm(Storm { loses_log: false, ..STORM })?;
-        self.heal(others)
-    }
-
-    /// A node starts without its servers after a full stop. Only a complete directory may do so.
-    fn forget_servers(&mut self, node: usize) -> Result<(), String> {
-        self.stop_in_turn()?;
-        if self.random.random_bool(0.3) {
+        self.has_lost_seat = true;
+        if self.random.random() {
             self.lose_log();
         }
-        if self.sell_alone(node)? {
-            self.start(node, self.home);
-            self.run_until_ready(&[node])?;
-        }
-        self.heal(&[])
-    }
+        _ = self.take_over(node, false)?;
+        self.sell_alone(node)?;
 
-    /// Without a takeover, the new log is the only proof that the old one has ended, so it must not be lost.
-    fn rename(&mut self, node: usize) -> Result<(), String> {
-        if self.home == 2 {
-            return Ok(());
-        }
-        let takes_over = self.random.random();
-        match takes_over {
-            true => self.stop_and_take_over(node)?,
-            false => self.stop_in_turn()?,
-        }
-        self.home = 1 - self.home;
-        self.storm(Storm { loses_log: takes_over, ..STORM })?;
-        self.heal(&[])
-    }
-
-    /// Prepares a deliberate act with a takeover, or else without one. Returns whether it was a takeover.
-    fn prepare(&mut self, node: usize) -> Result<bool, String> {
-        if self.random.random_bool(0.3) {
-            return self.stop_in_step().map(|()| false);
-        }
-        self.stop_and_take_over(node).map(|()| true)
-    }
-
-    fn stop_and_take_over(&mut self, node: usize) -> Result<(), String> {
-        self.stop_in_turn()?;
-        self.take_over(node, false)?.map_err(|refusal| format!("C13: a takeover is refused: {refusal}"))
-    }
-
-    fn erase_in_cluster(&mut self, node: usize, others: &[usize]) -> Result<(), String> {
-        self.prepare(node)?;
-        self.lose_log();
-        self.erase(node)?;
-        self.storm(STORM)?;
-        self.heal(others)
-    }
-
-    fn move_away(&mut self, node: usize) -> Result<(), String> {
-        self.stop_and_take_over(node)?;
-        let old = self.home;
-        self.home = self.site_on_other_servers();
-        self.storm(Storm { wrong_site: Some((old, node)), ..STORM })?;
-        self.heal(&[])
-    }
-
-    fn go_alone_and_return(&mut self, node: usize, others: &[usize]) -> Result<(), String> {
-        let has_taken_over = self.prepare(node)?;
-        for round in 0..2 {
-            if !self.sell_alone(node)? {
-                return Err("C13: a complete directory may not run alone".into());
-            }
-            if has_taken_over && round == 0 {
-                self.sell_alone(others[0])?;
-                self.storm(Storm { nodes: others, ..STORM })?;
-            }
+        self.take_over(node, true)?.map_err(|failure| format!("C13: a restore is refused: {failure:?}"))?;
+        if is_cut {
+            self.lose_log();
         }
         self.start(node, self.home);
         self.run_until_ready(&[node])?;
-        self.storm(STORM)?;
-        self.heal(&[])
+        self.run_for(15_000)?;
+        self.storm(Storm { loses_log: false, ..STORM })
+    }
+
+    /// The log returns to the point at which a node has stopped or frozen, or to an earlier one.
+    fn restore_older_log(&mut self, node: usize) -> Result<(), String> {
+        let backup = self.back_up_log();
+        let pause = if self.random.random() { 0 } else { 2_000 };
+        self.run_for(pause)?;
+        if self.random.random() {
+            self.freeze(node, true);
+        } else {
+            self.kill(node);
+        }
+        self.run_for(4_000)?;
+        for other in others_than(node) {
+            if self.random.random_bool(0.7) {
+                self.kill(other);
+            }
+        }
+
+        self.restore_log(&backup)?;
+        self.freeze(node, false);
+        if self.random.random() {
+            self.shuffled().into_iter().for_each(|node| self.start(node, self.home));
+        }
+        let loses_log = self.random.random();
+        self.storm(Storm { loses_log, ..STORM })
+    }
+
+    /// Stops all nodes, and takes over. A repetition must finish a command that has crashed.
+    fn stop_and_take_over(&mut self, node: usize) -> Result<(), String> {
+        if self.random.random() {
+            self.stop_in_turn()?;
+        } else {
+            self.stop_in_step()?;
+        }
+        self.takeover_steps = Some(self.random.random_range(1..8));
+        let mut result = self.take_over(node, false)?;
+        self.takeover_steps = None;
+        if result == Err(Failure::Crashed) {
+            self.sell_alone(node)?;
+            self.damage_label();
+            result = self.take_over(node, false)?;
+        }
+        result.map_err(|failure| format!("C13: a takeover is refused: {failure:?}"))
+    }
+
+    fn erase_in_cluster(&mut self, node: usize) -> Result<(), String> {
+        self.stop_and_take_over(node)?;
+        self.lose_log();
+        if !self.erase(node)? && !self.is_session {
+            return Err("C13: a directory that has taken over may not erase".into());
+        }
+        self.storm(STORM)
+    }
+
+    /// The cluster gets a new name or other servers, and some nodes keep the old flags for a while.
+    fn move_away(&mut self, node: usize) -> Result<(), String> {
+        self.stop_and_take_over(node)?;
+        let site = self.other_site();
+        self.start(node, site);
+        self.storm(Storm { has_wrong_flags: true, ..STORM })
+    }
+
+    /// The cluster goes back to one machine, which later begins a new cluster.
+    fn leave_for_good(&mut self, node: usize) -> Result<(), String> {
+        let others = others_than(node);
+        self.stop_and_take_over(node)?;
+        if self.leave(others[0]) {
+            self.sell_alone(others[0])?;
+        }
+        if !self.leave(node) || !self.sell_alone(node)? {
+            return Err("C13: a directory that has taken over may not leave".into());
+        }
+        self.storm(Storm { nodes: &others, takes_over: true, ..STORM })?;
+
+        self.blackout();
+        self.shelf = super::Shelf::default();
+        self.start(node, self.home);
+        self.run_until_ready(&[node])?;
+        others.into_iter().for_each(|other| self.give_copy(other, node));
+        Ok(())
+    }
+
+    fn go_alone_and_return(&mut self, node: usize) -> Result<(), String> {
+        let others = others_than(node);
+        self.stop_and_take_over(node)?;
+        if !self.sell_alone(node)? {
+            return Err("C13: a directory that has taken over may not run alone".into());
+        }
+        if self.random.random_bool(0.3) {
+            self.give_copy(others[0], node);
+            self.has_lost_seat = true;
+            self.sell_alone(others[0])?;
+        }
+        let loses_log = self.random.random();
+        if self.random.random() {
+            self.storm(Storm { nodes: &others, loses_log, takes_over: true, ..STORM })?;
+        }
+
+        self.sell_alone(node)?;
+        self.start(node, self.home);
+        self.storm(Storm { loses_log, ..STORM })
     }
 }

@@ -1,15 +1,26 @@
-//! The life of a cluster: full stops, lost logs, copies, wrong flags and takeovers.
+//! The life of a cluster: full stops, lost and restored logs, copies, wrong flags and takeovers.
 //!
 //! The nodes run the production rules for beginning, joining and leaving a log, and exchange real reports. Between
 //! these steps, they only append and read single events, because the other two worlds test the replicas.
 //!
-//! The operator avoids what the manual lists as undetectable. A newcomer that no listed node could have seen sells
-//! nothing, and a copy is stopped before it begins a log unasked.
+//! The operator avoids what the manual lists as undetectable:
+//!
+//! - After a takeover by force, no directory with an earlier permission runs, and one whose events were given up returns
+//!   only to a log that exists.
+//! - A directory whose seat was replaced sells nothing until another one lists it again.
+//! - An empty directory that has heard no other one is stopped before it begins a log.
+//! - No server and no directory returns from a snapshot of its disk.
+//!
+//! A restore of a log also takes longer than the time for which a node relies on its last look at the log.
 
 mod directory;
 mod episodes;
 mod operator;
 mod process;
+mod repair;
+mod site;
+mod storm;
+mod takeover;
 #[cfg(test)]
 mod tests;
 
@@ -17,30 +28,45 @@ use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::base::Monotonic;
+use strandline_core::cluster::Membership;
 
-use self::directory::{Directory, Site};
+use self::directory::Directory;
 use self::process::Process;
+use self::site::{LogBackup, Site};
 use super::schedule::Schedule;
 use crate::trace::Trace;
 
 /// The time between two steps of a node, in milliseconds.
 const TICK: u64 = 100;
 const NODES: usize = 3;
+const ALL: [usize; NODES] = [0, 1, 2];
+
+/// The most by which the servers of a restored log misstate its creation, in microseconds.
+const SKEW_MAX: u64 = 1_000_000;
 
 /// A report on its way to the nodes of a site.
 struct Message {
     site: usize,
     to: usize,
     bytes: Bytes,
-    is_from_holder: bool,
+    is_from_new_directory: bool,
 }
 
 /// What can go wrong at the moment.
 #[derive(Clone, Copy, Default)]
 struct Weather {
-    /// Nodes crash between their steps, and messages are late or lost.
+    /// Nodes and takeovers crash between their steps, and messages are late or lost.
     is_stormy: bool,
     loses_log: bool,
+}
+
+/// What the operator has put aside, and may use later.
+#[derive(Default)]
+struct Shelf {
+    log: Option<LogBackup>,
+    backup: Option<Directory>,
+    /// A directory that another one has replaced, and its node.
+    replaced: Option<(usize, Directory)>,
 }
 
 struct World<'a> {
@@ -50,10 +76,13 @@ struct World<'a> {
     directories: Vec<Directory>,
     processes: Vec<Option<Process>>,
     sites: [Site; 3],
-    /// The site at which the operator wants the cluster.
+    /// The site of the cluster. It moves with a directory that has taken over.
     home: usize,
+    shelf: Shelf,
     weather: Weather,
     sells: bool,
+    /// The number of steps after which the next takeover crashes.
+    takeover_steps: Option<u32>,
     /// The events up to the last acknowledged one.
     acknowledged: Vec<Bytes>,
     /// Whether a roster may list a seat that will never answer.
@@ -78,8 +107,10 @@ impl<'a> World<'a> {
             processes: (0..NODES).map(|_| None).collect(),
             sites: [Site::new("bus", "n"), Site::new("bus-2", "n"), Site::new("bus", "m")],
             home: 0,
+            shelf: Shelf::default(),
             weather: Weather::default(),
             sells: true,
+            takeover_steps: None,
             acknowledged: Vec::new(),
             has_lost_seat: false,
             trace,
@@ -92,11 +123,15 @@ impl<'a> World<'a> {
 
     /// Returns the wall clock, in microseconds. No two calls get the same time.
     fn micros(&mut self) -> u64 {
-        1_000_000 + self.messages.now * 1_000 + self.messages.new_number()
+        1_700_000_000_000_000 + self.messages.now * 1_000 + self.messages.new_number()
     }
 
     fn note(&mut self, node: usize, what: impl std::fmt::Display) {
         self.trace.line(&format!("{} ms: node {}: {what}", self.messages.now, self.directories[node].name));
+    }
+
+    fn note_log(&mut self, what: &str) {
+        self.trace.line(&format!("{} ms: the log of site {} {what}", self.messages.now, self.home));
     }
 
     fn in_storm(&mut self, probability: f64) -> bool {
@@ -111,6 +146,9 @@ impl<'a> World<'a> {
                 process.hear(now, &message);
             }
         }
+        for skew in self.sites.iter_mut().filter_map(|site| site.skew.as_mut()) {
+            *skew = self.random.random_range(0..=SKEW_MAX);
+        }
         (0..NODES).try_for_each(|node| self.step(node))
     }
 
@@ -119,13 +157,29 @@ impl<'a> World<'a> {
     }
 
     fn send(&mut self, from: usize, site: usize, bytes: &Bytes) {
-        let is_from_holder = self.directories[from].stored_seat().seat().is_some();
-        for to in (0..NODES).filter(|to| *to != from) {
+        let is_from_new_directory = self.directories[from].is_new();
+        for to in others_than(from) {
             let longest = if self.in_storm(0.01) { 5_000 } else { TICK };
             let delay = self.random.random_range(0..=longest);
             if !self.in_storm(0.02) {
-                self.messages.add(delay, Message { site, to, bytes: bytes.clone(), is_from_holder });
+                self.messages.add(delay, Message { site, to, bytes: bytes.clone(), is_from_new_directory });
             }
+        }
+    }
+
+    /// Stores the file of a node, and notes which seats it retires or lists.
+    fn store_membership(&mut self, node: usize, membership: &Membership) {
+        let before = others_than(node).map(|other| self.directories[node].lists(&self.directories[other]));
+        self.directories[node].store(membership);
+        for (other, was_listed) in others_than(node).into_iter().zip(before) {
+            if self.directories[node].lists(&self.directories[other]) != was_listed {
+                self.directories[other].is_replaced = was_listed;
+            }
+        }
+        for node in ALL {
+            let lists_it = |other: &usize| self.directories[*other].lists(&self.directories[node]);
+            let is_listed = others_than(node).iter().all(lists_it);
+            self.directories[node].is_replaced &= !is_listed;
         }
     }
 
@@ -152,4 +206,8 @@ impl<'a> World<'a> {
         self.acknowledged.clone_from(&directory.events);
         Ok(())
     }
+}
+
+fn others_than(node: usize) -> [usize; NODES - 1] {
+    [(node + 1) % NODES, (node + 2) % NODES]
 }

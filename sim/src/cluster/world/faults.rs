@@ -91,8 +91,11 @@ impl World<'_> {
                     number: self.schedule.now,
                     command: command.as_bytes(),
                 };
-                self.nodes[node].unsynced.push_back(alone.encode());
                 self.nodes.iter_mut().for_each(|node| node.crash(usize::MAX));
+                if self.nodes[node].take_over(&self.log, self.random.random()) {
+                    self.nodes[node].unsynced.push_back(alone.encode());
+                    self.nodes[node].crash(usize::MAX);
+                }
                 self.schedule.add(500, Event::Start(node));
                 self.schedule.add(500, Event::Follow(node));
             }
@@ -108,7 +111,7 @@ impl World<'_> {
     }
 
     pub(super) fn follow(&mut self, node: usize) {
-        if self.log_end() < Some(self.nodes[node].end()) {
+        if self.log.is_closed() {
             return self.schedule.add(TICK, Event::Follow(node));
         }
         (0..self.nodes.len())

@@ -1,0 +1,106 @@
+//! The servers: a log, the time of its creation, and its label.
+
+use strandline_core::Seq;
+use strandline_core::cluster::{ClusterAddress, Label, LogRecord, checksum};
+
+use crate::cluster::log::ModelLog;
+
+/// One name on one set of servers.
+pub(super) struct Site {
+    pub(super) address: ClusterAddress,
+    pub(super) log: ModelLog,
+    /// `None` while there is no log, not even an empty one.
+    pub(super) created: Option<u64>,
+    /// By how much the servers now misstate the creation, in microseconds. `None` unless the log was restored.
+    pub(super) skew: Option<u64>,
+    label: Option<String>,
+}
+
+/// The records and the label of a log.
+#[derive(Clone)]
+pub(super) struct LogBackup {
+    log: ModelLog,
+    label: Option<String>,
+}
+
+impl Site {
+    pub(super) fn new(name: &str, server: &str) -> Self {
+        let mut address = ClusterAddress::default();
+        address.name = name.into();
+        address.servers = vec![server.into()];
+        Self { address, log: ModelLog::default(), created: None, skew: None, label: None }
+    }
+
+    pub(super) fn write_label(&mut self, label: Option<Label>) {
+        if let Some(label) = label.zip(self.label()).and_then(|(label, found)| label.written_over(&found)) {
+            self.label = Some(label.text());
+        }
+    }
+
+    /// Overwrites the label with that of a backup, or removes it.
+    pub(super) fn reset_label(&mut self, backup: Option<&LogBackup>) {
+        self.label = backup.and_then(|backup| backup.label.clone()).filter(|_| self.created.is_some());
+    }
+
+    pub(super) fn lose(&mut self) {
+        self.log.delete();
+        self.created = None;
+        self.skew = None;
+        self.label = None;
+    }
+
+    pub(super) fn restore(&mut self, backup: &LogBackup, created: u64) {
+        self.log.restore(&backup.log);
+        self.created = Some(created);
+        self.skew = Some(0);
+        self.label.clone_from(&backup.label);
+    }
+
+    pub(super) fn backup(&self) -> LogBackup {
+        let log = ModelLog::default();
+        log.restore(&self.log);
+        LogBackup { log, label: self.label.clone() }
+    }
+
+    pub(super) fn label(&self) -> Option<Label> {
+        let created = self.created? + self.skew.unwrap_or_default();
+        Some(Label::parse(created, self.label.as_deref()))
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.log.end() == Seq::ZERO
+    }
+
+    pub(super) const fn is_restored(&self) -> bool {
+        self.skew.is_some()
+    }
+
+    /// Returns the number after the last event.
+    pub(super) fn end(&self) -> Option<Seq> {
+        self.place(self.log.end()).map(|place| place.end)
+    }
+
+    /// Returns a place of a reader, if the log has that record or the next one.
+    pub(super) fn place(&self, position: Seq) -> Option<Place> {
+        let (found, bytes) = self.log.get(position)?;
+        let record = LogRecord::decode(&bytes).ok()?;
+        if found == position {
+            return Some(Place { position, checksum: checksum(&bytes), end: record.next_number() });
+        }
+        let (checksum, end) = match record {
+            LogRecord::Events(block) => (block.previous, block.first),
+            LogRecord::Block(block) => (block.previous, block.first),
+            _ => return None,
+        };
+        (found == position.next()).then_some(Place { position, checksum, end })
+    }
+}
+
+/// The last record that a reader has read.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) position: Seq,
+    pub(super) checksum: u32,
+    /// The number after its last event.
+    pub(super) end: Seq,
+}
