@@ -82,8 +82,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
     }
 
     async fn pause(&mut self, reason: &LogUnavailable, status: &mut impl FnMut() -> Option<Status>) {
-        let is_usual =
-            [LogUnavailable::empty(), LogUnavailable::listening()].iter().any(|it| it.0 == reason.0);
+        let is_usual = reason.0 == LogUnavailable::empty().0;
         if !is_usual && self.logged_reason.as_ref() != Some(&reason.0) {
             tracing::warn!("waiting for the log: {}", reason.0);
             self.logged_reason = Some(reason.0.clone());

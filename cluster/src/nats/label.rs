@@ -5,10 +5,7 @@ use strandline_core::cluster::Label;
 
 pub(super) fn label_of(info: &Info) -> Label {
     let created = u64::try_from(info.created.unix_timestamp_nanos() / 1_000).unwrap_or_default();
-    let metadata = &info.config.metadata;
-    let mut label = Label::parse(created, metadata.get(Label::KEY).map(String::as_str));
-    label.identity = metadata.get(Label::IDENTITY_KEY).and_then(|text| text.parse().ok());
-    label
+    Label::in_metadata(created, |key| info.config.metadata.get(key).map(String::as_str))
 }
 
 /// Returns the entries that give a stream this label. There are none if it needs no change.

@@ -46,8 +46,8 @@ pub struct ClusterReport {
 /// Returns a [`NatsError`] if no server answers, or if neither a stream nor a node has this cluster's name.
 pub async fn inspect(servers: &str, options: ConnectOptions, name: &str) -> Result<ClusterReport, NatsError> {
     let api = connect(servers, options, name).await?;
-    let (observed, complete) = tokio::join!(observe(api.clone()), copies::complete_servers(&api));
-    let Observation { nodes, end, stream, last_record, .. } = observed?;
+    let (observed, complete) = tokio::join!(observe(&api), copies::complete_servers(&api));
+    let Observation { nodes, end, stream, last_record } = observed?;
     let is_complete = |peer: &jetstream::stream::PeerInfo| complete.contains(&peer.name);
     let (servers, mut problems) = match &stream {
         Ok(info) => {
@@ -76,8 +76,7 @@ pub async fn inspect(servers: &str, options: ConnectOptions, name: &str) -> Resu
 /// Returns a [`NatsError`] if no server answers, or there is no stream with this name.
 pub async fn watch(servers: &str, options: ConnectOptions, name: &str) -> Result<ClusterView, NatsError> {
     let api = connect(servers, options, name).await?;
-    let (_, view) = observe(api).await?.into_view()?;
-    Ok(view)
+    observe(&api).await?.into_view(&api)
 }
 
 /// Removes old records from the log of the cluster `name`. Keeps the newest `keep` of those that all running
@@ -93,7 +92,7 @@ pub async fn trim(
     keep: u64,
 ) -> Result<(ClusterView, u64), NatsError> {
     let api = connect(servers, options, name).await?;
-    let (api, view) = observe(api).await?.into_view()?;
+    let view = observe(&api).await?.into_view(&api)?;
     if view.nodes.is_empty() {
         return Err(api.failed(&"no node runs; start all nodes before you trim the log"));
     }
@@ -146,7 +145,6 @@ fn end_after(record: &Bytes) -> Option<Seq> {
 }
 
 struct Observation {
-    api: StreamApi,
     nodes: Vec<Report>,
     end: Seq,
     stream: Result<jetstream::stream::Info, ApiError>,
@@ -154,10 +152,10 @@ struct Observation {
 }
 
 impl Observation {
-    fn into_view(self) -> Result<(StreamApi, ClusterView), NatsError> {
-        let stream = self.stream.map_err(|error| self.api.failed(&error))?;
+    fn into_view(self, api: &StreamApi) -> Result<ClusterView, NatsError> {
+        let stream = self.stream.map_err(|error| api.failed(&error))?;
         let nodes = self.nodes.into_iter().map(|node| node.status).collect();
-        Ok((self.api, ClusterView { nodes, end: self.end, stream }))
+        Ok(ClusterView { nodes, end: self.end, stream })
     }
 }
 
@@ -165,7 +163,7 @@ async fn connect(servers: &str, options: ConnectOptions, name: &str) -> Result<S
     StreamApi::connect(&Addresses::parse(servers)?, options.name(OBSERVER), name).await
 }
 
-async fn observe(api: StreamApi) -> Result<Observation, NatsError> {
+async fn observe(api: &StreamApi) -> Result<Observation, NatsError> {
     let (nodes, stream) = listen(api.client(), &api.name, api.info()).await?;
     let last_record = match &stream {
         Ok(info) => api.record(Seq::new(info.state.last_sequence)).await.ok().map(|(_, record)| record),
@@ -178,5 +176,5 @@ async fn observe(api: StreamApi) -> Result<Observation, NatsError> {
     };
     let end = last_record.as_ref().and_then(end_after);
     let end = nodes.iter().map(|node| node.status.journal_end).chain(end).max().unwrap_or_default();
-    Ok(Observation { api, nodes, end, stream, last_record })
+    Ok(Observation { nodes, end, stream, last_record })
 }

@@ -154,13 +154,6 @@ pub async fn join_bus<L: SharedLog>(
             return Err(earliest_difference(log, found, unproven_from(own), compare).await);
         }
     }
-    // The bus and the cluster have given out the same numbers, and the journal no longer has an event to compare.
-    if let Some(left_at) = own.left_at()
-        && left_at.max(log_first) < common_end
-        && common_end <= own.retained().start
-    {
-        return Err(JoinError::Differs(left_at));
-    }
     check_appendable(own, log_end)?;
 
     let log_start = if is_trimmed { Seq::ZERO } else { log_first };

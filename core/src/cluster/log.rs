@@ -112,16 +112,10 @@ pub enum AppendFailure {
 pub struct LogUnavailable(pub Box<str>);
 
 impl LogUnavailable {
-    /// Returns the error for a log that is empty until a node begins it.
+    /// Returns the error for a log that a node may not use until it has heard the others.
     #[must_use]
     pub fn empty() -> Self {
-        Self("it is empty, and the nodes compare their journals before one begins it".into())
-    }
-
-    /// Returns the error for a log on which a node has not yet heard the others.
-    #[must_use]
-    pub fn listening() -> Self {
-        Self("the node listens for the others, which must admit it".into())
+        Self("it is empty or new to this node, so the nodes first compare their journals".into())
     }
 
     /// Creates the error from its cause.

@@ -9,7 +9,7 @@ use core::fmt;
 use bytes::{BufMut as _, Bytes, BytesMut};
 
 use super::record::{SCHEMA, checksum};
-use super::{Lineage, StoredSeat};
+use super::{Label, Lineage, StoredSeat};
 use crate::base::sbe::{Template, put_data};
 use crate::bus::record::{group, put_group};
 use crate::directory::{EVENT_JOURNAL, INPUT};
@@ -160,8 +160,18 @@ impl Membership {
         self.left_at.map_or(end, |earlier| earlier.min(end))
     }
 
+    /// Whether a stream with this name and this label has the events of the directory's store.
+    #[must_use]
+    pub fn owns_stream(&self, name: &str, label: &Label) -> bool {
+        match self.lineage.identity.zip(label.identity) {
+            Some((own, stated)) => own.store == stated.store,
+            // Sessions have no identity, and the metadata can be missing.
+            None => name == self.address.name && !self.is_foreign(&label.register),
+        }
+    }
+
     /// Checks that the directory may erase, and that no stream would keep the payloads. Returns the warning. `streams` has
-    /// the [streams](Self::streams_in) at each monitor, or `None` if it has not answered. A backup needs no takeover and
+    /// its [own streams](Self::owns_stream) at each monitor, or `None` if it has not answered. A backup needs no takeover and
     /// no answer, because it never serves, and may be all that is left of its cluster.
     ///
     /// # Errors

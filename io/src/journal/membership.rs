@@ -1,7 +1,7 @@
 //! Keeps every writer but a node out of a journal whose cluster may give its numbers to other records.
 
+use strandline_core::Framing;
 use strandline_core::cluster::Membership;
-use strandline_core::{Framing, Seq};
 
 use crate::directory::files::membership::check_no_node;
 use crate::journal::Journal;
@@ -9,14 +9,6 @@ use crate::journal::shared::Shared;
 use crate::sync::Locked as _;
 
 impl<F: Framing> Journal<F> {
-    /// Refuses local writes if the directory belongs to a cluster. Every way of opening a journal calls this.
-    pub(super) fn check_membership(&self) {
-        // Each node writes the setup of its session itself, as record 0.
-        if self.durable_end() > Seq::ZERO {
-            self.shared().check_membership();
-        }
-    }
-
     /// Returns the reason why the journal accepts only the records of its cluster.
     pub(crate) fn node_refusal(&self) -> Option<String> {
         // A fork may have inherited the lock. Its calls fail anyway.

@@ -192,7 +192,10 @@ impl<F: Framing> Journal<F> {
         });
         shared.wake_housekeeping(&mut shared.lock());
         let journal = Self { handle: Arc::new(Handle { shared, name }) };
-        journal.check_membership();
+        // Each node writes the setup of its session itself, as record 0.
+        if journal.durable_end().get() > 0 {
+            journal.shared().check_membership();
+        }
         Ok((journal, report))
     }
 }

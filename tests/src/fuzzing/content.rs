@@ -4,7 +4,6 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::value::RawValue;
 use strandline::core::base::content::content_of;
-use strandline::core::cluster::{ClusterAddress, Membership, next_page};
 use strandline::core::storage::OwnedDraft;
 use strandline::core::storage::side::repeats_cloud_event;
 use strandline_http::cloud_event::{CloudEvent, Members};
@@ -14,7 +13,6 @@ const ATTRIBUTES: &[u8] = br#"{"specversion":"1.0","id":"1","source":"s","type":
 /// Uses the input as a payload, and as the last parts of several CloudEvents.
 pub(super) fn run(bytes: &[u8]) {
     check(bytes);
-    check_streams(&String::from_utf8_lossy(bytes));
     check_repeats(bytes);
     check(&[ATTRIBUTES, bytes, b"}"].concat());
     check(&[ATTRIBUTES, br#""data":"#, bytes, b"}"].concat());
@@ -30,19 +28,6 @@ fn check_repeats(data: &[u8]) {
     let repeats = [is_repeat(&spaced), is_repeat(&longer)];
     if str::from_utf8(data).is_ok_and(|json| serde_json::from_str::<&RawValue>(json).is_ok()) {
         assert_eq!(repeats, [true, false], "{}", String::from_utf8_lossy(data));
-    }
-}
-
-/// The same parser reads the streams of a NATS server.
-fn check_streams(text: &str) {
-    assert!(next_page(text, 7).is_none_or(|next| next > 7));
-    let membership = Membership::new(ClusterAddress::default());
-    for list in [text, &format!(r#"[{{"name":"",{text}}}]"#)] {
-        let found = membership
-            .streams_in(&format!(r#"{{"streams":1,"account_details":[{{"stream_detail":{list}}}]}}"#));
-        if let Ok(streams) = serde_json::from_str::<Vec<&RawValue>>(list) {
-            assert!(found.is_some_and(|found| found.len() <= streams.len()), "{list}");
-        }
     }
 }
 

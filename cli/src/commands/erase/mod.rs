@@ -2,6 +2,7 @@
 
 pub(crate) mod numbers;
 mod report;
+mod streams;
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -9,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use strandline::tools::{EraseError, ErasePreview, check_cluster_gone, manifest_of};
+use strandline::tools::{EraseError, ErasePreview, is_backup, manifest_of, path_in_command, read_membership};
 use strandline::{Config, Directory, DirectoryError, Disk, random_seed, timestamp};
 use strandline_core::JournalName;
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
@@ -116,9 +117,13 @@ fn check_cluster(path: &Path, journal: &JournalName) -> Result<(), Failure> {
     if journal.as_str() != EVENT_JOURNAL {
         return Ok(());
     }
-    if let Some(warning) = check_cluster_gone(&*open_disk(path)?).map_err(|why| refusal(path, why))? {
-        warn(format_args!("{}: {warning}", path.display()));
-    }
+    let disk = &*open_disk(path)?;
+    let Some(membership) = read_membership(disk).map_err(|why| refusal(path, why))? else { return Ok(()) };
+    let monitors = membership.address.monitors.iter();
+    let streams: Vec<_> = monitors.map(|monitor| streams::streams_at(monitor, &membership)).collect();
+    let checked = membership.check_erasable(&path_in_command(disk), is_backup(disk), &streams);
+    let warning = checked.map_err(|why| refusal(path, why))?;
+    warn(format_args!("{}: {warning}", path.display()));
     Ok(())
 }
 

@@ -60,16 +60,12 @@ impl Survey {
         split_closing(&self.last_record).map(|(seat, _)| seat)
     }
 
-    /// Describes the directory that has closed the log, unless it is this one.
-    pub(super) fn other_closer(&self, own: &StoredSeat) -> Option<String> {
-        let mut known = self.register.clone();
-        known.roster.merge(&own.register.roster);
-        closer_of(&self.last_record, &known).filter(|_| self.closed_by() != Some(own.seat))
-    }
-
     /// Refuses a log that another directory has closed.
     pub(super) fn check_open_to(&self, own: &StoredSeat) -> Result<(), String> {
-        let Some(closer) = self.other_closer(own) else { return Ok(()) };
+        let mut known = self.register.clone();
+        known.roster.merge(&own.register.roster);
+        let closer = closer_of(&self.last_record, &known).filter(|_| self.closed_by() != Some(own.seat));
+        let Some(closer) = closer else { return Ok(()) };
         Err(format!(
             "{closer} has taken over and closed the stream, so only its directory can continue the cluster; to continue on this stream, start that directory as a node, and then this one. If the cluster has moved, start this node with the flags of the new stream. If it has gone back to one machine, keep this node stopped, or delete the stream with `nats stream rm` to begin a new cluster from that machine. If that directory is lost for good, run `strandline cluster takeover DIR --force` on another node's directory or a restored copy"
         ))

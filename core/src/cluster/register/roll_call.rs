@@ -56,7 +56,7 @@ pub(super) enum Right {
     None,
     /// It belongs to no cluster, and so may begin a new one.
     Found,
-    /// It has taken over, so only the nodes that were heard count.
+    /// It has taken over, so on an empty log, only the nodes that were heard count.
     SkipMissing,
 }
 
@@ -141,7 +141,7 @@ impl RollCall<'_> {
             ));
         }
 
-        if right != Right::SkipMissing {
+        if right != Right::SkipMissing || self.logged.is_some() {
             if let Some(reason) = self.wait_for_missing() {
                 return Some(reason);
             }

@@ -179,8 +179,7 @@ impl Membership {
     }
 
     /// Whether a register is known to belong to another cluster.
-    #[must_use]
-    pub fn is_foreign(&self, register: &Register) -> bool {
+    pub(in crate::cluster) fn is_foreign(&self, register: &Register) -> bool {
         self.stored_seat.register.chain.is_foreign_to(&register.chain)
     }
 }

@@ -14,7 +14,7 @@ use super::closing::Closer;
 use super::messages::{Label, Report};
 use super::roll_call::{Answer, RollCall, quoted};
 use super::roster::Seat;
-use super::stored_seat::{StoredSeat, UNLABELLED, is_same_time};
+use super::stored_seat::{StoredSeat, UNLABELLED, is_later, is_same_time};
 use crate::Seq;
 use crate::cluster::join::{JoinError, OwnBus};
 use crate::cluster::join_session::OwnCommands;
@@ -294,7 +294,11 @@ impl PreparedTakeover {
 
         let Self { mut takeover, survey, may_lack } = self;
         let own = &mut takeover.membership.stored_seat;
-        own.served = own.served.max(Some(survey.created.unwrap_or(UNLABELLED)));
+        // The directory becomes no member of a restored log, and so has to begin a new one.
+        let created = survey.created.unwrap_or(UNLABELLED);
+        if survey.register.chain.log().is_none_or(|id| !is_later(created, id)) {
+            own.served = own.served.max(Some(created));
+        }
         own.register.roster.merge(&survey.register.roster);
         let others = own.register.seats().filter(|other| other.id != seat);
         let nodes: BTreeSet<_> = others.map(|other| other.name.into()).collect();

@@ -6,7 +6,6 @@ pub(crate) mod extra_files;
 pub(crate) mod listing;
 pub(crate) mod manifest;
 pub(crate) mod membership;
-pub(crate) mod monitors;
 #[cfg(test)]
 mod name_tests;
 pub(crate) mod perform;

@@ -8,7 +8,7 @@ use alloc::format;
 use super::super::admission::Admitted;
 use super::super::messages::{Register, Report};
 use super::super::roll_call::{Answer, Beginning, Right, RollCall};
-use super::super::stored_seat::{StoredSeat, UNLABELLED, is_same_time};
+use super::super::stored_seat::{StoredSeat, UNLABELLED, is_later, is_same_time};
 use super::{AwaitedLog, Joined, LISTEN_FOR, PeerReport, Registrar};
 use crate::Seq;
 use crate::base::Monotonic;
@@ -18,6 +18,10 @@ use crate::cluster::record::Status;
 
 /// The time for which a node listens before it replaces a lost log. The others notice the loss meanwhile.
 const LISTEN_AFTER_LOSS: u64 = RUNNING_FOR + LISTEN_FOR;
+
+/// The reason to wait for a directory that has taken over. A restored log has the id of its original, so nothing would
+/// tell the events that were given up from the next ones.
+const RESTORED_AFTER_TAKEOVER: &str = "it was restored from a backup, and a directory that has taken over needs a new one; stop all nodes, delete the stream with `nats stream rm`, and start them again. If the other nodes have continued without this directory, start those instead";
 
 impl Registrar {
     pub(super) fn own_report(&self, status: &Status) -> Report {
@@ -52,9 +56,14 @@ impl Registrar {
         let may_replace_log = own.has_past() || logged.is_some() || self.peers.values().any(knows_past);
         let listen_for = if may_replace_log { LISTEN_AFTER_LOSS } else { LISTEN_FOR };
         if now < awaited.since.after(listen_for) {
-            return Err(if logged.is_some() { LogUnavailable::listening() } else { LogUnavailable::empty() });
+            return Err(LogUnavailable::empty());
         }
 
+        let is_restored = logged.is_some_and(|logged| self.own.has_log_of(logged))
+            && is_later(awaited.created, self.own.served_log().unwrap_or(0));
+        if is_restored && self.right == Right::SkipMissing {
+            return Err(LogUnavailable::new(&RESTORED_AFTER_TAKEOVER));
+        }
         let obstacle = match &self.moved_from {
             // The answers of all seats prove nothing while each of them can return to the old log.
             Some(old) => Some(format!(
