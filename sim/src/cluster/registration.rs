@@ -87,7 +87,7 @@ impl Registration {
         let may_serve = self.registrar.may_serve(now);
         self.is_entering = matches!(may_serve, Ok(false));
         self.store();
-        if may_serve? { Ok(()) } else { Err(LogUnavailable::listening()) }
+        if may_serve? { Ok(()) } else { Err(LogUnavailable::empty()) }
     }
 
     pub(super) fn report(

@@ -251,8 +251,7 @@ impl World<'_> {
 
     fn pause(&mut self, node: usize, process: &mut Process, reason: LogUnavailable) -> Result<(), Ended> {
         process.search_again();
-        let is_usual =
-            [LogUnavailable::empty(), LogUnavailable::listening()].iter().any(|it| it.0 == reason.0);
+        let is_usual = reason.0 == LogUnavailable::empty().0;
         if is_usual {
             return Ok(());
         }
