@@ -72,6 +72,10 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             || log.last().await.map_err(PositionError::from)? == Seq::ZERO;
         let label = if is_lost { None } else { self.network.label().await.map_err(PositionError::from)? };
         if takeover.is_elsewhere(&self.network.address().unwrap_or_default(), label.as_ref()) {
+            if is_lost && takeover.is_forced {
+                // A further node that waits here could not be heard at the stored address.
+                takeover.clone().of_lost_log(end_of(directory, is_session)?).map_err(refused)?;
+            }
             return Err(ClusterOpenError::OtherServers(takeover.membership.address.to_string().into()));
         }
         if is_lost {

@@ -5,8 +5,8 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use strandline::core::cluster::{
-    Health, Label, LogRecord, Membership, Numbered, NumberedCommand, Report, Status, SubscriptionChange,
-    continues, decode_event, encode_in_batch,
+    Label, LogRecord, Membership, Numbered, NumberedCommand, Report, Status, SubscriptionChange, continues,
+    decode_event, encode_in_batch,
 };
 use strandline::core::directory::copy::Switch;
 use strandline::core::sbe::SbeError;
@@ -55,14 +55,13 @@ pub(super) fn run(mut bytes: &[u8]) {
     check_saved_engine(&records);
     check_directory_files(records[0]);
     check_register(records[0]);
-    if let (Ok(status), Ok(health)) = (Status::decode(records[0]), Health::decode_after_status(records[0])) {
-        assert_eq!(Health::decode_after_status(&health.encode_after(&status)), Ok(health.clone()));
-    }
 }
 
 /// Decodes a report and a label. The label also gets the bytes as hexadecimal digits.
 fn check_register(bytes: &[u8]) {
-    assert!(Report::decode(bytes).is_none() || Status::decode(bytes).is_ok());
+    if let Some(report) = Report::decode(bytes) {
+        assert_eq!(Status::decode(&report.health.encode_after(&report.status)), Status::decode(bytes));
+    }
     let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     for text in [&*String::from_utf8_lossy(bytes), &digits] {
         let label = Label::parse(1, Some(text));
