@@ -9,7 +9,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use strandline::{Engine, Events, Seq};
 use strandline_cluster::core::{
-    AppendFailure, Health, LogRecord, LogUnavailable, RecordId, Registrar, SharedLog, Status, StoredSeat,
+    AppendFailure, ClusterAddress, Health, LogRecord, LogUnavailable, Membership, RecordId, Registrar,
+    SharedLog, Status,
 };
 use strandline_cluster::{Network, Receiver};
 use strandline_core::base::Monotonic;
@@ -47,7 +48,8 @@ impl MemoryNetwork {
     /// Returns the network for a node that gets this report of another one as soon as it starts. A node
     /// listens only briefly before it begins an empty log, and the other one may not run during that time.
     pub(crate) fn with_report(&self, status: &Status, health: &Health) -> Self {
-        let registrar = Registrar::new(&status.node, StoredSeat::default(), 0, 1);
+        let registrar =
+            Registrar::new(&status.node, &Membership::outside(), &ClusterAddress::default(), 0, 1);
         let report = registrar.report(Monotonic::default(), status, &mut health.clone());
         Self { delayed: Some(report), ..self.clone() }
     }
