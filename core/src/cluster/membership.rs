@@ -41,6 +41,15 @@ impl ClusterAddress {
     fn is_custom(&self) -> bool {
         self.servers.is_empty()
     }
+
+    /// Returns the flags with which `serve` starts a node of this cluster.
+    fn node_flags(&self) -> String {
+        let mut flags = format!("--servers {}", self.servers.join(","));
+        if self.monitors.iter().any(|monitor| !monitor.ends_with(":8222")) {
+            flags = format!("{flags} --monitors {}", self.monitors.join(","));
+        }
+        format!("{flags} --cluster {} --node NAME", self.name)
+    }
 }
 
 impl fmt::Display for ClusterAddress {
@@ -127,7 +136,7 @@ impl Membership {
         }
 
         let takeover = format!("strandline cluster takeover {path}");
-        let flags = format!("--servers {} --cluster {} --node NAME", address.servers.join(","), address.name);
+        let flags = address.node_flags();
         let flags = flags.escape_debug();
         let separate =
             "For a separate store, such as one for staging, copy it with `strandline restore --separate`";
