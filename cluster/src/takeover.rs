@@ -10,16 +10,15 @@ use strandline::tools::{inspect_on, is_backup, manifest_of, read_any_membership,
 use strandline::{Directory, Disk, DraftError, EventFraming, RecordFraming, ScanOptions, Seq, random_seed};
 use strandline_core::base::Verify;
 use strandline_core::cluster::{
-    Claim, GivenUp, LogReader as _, LogUnavailable, PositionError, PreparedTakeover, Report, SharedLog,
-    Takeover,
+    Claim, GivenUp, LogReader, LogUnavailable, PositionError, PreparedTakeover, Report, SharedLog, Takeover,
 };
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
 use strandline_core::{Framing, JournalName};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::membership::refused;
 use crate::network::Receiver as _;
-use crate::patient::Patient;
+use crate::patient::{Patient, RETRY};
 use crate::vitals::DEADLINE;
 use crate::{Cluster, ClusterOpenError, Network};
 
@@ -128,13 +127,23 @@ pub(crate) async fn read_log(
 ) -> Result<(), ClusterOpenError> {
     let mut reader = log.read(after.next());
     while after < prepared.log_end().position {
-        let next =
-            timeout(DEADLINE, reader.next()).await.unwrap_or_else(|late| Err(LogUnavailable::new(&late)));
-        let (position, bytes) = next.map_err(PositionError::from)?;
+        let (position, bytes) = next_record(&mut reader).await.map_err(PositionError::from)?;
         tokio::task::block_in_place(|| record(position, bytes))?;
         after = position;
     }
     Ok(())
+}
+
+/// Waits for a record. A reader can fail although the log is well, and then continues at the same record.
+async fn next_record(reader: &mut impl LogReader) -> Result<(Seq, Bytes), LogUnavailable> {
+    let deadline = Instant::now() + DEADLINE;
+    loop {
+        let next = timeout_at(deadline, reader.next()).await.map_err(|late| LogUnavailable::new(&late))?;
+        if next.is_ok() || Instant::now() + RETRY >= deadline {
+            return next;
+        }
+        sleep(RETRY).await;
+    }
 }
 
 fn cannot_catch_up(error: ClusterOpenError) -> ClusterOpenError {
