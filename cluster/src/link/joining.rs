@@ -83,13 +83,13 @@ impl<L: SharedLog, N: Network> Link<L, N> {
 
     async fn pause(&mut self, reason: &LogUnavailable, status: &mut impl FnMut() -> Option<Status>) {
         let is_usual = reason.0 == LogUnavailable::empty().0;
-        if !is_usual && self.logged_reason.as_ref() != Some(&reason.0) {
-            tracing::warn!("waiting for the log: {}", reason.0);
-            self.logged_reason = Some(reason.0.clone());
-        }
         if !is_usual && self.seat.registrar.is_waiting() {
             // The reason may advise a takeover, which needs the address of the log in the directory.
             self.seat.store_news();
+        }
+        if !is_usual && self.logged_reason.as_ref() != Some(&reason.0) {
+            tracing::warn!("waiting for the log: {}", reason.0);
+            self.logged_reason = Some(reason.0.clone());
         }
         self.note_waiting(Some(reason));
         self.meanwhile(sleep(RETRY), status).await;
