@@ -4,11 +4,11 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 
 use serde_json::{Value, json};
-use strandline::Directory;
-use strandline::tools::{check_cluster_gone, read_membership, write_membership};
-use strandline_core::cluster::{ClusterAddress, LogLabel, Membership};
+use strandline::tools::write_membership;
+use strandline::{Directory, Seq};
+use strandline_core::cluster::{ClusterAddress, Label, Membership, Takeover};
 use strandline_core::remote::{StoreHost, StoreIdentity};
-use strandline_testkit::{Servers, need, wait_until};
+use strandline_testkit::{Servers, need};
 use tempfile::TempDir;
 
 use crate::flags::{directory, expect};
@@ -22,74 +22,69 @@ fn identity(store: u64) -> StoreIdentity {
     StoreIdentity { store, history: store, run: 1, host: StoreHost::Node(1) }
 }
 
-/// Returns a directory with the node `bus` of the store 7, and its copy.
+/// Returns a directory with the node `bus` of the store 7, which has taken over, and its copy.
 fn node_and_copy(monitors: Vec<String>) -> TempDir {
     let root = directory();
     let mut membership = Membership::new(ClusterAddress::default());
     membership.address.name = "bus".into();
+    membership.address.servers = vec!["nats://nats.invalid:4222".into()];
     membership.address.monitors = monitors;
     membership.lineage.identity = Some(identity(7));
-    write_membership(&**Directory::open(root.path().join("bus")).unwrap().disk(), &membership).unwrap();
+    let takeover = Takeover {
+        membership,
+        node: "a".into(),
+        is_session: false,
+        is_forced: true,
+        heard: vec![],
+        random: 1,
+    };
+    let claim = takeover.of_lost_log(Seq::new(2)).unwrap();
+    write_membership(&**Directory::open(root.path().join("bus")).unwrap().disk(), &claim.membership).unwrap();
     expect(&root, "restore bus --to copy", 0, "");
     root
 }
 
 async fn create(servers: &Servers, name: &str, store: Option<u64>) {
-    let metadata = store.map(|store| json!({ LogLabel::KEY: identity(store).to_string() }));
+    let metadata = store.map(|store| json!({ Label::IDENTITY_KEY: identity(store).to_string() }));
     api(servers, &format!("CREATE.{name}"), json!({ "name": name, "metadata": metadata })).await;
 }
 
 #[tokio::test]
-async fn each_stream_of_the_store_and_each_running_node_prevents_an_erasure() {
+async fn each_stream_of_the_store_prevents_an_erasure() {
     let servers = Servers::start_with(need!(Nats), 1, &[]);
     let root = node_and_copy(servers.monitors());
     let client = async_nats::connect(servers.addresses()).await.unwrap();
     create(&servers, "unrelated", Some(8)).await;
     for (name, store) in [("bus", Some(7)), ("bus", None), ("earlier", Some(7))] {
         create(&servers, name, store).await;
-        expect(
-            &root,
-            ERASE,
-            2,
-            &format!(", and the stream `{name}` would keep the payloads; stop the clients"),
-        );
+        expect(&root, ERASE, 2, &format!("the stream `{name}` would keep the payloads"));
         expect(&root, ERASE_COPY, 2, "restore --separate");
         expect(&root, "erase bus --event 1 --dry-run", 0, "to erase: 1 event");
         client.request(format!("$JS.API.STREAM.DELETE.{name}"), "".into()).await.unwrap();
     }
 
-    // An answer proves that the server has handled the earlier messages of the connection.
-    let mut node = client.subscribe("bus.nodes").await.unwrap();
-    client.request("$JS.API.INFO", "".into()).await.unwrap();
-    expect(&root, ERASE, 2, "its running nodes");
-    expect(&root, ERASE_COPY, 2, "its running nodes");
+    expect(&root, ERASE_COPY, 2, "is a copy");
     expect(&root, "restore copy --to separate --separate", 0, "");
     expect(&root, "erase separate --event 1 --yes", 0, "erased: 1 event");
-
-    node.unsubscribe().await.unwrap();
-    client.request("$JS.API.INFO", "".into()).await.unwrap();
-    let membership = read_membership(&**Directory::open(root.path().join("bus")).unwrap().disk());
-    let membership = membership.unwrap().unwrap();
-    wait_until("the monitor confirms it", || check_cluster_gone(&membership).is_ok());
-    assert!(check_cluster_gone(&membership).unwrap().starts_with("ACKNOWLEDGED EVENTS MAY BE LOST"));
     expect(&root, ERASE, 0, "start this node first");
 }
 
 #[tokio::test]
-async fn a_silent_monitor_prevents_an_erasure_only_in_a_node() {
+async fn a_silent_monitor_prevents_an_erasure_until_the_directory_leaves() {
     let servers = Servers::start_with(need!(Nats), 1, &[]);
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut monitors = servers.monitors();
     monitors.push(silent.local_addr().unwrap().to_string());
     let root = node_and_copy(monitors);
     expect(&root, ERASE, 2, "start all NATS servers");
-    expect(&root, ERASE_COPY, 0, "may still have the payloads");
 
     create(&servers, "bus", Some(7)).await;
-    expect(&root, ERASE_COPY, 2, "the stream `bus` would keep");
+    expect(&root, ERASE, 2, "the stream `bus` would keep");
+    expect(&root, "cluster leave bus", 0, "has left");
+    expect(&root, ERASE, 0, "erased: 1 event");
 }
 
-/// Starts a monitor without connections, which shows one account on each page. Returns its address.
+/// Starts a monitor that shows one account on each page. Returns its address.
 fn paging_monitor(accounts: Vec<Value>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -99,12 +94,8 @@ fn paging_monitor(accounts: Vec<Value>) -> String {
             let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
             let offset = head[0].split(['&', ' ']).find_map(|part| part.strip_prefix("offset="));
             let offset: usize = offset.unwrap_or("0").parse().unwrap();
-            let page = match head[0].starts_with("GET /jsz") {
-                true => {
-                    json!({ "streams": 3, "total": accounts.len(), "account_details": [accounts[offset]] })
-                }
-                false => json!({ "total": 0, "connections": [] }),
-            };
+            let page =
+                json!({ "streams": 3, "total": accounts.len(), "account_details": [accounts[offset]] });
             write!(connection, "HTTP/1.0 200 OK\r\n\r\n{page}").unwrap();
         }
     });

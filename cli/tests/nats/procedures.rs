@@ -1,36 +1,25 @@
 //! Walks the procedures and failures of `docs/cluster.md`.
 
+mod changed_stream;
+mod exit_codes;
 mod forks;
 mod full_stop;
+mod permission;
 mod rescue;
+mod site;
+mod streams;
 mod takeover;
+mod ways_out;
 
-use std::fs::{self, File};
-use std::io::{Read as _, Write as _};
+use std::fs;
+use std::io::Write as _;
 use std::net::TcpStream;
 
 use serde_json::Value;
 use strandline_cluster::{Cluster, ClusterOpenError, ReplicatedSession};
 
 use super::*;
-
-/// Three servers, and a directory with the buses of the nodes.
-struct Site {
-    servers: Servers,
-    root: TempDir,
-}
-
-/// A process of `serve`, which is killed when it is dropped.
-struct Serving {
-    child: Child,
-    url: String,
-}
-
-impl Drop for Serving {
-    fn drop(&mut self) {
-        let _ = (self.child.kill(), self.child.wait());
-    }
-}
+use site::{Serving, Site};
 
 fn event(id: &str) -> String {
     format!(r#"{{"specversion":"1.0","id":"{id}","source":"/shop","type":"order"}}"#)
@@ -40,179 +29,6 @@ fn event(id: &str) -> String {
 fn assert_refused<T>(result: Result<T, impl ToString>, part: &str) {
     let message = result.err().expect("a refusal").to_string();
     assert!(message.contains(part), "{message}");
-}
-
-impl Serving {
-    fn request(&self, line: &str, accept: &str, body: &str) -> String {
-        self.send(line, "application/cloudevents+json", accept, body)
-    }
-
-    /// Returns the answer from its status on.
-    fn send(&self, line: &str, media_type: &str, accept: &str, body: &str) -> String {
-        let (mut stream, mut answer) =
-            (TcpStream::connect(&self.url["http://".len()..]).unwrap(), String::new());
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        let head = format!("Host: localhost\r\nConnection: close\r\nContent-Type: {media_type}");
-        write!(
-            stream,
-            "{line} HTTP/1.1\r\n{head}\r\nAccept: {accept}\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        )
-        .unwrap();
-        stream.read_to_string(&mut answer).unwrap();
-        answer.split_off("HTTP/1.1 ".len())
-    }
-
-    fn get(&self, path: &str) -> String {
-        self.request(&format!("GET {path}"), "application/cloudevents-batch+json", "")
-    }
-}
-
-impl Site {
-    fn new(program: std::path::PathBuf) -> Self {
-        Self { servers: Servers::start(program, "always"), root: TempDir::new().unwrap() }
-    }
-
-    fn command(&self, line: &str) -> Command {
-        let mut command = strandline(&line.split_whitespace().collect::<Vec<_>>());
-        command
-            .current_dir(self.root.path())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        command
-    }
-
-    /// Returns the output, or the messages after a failure.
-    fn run(&self, line: &str, input: &str) -> Result<String, String> {
-        let mut child = self.command(line).spawn().unwrap();
-        let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
-        let Output { status, stdout, stderr } = child.wait_with_output().unwrap();
-        if status.success() {
-            Ok(String::from_utf8(stdout).unwrap())
-        } else {
-            Err(String::from_utf8(stderr).unwrap())
-        }
-    }
-
-    fn log(&self, node: &str) -> String {
-        fs::read_to_string(self.root.path().join(format!("{node}.log"))).unwrap()
-    }
-
-    fn serve(&self, node: &str, flags: &str) -> Result<Serving, String> {
-        self.serve_at("127.0.0.1:0", node, flags)
-    }
-
-    /// Starts a server without waiting for its URL.
-    fn spawn(&self, address: &str, node: &str, flags: &str) -> Serving {
-        let log = File::create(self.root.path().join(format!("{node}.log"))).unwrap();
-        let child =
-            self.command(&format!("serve {node} --listen {address} {flags}")).stderr(log).spawn().unwrap();
-        Serving { child, url: String::new() }
-    }
-
-    fn serve_at(&self, address: &str, node: &str, flags: &str) -> Result<Serving, String> {
-        self.listening(node, self.spawn(address, node, flags))
-    }
-
-    /// Waits until a server has its URL, or has ended.
-    fn listening(&self, node: &str, mut serving: Serving) -> Result<Serving, String> {
-        let line = BufReader::new(serving.child.stdout.take().unwrap())
-            .lines()
-            .next()
-            .map(Result::unwrap)
-            .unwrap_or_default();
-        serving.url = line.replace("listening on ", "");
-        if line.is_empty() { Err(self.log(node)) } else { Ok(serving) }
-    }
-
-    fn try_join(&self, node: &str, cluster: &str) -> Result<Serving, String> {
-        self.serve(node, &self.node_flags(node, cluster))
-    }
-
-    fn node_flags(&self, node: &str, cluster: &str) -> String {
-        let (servers, monitors) = (self.servers.addresses(), self.servers.monitors().join(","));
-        format!(
-            "--servers {servers} --monitors {monitors} --node {node} --cluster {cluster} --stream-size 16MiB"
-        )
-    }
-
-    fn join(&self, node: &str) -> Serving {
-        self.try_join(node, "bus").unwrap()
-    }
-
-    /// Starts a node, and waits until it logs this reason to wait.
-    fn start_waiting(&self, node: &str, reason: &str) -> Serving {
-        let mut waiting = self.spawn("127.0.0.1:0", node, &self.node_flags(node, "bus"));
-        wait_until("the node waits", || {
-            assert!(waiting.child.try_wait().unwrap().is_none(), "{}", self.log(node));
-            self.log(node).contains(reason)
-        });
-        waiting
-    }
-
-    fn take_over(&self, directory_and_flags: &str) -> Result<String, String> {
-        self.run(
-            &format!("cluster takeover {directory_and_flags} --servers {}", self.servers.addresses()),
-            "",
-        )
-    }
-
-    fn status(&self) -> Result<String, String> {
-        self.run(&format!("cluster status bus --servers {}", self.servers.addresses()), "")
-    }
-
-    fn publish(&self, node: &Serving, id: &str) -> Value {
-        self.run(&format!("pub {}", node.url), &(event(id) + "\n")).unwrap().parse::<Value>().unwrap()["last"]
-            .take()
-    }
-
-    /// Returns the ids of the events that `sub` receives.
-    fn receive(&self, node: &Serving, flags: &str) -> String {
-        let lines = self.run(&format!("sub {} {flags}", node.url), "").unwrap();
-        lines
-            .lines()
-            .map(|line| line.parse::<Value>().unwrap()["event"]["id"].as_str().unwrap().to_owned())
-            .collect()
-    }
-
-    /// Waits until a node has this many events, and returns their ids.
-    fn ids(&self, node: &Serving, count: usize) -> String {
-        self.receive(node, &format!("--after 0 --limit {count}"))
-    }
-
-    fn delete_stream(&self, name: &str) {
-        let (runtime, addresses) = (tokio::runtime::Runtime::new().unwrap(), self.servers.addresses());
-        // The servers ignore the request while they elect a leader.
-        wait_until("the stream is deleted", || {
-            runtime.block_on(async {
-                let client = async_nats::connect(addresses.split(',').next().unwrap()).await.unwrap();
-                jetstream::new(client)
-                    .delete_stream(name)
-                    .await
-                    .err()
-                    .is_none_or(|error| error.to_string().contains("not found"))
-            })
-        });
-    }
-
-    /// Opens the session of a node without the cluster.
-    fn session_alone(&self, node: &str) -> Result<ReplicatedSession<Echo>, ClusterOpenError> {
-        let directory = Directory::open(self.root.path().join(node)).unwrap();
-        Cluster::alone().unwrap().session(&directory, b"", SessionSettings::default())
-    }
-
-    fn join_session(&self, node: &str) -> Result<ReplicatedSession<Echo>, ClusterOpenError> {
-        let directory = Directory::open(self.root.path().join(node)).unwrap();
-        let settings = NatsSettings { monitors: self.servers.monitors(), ..NatsSettings::default() };
-        let cluster = connect(&self.servers.addresses(), connect_options(), ("echo", node), settings);
-        cluster.unwrap().session(&directory, b"", SessionSettings::default())
-    }
-
-    fn copy(&self, from: &str, to: &str) {
-        self.run(&format!("backup {from} --to {to}-copy"), "").unwrap();
-        self.run(&format!("restore {to}-copy --to {to}"), "").unwrap();
-    }
 }
 
 #[test]
@@ -237,20 +53,20 @@ fn an_existing_bus_joins_goes_back_to_one_machine_and_returns() {
     assert_eq!(site.publish(&b, "2"), 2);
     assert_eq!(site.receive(&a, "--durable old --after 0 --limit 1"), "1");
     drop(a);
-    let refusals = ["record a", "ack a old 2 --force", "subscriptions a --remove old"]
-        .map(|line| site.run(line, "7\n").err());
-    for refused in refusals.into_iter().chain([site.serve("a", "").err(), site.try_join("a", "typo").err()]) {
-        assert!(refused.as_ref().unwrap().contains("running (b)"), "{refused:?}");
-    }
+    assert_refused(site.record("a", "x"), "belongs to a node");
+    assert_refused(site.serve("a", ""), "belongs to a node");
     wait_until("the status reports a missing node", || {
-        site.status().is_err_and(|problems| problems.contains("--nodes"))
+        site.status().is_err_and(|problems| problems.contains("node a is missing"))
     });
-    assert!(b.get("/metrics").contains("strandline_cluster_nodes_missing 1"));
+    wait_until("node b misses node a", || b.get("/metrics").contains("strandline_cluster_nodes_missing 1"));
     drop(b);
 
-    site.run("subscriptions a --remove old", "").unwrap();
+    // These commands give out no numbers, so they need no takeover.
+    for line in ["ack a old 2 --force", "subscriptions a --remove old", "compact a --max-size 1GiB"] {
+        site.run(line, "").unwrap();
+    }
+    site.take_over("a").unwrap();
     let a = site.serve("a", "").unwrap();
-    wait_until("the node continues alone", || site.log("a").contains("continues alone from number 3"));
     assert_eq!(site.publish(&a, "3"), 3);
     assert_eq!(site.receive(&a, "--durable new --after 0 --limit 1"), "1");
     drop(a);
@@ -263,9 +79,11 @@ fn an_existing_bus_joins_goes_back_to_one_machine_and_returns() {
 #[test]
 fn the_events_of_a_node_with_another_history_are_saved() {
     let site = Site::new(need!(Nats));
-    site.publish(&site.join("a"), "1");
+    site.publish(&site.join_all(["a", "b"])[0], "1");
+    site.take_over("a").unwrap();
     assert_eq!(site.publish(&site.serve("a", "").unwrap(), "x"), 2);
-    site.run("record a", &(event("y") + "\n")).unwrap();
+    site.record("a", "y").unwrap();
+    site.take_over("b --force").unwrap();
     let b = site.join("b");
     assert_eq!(site.publish(&b, "2"), 2);
     assert!(site.try_join("a", "bus").err().unwrap().contains("First save the events"));
@@ -275,27 +93,28 @@ fn the_events_of_a_node_with_another_history_are_saved() {
     site.delete_stream("bus");
     assert!(site.try_join("d", "bus").err().unwrap().contains("First save the events"));
     assert!(site.try_join("a", "bus").err().unwrap().contains("First save the events"));
-    site.run("backup a --to saved", "").unwrap();
-    assert!(site.log("a").contains("ran alone from number 2"));
+    assert!(site.log("a").contains("event 2 in the journal differs"));
+    assert_refused(site.record("a", "z"), "belongs to a node");
+    assert_eq!(site.back_up("a", "saved"), 3);
     for line in site.run("export saved --after 1", "").unwrap().lines() {
         site.run(&format!("pub {}", b.url), &format!("{}\n", line.parse::<Value>().unwrap()["data"]))
             .unwrap();
     }
     site.copy("b", "c");
-    assert!(site.serve("c", "").err().unwrap().contains("running (b)"));
+    assert_refused(site.serve("c", ""), "is a copy");
     assert_eq!(site.receive(&site.join("c"), "--after 0 --limit 4"), "12xy");
 }
 
 #[test]
 fn a_subscriber_that_comes_from_a_lone_node_gets_the_events_of_the_cluster() {
     let site = Site::new(need!(Nats));
-    let a = site.join("a");
+    let [a, b] = site.join_all(["a", "b"]);
     site.publish(&a, "1");
     assert_eq!(site.receive(&a, "--durable billing --after 0 --limit 1"), "1");
     drop(a);
-    // With this file, the server would refuse events when the cluster returns.
+    // With this file, the server would need a takeover.
     fs::remove_file(site.root.path().join("a/cluster-membership")).unwrap();
-    let (alone, b) = (site.serve("a", "").unwrap(), site.join("b"));
+    let alone = site.serve("a", "").unwrap();
     for (node, id) in [(&alone, "x"), (&b, "2"), (&b, "3")] {
         site.publish(node, id);
     }
@@ -429,7 +248,8 @@ fn an_existing_session_joins_goes_back_to_one_machine_and_returns() {
     let [a, b] = ["a", "b"].map(|node| site.join_session(node).unwrap());
     assert_eq!([submit(&b), submit(&a)].map(|event| first.until(event)), [1, 2]);
     drop((a, b));
-    wait_until("the session opens alone", || site.session_alone("a").is_ok());
+    assert_refused(site.session_alone("a"), "belongs to a node");
+    site.take_over("a").unwrap();
     assert_eq!(first.until(submit(&site.session_alone("a").unwrap())), 3);
     let [a, b] = ["a", "b"].map(|node| site.join_session(node).unwrap());
     assert_eq!([submit(&b), submit(&a)].map(|event| first.until(event)), [4, 5]);
@@ -458,9 +278,10 @@ fn stopped_nodes_continue_after_a_deleted_stream_if_the_longest_takes_over() {
 fn a_node_that_has_dropped_its_new_events_returns_in_a_new_cluster() {
     let site = Site::new(need!(Nats));
     site.publish(&site.join("a"), "1");
+    site.take_over("a").unwrap();
     site.run("record a", &(event("2") + "\n" + &event("3") + "\n")).unwrap();
     EventBus::open(site.root.path().join("a")).unwrap().trim_to(Seq::new(3)).unwrap();
-    assert!(site.try_join("a", "bus").err().unwrap().contains("--cluster"));
+    assert_refused(site.try_join("a", "bus"), "this node cannot append it");
     let _a = site.try_join("a", "new").unwrap();
     site.copy("a", "b");
     let b = site.try_join("b", "new").unwrap();
@@ -471,15 +292,19 @@ fn a_node_that_has_dropped_its_new_events_returns_in_a_new_cluster() {
 #[test]
 fn a_session_that_ran_alone_does_not_take_over_a_new_stream() {
     let site = Site::new(need!(Nats));
-    let (alone, join) = (|| site.session_alone("a"), |node| site.join_session(node));
-    let first = submit(&join("a").unwrap());
-    let a = alone().unwrap();
+    let [a, b] = ["a", "b"].map(|node| site.join_session(node).unwrap());
+    let first = submit(&a);
+    drop((a, b));
+    site.take_over("a").unwrap();
+    let a = site.session_alone("a").unwrap();
     (0..9).for_each(|_| _ = submit(&a));
     drop(a);
-    let b = join("b").unwrap();
+
+    site.take_over("b --force").unwrap();
+    let b = site.join_session("b").unwrap();
     assert_eq!(first.until(submit(&b)), 1);
-    assert!(alone().err().unwrap().to_string().contains("running (b)"));
     site.delete_stream("echo");
-    assert!(join("a").err().unwrap().to_string().contains("First save the commands"));
+    assert_refused(site.join_session("a"), "First save the commands");
+    assert_refused(site.session_alone("a"), "belongs to a node");
     assert_eq!(first.until(submit(&b)), 2);
 }

@@ -4,14 +4,15 @@ use std::time::{Duration, Instant};
 
 use async_nats::jetstream::{self, stream::Config};
 use strandline::Seq;
-use strandline_cluster::core::{Checked, Condition, Health, Role, Status};
+use strandline_cluster::core::{Checked, Condition, Health, Membership, Registrar, Role, Status};
 use strandline_cluster::nats::{NatsSettings, connect_options, open};
+use strandline_core::base::Monotonic;
 use strandline_testkit::{PATIENCE, Servers, need};
 use tokio::sync::watch;
 
 use crate::strandline;
 
-/// Creates the stream `shop`, a node that reports the returned health, and a node that reports no health.
+/// Creates the stream `shop`, a node that reports the returned health, and a node that is always ready.
 async fn start(servers: &Servers) -> (jetstream::Context, watch::Sender<Health>) {
     let settings = NatsSettings { monitors: servers.monitors(), ..NatsSettings::default() };
     open(&servers.addresses(), connect_options(), "shop", &settings).await.unwrap();
@@ -22,9 +23,15 @@ async fn start(servers: &Servers) -> (jetstream::Context, watch::Sender<Health>)
         let (role, position, checked) = (Role::Peer, Seq::new(1), Checked::default());
         Status { node: node.into(), instance: 1, epoch: 0, role, position, journal_end: position, checked }
     };
+    let report = move |node: &str, mut health: Health| {
+        let membership = Membership::outside();
+        let registrar = Registrar::new(node, &membership, &membership.address, 1, 1);
+        registrar.report(Monotonic::default(), &status(node), &mut health)
+    };
     tokio::spawn(async move {
         loop {
-            let messages = [health.borrow().encode_after(&status("a\x1b")), status("old").encode()];
+            let messages =
+                [report("a\x1b", health.borrow().clone()), report("b", Health::new(Condition::Ready, ""))];
             for message in messages {
                 let _ = client.publish("shop.nodes", message).await;
             }
@@ -56,10 +63,7 @@ fn expect(servers: &Servers, flags: &[&str], code: i32, parts: &[&str]) {
 async fn the_trouble_of_nodes_and_servers_is_shown() {
     let mut servers = Servers::start(need!(Nats), "always");
     let (_, health) = start(&servers).await;
-    health.send_modify(|health| health.missing.push("old".into()));
-    expect(&servers, &[], 0, &["ready", "unknown"]);
-    health.send_modify(|health| health.missing.push("c".into()));
-    expect(&servers, &[], 1, &["node c is missing"]);
+    expect(&servers, &[], 0, &["ready", "roster: unknown"]);
     expect(&servers, &["--nodes", "2"], 0, &[]);
     expect(&servers, &["--nodes", "3"], 1, &["only 2 of 3 nodes"]);
     health.send_modify(|health| health.warning = Some("look".into()));

@@ -13,11 +13,6 @@ impl Site {
         self.serve_at(&port.address().to_string(), node, &flags)
     }
 
-    fn store_id(&self, directory: &str) -> String {
-        let report: Value = self.run(&format!("stat {directory} --json"), "").unwrap().parse().unwrap();
-        report["journals"][0]["store_id"].as_str().unwrap().into()
-    }
-
     fn open(&self, directory: &str) -> Result<EventStore, StoreError> {
         EventStore::open(self.root.path().join(directory))
     }
@@ -53,10 +48,10 @@ fn no_writer_uses_a_copy_beside_its_cluster_until_it_is_made_separate() {
     site.run("salvage b --to salvaged", "").unwrap();
 
     assert_refused(site.serve("b", ""), "--servers");
-    assert_refused(site.try_join("b", "bus"), "--cluster shop");
-    assert_refused(site.run("record b", "7\n"), "running (a)");
-    assert_refused(site.open("b"), "running (a)");
-    assert_refused(site.open("salvaged"), "running (a)");
+    drop(site.start_waiting("b", "belongs to the cluster `shop`"));
+    assert_refused(site.run("record b", "7\n"), "is a copy");
+    assert_refused(site.open("b"), "is a copy");
+    assert_refused(site.open("salvaged"), "is a copy");
     let raw = EventJournal::open(site.root.path().join("b")).unwrap();
     assert_eq!(raw.append(EventDraft::new("t", "/s", b"")), Err(AppendError::Draft(DraftError::LocalWrite)));
     drop(raw);
@@ -74,48 +69,31 @@ fn no_writer_uses_a_copy_beside_its_cluster_until_it_is_made_separate() {
     drop(a);
     let without_name = site.node_flags("a", "shop").replace("--cluster shop", "");
     assert_refused(site.serve("a", &without_name), "add `--cluster shop`");
-    wait_until("the copy opens", || site.open("b").is_ok());
+    assert_refused(site.open("b"), "is a copy");
+    site.take_over("b --force").unwrap();
     let recovered = site.open("b").unwrap().expecting(&site.store_id("a")).unwrap();
-    assert_eq!(sell(&recovered, "seat").unwrap(), 2);
-}
-
-#[test]
-fn a_directory_that_has_left_its_cluster_is_refused_when_the_cluster_returns() {
-    let site = Site::new(need!(Nats));
-    site.publish(&site.join("a"), "1");
-    site.copy("a", "b");
-    site.copy("a", "c");
-    let alone = site.serve("a", "").unwrap();
-    let program = site.open("c").unwrap();
-    assert!(alone.get("/readyz").starts_with("200"));
-    let _b = site.join("b");
-    wait_until("the lone server is not ready", || alone.get("/readyz").starts_with("503"));
-    assert!(alone.get("/readyz").contains("--servers"));
-    assert_refused(site.run(&format!("pub {}", alone.url), "7\n"), "belongs to a node");
-    assert_handle_refuses(&strandline_http::connect(&alone.url).unwrap(), "running (b)");
-    wait_until("the program is refused", || program.select(Query::tagged("any")).load().is_err());
-    assert_handle_refuses(&program, "running (b)");
-    drop(alone);
-    assert_refused(site.open("a"), "running (b)");
+    assert_eq!(sell(&recovered, "seat").unwrap(), 3);
 }
 
 #[test]
 fn a_new_name_neither_abandons_events_nor_frees_the_other_directories() {
-    let site = Site::new(need!(Nats));
+    let mut site = Site::new(need!(Nats));
     let a = site.join("a");
     site.publish(&a, "1");
     site.copy("a", "behind");
     site.publish(&a, "2");
     site.copy("a", "b");
     drop(a);
-    for _restart in 0..2 {
-        assert_refused(site.try_join("behind", "typo"), "the stream `bus` has events up to 2");
+    site.cluster = "new".into();
+    for node in ["behind", "behind", "a"] {
+        drop(site.start_waiting(node, "belongs to the cluster `bus`"));
     }
 
-    let _renamed = site.try_join("a", "new").unwrap();
-    assert_refused(site.try_join("b", "bus"), "--cluster new");
-    assert_refused(site.serve("b", ""), "--cluster new");
-    assert_refused(site.open("b"), "--cluster new");
+    site.take_over("a").unwrap();
+    let _renamed = site.join("a");
+    assert_refused(site.try_join("b", "bus"), "node `a` has taken over");
+    assert_refused(site.serve("b", ""), "is a copy");
+    assert_refused(site.open("b"), "is a copy");
     assert_eq!(site.publish(&site.try_join("b", "new").unwrap(), "3"), 3);
 }
 
@@ -132,7 +110,6 @@ fn a_handle_follows_its_store_into_a_cluster_and_back_but_into_no_second_cluster
 
     let a = site.node_at(&port, "a", "shop").unwrap();
     assert_eq!(sell(&store, "2").unwrap(), 2);
-    assert_refused(site.try_join("early", "bus"), "--cluster shop");
     site.copy("a", "older-release");
     site.remove_membership("older-release");
     drop(a);
@@ -141,13 +118,10 @@ fn a_handle_follows_its_store_into_a_cluster_and_back_but_into_no_second_cluster
     assert_handle_refuses(&store, "another cluster");
     drop(second);
     let copy = alone("older-release");
-    wait_until("the copy warns", || site.log("older-release").contains("comes from a node of a cluster"));
     assert_handle_refuses(&store, "not a node");
     drop(copy);
-    let third = site.try_join("older-release", "third").unwrap();
-    wait_until("the node warns", || site.log("older-release").contains("begins a new cluster"));
-    drop(third);
 
+    site.take_over("a").unwrap();
     let single = alone("a");
     assert_eq!(sell(&store, "3").unwrap(), 3);
     drop(single);
@@ -162,6 +136,7 @@ fn a_restore_to_a_point_before_the_stream_gets_the_advice_for_a_restore() {
     drop(site.join("a"));
     site.run("restore a --to earlier --until 1", "").unwrap();
     assert_refused(site.try_join("earlier", "bus"), "with a new name (`--cluster`)");
+    site.take_over("earlier --force").unwrap();
     site.try_join("earlier", "bus-2").unwrap();
 }
 
@@ -180,30 +155,25 @@ fn a_whole_cluster_is_restored_to_an_earlier_point_under_a_running_handle() {
     site.run("backup b --to backup", "").unwrap();
     drop(nodes);
 
-    for node in ["a2", "b2", "older-release"] {
+    for node in ["a2", "b2"] {
         site.run(&format!("restore backup --to {node} --until 1"), "").unwrap();
     }
     assert_refused(site.try_join("a2", "bus"), "restored with `--until` up to event 1");
-    site.remove_membership("older-release");
-    let caught_up = site.join("older-release");
-    wait_until("the node warns", || site.log("older-release").contains("gets the later events"));
-    drop(caught_up);
 
+    let taken = site.take_over("a2 --force").unwrap();
+    assert!(taken.contains("given up: the numbers from 2 to 2 in the stream"), "{taken}");
     let a = site.node_at(&port, "a2", "bus-2").unwrap();
     assert_refused(site.try_join("b", "bus-2"), "would bring the later events back");
-    assert_refused(site.try_join("b", "bus"), "--cluster bus-2");
+    assert_refused(site.try_join("b", "bus"), "has taken over");
     let b = site.try_join("b2", "bus-2").unwrap();
     assert_eq!(sell(&store, "faulty").unwrap(), 2);
     assert_eq!(site.publish(&b, "3"), 3);
     assert_eq!(site.store_id("b2"), id);
 
     drop((a, b));
-    assert_refused(site.try_join("a", "bus"), "has moved to the cluster `bus-2`");
-    site.delete_stream("bus");
-    assert_refused(site.try_join("a", "bus"), "has moved to the cluster `bus-2`");
+    assert_refused(site.try_join("a", "bus"), "has taken over");
     let _a = site.node_at(&port, "a2", "bus-2").unwrap();
     assert_eq!(sell(&store, "4").unwrap(), 4);
-    assert!(!site.log("a2").contains("has moved"));
 }
 
 #[test]

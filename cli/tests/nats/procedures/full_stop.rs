@@ -5,13 +5,6 @@ use strandline_testkit::ReservedPort;
 
 use super::*;
 
-impl Site {
-    fn wait_for_roster(&self, nodes: &str) {
-        let line = format!("roster: {nodes}; protected\n");
-        wait_until("the status shows the roster", || self.status().is_ok_and(|shown| shown.contains(&line)));
-    }
-}
-
 #[test]
 fn a_new_stream_waits_for_all_nodes_and_says_so() {
     let site = Site::new(need!(Nats));
@@ -105,6 +98,7 @@ fn an_old_directory_is_refused_after_a_restore_although_the_last_events_are_equa
     drop(old);
     site.delete_stream("bus");
 
+    site.take_over("restored --force").unwrap();
     let restored = site.serve("restored", &flags("restored")).unwrap();
     append(&restored, ["7", "3", "4"]);
     let last_events = |directory| site.run(&format!("export {directory} --after 2"), "").unwrap();
@@ -138,7 +132,6 @@ fn a_session_waits_for_all_nodes_and_is_taken_over() {
     assert_eq!(first.until(submit(&b)), 3);
     drop(b);
 
-    assert_refused(site.take_over("a"), "has not followed the stream");
     site.take_over("b").unwrap();
     assert_refused(site.join_session("a"), "node `b` has taken over");
     assert_eq!(first.until(submit(&site.session_alone("b").unwrap())), 4);

@@ -16,14 +16,6 @@ fn commands() -> Vec<String> {
     section.split("```").filter_map(|block| block.strip_prefix("sh\n")).map(Into::into).collect()
 }
 
-fn shell(site: &Site, script: &str) -> Output {
-    let programs = Path::new(env!("CARGO_BIN_EXE_strandline")).parent().unwrap();
-    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
-    let mut command = Command::new("sh");
-    command.args(["-c", script]).env("PATH", path).env("no_proxy", "*");
-    command.current_dir(&site.root).output().unwrap()
-}
-
 fn append(node: &Serving, id: u8, events: &Value) {
     let body = json!({ "append": { "id": format!("{id:032}"), "events": events } }).to_string();
     let mut stream = TcpStream::connect(&node.url["http://".len()..]).unwrap();
@@ -80,7 +72,9 @@ fn an_interrupted_and_repeated_rescue_stores_each_event_once_and_unchanged() {
     let first = site.join("bus");
     site.copy("bus", "b");
     drop(first);
+    site.take_over("bus").unwrap();
     run_alone(&site);
+    site.take_over("b --force").unwrap();
     let b = site.try_join("b", "bus --max-size none --token-file token").unwrap();
     append(&b, 9, &json!([{ "type": "sold", "source": "/shop" }]));
     send_repeated(&site, &b);
@@ -91,19 +85,19 @@ fn an_interrupted_and_repeated_rescue_stores_each_event_once_and_unchanged() {
 
     let [export, rescue] = commands().try_into().unwrap();
     let rescue = rescue.replace("http://b:7878", &b.url);
-    assert!(shell(&site, &export).status.success());
+    assert!(site.shell(&export).status.success());
     let saved = fs::read_to_string(site.root.path().join("saved.jsonl")).unwrap();
     // The first run ends inside the batch, and the second between two equal events.
     for (lines, code, stored) in [(5, 1, 1), (8, 0, 6), (9, 0, 7), (9, 0, 7)] {
         write("saved.jsonl", &saved.split_inclusive('\n').take(lines).collect::<String>());
-        let output = shell(&site, &rescue);
+        let output = site.shell(&rescue);
         assert_eq!(output.status.code(), Some(code), "{output:?}");
         assert_eq!(contents(&site, "b --after 43"), expected[..stored], "{output:?}");
     }
 
     // A refusal can name too low a number, so that the first saved events are those of the cluster.
-    write("saved.jsonl", &site.run("export saved --after 30", "").unwrap());
-    assert!(shell(&site, &rescue.replace(" 40 ", " 30 ")).status.success());
+    write("saved.jsonl", &site.run("export bus --after 30", "").unwrap());
+    assert!(site.shell(&rescue.replace(" 40 ", " 30 ")).status.success());
     assert_eq!(contents(&site, "b --after 43"), expected);
 }
 
@@ -122,7 +116,7 @@ fn a_rescue_does_not_bring_an_erased_payload_back() {
 
     write("saved.jsonl", &site.run("export old", "").unwrap());
     let rescue = commands()[1].replace("http://b:7878 40", &format!("{} 0", node.url));
-    let output = shell(&site, &rescue);
+    let output = site.shell(&rescue);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "event 4 is now 5\n", "{output:?}");
 }
 
@@ -140,7 +134,7 @@ fn a_rescue_leaves_out_a_notice_whose_numbers_belong_to_other_events() {
 
     write("saved.jsonl", &site.run("export old", "").unwrap());
     let rescue = commands()[1].replace("http://b:7878 40", &format!("{} 0", node.url));
-    let output = String::from_utf8(shell(&site, &rescue).stdout).unwrap();
+    let output = String::from_utf8(site.shell(&rescue).stdout).unwrap();
     assert!(output.contains("event 1 is erased") && output.contains("event 2 is the notice"), "{output}");
     assert_eq!(contents(&site, "bus --type strandline-erasure"), [""; 0]);
 }
@@ -188,7 +182,7 @@ fn a_named_follower_handles_each_rescued_event_once_and_skips_none_of_the_cluste
         order(&store, "pending");
         let script = commands()[1].replace("http://b:7878 40", &format!("{} 0", node.url));
         let rescue = || {
-            let output = shell(&site, &script);
+            let output = site.shell(&script);
             assert!(output.status.success(), "{output:?}");
             assert!(String::from_utf8_lossy(&output.stdout).contains("left out"), "{output:?}");
         };
