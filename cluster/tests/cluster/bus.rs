@@ -43,6 +43,17 @@ impl Nodes {
         Self { log: ModelLog::default(), network: MemoryNetwork::default(), directories }
     }
 
+    /// Returns stopped nodes that have run together, so that each one may start alone.
+    fn acquainted(count: usize) -> Self {
+        let nodes = Self::new(count);
+        drop(Vec::from_iter((0..count).map(|node| nodes.open(node))));
+        nodes
+    }
+
+    fn membership(&self, node: usize) -> std::path::PathBuf {
+        self.directories[node].path().join("cluster-membership")
+    }
+
     /// Opens a node, and waits until it is ready or has stopped. `Cluster::bus` waits only for a limited time.
     fn try_open(&self, node: usize) -> Result<ReplicatedBus, String> {
         self.try_open_on(self.log.clone(), node)
@@ -211,8 +222,8 @@ fn a_subscriber_continues_on_another_node() {
 #[test]
 fn a_node_that_was_away_gets_the_missing_events() {
     let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
-    drop(nodes.open(1));
     let a = nodes.open(0);
+    drop(nodes.open(1));
     // A ticket expires, so it must not wait behind thousands of others.
     for first in (0..5_000).step_by(250) {
         let tickets: Vec<_> = (first..first + 250).map(|id| publish(&a, &id.to_string())).collect();
@@ -316,6 +327,7 @@ fn a_node_that_ran_alone_shares_its_events_and_subscriptions() {
     (1..=3).for_each(|id| _ = runtime.block_on(publish(&a, &id.to_string())).unwrap());
     assert_eq!(events(&b, 3).len(), 3);
     drop((a, b));
+    nodes.take_over(0, false).unwrap();
     let alone = open_bus(nodes.directories[0].path());
     alone.publish(EventDraft::new("placed", "/shop", event("4").as_bytes())).unwrap();
     drop(alone.subscribe(SubscribeRequest::durable("new").after(0)).unwrap());

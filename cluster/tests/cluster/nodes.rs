@@ -123,6 +123,7 @@ fn a_node_whose_commands_were_replaced_is_refused() {
     let directories = ["a", "b"].map(|_| TempDir::new().unwrap());
     let clusters = ["a", "b"].map(|node| Cluster::new(node, log.clone(), network.clone()).unwrap());
     let a = open(&clusters[0], &directories[0]);
+    drop(open(&clusters[1], &directories[1]));
     for number in 1..=5 {
         a.submit_as("shop", number, b"buy").unwrap().wait().unwrap();
     }
@@ -155,6 +156,10 @@ fn a_node_finds_its_last_command_behind_many_elections_with_few_records() {
     let log = Counting(logs[0].clone(), Arc::default());
     let cluster = Cluster::new("a", log.clone(), MemoryNetwork::default()).unwrap();
     let other = Directory::open(directories[1].path()).unwrap();
+    let unfit = Cluster::new("a", logs[0].clone(), MemoryNetwork::default()).unwrap();
+    let refused = unfit.session::<Tally>(&other, b"", SessionSettings::default()).err().unwrap();
+    assert!(refused.to_string().starts_with("the stream belongs to another cluster"), "{refused}");
+    std::fs::remove_file(directories[1].path().join("cluster-membership")).unwrap();
     let refused = cluster.session::<Tally>(&other, b"", SessionSettings::default()).err().unwrap();
     assert!(refused.to_string().starts_with("command 1 in the journal differs"), "{refused}");
     assert!(log.1.load(Ordering::SeqCst) < 24, "{:?}", log.1);

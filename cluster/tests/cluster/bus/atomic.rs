@@ -121,6 +121,7 @@ fn batches_keep_their_boundaries_when_a_node_appends_them_again() {
     assert_eq!(runtime.block_on(publish(&a, "4")), Ok(Seq::new(4)));
     drop(a);
     nodes.log.lose_after(end);
+    nodes.take_over(0, false).unwrap();
     let alone = open_bus(nodes.directories[0].path());
     alone.events().append_atomic(&[EventDraft::new("t", "/s", b"alone"); 2]).unwrap();
     drop(alone);

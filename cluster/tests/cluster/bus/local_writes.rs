@@ -57,7 +57,7 @@ async fn a_node_refuses_local_writes_until_its_last_handle_is_dropped() {
 
 #[tokio::test]
 async fn a_node_that_has_stopped_still_refuses_local_writes() {
-    let nodes = Nodes::new(2);
+    let nodes = Nodes::acquainted(2);
     let older = nodes.open(0);
     let same_name = Cluster::new("node 0", nodes.log.clone(), nodes.network.clone()).unwrap();
     let _newer = same_name.bus(open_bus(nodes.directories[1].path())).unwrap();

@@ -85,6 +85,7 @@ async fn a_position_past_the_end_stays_refused_when_the_log_is_read_again() {
     // Node b has all events, but no subscriptions.
     copy_events(&a, nodes.directories[1].path());
     drop(a);
+    std::fs::copy(nodes.membership(0), nodes.membership(1)).unwrap();
     for node in [1, 0] {
         let bus = &nodes.open(node);
         assert_eq!(positions(bus).await, "billing=0 page=1");
@@ -103,6 +104,7 @@ async fn each_change_without_the_cluster_is_shared_once() {
     // A filter can change only while no event waits.
     create(&a, "filtered", 9).await;
     drop(a);
+    std::fs::remove_file(nodes.membership(0)).unwrap();
     let alone = nodes.alone(0);
     alone.force_acknowledge("acked", Seq::new(7)).unwrap();
     alone.subscribe(SubscribeRequest::durable("kept")).unwrap();
@@ -199,6 +201,7 @@ async fn a_node_that_cannot_continue_the_log_is_refused_before_it_serves() {
     for (payload, first, why) in [(1, 3, "was dropped"), (1 << 20, 1, "the log accepts")] {
         let nodes = Nodes::new(1);
         publish_all(&nodes.open(0), 1..=1).await;
+        nodes.take_over(0, false).unwrap();
         let alone = nodes.alone(0);
         for len in [1, payload] {
             alone.publish(EventDraft::new("t", "s", &vec![1; len])).unwrap();
@@ -214,7 +217,7 @@ async fn a_node_that_cannot_continue_the_log_is_refused_before_it_serves() {
 
 #[tokio::test]
 async fn a_node_is_refused_if_the_log_has_dropped_changes_that_it_missed() {
-    let nodes = Nodes::new(2);
+    let nodes = Nodes::acquainted(2);
     publish_all(&nodes.open(1), 1..=1).await;
     let a = nodes.open(0);
     for name in ["one", "two"] {
@@ -235,6 +238,7 @@ async fn a_killed_node_that_missed_nothing_reads_few_records() {
             a.force_acknowledge("billing", Seq::new(sequence)).await.unwrap();
         }
         nodes.copy(0, 1);
+        std::fs::copy(nodes.membership(0), nodes.membership(1)).unwrap();
         let log = Counting(nodes.log.clone(), Arc::default());
         let b = Cluster::new("b", log.clone(), nodes.network.clone()).unwrap().bus(nodes.alone(1)).unwrap();
         assert_eq!(positions(&b).await, format!("billing={acknowledged}"));
@@ -280,17 +284,14 @@ async fn a_subscriber_that_starts_over_does_so_on_all_nodes() {
 
 #[tokio::test]
 async fn a_node_that_has_dropped_its_other_events_is_refused() {
-    use strandline_cluster::core::{ClusterAddress, Membership};
-
-    let nodes = Nodes::new(2);
+    let nodes = Nodes::acquainted(2);
     publish_all(&nodes.open(0), 1..=1).await;
-    let alone = nodes.alone(0);
-    strandline::tools::write_membership(&**alone.disk(), &Membership::new(ClusterAddress::default()))
-        .unwrap();
-    let alone = Cluster::alone().unwrap().bus(alone).unwrap();
+    nodes.take_over(0, false).unwrap();
+    let alone = Cluster::alone().unwrap().bus(nodes.alone(0)).unwrap();
     publish(&alone, "other").await.unwrap();
     alone.local().trim_to(Seq::new(3)).unwrap();
     drop(alone);
+    nodes.take_over(1, true).unwrap();
     publish_all(&nodes.open(1), 2..=3).await;
     assert!(nodes.try_open(0).err().unwrap().starts_with("event 2 in the journal differs"));
 }
@@ -320,6 +321,7 @@ async fn a_reused_number_gets_a_gap_if_the_cluster_begins_with_a_restored_direct
         if is_new_cluster {
             nodes.log.delete();
         }
+        nodes.take_over(1, true).unwrap();
         let [b, c] = [1, 2].map(|node| nodes.open(node));
         publish_all(&b, 3..=6).await;
         // Neither a restart nor another log changes the verdict.
@@ -405,8 +407,9 @@ async fn the_gap_of_a_node_that_was_behind_alone_does_not_reach_the_others() {
 
 #[tokio::test]
 async fn a_refusal_names_the_first_event_that_differs() {
-    let nodes = Nodes::new(2);
+    let nodes = Nodes::acquainted(2);
     publish_all(&nodes.open(0), 1..=6).await;
+    std::fs::remove_file(nodes.membership(0)).unwrap();
     nodes.alone(0).publish_all([EventDraft::new("t", "s", b"alone"); 9]).unwrap();
     publish_all(&nodes.open(1), 7..=20).await;
     let refused = nodes.try_open(0).err().unwrap();
@@ -453,7 +456,8 @@ async fn a_node_that_is_too_small_for_an_event_names_its_limit() {
     use strandline::bus::{BusSettings, Retention};
 
     let nodes = Nodes::new(2);
-    nodes.open(0).publish(EventDraft::new("t", "s", &vec![1; 880_000])).unwrap().await.unwrap();
+    let a = nodes.open(0);
+    a.publish(EventDraft::new("t", "s", &vec![1; 880_000])).unwrap().await.unwrap();
     let retention = Retention { compact_above: 1 << 20, bytes_max: 1 << 20, ..Retention::default() };
     let directory = Directory::open(nodes.directories[1].path()).unwrap();
     let (small, _) = EventBus::open_with(&directory, BusSettings::with_retention(retention)).unwrap();

@@ -53,7 +53,8 @@ fn check_competition(open: impl Fn(usize) -> ReplicatedBus) {
     assert!(buses.iter().all(|bus| tags(bus, 15) == expected));
     drop(buses);
     // Node 0 compares its journal with the log, and node 3 begins with an empty one.
-    assert_eq!([0, 3].map(|node| tags(&open(node), 15)), [expected.clone(), expected]);
+    let buses = [0, 3].map(&open);
+    assert_eq!(buses.each_ref().map(|bus| tags(bus, 15)), [expected.clone(), expected]);
 }
 
 #[test]
@@ -89,6 +90,7 @@ fn events_from_before_the_cluster_from_a_lost_record_and_from_a_run_alone_keep_t
     runtime.block_on(a.publish_atomic(&["z a", "", "ö"].map(draft), None)).unwrap();
     drop(a);
     nodes.log.lose_after(end);
+    nodes.take_over(0, false).unwrap();
     append_alone("alone");
     let (a, b) = (nodes.open(0), nodes.open(1));
     runtime.block_on(Backend::publish(&a, &draft("a"), None).unwrap()).unwrap();
