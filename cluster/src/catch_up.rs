@@ -12,7 +12,7 @@ use strandline_core::directory::{Accepts, INPUT};
 
 use crate::ClusterOpenError;
 use crate::local::{about_commands, read_records};
-use crate::takeover::{read_log, store_prepared, unusable};
+use crate::takeover::{read_log, store, unusable};
 
 /// The journal `input` of a stopped session.
 struct Input(RecordJournal);
@@ -53,7 +53,7 @@ pub(crate) async fn catch_up_session(
     let input = Input(journal);
     let after = join_session(log, &input).await.map_err(about_commands)?;
     prepared.admit_session(log, &input).await.map_err(about_commands)?;
-    store_prepared(directory, prepared)?;
+    store(directory, prepared.membership())?;
 
     read_log(log, after.position, prepared, |position, record| input.record(position, &record)).await?;
     input.0.close().map_err(unusable)

@@ -10,7 +10,8 @@ use strandline::tools::{inspect_on, is_backup, manifest_of, read_any_membership,
 use strandline::{Directory, Disk, DraftError, EventFraming, RecordFraming, ScanOptions, Seq, random_seed};
 use strandline_core::base::Verify;
 use strandline_core::cluster::{
-    Claim, GivenUp, LogReader, LogUnavailable, PositionError, PreparedTakeover, Report, SharedLog, Takeover,
+    Claim, GivenUp, LogReader, LogUnavailable, Membership, PositionError, PreparedTakeover, Report,
+    SharedLog, Takeover,
 };
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
 use strandline_core::{Framing, JournalName};
@@ -83,7 +84,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
 
         let mut prepared = takeover.prepare(&log, label.as_ref()).await.map_err(refused)?;
         match (prepared.must_catch_up(), is_session) {
-            (false, _) => store_prepared(directory, &mut prepared),
+            (false, _) => store(directory, prepared.membership()),
             (true, true) => Box::pin(crate::catch_up::catch_up_session(&log, directory, &mut prepared)).await,
             (true, false) => Box::pin(self.catch_up_bus(directory, &mut prepared)).await,
         }
@@ -91,7 +92,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
 
         let end = end_of(directory, is_session)?;
         let Claim { membership, given_up } = prepared.close(&log, end).await.map_err(refused)?;
-        write_membership(&**directory.disk(), &membership).map_err(refused)?;
+        store(directory, &membership)?;
         Ok(TakenOver { end, has_closed_log: true, given_up })
     }
 
@@ -107,15 +108,12 @@ pub(crate) fn claim_lost_log(
 ) -> Result<TakenOver, ClusterOpenError> {
     let end = end_of(directory, takeover.is_session)?;
     let Claim { membership, given_up } = takeover.of_lost_log(end).map_err(refused)?;
-    write_membership(&**directory.disk(), &membership).map_err(refused)?;
+    store(directory, &membership)?;
     Ok(TakenOver { end, has_closed_log: false, given_up })
 }
 
-pub(crate) fn store_prepared(
-    directory: &Directory,
-    prepared: &mut PreparedTakeover,
-) -> Result<(), ClusterOpenError> {
-    write_membership(&**directory.disk(), prepared.membership()).map_err(refused)
+pub(crate) fn store(directory: &Directory, membership: &Membership) -> Result<(), ClusterOpenError> {
+    write_membership(&**directory.disk(), membership).map_err(refused)
 }
 
 /// Passes the records after `after` to `record`, up to the one that the takeover follows. `record` may block.

@@ -119,7 +119,9 @@ impl From<ReadError> for Failure {
 impl From<AppendError> for Failure {
     fn from(error: AppendError) -> Self {
         match error {
-            AppendError::Draft(DraftError::DefaultLimit | DraftError::Backup | DraftError::LocalWrite) => append_failure(error).into(),
+            AppendError::Draft(DraftError::DefaultLimit | DraftError::Backup | DraftError::LocalWrite) => {
+                append_failure(error).into()
+            }
             AppendError::Draft(_) => Kind::ValueError.with(format!("events: {error}")),
             AppendError::Conflict { .. } => Kind::Conflict.with(error),
             // The journal has stored nothing, so the caller repeats the append at the next owner.

@@ -17,7 +17,7 @@ use super::own::LocalBus;
 use super::recorder::{Clients, Recorder, Work};
 use crate::membership::refused;
 use crate::patient::Patient;
-use crate::takeover::{read_log, store_prepared, unusable};
+use crate::takeover::{read_log, store, unusable};
 use crate::vitals::Vitals;
 use crate::{Cluster, ClusterOpenError, Network};
 
@@ -37,7 +37,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             find_position(&log, &self.network, &bus, Err(LogUnavailable::empty())).await?;
         prepared.admit_bus(&log, &LocalBus(&bus)).await?;
         prepared.membership().lineage.identity = identity;
-        store_prepared(directory, prepared)?;
+        store(directory, prepared.membership())?;
 
         // The time stands still, so the member never decides to append.
         let now = Monotonic::default();

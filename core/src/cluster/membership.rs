@@ -37,24 +37,11 @@ impl ClusterAddress {
         let shares_server = self.servers.iter().any(|server| other.servers.contains(server));
         self.name == other.name && (shares_server || self.servers == other.servers)
     }
-
-    fn is_custom(&self) -> bool {
-        self.servers.is_empty()
-    }
-
-    /// Returns the flags with which `serve` starts a node of this cluster.
-    fn node_flags(&self) -> String {
-        let mut flags = format!("--servers {}", self.servers.join(","));
-        if self.monitors.iter().any(|monitor| !monitor.ends_with(":8222")) {
-            flags = format!("{flags} --monitors {}", self.monitors.join(","));
-        }
-        format!("{flags} --cluster {} --node NAME", self.name)
-    }
 }
 
 impl fmt::Display for ClusterAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_custom() {
+        if self.servers.is_empty() {
             return f.write_str("a cluster");
         }
         write!(f, "the cluster `{}` at {}", self.name.escape_debug(), self.servers.join(",").escape_debug())
@@ -131,12 +118,14 @@ impl Membership {
             return Ok(());
         }
         let address = &self.address;
-        if address.is_custom() {
+        if address.servers.is_empty() {
             return Err("the directory belongs to a node of a cluster, whose other nodes may have newer events; start it as a node. To write here without the cluster, stop all nodes, and call `Cluster::take_over`".into());
         }
 
         let takeover = format!("strandline cluster takeover {path}");
-        let flags = address.node_flags();
+        let servers =
+            format!("--servers {} --monitors {}", address.servers.join(","), address.monitors.join(","));
+        let flags = format!("{servers} --cluster {} --node NAME", address.name);
         let flags = flags.escape_debug();
         let separate =
             "For a separate store, such as one for staging, copy it with `strandline restore --separate`";

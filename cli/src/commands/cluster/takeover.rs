@@ -3,10 +3,17 @@
 use std::path::PathBuf;
 
 use clap::Args;
+#[cfg(feature = "nats")]
+use {
+    crate::input::directory::open_disk,
+    crate::outcome::{Failure, Outcome},
+    crate::output::terminal::printable,
+    std::io::{self, Write as _},
+    strandline::{Directory, tools::read_any_membership},
+    strandline_cluster::{TakenOver, nats::Force, nats::take_over},
+};
 
 use crate::commands::relay::NatsFlags;
-#[cfg(feature = "nats")]
-use crate::outcome::{Failure, Outcome};
 
 /// Make one directory the only one that can continue a stopped cluster.
 ///
@@ -36,12 +43,6 @@ pub(crate) struct Flags {
 
 #[cfg(feature = "nats")]
 pub(super) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    use strandline::Directory;
-    use strandline::tools::read_any_membership;
-    use strandline_cluster::nats::{Force, take_over};
-
-    use crate::input::directory::open_disk;
-
     let path = &flags.directory;
     let refused = |why: String| Failure::cannot_run(anyhow::anyhow!("{}: {why}", path.display()));
     // This comes first, because taking the lock would create a missing directory.
@@ -61,41 +62,24 @@ pub(super) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 }
 
 #[cfg(feature = "nats")]
-fn print(
-    path: &std::path::Path,
-    cluster: &str,
-    taken: &strandline_cluster::TakenOver,
-) -> std::io::Result<()> {
-    use std::io::Write as _;
-
-    use crate::output::terminal::printable;
-
-    let mut out = std::io::stdout();
+fn print(path: &std::path::Path, cluster: &str, taken: &TakenOver) -> io::Result<()> {
+    let mut out = io::stdout();
     let last = taken.end.previous();
     writeln!(out, "{} continues the cluster {} after number {last}", path.display(), printable(cluster))?;
-    match taken.has_closed_log {
-        true => writeln!(out, "the stream is closed, until you start this directory as a node again")?,
-        false => {
-            writeln!(out, "it can run alone, or begin a new stream as a node, without the missing ones")?
-        }
-    }
+    let next = match taken.has_closed_log {
+        true => "the stream is closed, until you start this directory as a node again",
+        false => "it can run alone, or begin a new stream as a node, without the missing ones",
+    };
+    writeln!(out, "{next}")?;
 
     let Some(given_up) = &taken.given_up else { return Ok(()) };
-    if given_up.log_end > taken.end {
-        writeln!(
-            out,
-            "given up: the numbers from {} to {} in the stream",
-            taken.end,
-            given_up.log_end.previous()
-        )?;
+    let logged = given_up.log_end.previous();
+    if logged > last {
+        writeln!(out, "given up: the numbers from {} to {logged} in the stream", taken.end)?;
     }
-    let nodes: Vec<_> = given_up.nodes.iter().map(|node| printable(node)).collect();
-    match nodes.is_empty() {
-        true => writeln!(out, "given up: any numbers after {last} that the cluster has acknowledged"),
-        false => writeln!(
-            out,
-            "given up: any numbers after {last} that only these nodes have: {}",
-            nodes.join(", ")
-        ),
-    }
+    let holders = match given_up.nodes.is_empty() {
+        true => "the cluster has acknowledged".into(),
+        false => format!("only these nodes have: {}", printable(&given_up.nodes.join(", "))),
+    };
+    writeln!(out, "given up: any numbers after {last} that {holders}")
 }

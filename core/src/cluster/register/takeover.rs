@@ -233,9 +233,7 @@ impl PreparedTakeover {
     /// Returns a [`JoinError`] if it has not, or the log does not answer.
     pub async fn admit_bus<L: SharedLog>(&mut self, log: &L, own: &impl OwnBus) -> Result<(), JoinError> {
         let admitted = self.candidate().compare_bus(log, &self.survey, own).await?;
-        admitted.check_floor()?;
-        self.follow(&admitted);
-        Ok(())
+        self.follow(&admitted)
     }
 
     /// Checks that a session has the past of the log.
@@ -248,9 +246,7 @@ impl PreparedTakeover {
         own: &impl OwnCommands,
     ) -> Result<(), JoinError> {
         let admitted = self.candidate().compare_session(log, &self.survey, own).await?;
-        admitted.check_floor()?;
-        self.follow(&admitted);
-        Ok(())
+        self.follow(&admitted)
     }
 
     fn candidate(&self) -> Candidate<'_> {
@@ -258,7 +254,8 @@ impl PreparedTakeover {
     }
 
     /// Takes the chain of the log, because the next events of the directory come from there.
-    fn follow(&mut self, admitted: &Admitted) {
+    fn follow(&mut self, admitted: &Admitted) -> Result<(), JoinError> {
+        admitted.check_floor()?;
         let is_member = self.own().is_member_of(&admitted.register, admitted.created);
         let Takeover { membership, node, .. } = &mut self.takeover;
         let own = &mut membership.stored_seat;
@@ -269,6 +266,7 @@ impl PreparedTakeover {
         }
         membership.left_at = Some(admitted.unshared.start).filter(|_| !admitted.unshared.is_empty());
         membership.is_outside = false;
+        Ok(())
     }
 
     /// Closes the log, if it still has the same end. `end` is the end of the journal.
