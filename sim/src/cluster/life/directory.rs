@@ -73,6 +73,11 @@ impl Directory {
         self.membership.is_outside && self.events.is_empty()
     }
 
+    /// Whether it has taken over, and has neither joined a log nor left for good since.
+    pub(super) fn has_permission(&self) -> bool {
+        self.membership.is_writable() && !self.membership.is_outside
+    }
+
     /// Whether its roster lists the seat of another directory.
     pub(super) fn lists(&self, other: &Self) -> bool {
         let seat = other.membership.stored_seat.seat();

@@ -85,8 +85,7 @@ impl World<'_> {
         _ = self.take_over(others[0], false)?;
         self.sell_alone(others[0])?;
 
-        let forced = self.force(&others)?;
-        self.run_until_ready(&[forced])?;
+        self.force(&others)?;
         self.storm(Storm { nodes: &others, ..STORM })?;
         self.revive(&others).map(drop)
     }
@@ -111,8 +110,7 @@ impl World<'_> {
         if is_cut {
             self.lose_log();
         }
-        self.start(node, self.home);
-        self.run_until_ready(&[node])?;
+        self.start_forced(node)?;
         self.run_for(15_000)?;
         self.storm(Storm { loses_log: false, ..STORM })
     }

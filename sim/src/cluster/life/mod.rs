@@ -41,9 +41,6 @@ const TICK: u64 = 100;
 const NODES: usize = 3;
 const ALL: [usize; NODES] = [0, 1, 2];
 
-/// The most by which the servers of a restored log misstate its creation, in microseconds.
-const SKEW_MAX: u64 = 1_000_000;
-
 /// A report on its way to the nodes of a site.
 struct Message {
     site: usize,
@@ -146,8 +143,8 @@ impl<'a> World<'a> {
                 process.hear(now, &message);
             }
         }
-        for skew in self.sites.iter_mut().filter_map(|site| site.skew.as_mut()) {
-            *skew = self.random.random_range(0..=SKEW_MAX);
+        for site in &mut self.sites {
+            site.vary_creation(&mut self.random, self.weather.is_stormy);
         }
         (0..NODES).try_for_each(|node| self.step(node))
     }

@@ -6,7 +6,7 @@ use strandline_core::Seq;
 use strandline_core::cluster::Registrar;
 
 use super::process::Process;
-use super::site::LogBackup;
+use super::site::{LogBackup, Skew};
 use super::{ALL, NODES, TICK, World, others_than};
 
 /// The time from the deletion of a log to the end of its restore, in milliseconds.
@@ -89,10 +89,13 @@ impl World<'_> {
     pub(super) fn restore_log(&mut self, backup: &LogBackup) -> Result<(), String> {
         let site = self.home;
         self.lose_log();
+        let began = self.micros();
         self.run_for(RESTORE_TAKES)?;
         self.note_log("is restored");
-        let created = self.micros();
-        self.sites[site].restore(backup, created);
+        let ended = self.micros();
+        let skew =
+            if self.random.random_bool(0.3) { Skew::Slow { began, is_shown: false } } else { Skew::Small(0) };
+        self.sites[site].restore(backup, ended, skew);
         Ok(())
     }
 
@@ -121,22 +124,15 @@ impl World<'_> {
         self.directories[node] = self.directories[source].copy(&self.directories[node].name);
     }
 
-    /// Whether a program without `--servers` writes into a directory of the cluster.
-    fn may_write(&mut self, node: usize) -> bool {
+    /// Whether the operator starts a program without `--servers` on this directory.
+    fn is_tried_alone(&self, node: usize) -> bool {
         let directory = &self.directories[node];
-        if self.processes[node].is_some() || directory.is_new() || directory.is_replaced {
-            return false;
-        }
-        let may_write = directory.membership.check_writable("DIR").is_ok();
-        if !may_write {
-            self.note(node, "may not write alone");
-        }
-        may_write
+        self.processes[node].is_none() && !directory.is_new() && !directory.is_replaced
     }
 
     /// Starts a directory without its cluster, and sells there unless it is refused.
     pub(super) fn sell_alone(&mut self, node: usize) -> Result<bool, String> {
-        if !self.may_write(node) {
+        if !self.is_tried_alone(node) || self.directories[node].membership.check_writable("DIR").is_err() {
             return Ok(false);
         }
         let are_long = self.random.random_bool(0.1);
@@ -154,7 +150,7 @@ impl World<'_> {
 
     /// Erases in a stopped directory unless that is refused. The cluster must never serve without the notice again.
     pub(super) fn erase(&mut self, node: usize) -> Result<bool, String> {
-        if self.is_session || !self.may_write(node) {
+        if self.is_session || !self.is_tried_alone(node) {
             return Ok(false);
         }
         let directory = &mut self.directories[node];

@@ -251,8 +251,7 @@ impl World<'_> {
 
     fn pause(&mut self, node: usize, process: &mut Process, reason: LogUnavailable) -> Result<(), Ended> {
         process.search_again();
-        let is_usual = reason.0 == LogUnavailable::empty().0;
-        if is_usual {
+        if reason.0 == LogUnavailable::empty().0 {
             return Ok(());
         }
         if process.waiting.as_ref().is_none_or(|last| last.0 != reason.0) {

@@ -1,10 +1,9 @@
 //! The documented steps that make a cluster ready again.
 
-use std::cmp::Reverse;
+use strandline_core::Seq;
 
 use super::directory::Refusal;
 use super::process::Phase;
-use super::takeover::Failure;
 use super::{ALL, TICK, Weather, World};
 
 /// The time in which a cluster must be ready once all its nodes run, in milliseconds.
@@ -42,16 +41,28 @@ impl World<'_> {
         }
 
         self.start_all(nodes)?;
-        let is_any_refused = nodes.iter().any(|node| self.directories[*node].refusal.is_some());
-        if self.first_ready().is_none() && self.sites[self.home].is_restored() && is_any_refused {
+        if self.first_ready().is_none() && self.must_delete_log(nodes) {
             self.lose_log();
             self.start_all(nodes)?;
         }
+        // The node that has begun this log has crashed before it joined. A node that is refused does not answer it.
+        let is_unserved = self.sites[self.home].log.end() == Seq::new(1);
+        self.has_lost_seat |= is_unserved && self.is_any_refused(nodes);
         if self.first_ready().is_none() && self.has_lost_seat {
             self.force(nodes)?;
             self.start_all(nodes)?;
         }
         self.first_ready().ok_or_else(|| format!("C13: no node is ready: {}", self.troubles(nodes)))
+    }
+
+    /// Whether a restored log refuses one of these nodes, or one of them has taken over.
+    fn must_delete_log(&self, nodes: &[usize]) -> bool {
+        let has_taken_over = nodes.iter().any(|node| self.directories[*node].has_permission());
+        self.sites[self.home].is_restored() && (has_taken_over || self.is_any_refused(nodes))
+    }
+
+    fn is_any_refused(&self, nodes: &[usize]) -> bool {
+        nodes.iter().any(|node| self.directories[*node].refusal.is_some())
     }
 
     /// Starts nodes. A closed log refuses those that come before the one that has closed it, so they start twice.
@@ -90,49 +101,64 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Continues with these directories by force, and returns the one that has taken over. That must give up none of their
-    /// events.
-    pub(super) fn force(&mut self, survivors: &[usize]) -> Result<usize, String> {
+    /// Continues with these directories by force. That must give up none of their events.
+    pub(super) fn force(&mut self, survivors: &[usize]) -> Result<(), String> {
         let kept = survivors.iter().map(|node| self.directories[*node].shared_with(&self.acknowledged)).max();
-        let forced = match self.force_on_log(survivors)? {
+        let forced = match self.force_among_running(survivors)? {
             Some(forced) => forced,
-            None => self.force_on_lost_log(survivors)?,
+            None => self.force_furthest(survivors)?,
         };
         if Some(self.acknowledged.len()) < kept {
             return Err("C12: a takeover by force gives up the events of a surviving node".into());
         }
-        self.start(forced, self.home);
-        Ok(forced)
+        self.start_forced(forced)
     }
 
-    /// Stops all nodes, and forces the takeover of the furthest directory. If that cannot catch up, deletes the log.
-    fn force_on_log(&mut self, survivors: &[usize]) -> Result<Option<usize>, String> {
-        if self.sites[self.home].is_lost() {
-            return Ok(None);
+    /// Starts a directory after a takeover by force. It may wait for the deletion of a restored log, or until a node with
+    /// other events is stopped.
+    pub(super) fn start_forced(&mut self, node: usize) -> Result<(), String> {
+        self.start(node, self.home);
+        self.settle(&[node])?;
+        if !self.is_ready(node) {
+            ALL.into_iter().for_each(|node| self.kill(node));
+            if self.must_delete_log(&[node]) {
+                self.lose_log();
+            }
+            self.start(node, self.home);
         }
-        ALL.into_iter().for_each(|node| self.kill(node));
-        let kept = |node: &usize| Reverse(self.directories[*node].shared_with(&self.acknowledged));
-        let furthest = survivors.iter().copied().min_by_key(kept).expect("a directory survives");
-        if self.take_over(furthest, true)?.is_ok() {
-            return Ok(Some(furthest));
-        }
-        self.lose_log();
-        Ok(None)
+        self.run_until_ready(&[node])
     }
 
-    /// Starts the survivors, and forces a takeover on the first one that accepts it.
-    fn force_on_lost_log(&mut self, survivors: &[usize]) -> Result<usize, String> {
-        let mut failures: Vec<Failure> = Vec::new();
-        for node in self.shuffled().into_iter().filter(|node| survivors.contains(node)) {
+    /// Starts the survivors, and forces a takeover on the first one that accepts it. The others must keep it from giving
+    /// up their events.
+    fn force_among_running(&mut self, survivors: &[usize]) -> Result<Option<usize>, String> {
+        for node in self.shuffled() {
+            // A directory with other servers would not ask these.
+            let is_at_home = self.directories[node].membership.address == self.sites[self.home].address;
+            if !survivors.contains(&node) || !is_at_home || !self.sites[self.home].is_lost() {
+                continue;
+            }
             survivors.iter().for_each(|survivor| self.start(*survivor, self.home));
             self.run_for(2_000)?;
             self.kill(node);
-            match self.take_over(node, true)? {
-                Ok(()) => return Ok(node),
-                Err(failure) => failures.push(failure),
+            if self.take_over(node, true)?.is_ok() {
+                return Ok(Some(node));
             }
         }
-        Err(format!("C13: no survivor may take over, not even by force: {failures:?}"))
+        Ok(None)
+    }
+
+    /// Stops all nodes, and forces the takeover of the furthest directory. If that cannot catch up, deletes the log.
+    fn force_furthest(&mut self, survivors: &[usize]) -> Result<usize, String> {
+        ALL.into_iter().for_each(|node| self.kill(node));
+        let kept = |node: &usize| self.directories[*node].shared_with(&self.acknowledged);
+        let furthest = survivors.iter().copied().max_by_key(kept).expect("a directory survives");
+        if self.take_over(furthest, true)?.is_err() {
+            self.lose_log();
+            self.take_over(furthest, true)?
+                .map_err(|failure| format!("C13: force is refused: {failure:?}"))?;
+        }
+        Ok(furthest)
     }
 
     fn first_ready(&self) -> Option<usize> {

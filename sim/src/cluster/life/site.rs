@@ -1,5 +1,7 @@
 //! The servers: a log, the time of its creation, and its label.
 
+use rand::Rng as _;
+use rand_chacha::ChaCha8Rng;
 use strandline_core::Seq;
 use strandline_core::cluster::{ClusterAddress, Label, LogRecord, checksum};
 
@@ -11,9 +13,18 @@ pub(super) struct Site {
     pub(super) log: ModelLog,
     /// `None` while there is no log, not even an empty one.
     pub(super) created: Option<u64>,
-    /// By how much the servers now misstate the creation, in microseconds. `None` unless the log was restored.
-    pub(super) skew: Option<u64>,
+    /// `None` unless the log was restored.
+    skew: Option<Skew>,
     label: Option<String>,
+}
+
+/// How the servers of a restored log misstate its creation.
+#[derive(Clone, Copy)]
+pub(super) enum Skew {
+    /// Each look shows a time that is up to a second later. The value is in microseconds.
+    Small(u64),
+    /// Some servers show the time at which the restore began, instead of its end.
+    Slow { began: u64, is_shown: bool },
 }
 
 /// The records and the label of a log.
@@ -49,11 +60,20 @@ impl Site {
         self.label = None;
     }
 
-    pub(super) fn restore(&mut self, backup: &LogBackup, created: u64) {
+    pub(super) fn restore(&mut self, backup: &LogBackup, created: u64, skew: Skew) {
         self.log.restore(&backup.log);
         self.created = Some(created);
-        self.skew = Some(0);
+        self.skew = Some(skew);
         self.label.clone_from(&backup.label);
+    }
+
+    /// Lets another server answer. After a slow restore, that happens only in a storm, and rarely.
+    pub(super) fn vary_creation(&mut self, random: &mut ChaCha8Rng, is_stormy: bool) {
+        match &mut self.skew {
+            Some(Skew::Small(micros)) => *micros = random.random_range(0..=1_000_000),
+            Some(Skew::Slow { is_shown, .. }) => *is_shown ^= is_stormy && random.random_bool(0.02),
+            None => {}
+        }
     }
 
     pub(super) fn backup(&self) -> LogBackup {
@@ -63,7 +83,11 @@ impl Site {
     }
 
     pub(super) fn label(&self) -> Option<Label> {
-        let created = self.created? + self.skew.unwrap_or_default();
+        let created = match self.skew {
+            Some(Skew::Small(micros)) => self.created? + micros,
+            Some(Skew::Slow { began, is_shown: true }) => began,
+            _ => self.created?,
+        };
         Some(Label::parse(created, self.label.as_deref()))
     }
 

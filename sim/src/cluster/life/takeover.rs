@@ -191,7 +191,7 @@ impl World<'_> {
         self.directories[node].is_outdated = false;
         for other in others_than(node) {
             self.directories[other].is_outdated = true;
-            if self.directories[other].membership.is_writable() && !self.directories[other].is_new() {
+            if self.directories[other].has_permission() {
                 self.give_copy(other, node);
             }
         }

@@ -188,6 +188,44 @@ fn a_directory_behind_the_trimmed_log_forces_a_takeover() {
 }
 
 #[test]
+fn the_node_that_begins_a_log_crashes_before_it_joins() {
+    assert_no_fork(|world| {
+        world.kill(1);
+        world.kill(2);
+        world.run_for(5_000)?;
+        world.blackout();
+        ALL.into_iter().for_each(|node| world.start(node, 0));
+        world.run_for(2_000)?;
+        let waiting = world.directories[0].clone();
+        while world.sites[0].is_lost() {
+            world.tick()?;
+        }
+        world.kill(0);
+        world.directories[0] = waiting;
+        world.heal()
+    });
+}
+
+#[test]
+fn a_directory_with_the_same_last_event_returns_after_force_on_a_restored_log() {
+    assert_no_fork(|world| {
+        world.stop_in_step()?;
+        let backup = world.back_up_log();
+        world.directories[2].events.extend(["ann".into(), "tour".into(), "tour".into()]);
+        world.restore_log(&backup)?;
+        world.sells = false;
+        world.force(&[0])?;
+        for event in ["bob", "tour", "tour"] {
+            world.directories[0].events.push(event.into());
+            world.run_for(500)?;
+        }
+        world.acknowledge(0)?;
+        world.sells = true;
+        world.heal()
+    });
+}
+
+#[test]
 fn no_episode_forks_or_blocks_the_cluster() {
     for seed in 0..10 {
         assert_eq!(run_life(seed, &mut Trace::silent()), Ok(()), "seed {seed}");
