@@ -15,13 +15,14 @@
 //! | C9 | at every moment, each journal has all events of an atomic batch next to each other, or none |
 //! | C10 | no condition passes on stale state; a conflict names an event that its node has, and never follows a retained copy of the batch; only dropped events leave a condition undecided |
 //! | C11 | every event has the tags that its publisher gave it, and each node finds it by them |
-//! | C12 | a directory that acknowledges has everything that was acknowledged before, unless the operator has given it up |
-//! | C13 | starting all nodes makes the cluster ready; force is needed only if a seat is lost, and a copy only for a directory that is behind or outdated |
+//! | C12 | a directory that acknowledges has everything that was acknowledged before, unless a takeover by force has given it up |
+//! | C13 | a refused takeover has closed nothing, and the documented steps make the cluster ready; force is needed only if a seat is lost or its node is refused, and a copy only for a directory that is behind or outdated |
 //!
 //! The replicas, the subscriptions, joining and health are the code that runs in production. The log is a
 //! model. It loses answers, appends records after their senders have given up, and gives stale answers. It
 //! can lose records that it had confirmed, or be deleted. An operator leaves, returns, and replaces or
-//! changes nodes. A third world, in `life/`, has full stops, copies, several logs and wrong flags.
+//! changes nodes. A third world, in `life/`, has full stops, copies, restored logs, wrong flags
+//! and takeovers.
 //!
 //! With an odd seed, most nodes drop old data, each at its own pace. A bus has its own limits of size and age. A
 //! session takes snapshots, trims their commands, and starts from the newest one.
