@@ -146,8 +146,9 @@ async fn next_record(reader: &mut impl LogReader) -> Result<(Seq, Bytes), LogUna
 
 fn cannot_catch_up(error: ClusterOpenError) -> ClusterOpenError {
     let advice = match error {
-        ClusterOpenError::Session(_) => "Correct that, and repeat this command",
-        ClusterOpenError::Position(PositionError::Unavailable(_)) => "Then repeat this command",
+        ClusterOpenError::Session(_) | ClusterOpenError::Position(PositionError::Unavailable(_)) => {
+            "Repeat this command"
+        }
         _ => {
             "Take over with another directory instead. If this is the last one, and you give up the events of the stream, delete it with `nats stream rm`, and repeat this command with `--force`"
         }

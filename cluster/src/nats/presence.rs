@@ -10,8 +10,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{NatsError, nodes_subject};
 
-/// The name of a connection that listens to the nodes without being one.
-pub(super) const OBSERVER: &str = "strandline observer";
 /// The time in which every node reports its state several times.
 const WATCHED_FOR: Duration = Duration::from_millis(700);
 

@@ -61,7 +61,7 @@ pub fn take_over(
 
     if force != Force::LostServers && (stored.is_outside || !stored.is_writable()) {
         return Err(refused(format!(
-            "{silence}. Start these servers, or pass their new addresses with `--servers`. Only if they and their stream are lost for good, and all nodes are stopped, add `--force --servers-lost`"
+            "{silence}. Start these servers, or, if the same stream has other addresses now, pass those with `--servers`. Only if they and their stream are lost for good, and all nodes are stopped, add `--force --servers-lost`"
         )));
     }
     // The error of a list is only that of one address.

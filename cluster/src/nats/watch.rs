@@ -8,7 +8,7 @@ use strandline_core::cluster::{LogRecord, Register, Report, Role, Status, closer
 use super::address::Addresses;
 use super::api::{ApiError, StreamApi, followers};
 use super::label::label_of;
-use super::presence::{OBSERVER, listen};
+use super::presence::listen;
 use super::{NatsError, checks, copies};
 
 /// The state of a cluster.
@@ -64,7 +64,7 @@ pub async fn inspect(servers: &str, options: ConnectOptions, name: &str) -> Resu
     let register = Register::merged(label.as_ref(), &nodes);
     if let Some(closer) = last_record.and_then(|record| closer_of(&record, &register)) {
         problems.push(format!(
-            "{closer} has taken over and closed the stream; to open it again, start that directory as a node"
+            "{closer} has taken over and closed the stream; to open it again, start that directory as a node. If the cluster has moved or gone back to one machine for good, delete the stream"
         ));
     }
     Ok(ClusterReport { nodes, end, stream: stream.ok(), servers, problems, register })
@@ -160,7 +160,7 @@ impl Observation {
 }
 
 async fn connect(servers: &str, options: ConnectOptions, name: &str) -> Result<StreamApi, NatsError> {
-    StreamApi::connect(&Addresses::parse(servers)?, options.name(OBSERVER), name).await
+    StreamApi::connect(&Addresses::parse(servers)?, options, name).await
 }
 
 async fn observe(api: &StreamApi) -> Result<Observation, NatsError> {

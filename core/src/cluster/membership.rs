@@ -132,13 +132,13 @@ impl Membership {
         let is_copy = self.left_at.is_some() && self.stored_seat.seat().is_none();
         Err(match self.lineage.restored_end {
             None if !is_copy => format!(
-                "the directory belongs to a node of {address}, whose other nodes may have newer events; connect to the addresses of the nodes instead, or start it as a node (`{flags}`). To write here without the cluster, stop all nodes, and run `{takeover}`"
+                "the directory belongs to a node of {address}, whose other nodes may have newer events; connect to the addresses of the nodes instead, or start it as a node (`{flags}`). To write here without the cluster, stop all nodes, and run `{takeover}` with their login"
             ),
             None => format!(
-                "the directory is a copy from {address}, which may have newer events; start it as a node (`{flags}`). {separate}. To let it replace the whole cluster, stop all nodes, and run `{takeover} --force`"
+                "the directory is a copy from {address}, which may have newer events; start it as a node (`{flags}`). {separate}. To let it replace the whole cluster, stop all nodes, and run `{takeover} --force` with their login"
             ),
             Some(_) => format!(
-                "the directory is a copy from {address}, and was restored with `--until`; to let it replace the whole cluster, stop all nodes, and run `{takeover} --force`. {separate}"
+                "the directory is a copy from {address}, and was restored with `--until`; to let it replace the whole cluster, stop all nodes, and run `{takeover} --force` with their login. {separate}"
             ),
         })
     }

@@ -34,7 +34,6 @@ pub struct Monitor {
     was_overtaken: bool,
     /// The last record that the node had read at the previous assessment.
     position: Seq,
-    is_log_empty: bool,
     others: Peers,
     /// The leader whose appends fail, with its condition and reason.
     failing_leader: Option<(Box<str>, Condition, Box<str>)>,
@@ -112,7 +111,6 @@ impl Pace {
 impl Monitor {
     /// Takes the result of [`SharedLog::state`](super::SharedLog::state).
     pub fn handle_state(&mut self, now: Monotonic, state: Result<LogState, LogUnavailable>) {
-        self.is_log_empty = state.as_ref().is_ok_and(|state| state.last == Seq::ZERO);
         match state {
             Ok(state) => {
                 self.state = Some(state);
@@ -211,7 +209,7 @@ impl Monitor {
             trouble
         } else if reads_late || records_late || !activity.is_joined {
             let why = self.unread.as_deref().unwrap_or("wait, or use another node");
-            let what = if self.is_log_empty {
+            let what = if last == Seq::ZERO {
                 "the node waits for the log"
             } else if own.position < last || !activity.is_joined {
                 "the node is reading the log"

@@ -73,6 +73,9 @@ fn print(path: &std::path::Path, cluster: &str, taken: &TakenOver) -> io::Result
     writeln!(out, "{next}")?;
 
     let Some(given_up) = &taken.given_up else { return Ok(()) };
+    if given_up.has_rival {
+        writeln!(out, "given up: the earlier takeover of another directory, which must never write again")?;
+    }
     let logged = given_up.log_end.previous();
     if logged > last {
         writeln!(out, "given up: the numbers from {} to {logged} in the stream", taken.end)?;

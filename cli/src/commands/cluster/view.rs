@@ -57,15 +57,6 @@ impl Roster {
         let nodes: BTreeSet<String> = view.register.seats().map(|seat| seat.name.into()).collect();
         Self { protected: !nodes.is_empty(), nodes }
     }
-
-    fn print(&self, out: &mut impl Write) -> io::Result<()> {
-        let nodes = printable(&Vec::from_iter(self.nodes.iter().cloned()).join(", "));
-        if self.protected {
-            writeln!(out, "roster: {nodes}; protected")
-        } else {
-            writeln!(out, "roster: unknown")
-        }
-    }
 }
 
 #[derive(Default, Serialize)]
@@ -116,9 +107,8 @@ impl StatusDocument {
         let listed = roster.nodes.iter().map(|name| Box::<str>::from(name.as_str()));
         let missing = listed.filter(|name| nodes.iter().all(|node| node.name != **name)).collect();
         let mut problems = problems(&nodes, &view.problems);
-        // Nodes that wait for an empty stream name the missing ones, with the right advice.
-        let is_empty = view.stream.as_ref().is_some_and(|info| info.state.last_sequence == 0);
-        if !is_empty || nodes.iter().all(|node| node.reason.is_none()) {
+        // If no node is ready, the others may wait for the missing ones, or one may have taken over. Both have their own advice.
+        if nodes.iter().any(|node| node.reason.is_none()) {
             problems.extend(absences(nodes.len(), &missing, expected));
         }
         Self { nodes, missing, roster, stream, problems }
@@ -154,7 +144,11 @@ impl StatusDocument {
         }
 
         self.print_stream(out)?;
-        self.roster.print(out)
+        let listed = printable(&Vec::from_iter(self.roster.nodes.iter().cloned()).join(", "));
+        match self.roster.protected {
+            true => writeln!(out, "roster: {listed}; protected"),
+            false => writeln!(out, "roster: unknown"),
+        }
     }
 
     fn print_stream(&self, out: &mut impl Write) -> io::Result<()> {
@@ -208,7 +202,7 @@ fn problems(nodes: &[Node], of_stream: &[String]) -> Vec<String> {
 fn absences(running: usize, missing: &BTreeSet<Box<str>>, expected: Option<usize>) -> Vec<String> {
     let describe = |name| {
         format!(
-            "node {name} is missing; start it, or replace it. To remove it from the roster, stop all nodes, and run `strandline cluster takeover DIR --force` on one of the others"
+            "node {name} is missing; start it, or replace it. If it is gone for good and you want fewer nodes, stop all nodes, and run `strandline cluster takeover DIR --force` on one of the others"
         )
     };
     let mut problems: Vec<_> = missing.iter().map(describe).collect();

@@ -157,7 +157,7 @@ impl RollCall<'_> {
                 other.name()
             ),
             false => format!(
-                "node `{}` must begin it, because that node has more data; keep it running, and check the nodes with `strandline cluster status`. To give up its events instead, keep it stopped, and restart this node",
+                "node `{}` must begin it, because that node has more data; keep it running, and check the nodes with `strandline cluster status`. If it waits too, stop all nodes, and take over with its directory. To give up its events instead, keep it stopped, and restart this node",
                 other.name()
             ),
         })

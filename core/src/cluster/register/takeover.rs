@@ -57,6 +57,8 @@ pub struct GivenUp {
     pub log_end: Seq,
     /// The nodes that may have later events. A copy knows none.
     pub nodes: Vec<Box<str>>,
+    /// Whether another directory had taken over, and so may still write.
+    pub has_rival: bool,
 }
 
 impl Takeover {
@@ -102,7 +104,8 @@ impl Takeover {
         let listed = roll_call.roster();
         let mut roster = listed.clone();
         roster.retire(|id| listed.find(id).is_some_and(|seat| !roll_call.has_answered(seat)));
-        let given_up = GivenUp { log_end: Seq::ZERO, nodes: roll_call.missing().into_iter().collect() };
+        let nodes = roll_call.missing().into_iter().collect();
+        let given_up = GivenUp { log_end: Seq::ZERO, nodes, has_rival: false };
         self.membership.stored_seat.register.roster = roster;
         Ok(self.claim(end, Some(given_up)))
     }
@@ -291,6 +294,7 @@ impl PreparedTakeover {
         }
 
         let Self { mut takeover, survey, may_lack } = self;
+        let has_rival = survey.closed_by().is_some_and(|closer| closer != seat);
         let own = &mut takeover.membership.stored_seat;
         // The directory becomes no member of a restored log, and so has to begin a new one.
         let created = survey.created.unwrap_or(UNLABELLED);
@@ -303,7 +307,7 @@ impl PreparedTakeover {
         if takeover.is_forced {
             own.register.roster.retire(|other| other != seat);
         }
-        let given_up = may_lack.then(|| GivenUp { log_end, nodes: nodes.into_iter().collect() });
+        let given_up = may_lack.then(|| GivenUp { log_end, nodes: nodes.into_iter().collect(), has_rival });
         Ok(takeover.claim(end, given_up))
     }
 }

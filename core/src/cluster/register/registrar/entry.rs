@@ -76,7 +76,7 @@ impl Registrar {
             (None, _) => format!("it is empty, and {obstacle}"),
             (Some(_), None) => format!("no running node can admit this directory, and {obstacle}"),
             (Some(_), Some(_)) => format!(
-                "it is not the stream that this directory has last served, and {obstacle}. If it refuses one of the other nodes, delete it with `nats stream rm`, and start all nodes"
+                "it is not the stream that this directory has last served, and {obstacle}. If one of the other nodes cannot join this stream, delete the stream with `nats stream rm`, and start all nodes"
             ),
         }))
     }
