@@ -16,7 +16,7 @@
 //! | C10 | no condition passes on stale state; a conflict names an event that its node has, and never follows a retained copy of the batch; only dropped events leave a condition undecided |
 //! | C11 | every event has the tags that its publisher gave it, and each node finds it by them |
 //! | C12 | a directory that acknowledges has everything that was acknowledged before, unless a takeover by force has given it up |
-//! | C13 | a refused takeover has closed nothing, and the documented steps make the cluster ready; force is needed only if a seat is lost or its node is refused, and a copy only for a directory that is behind or outdated |
+//! | C13 | a refused takeover has closed nothing, and the documented steps make the cluster ready; force is needed only if a seat is lost, and a copy only for a directory that is behind or outdated |
 //!
 //! The replicas, the subscriptions, joining and health are the code that runs in production. The log is a
 //! model. It loses answers, appends records after their senders have given up, and gives stale answers. It

@@ -29,7 +29,7 @@ impl World<'_> {
     }
 
     /// Ends the faults, starts these nodes, and returns one that is ready. A log may have to be deleted only if it was
-    /// restored, and force may be needed only if a seat is lost.
+    /// restored or never served, and force may be needed only if a seat is lost.
     pub(super) fn revive(&mut self, nodes: &[usize]) -> Result<usize, String> {
         self.weather = Weather::default();
         self.trace.line(&format!("{} ms: the faults end", self.messages.now));
@@ -45,9 +45,6 @@ impl World<'_> {
             self.lose_log();
             self.start_all(nodes)?;
         }
-        // The node that has begun this log has crashed before it joined. A node that is refused does not answer it.
-        let is_unserved = self.sites[self.home].log.end() == Seq::new(1);
-        self.has_lost_seat |= is_unserved && self.is_any_refused(nodes);
         if self.first_ready().is_none() && self.has_lost_seat {
             self.force(nodes)?;
             self.start_all(nodes)?;
@@ -55,14 +52,13 @@ impl World<'_> {
         self.first_ready().ok_or_else(|| format!("C13: no node is ready: {}", self.troubles(nodes)))
     }
 
-    /// Whether a restored log refuses one of these nodes, or one of them has taken over.
+    /// Whether a log that no node has served refuses one of these nodes, or one has taken over and finds a restored log.
     fn must_delete_log(&self, nodes: &[usize]) -> bool {
+        let site = &self.sites[self.home];
+        let is_any_refused = nodes.iter().any(|node| self.directories[*node].refusal.is_some());
         let has_taken_over = nodes.iter().any(|node| self.directories[*node].has_permission());
-        self.sites[self.home].is_restored() && (has_taken_over || self.is_any_refused(nodes))
-    }
-
-    fn is_any_refused(&self, nodes: &[usize]) -> bool {
-        nodes.iter().any(|node| self.directories[*node].refusal.is_some())
+        let is_only_begun = site.log.end() == Seq::new(1);
+        site.is_restored() && (has_taken_over || is_any_refused) || is_only_begun && is_any_refused
     }
 
     /// Starts nodes. A closed log refuses those that come before the one that has closed it, so they start twice.
@@ -133,9 +129,10 @@ impl World<'_> {
     /// up their events.
     fn force_among_running(&mut self, survivors: &[usize]) -> Result<Option<usize>, String> {
         for node in self.shuffled() {
-            // A directory with other servers would not ask these.
-            let is_at_home = self.directories[node].membership.address == self.sites[self.home].address;
-            if !survivors.contains(&node) || !is_at_home || !self.sites[self.home].is_lost() {
+            // The command looks for a log only under the name that the directory has stored.
+            let has_name =
+                self.directories[node].membership.address.name == self.sites[self.home].address.name;
+            if !survivors.contains(&node) || !has_name || !self.sites[self.home].is_lost() {
                 continue;
             }
             survivors.iter().for_each(|survivor| self.start(*survivor, self.home));

@@ -47,8 +47,9 @@ impl World<'_> {
     /// Runs the command on a stopped directory, with the servers of the cluster, and then with the stored ones.
     pub(super) fn take_over(&mut self, node: usize, is_forced: bool) -> Result<Result<(), Failure>, String> {
         self.note(node, if is_forced { "takes over by force" } else { "takes over" });
-        let Some((site, takeover)) = self.find_log(node, is_forced) else {
-            return Ok(Err(Failure::Refused("the directory belongs to no cluster".into())));
+        let (site, takeover) = match self.find_log(node, is_forced) {
+            Ok(found) => found,
+            Err(refusal) => return Ok(Err(Failure::Refused(refusal))),
         };
 
         let mut command = Command { node, site, is_forced, foreign_records: 0 };
@@ -66,30 +67,36 @@ impl World<'_> {
         Ok(Err(failure))
     }
 
-    fn find_log(&mut self, node: usize, is_forced: bool) -> Option<(usize, Takeover)> {
+    fn find_log(&mut self, node: usize, is_forced: bool) -> Result<(usize, Takeover), String> {
         let directory = &self.directories[node];
         let mut takeover = Takeover {
             membership: directory.membership.clone(),
             node: directory.name.as_str().into(),
             is_session: self.is_session,
             is_forced,
-            heard: Vec::new(),
+            heard: self.heard_at(self.home),
             random: self.random.random(),
         };
 
-        let stored = self.sites.iter().position(|site| site.address == takeover.membership.address)?;
+        let stored = self.sites.iter().position(|site| site.address == takeover.membership.address);
+        let stored = stored.ok_or("the directory belongs to no cluster")?;
         let home = &self.sites[self.home];
-        let label = home.label().filter(|_| !home.is_lost());
-        let has_name = home.address.name == takeover.membership.address.name;
-        let site = if has_name && !takeover.is_elsewhere(&home.address, label.as_ref()) {
-            self.home
-        } else {
-            stored
-        };
+        if home.address.name == takeover.membership.address.name {
+            let label = home.label().filter(|_| !home.is_lost());
+            if !takeover.is_elsewhere(&home.address, label.as_ref()) {
+                return Ok((self.home, takeover));
+            }
+            if home.is_lost() && is_forced {
+                takeover.clone().of_lost_log(directory.end())?;
+            }
+        }
+        takeover.heard = self.heard_at(stored);
+        Ok((stored, takeover))
+    }
 
+    fn heard_at(&self, site: usize) -> Vec<Report> {
         let running = self.processes.iter().flatten().filter(|it| it.site == site && !it.is_frozen);
-        takeover.heard = running.filter_map(|process| Report::decode(process.report.as_ref()?)).collect();
-        Some((site, takeover))
+        running.filter_map(|process| Report::decode(process.report.as_ref()?)).collect()
     }
 
     fn run_takeover(&mut self, command: &mut Command, takeover: Takeover) -> Result<Claim, Ended> {
