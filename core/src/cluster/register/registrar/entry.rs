@@ -140,6 +140,8 @@ impl Registrar {
         self.own.register = admitted.register_for(&self.own, &self.node);
         match is_member {
             true => admitted.created = admitted.created.and(admitted.created.max(self.own.served)),
+            // An earlier log makes it no member of this one, but still shows that the roster counts on this seat.
+            false if !needs_witness && is_later(created, self.own.served.unwrap_or(0)) => {}
             false => self.own.served = Some(0),
         }
         self.right = Right::None;
