@@ -226,6 +226,25 @@ fn a_directory_with_the_same_last_event_returns_after_force_on_a_restored_log() 
 }
 
 #[test]
+fn the_only_seat_crashes_while_it_joins_a_restored_log_that_is_then_lost() {
+    assert_no_fork(|world| {
+        world.stop_in_step()?;
+        world.lose_log();
+        world.force(&[0])?;
+        let backup = world.back_up_log();
+        world.run_for(5_000)?;
+        world.kill(0);
+        world.restore_log(&backup)?;
+        world.start(0, 0);
+        while world.processes[0].as_ref().is_some_and(|process| process.follows.is_none()) {
+            world.tick()?;
+        }
+        world.blackout();
+        world.heal()
+    });
+}
+
+#[test]
 fn no_episode_forks_or_blocks_the_cluster() {
     for seed in 0..10 {
         assert_eq!(run_life(seed, &mut Trace::silent()), Ok(()), "seed {seed}");
