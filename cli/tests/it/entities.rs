@@ -7,7 +7,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 use strandline::bus::EventBus;
-use strandline::core::cluster::{ClusterAddress, Membership};
+use strandline::core::cluster::{ClusterAddress, Membership, Takeover};
 use strandline::tools::write_membership;
 use strandline::{Config, Directory, EventJournal, EventStore, OwnedDraft, Query, States, StoreError};
 use strandline_testkit::ReservedPort;
@@ -65,7 +65,7 @@ fn a_served_directory_names_the_address_to_connect_to() {
 }
 
 #[test]
-fn the_directory_of_a_node_opens_as_a_store_only_after_it_has_left_its_cluster() {
+fn the_directory_of_a_node_opens_as_a_store_only_after_a_takeover() {
     let place = Place::new();
     let directory = Directory::open(&place.journal).unwrap();
     write_membership(&**directory.disk(), &Membership::new(ClusterAddress::default())).unwrap();
@@ -73,14 +73,24 @@ fn the_directory_of_a_node_opens_as_a_store_only_after_it_has_left_its_cluster()
     drop(directory);
     let refused = EventStore::open(&place.journal).unwrap_err();
     assert!(refused.to_string().contains("belongs to a node"), "{refused}");
-    // A command that stores nothing does not leave the cluster.
-    feed(program("record").arg(&place.journal), b"");
-    assert!(matches!(EventStore::open(&place.journal), Err(StoreError::Locked { .. })));
+    place.run("record", &[]).fails(2, &["belongs to a node"]);
     let bus = EventBus::open(&place.journal).unwrap();
     let refused = bus.publish(strandline::EventDraft::new("t", "/s", b"")).unwrap_err();
     assert!(refused.to_string().contains("belongs to a node"), "{refused}");
     drop(bus);
-    drop(serve(&place, ANY_PORT, &[]));
+    place.run("serve", &["--listen", ANY_PORT]).fails(2, &["belongs to a node"]);
+
+    let membership = Membership::new(ClusterAddress::default());
+    let takeover = Takeover {
+        membership,
+        node: "a".into(),
+        is_session: false,
+        is_forced: true,
+        heard: vec![],
+        random: 7,
+    };
+    let claim = takeover.of_lost_log(1.into()).unwrap();
+    write_membership(&**Directory::open(&place.journal).unwrap().disk(), &claim.membership).unwrap();
     store(&place, 1..=1, "t");
 }
 

@@ -15,7 +15,10 @@ fn says(place: &Place, flags: &[&str], words: &str) {
 
 /// Lets the directory look like that of a stopped node.
 pub(super) fn join_cluster(place: &Place) {
-    fs::write(place.path(Membership::FILE), Membership::new(ClusterAddress::default()).encode()).unwrap();
+    let mut address = ClusterAddress::default();
+    address.name = "bus".into();
+    address.servers = vec!["nats://127.0.0.1:1".into()];
+    fs::write(place.path(Membership::FILE), Membership::new(address).encode()).unwrap();
 }
 
 #[test]
