@@ -2,11 +2,14 @@
 
 use strandline::bus::EventBus;
 use strandline::maintenance::restore_directory;
-use strandline::{EventStore, Filter, Position, Query, StoreError};
+use strandline::{Directory, EventStore, Filter, Position, Query, StoreError};
+use strandline_cluster::Cluster;
+use strandline_sim::cluster::ModelLog;
 use tempfile::TempDir;
 
 use super::places::{Kind, Place};
 use super::{Balances, posting};
+use crate::engine::MemoryNetwork;
 
 /// Checks that each saved balance continues to `expected`, makes a deposit, and saves the new balance.
 fn continue_with(store: &EventStore, saved: &mut Vec<(i64, Position)>) {
@@ -53,6 +56,8 @@ fn numbers_tags_and_positions_survive_each_move() {
     }
     assert_eq!(cluster.handle().select(Filter::all()).limit(2).load().unwrap()[..], served[..]);
     drop(cluster);
+    let lost = Cluster::new("a", ModelLog::default(), MemoryNetwork::default()).unwrap();
+    lost.take_over(&Directory::open(path("a")).unwrap(), true).unwrap();
 
     let mut server = Place::empty(Kind::Server);
     server.add_server(EventBus::open(path("a")).unwrap());
