@@ -228,7 +228,7 @@ fn an_erasure_removes_a_torn_payload_whose_truncation_is_only_in_the_cache() {
 
 #[test]
 fn a_membership_that_is_stored_again_after_a_failed_sync_is_durable() {
-    let membership = Membership::new(ClusterAddress::default());
+    let membership = Membership::new(ClusterAddress::default()).upgraded(0.into());
     for call in [Call::Sync, Call::SyncDirectory] {
         let lab = ext4();
         lab.disk.plan_fault(call, 0, false, FAILURE);
