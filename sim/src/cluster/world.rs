@@ -339,6 +339,12 @@ impl<'a> World<'a> {
                 self.schedule.add(TICK, Event::Start(node));
                 Ok(())
             }
+            // The log can lose the records after a takeover. The node that has closed it then opens it again.
+            Err(JoinError::Refused(_)) if self.log.is_closed() => {
+                self.nodes[node].crash(usize::MAX);
+                self.schedule.add(500, Event::Start(node));
+                Ok(())
+            }
             Err(error @ JoinError::Differs(_)) => Err(format!("C3: {}: {error:?}", self.nodes[node].name)),
             Err(error) => Err(format!("C0: {error:?}")),
         }

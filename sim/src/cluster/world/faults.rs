@@ -39,11 +39,17 @@ impl World<'_> {
                 self.schedule.add(for_ms, Event::LogFresh);
             }
             Fault::Operator(operation, node) => self.operate(operation, node),
-            Fault::TrimLog => {
-                let end = self.log.end().get();
-                self.log.trim(Seq::new(self.random.random_range(0..=end)));
-            }
+            Fault::TrimLog => self.trim_log(),
         }
+    }
+
+    /// Trims the log, but keeps the commands that no journal has yet. No node could continue without them.
+    fn trim_log(&mut self) {
+        let drawn = self.random.random_range(0..=self.log.end().get());
+        let durable_end = self.nodes.iter().map(Node::durable_end).max();
+        let is_recorded = |position: &Seq| self.end_after(*position) <= durable_end;
+        let first = (0..=drawn).rev().map(Seq::new).find(is_recorded);
+        self.log.trim(first.unwrap_or_default());
     }
 
     fn kill(&mut self, node: usize, for_ms: u64) {
@@ -56,7 +62,11 @@ impl World<'_> {
 
     /// Returns the number after the last command in the log.
     fn log_end(&self) -> Option<Seq> {
-        Some(LogRecord::decode(&self.log.get(self.log.end())?.1).ok()?.next_number())
+        self.end_after(self.log.end())
+    }
+
+    fn end_after(&self, position: Seq) -> Option<Seq> {
+        Some(LogRecord::decode(&self.log.get(position)?.1).ok()?.next_number())
     }
 
     /// Whether the log may lose records now. The node with the longest journal must be there to append them
