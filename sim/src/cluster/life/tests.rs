@@ -245,6 +245,24 @@ fn the_only_seat_crashes_while_it_joins_a_restored_log_that_is_then_lost() {
 }
 
 #[test]
+fn all_members_die_before_they_store_the_seat_of_a_newcomer() {
+    assert_no_fork(|world| {
+        let old = world.directories[2].clone();
+        world.give_copy(2, 0);
+        world.start(2, 0);
+        while world.processes[2].as_ref().is_some_and(|process| process.follows.is_none()) {
+            world.tick()?;
+        }
+        world.kill(0);
+        world.kill(1);
+        world.run_for(10_000)?;
+        world.blackout();
+        world.directories[2] = old;
+        world.heal()
+    });
+}
+
+#[test]
 fn no_episode_forks_or_blocks_the_cluster() {
     for seed in 0..10 {
         assert_eq!(run_life(seed, &mut Trace::silent()), Ok(()), "seed {seed}");
