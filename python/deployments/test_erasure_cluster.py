@@ -11,6 +11,7 @@ import shlex
 import shutil
 import socket
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -161,6 +162,14 @@ def readdress(directory, nats):
     file.write_bytes(changed + crc32c(changed).to_bytes(4, "little"))
 
 
+def note_served(directory):
+    """Lets a directory of 0.7.0 take the loaded stream for the one that it has served, by adding the message Served."""
+    file = directory / "cluster-membership"
+    header = bytes.fromhex("08001700871c0000")
+    changed = file.read_bytes()[:-4] + header + (time.time_ns() // 1_000).to_bytes(8, "little")
+    file.write_bytes(changed + crc32c(changed).to_bytes(4, "little"))
+
+
 @pytest.mark.parametrize(("release", "has_roster"), [("328475e2", False), ("d448f9c3", True)])
 def test_nodes_continue_on_the_stream_of_a_released_erasure(nats, tmp_path, release, has_roster):
     pinned = DATA / release
@@ -176,9 +185,9 @@ def test_nodes_continue_on_the_stream_of_a_released_erasure(nats, tmp_path, rele
     for directory in served.directories:
         readdress(directory, nats)
     if has_roster:
-        # The stream counts as restored, and the release has not kept the directory of the third seat.
+        # The release has not kept the directory of the third seat, for which a restored stream would wait.
         assert "add `--force`" in shell('strandline cluster takeover "$DATA"', 2, DATA=first)
-        shell('strandline cluster takeover "$DATA" --force', DATA=first)
+        note_served(first)
 
     with served:
         with strandline.open(served.addresses[0], timeout=LONG, store_id=store_id) as journal:
