@@ -33,6 +33,7 @@ fn check_outage(begin: fn(&mut Servers), end: fn(&mut Servers)) {
     let address = runtime.block_on(listen(node.clone()));
     let readiness = || request(address, "GET /readyz", "");
     wait_until("the node is ready", || readiness().starts_with("200"));
+    runtime.block_on(await_label(&servers, &node));
 
     begin(&mut servers);
     wait_until("the node is cut off", || readiness().contains(CUT_OFF));
@@ -59,6 +60,17 @@ fn join(servers: &Servers, path: &Path) -> ReplicatedBus {
     let cluster = connect(&servers.addresses(), connect_options(), ("bus", "a"), settings).unwrap();
     let (bus, _) = EventBus::open_with(&Directory::open(path).unwrap(), BusSettings::keep_all()).unwrap();
     cluster.bus(bus).unwrap()
+}
+
+/// Waits until the server has stored the metadata of the node. A single server that is killed meanwhile can lose the stream.
+async fn await_label(servers: &Servers, node: &ReplicatedBus) {
+    let context = jetstream::new(async_nats::connect(servers.addresses()).await.unwrap());
+    let key = strandline_core::cluster::Label::KEY;
+    while !context.get_stream("bus").await.unwrap().cached_info().config.metadata.contains_key(key) {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    // This append follows the write of the settings.
+    strandline_http::Backend::confirm(node, Seq::LAST).await.unwrap();
 }
 
 async fn listen(node: ReplicatedBus) -> SocketAddr {
