@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use serde_json::json;
 use strandline::Seq;
-use strandline_cluster::core::{Checked, Condition, LogRecord, Role, SharedLog as _, Status};
+use strandline_cluster::core::{
+    Checked, Condition, Health, LogRecord, Membership, Registrar, Role, SharedLog as _, Status,
+};
 use strandline_cluster::nats::{self, connect_options};
+use strandline_core::base::Monotonic;
 use strandline_testkit::{need, wait_until};
 use tempfile::TempDir;
 
@@ -29,9 +32,12 @@ async fn a_full_stream_is_trimmed_only_as_far_as_the_nodes_have_recorded_it() {
     for (role, first) in [(Role::Peer, 4), (Role::Follower, 5)] {
         let (position, journal_end, checked) = (it.last.number, Seq::new(5), Checked::default());
         let status = Status { node: "a".into(), instance: 1, epoch: 1, role, position, journal_end, checked };
+        let membership = Membership::outside();
+        let registrar = Registrar::new("a", &membership, &membership.address, 1, 1);
+        let report = registrar.report(Monotonic::default(), &status, &mut Health::new(Condition::Ready, ""));
         let client = it.client.clone();
         let node = tokio::spawn(async move {
-            while client.publish("orders.nodes", status.encode()).await.is_ok() {
+            while client.publish("orders.nodes", report.clone()).await.is_ok() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         });
