@@ -1,6 +1,8 @@
 //! Reaches each refusal and each wait of a cluster, and follows its message literally.
 //!
-//! Each step has a cluster of its own, and the steps of a test share the servers.
+//! Each step has its own cluster, and the steps of a test share the servers.
+
+use futures_util::StreamExt as _;
 
 use super::*;
 
@@ -493,4 +495,91 @@ fn lose_servers(site: &mut Site) {
     site.follow(&refusal, "strandline cluster leave", "");
     site.erase("b", 1);
     site.assert_writable("b", "2");
+}
+
+#[test]
+fn of_a_roll_call_with_an_obstacle() {
+    walk(Site::new(need!(Nats)), &[miss_the_loss, let_further_node_begin]);
+}
+
+/// The test repeats the last report of a node, as if that node still served the deleted stream.
+fn miss_the_loss(site: &mut Site) {
+    let [a, b] = site.join_all(["a", "b"]);
+    site.publish(&b, "1");
+    site.ids(&a, 1);
+    drop(b);
+    let subject = format!("{}.nodes", site.cluster);
+    let report = site.with_client(async |client| {
+        let mut reports = client.subscribe(subject.clone()).await.unwrap();
+        reports.next().await.unwrap().payload
+    });
+    drop(a);
+    site.delete_stream(&site.cluster);
+
+    let b = site.start("b");
+    wait_until("node b is told to wait for node a", || {
+        site.with_client(async |client| {
+            client.publish(subject.clone(), report.clone()).await.unwrap();
+            client.flush().await.unwrap();
+        });
+        site.log("b").contains("node `a` has not noticed that yet; wait, or restart it")
+    });
+    let _a = site.join("a");
+    site.assert_continues(&site.listening("b", b).unwrap(), "1");
+}
+
+fn let_further_node_begin(site: &mut Site) {
+    let [a, b, c] = ["a", "b", "c"].map(|node| site.join(node));
+    site.publish(&a, "1");
+    drop(a);
+    site.publish(&b, "2");
+    drop((b, c));
+    site.delete_stream(&site.cluster);
+    site.take_over("a --force").unwrap();
+
+    let b = site.start_waiting("b", "the missing node");
+    let (a, wait) = site.wait_of("a", "node `b` must begin it");
+    assert_advises(&wait, "If it waits too, stop all nodes, and take over with its directory");
+    drop((a, b));
+    site.repeat_with_flags(&site.take_over("b").unwrap_err(), "b");
+    let _b = site.join("b");
+    site.assert_continues(&site.join("a"), "12");
+}
+
+#[test]
+fn of_a_write_that_has_failed() {
+    walk(Site::new(need!(Nats)), &[refuse_closing_record, corrupt_membership]);
+}
+
+fn refuse_closing_record(site: &mut Site) {
+    site.stop_with_a_behind();
+    let config = site.stream_info()["config"].take();
+    let mut refusing = config.clone();
+    refusing["max_msg_size"] = 1.into();
+    site.ask_stream("UPDATE", &refusing);
+
+    let refusal = site.take_over("a").unwrap_err();
+    assert_advises(&refusal, "check that all nodes are stopped, and repeat this command");
+    assert_refused(site.record("a", "x"), "belongs to a node");
+    site.ask_stream("UPDATE", &config);
+    site.take_over("a").unwrap();
+    site.assert_writable("a", "12");
+}
+
+fn corrupt_membership(site: &mut Site) {
+    site.stop_with_a_behind();
+    let file = |node: &str| site.path(node).join("cluster-membership");
+    fs::write(file("a"), "garbage").unwrap();
+    assert_refused(site.record("a", "x"), "the file is corrupt");
+    assert_refused(site.take_over("a --force"), "the file is corrupt");
+    let b = site.join("b");
+    site.follow_copy(&site.refusal_of("a"), "b", "a");
+    site.assert_continues(&site.join("a"), "12");
+
+    drop(b);
+    site.delete_stream(&site.cluster);
+    fs::write(file("a"), "garbage").unwrap();
+    assert_advises(&site.refusal_of("a"), "If no other node or stream is left, delete the file instead");
+    fs::remove_file(file("a")).unwrap();
+    site.assert_writable("a", "12+");
 }
