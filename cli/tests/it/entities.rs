@@ -7,11 +7,12 @@ use std::thread;
 
 use serde_json::{Value, json};
 use strandline::bus::EventBus;
-use strandline::core::cluster::{ClusterAddress, Membership, Takeover};
+use strandline::core::cluster::{ClusterAddress, Membership};
 use strandline::tools::write_membership;
 use strandline::{Config, Directory, EventJournal, EventStore, OwnedDraft, Query, States, StoreError};
 use strandline_testkit::ReservedPort;
 
+use crate::forced_takeover::force_takeover;
 use crate::http::serve;
 use crate::program::{Place, Ran, Running, feed, program};
 
@@ -80,17 +81,7 @@ fn the_directory_of_a_node_opens_as_a_store_only_after_a_takeover() {
     drop(bus);
     place.run("serve", &["--listen", ANY_PORT]).fails(2, &["belongs to a node"]);
 
-    let membership = Membership::new(ClusterAddress::default());
-    let takeover = Takeover {
-        membership,
-        node: "a".into(),
-        is_session: false,
-        is_forced: true,
-        heard: vec![],
-        random: 7,
-    };
-    let claim = takeover.of_lost_log(1.into()).unwrap();
-    write_membership(&**Directory::open(&place.journal).unwrap().disk(), &claim.membership).unwrap();
+    force_takeover(place.journal.as_ref(), Membership::new(ClusterAddress::default()), 1.into());
     store(&place, 1..=1, "t");
 }
 

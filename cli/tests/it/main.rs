@@ -20,6 +20,7 @@ mod echo; // An engine for tests that need a session.
 mod entities; // The command `sub --tag`.
 mod erasure; // The command `erase`.
 mod followers; // Named followers: the command `followers`, and `compact` and `import` for them.
+mod forced_takeover; // A takeover without servers, for tests that need its permission.
 mod forms; // The forms of input, files as arguments, and the advice to continue.
 mod hostile; // A server under attack: its memory stays small, and other clients are served.
 mod http; // A bus over HTTP: `serve`, `pub` and `sub`.

@@ -66,7 +66,9 @@ fn join(servers: &Servers, path: &Path) -> ReplicatedBus {
 async fn await_label(servers: &Servers, node: &ReplicatedBus) {
     let context = jetstream::new(async_nats::connect(servers.addresses()).await.unwrap());
     let key = strandline_core::cluster::Label::KEY;
+    let deadline = Instant::now() + PATIENCE;
     while !context.get_stream("bus").await.unwrap().cached_info().config.metadata.contains_key(key) {
+        assert!(Instant::now() < deadline, "the node has not stored the label");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     // This append follows the write of the settings.

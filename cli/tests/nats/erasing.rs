@@ -4,14 +4,14 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 
 use serde_json::{Value, json};
-use strandline::tools::write_membership;
-use strandline::{Directory, Seq};
-use strandline_core::cluster::{ClusterAddress, Label, Membership, Takeover};
+use strandline::Seq;
+use strandline_core::cluster::{ClusterAddress, Label, Membership};
 use strandline_core::remote::{StoreHost, StoreIdentity};
 use strandline_testkit::{Servers, need};
 use tempfile::TempDir;
 
 use crate::flags::{directory, expect};
+use crate::forced_takeover::force_takeover;
 use crate::relaying::api;
 
 const ERASE: &str = "erase bus --event 1 --yes";
@@ -30,16 +30,7 @@ fn node_and_copy(monitors: Vec<String>) -> TempDir {
     membership.address.servers = vec!["nats://nats.invalid:4222".into()];
     membership.address.monitors = monitors;
     membership.lineage.identity = Some(identity(7));
-    let takeover = Takeover {
-        membership,
-        node: "a".into(),
-        is_session: false,
-        is_forced: true,
-        heard: vec![],
-        random: 1,
-    };
-    let claim = takeover.of_lost_log(Seq::new(2)).unwrap();
-    write_membership(&**Directory::open(root.path().join("bus")).unwrap().disk(), &claim.membership).unwrap();
+    force_takeover(&root.path().join("bus"), membership, Seq::new(2));
     expect(&root, "restore bus --to copy", 0, "");
     root
 }

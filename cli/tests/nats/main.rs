@@ -9,6 +9,8 @@ mod echo;
 mod erasing;
 mod flags;
 mod followers;
+#[path = "../it/forced_takeover.rs"]
+mod forced_takeover;
 mod procedures;
 mod relaying;
 mod status;
