@@ -1,4 +1,4 @@
-//! Gives a session that takes over the commands that it lacks. Its engine executes them when it is next opened.
+//! Records the commands that a session lacks when it takes over. Its engine executes them when it is next opened.
 
 use std::iter::once;
 

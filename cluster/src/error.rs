@@ -79,6 +79,10 @@ pub enum ClusterOpenError {
     },
 }
 
+pub(crate) fn refused(why: String) -> ClusterOpenError {
+    ClusterOpenError::Membership(why.into())
+}
+
 impl From<JoinError> for ClusterOpenError {
     fn from(error: JoinError) -> Self {
         match error {

@@ -53,7 +53,6 @@ mod error;
 mod executor;
 mod link;
 mod local;
-mod membership;
 #[cfg(feature = "nats")]
 pub mod nats;
 mod network;
@@ -176,7 +175,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     /// Connects a directory to the log and the other nodes.
     fn link(&self, disk: &Arc<dyn Disk>) -> Result<link::Link<L, N>, ClusterOpenError> {
         if Self::is_alone() {
-            check_no_node(&**disk).map_err(membership::refused)?;
+            check_no_node(&**disk).map_err(error::refused)?;
         }
         let seat = Seat::open(&self.node, Arc::clone(disk), self.network.address().unwrap_or_default())?;
         let cluster = self.clone();

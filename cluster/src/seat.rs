@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use strandline::tools::{read_any_membership, show_ready, write_membership};
+use strandline::tools::{read_any_membership, read_membership, show_ready, write_membership};
 use strandline::{Disk, random_seed};
-use strandline_core::cluster::{ClusterAddress, Membership, Registrar};
+use strandline_core::cluster::{ClusterAddress, Membership, Registrar, SharedLog};
 use strandline_core::remote::StoreIdentity;
 use tokio::task::spawn_blocking;
 
-use crate::error::ClusterOpenError;
-use crate::membership::refused;
+use crate::error::{ClusterOpenError, refused};
 use crate::session::instance;
+use crate::{Cluster, Network};
 
 /// The time between two signs that the node is ready. A backup waits for one.
 const SHOW_READY_EVERY: Duration = Duration::from_millis(500);
@@ -99,6 +99,21 @@ impl Seat {
             self.shown_ready = Some(Instant::now());
             // After a failure, a backup only reports its doubt.
             spawn_blocking(move || _ = show_ready(&directory));
+        }
+    }
+}
+
+impl<L: SharedLog, N: Network> Cluster<L, N> {
+    /// If the refusal shows that the journal differs from its own log, stores the number at which the directory
+    /// left its cluster. That also ends the permission of a takeover.
+    pub(crate) fn note_refusal(&self, disk: &dyn Disk, refusal: &ClusterOpenError) {
+        if let ClusterOpenError::Differs { number, .. } = refusal
+            && let Ok(Some(mut stored)) = read_membership(disk)
+            && stored.address.may_be(&self.network.address().unwrap_or_default())
+        {
+            stored.note_difference(*number);
+            // The refusal is the more important error.
+            let _ = write_membership(disk, &stored);
         }
     }
 }

@@ -17,7 +17,7 @@ use strandline_core::directory::{EVENT_JOURNAL, INPUT};
 use strandline_core::{Framing, JournalName};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::membership::refused;
+use crate::error::refused;
 use crate::network::Receiver as _;
 use crate::patient::{Patient, RETRY};
 use crate::vitals::DEADLINE;
@@ -34,7 +34,7 @@ pub struct TakenOver {
     pub end: Seq,
     /// Whether the log is closed now. Otherwise, it was lost.
     pub has_closed_log: bool,
-    /// What is known about the later events that are given up. Always `None` without force.
+    /// The later events that are given up, as far as they are known. Always `None` without force.
     pub given_up: Option<GivenUp>,
 }
 

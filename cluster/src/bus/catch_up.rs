@@ -1,4 +1,4 @@
-//! Gives a bus that takes over the events and changes that it lacks. Unlike a node, it appends nothing.
+//! Records the events and changes that a bus lacks when it takes over. Unlike a node, it appends nothing.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::Stop;
 use super::identity::{BusPosition, find_position};
 use super::own::LocalBus;
 use super::recorder::{Clients, Recorder, Work};
-use crate::membership::refused;
+use crate::error::refused;
 use crate::patient::Patient;
 use crate::takeover::{read_log, store, unusable};
 use crate::vitals::Vitals;
@@ -39,7 +39,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         prepared.membership().lineage.identity = identity;
         store(directory, prepared.membership())?;
 
-        // The time stands still, so the member never decides to append.
+        // The time does not advance, so the member never decides to append.
         let now = Monotonic::default();
         let end = bus.events().durable_end();
         let mut member =

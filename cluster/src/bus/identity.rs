@@ -9,9 +9,8 @@ use strandline_core::cluster::{
 use strandline_core::remote::StoreIdentity;
 
 use super::own::LocalBus;
-use crate::error::ClusterOpenError;
+use crate::error::{ClusterOpenError, refused};
 use crate::link::{Attempt, Entry};
-use crate::membership::refused;
 use crate::network::Network;
 
 /// Where a bus continues in a log that has its store.

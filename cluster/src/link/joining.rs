@@ -8,15 +8,14 @@ use strandline_core::cluster::{
 use tokio::time::sleep;
 
 use super::Link;
-use crate::error::ClusterOpenError;
-use crate::membership::refused;
+use crate::error::{ClusterOpenError, refused};
 use crate::network::Network;
 use crate::patient::RETRY;
 
 /// The time between two checks whether a node that has joined may serve.
 const JOINED_TICK: Duration = Duration::from_millis(10);
 
-/// What one search for the position in the log starts from.
+/// The starting point of one search for the position in the log.
 pub(crate) struct Attempt {
     /// The beginning of an empty log, or the reason to wait.
     pub(crate) first: Result<Beginning, LogUnavailable>,

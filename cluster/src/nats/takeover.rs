@@ -8,14 +8,14 @@ use super::address::Addresses;
 use super::api::StreamApi;
 use super::guard::Guard;
 use super::{JetStreamLog, NatsError, NatsNetwork, create};
-use crate::membership::refused;
+use crate::error::refused;
 use crate::takeover::{claim_lost_log, read_directory};
 use crate::{Background, Cluster, ClusterOpenError, TakenOver};
 
 /// The name of a directory that has never been listed.
 const UNNAMED: &str = "takeover";
 
-/// What a [takeover](take_over) may give up.
+/// The losses that a [takeover](take_over) may accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Force {
     /// Nothing.

@@ -131,7 +131,7 @@ impl Applicant<'_> {
         Ok(identity)
     }
 
-    /// Returns a warning if a directory with events takes the id of another one.
+    /// Returns a warning if a directory with events takes the id of a different directory.
     #[must_use]
     pub fn doubt(&self, joining: &Joining, identity: StoreIdentity) -> Option<String> {
         let own = self.lineage.store(self.history)?;

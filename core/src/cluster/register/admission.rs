@@ -62,10 +62,12 @@ impl Survey {
 
     /// Refuses a log that another directory has closed.
     pub(super) fn check_open_to(&self, own: &StoredSeat) -> Result<(), String> {
+        if self.closed_by() == Some(own.seat) {
+            return Ok(());
+        }
         let mut known = self.register.clone();
         known.roster.merge(&own.register.roster);
-        let closer = closer_of(&self.last_record, &known).filter(|_| self.closed_by() != Some(own.seat));
-        let Some(closer) = closer else { return Ok(()) };
+        let Some(closer) = closer_of(&self.last_record, &known) else { return Ok(()) };
         Err(format!(
             "{closer} has taken over and closed the stream, so only its directory can continue the cluster; to continue on this stream, start that directory as a node, and when it is ready, this one. If the cluster has moved, start this node with the flags of the new stream. If it has gone back to one machine, keep this node stopped, or, to begin a new cluster from that machine, delete the stream with `nats stream rm`, and give the other nodes copies of its directory. If that directory is lost for good, run `strandline cluster takeover DIR --force` on another node's directory or a restored copy"
         ))

@@ -77,7 +77,7 @@ pub(in crate::cluster) fn split_closing(record: &[u8]) -> Option<(u64, &[u8])> {
     Some((block.u64("seat").ok()?, rest.rest))
 }
 
-/// Describes the directory that has closed a log, if its last record says so.
+/// Describes the directory that has closed a log, if the last record is a closing record.
 #[must_use]
 pub fn closer_of(last_record: &[u8], register: &Register) -> Option<String> {
     let (seat, _) = split_closing(last_record)?;

@@ -7,13 +7,13 @@
 //!    numbers that follow. That is stored in the chain of this one directory, until it joins a log (`takeover.rs`).
 //! 2. **A directory joins only its own past,** and never an older or a closed log (`admission.rs`).
 //! 3. **A log that the directory has not served before counts as lost,** unless a running member serves it
-//!    (`registrar/entry.rs`). The node then waits until all seats answer, and nobody is further. Only a claim skips the
+//!    (`registrar/entry.rs`). The node then waits until all seats answer, and no node is further. Only a claim skips the
 //!    missing seats (`roll_call.rs`).
 //! 4. **A node lists itself before it serves,** and waits until the running nodes have stored that. Once it has
 //!    caught up, a new seat replaces its silent namesake, or else one silent seat (`registrar/`). Otherwise, only a
 //!    forced takeover retires a seat.
 //!
-//! Rosters are merged, and are no records of the log, because a roster that is too long only costs a wait. Anybody can
+//! Rosters are merged, and are not records of the log, because a roster that is too long only costs a wait. Any client can
 //! remove or overwrite a label, so a label never permits anything.
 
 mod admission;

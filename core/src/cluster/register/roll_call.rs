@@ -50,7 +50,7 @@ impl From<Seq> for Beginning {
     }
 }
 
-/// What a directory may do that its seat does not allow.
+/// A right that a directory has in addition to those of its seat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Right {
     None,

@@ -1,4 +1,4 @@
-//! What a directory stores about its place in a cluster, and what that permits.
+//! The stored place of a directory in a cluster, and the permissions that follow from it.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -30,7 +30,7 @@ pub(super) const fn is_later(created: u64, known: u64) -> bool {
     created > known.saturating_add(SAME_TIME_WITHIN_MICROS)
 }
 
-/// What a directory stores about its place in a cluster.
+/// The stored place of a directory in a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredSeat {
     /// 0 in a copy, and in the directory of an earlier release.
@@ -143,7 +143,9 @@ impl Membership {
         let is_copy = self.stored_seat.seat == 0;
         self.stored_seat.served = Some(self.stored_seat.served_log().unwrap_or(0));
         let chain = &mut self.stored_seat.register.chain;
-        if let Some(left_at) = self.left_at.filter(|_| chain.lone().is_empty()) {
+        if let Some(left_at) = self.left_at
+            && chain.lone().is_empty()
+        {
             chain.push_own(left_at);
         }
 

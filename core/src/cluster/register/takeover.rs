@@ -26,7 +26,7 @@ use crate::cluster::record::{Checked, Role, Status};
 /// A directory that wants to take over.
 #[derive(Clone, Debug)]
 pub struct Takeover {
-    /// What the directory has stored.
+    /// The membership that the directory has stored.
     pub membership: Membership,
     /// The name under which the roster lists it afterwards.
     pub node: Box<str>,
@@ -43,13 +43,13 @@ pub struct Takeover {
 /// The result of a takeover.
 #[derive(Clone, Debug)]
 pub struct Claim {
-    /// What the directory must store. It has the permission to write outside the log.
+    /// The membership that the directory must store. It has the permission to write outside the log.
     pub membership: Membership,
     /// `None` if the directory is known to have all acknowledged events.
     pub given_up: Option<GivenUp>,
 }
 
-/// What is known about the events that a forced takeover gives up. They follow the end of the directory.
+/// The events that a forced takeover gives up, as far as they are known. They follow the end of the directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GivenUp {
@@ -62,7 +62,7 @@ pub struct GivenUp {
 }
 
 impl Takeover {
-    /// Whether the log at `address`, which has this label, says nothing about that of the directory. A log that is missing
+    /// Whether the log at `address`, which has this label, is unrelated to that of the directory. A log that is missing
     /// or empty has no label. Look at the stored address then, so that a mistake in the flags gives up nothing.
     #[must_use]
     pub fn is_elsewhere(&self, address: &ClusterAddress, label: Option<&Label>) -> bool {
@@ -224,7 +224,7 @@ impl PreparedTakeover {
         self.survey.end
     }
 
-    /// Returns what the directory must store before it records or closes anything. It has no new permission.
+    /// Returns the membership that the directory must store before it records or closes anything. It has no new permission.
     #[must_use]
     pub const fn membership(&mut self) -> &mut Membership {
         &mut self.takeover.membership
@@ -267,7 +267,7 @@ impl PreparedTakeover {
             // No other node has stored this listing, so it must not count after an interruption.
             own.served = Some(0);
         }
-        membership.left_at = Some(admitted.unshared.start).filter(|_| !admitted.unshared.is_empty());
+        membership.left_at = if admitted.unshared.is_empty() { None } else { Some(admitted.unshared.start) };
         membership.is_outside = false;
         Ok(())
     }

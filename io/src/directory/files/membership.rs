@@ -46,7 +46,7 @@ fn explain(failure: IoFailure) -> String {
 pub fn read_any_membership(disk: &dyn Disk) -> Result<Option<Membership>, String> {
     let corrupt = || {
         format!(
-            "{FILE}: the file is corrupt, so the cluster of the directory is unknown; give the node a copy of another one (`strandline backup`). If no other node or stream is left, delete the file instead"
+            "{FILE}: the file is corrupt, so the cluster of the directory is unknown; give the node a copy of the directory of another node (`strandline backup`). If no other node or stream is left, delete the file instead"
         )
     };
     let Some(bytes) = read_file(disk).map_err(explain)? else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! What survives the stop of a node.
+//! The state that survives the stop of a node.
 
 use std::ops::Range;
 

@@ -57,7 +57,7 @@ struct Weather {
     loses_log: bool,
 }
 
-/// What the operator has put aside, and may use later.
+/// The things that the operator has put aside, and may use later.
 #[derive(Default)]
 struct Shelf {
     log: Option<LogBackup>,

@@ -378,7 +378,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Appends a record after the last one, which the process has read. Returns false if the log is another one.
+    /// Appends a record after the last one, which the process has read. Returns false if the log was replaced.
     fn append(&self, process: &Process, events: Vec<Bytes>) -> bool {
         let site = &self.sites[process.site];
         if let Some(expected) = process.registrar.unconfirmed_label(self.now())

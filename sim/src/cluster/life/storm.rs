@@ -5,7 +5,7 @@ use rand::Rng as _;
 use super::directory::Directory;
 use super::{ALL, NODES, Weather, World};
 
-/// What can happen in a storm, besides crashes, late messages, damaged labels and writers without `--servers`.
+/// The faults of a storm, besides crashes, late messages, damaged labels and writers without `--servers`.
 #[derive(Clone, Copy)]
 pub(super) struct Storm<'a> {
     pub(super) nodes: &'a [usize],

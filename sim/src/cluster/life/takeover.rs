@@ -137,7 +137,7 @@ impl World<'_> {
 
         while position < prepared.log_end().position {
             let record;
-            (position, record) = log.get(position.next()).expect("nobody removes records meanwhile");
+            (position, record) = log.get(position.next()).expect("no record is removed meanwhile");
             self.directories[command.node].record(&record)?;
             if self.in_storm(0.02) {
                 return Err(Ended::Failed(Failure::Crashed));

@@ -56,7 +56,7 @@ impl<'a> Nodes<'a> {
         assert!(self.log.try_append(RecordId::default(), records(self.place, stream)));
     }
 
-    /// Connects a node. It states the address that its directory has stored, because another one would be a move.
+    /// Connects a node. It states the address that its directory has stored, because a different one would be a move.
     pub(crate) fn connect(&self, node: &str, directory: &str) -> Cluster<ModelLog, MemoryNetwork> {
         let address = stored_membership(self.place, directory).map(|stored| stored.address);
         let network = MemoryNetwork { reports: self.reports.clone(), address };

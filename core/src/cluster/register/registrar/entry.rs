@@ -105,7 +105,7 @@ impl Registrar {
         let is_member = |report: &&Report| {
             let stored = &report.stored_seat;
             // The report of an earlier release has no time, and its node serves each log that it does not wait for.
-            let created = log.created.filter(|_| stored.served.is_some());
+            let created = if stored.served.is_some() { log.created } else { None };
             report.waits_for.is_none() && stored.is_member_of(&log.register, created)
         };
         let running = self.peers.values().filter(move |peer| peer.is_running(now));

@@ -42,7 +42,7 @@ pub struct Registrar {
     is_new: bool,
     /// The right of the directory when the process started. It ends when the node joins.
     right: Right,
-    /// The stored address, if the node has started with another one.
+    /// The stored address, if the node has started with a different one.
     moved_from: Option<ClusterAddress>,
     /// The creation of the log that this process was allowed to begin.
     may_begin: Option<u64>,
@@ -85,7 +85,7 @@ struct Joined {
     own_end: Seq,
     /// Whether the node may not serve until a member has stored its seat.
     needs_witness: bool,
-    /// When the node has last asked for the label, if that showed the same log.
+    /// When the node has last requested the label, if that showed the same log.
     confirmed: Option<Monotonic>,
     /// A label that was read, and is not checked yet.
     label: Option<Label>,
