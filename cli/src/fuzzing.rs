@@ -48,6 +48,7 @@ fn fields(type_member: Option<&str>, time_member: Option<&str>) -> Fields {
         time_member: time_member.map(Into::into),
         source_member: None,
         tags_member: None,
+        data_member: None,
         has_default_source: false,
         has_default_type: false,
         fills_times: false,

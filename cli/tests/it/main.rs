@@ -25,6 +25,7 @@ mod forms; // The forms of input, files as arguments, and the advice to continue
 mod hostile; // A server under attack: its memory stays small, and other clients are served.
 mod http; // A bus over HTTP: `serve`, `pub` and `sub`.
 mod import_order;
+mod imported_rows; // The flag `import --data-field`.
 mod input; // Bad input: each kind gets one clear error message.
 mod links; // The links between Markdown pages.
 mod losses;

@@ -13,11 +13,12 @@ fn import(values: &[Value], flags: &[&str]) -> (Ran, Vec<String>) {
 }
 
 #[test]
-fn a_missing_zone_is_reported_once_and_a_named_one_has_summer_time() {
+fn a_missing_zone_is_refused_and_a_named_one_has_summer_time() {
     let values = [json!("2024-03-05 13:30:45"), json!("2024-07-05 14:30:45")];
     let (ran, times) = import(&values, &[]);
-    ran.fails(0, &["line 1", "read in UTC as 2024-03-05T13:30:45.000Z", "--time-zone"]);
-    assert_eq!(times[1], "2024-07-05T14:30:45.000Z");
+    ran.fails(1, &["line 1", "states no zone", "--time-zone UTC"]);
+    assert_eq!(times, [""; 0]);
+    assert_eq!(import(&values, &["--time-zone", "UTC"]).1[1], "2024-07-05T14:30:45.000Z");
     let named = [json!("2024-03-05 13:30:45 Europe/Berlin"), json!("2024-07-05T08:30:45[America/New_York]")];
     for (ran, times) in
         [import(&values, &["--time-zone", "Europe/Berlin"]), import(&named, &["--time-zone", "-03:00"])]
@@ -30,6 +31,17 @@ fn a_missing_zone_is_reported_once_and_a_named_one_has_summer_time() {
         .fails(0, &["change of the clocks"]);
     import(&[json!("2024-03-05 06:30 CST")], &[]).0.fails(1, &["CST", "--time-zone"]);
     assert_eq!(import(&values, &["--time-zone", "Berlin"]).0.code, 2);
+}
+
+#[test]
+fn every_format_of_a_local_time_needs_a_zone() {
+    import(&[json!("2024-03-05")], &[]).0.fails(1, &["states no zone"]);
+    import(&[json!("05.03.2024")], &["--time-format", "%d.%m.%Y"]).0.fails(1, &["states no zone"]);
+    import(&[json!(45_356.5)], &["--time-format", "excel"]).0.fails(1, &["states no zone"]);
+    let cloud_event =
+        br#"{"specversion":"1.0","id":"1","type":"t","source":"s","time":"2024-03-05T12:30:45"}"#;
+    Place::new().feed("import", &[], cloud_event).fails(1, &["states no zone"]);
+    Place::new().feed("import", &["--time-zone", "UTC"], cloud_event).succeeds();
 }
 
 #[test]

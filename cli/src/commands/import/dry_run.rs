@@ -79,7 +79,12 @@ pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure>
     if shown == VALUES {
         note_further_values(&mut input, fields, &mut order);
     }
-    order.report(" before you import it");
+    if let Some(problem) = order.problem() {
+        warn(format_args!("{problem} before you import it"));
+    }
+    if order.runs_backward() {
+        outcome = Outcome::Problem;
+    }
     if let Some(name) = &fields.tags_member
         && tag_forms.is_always_absent()
     {

@@ -27,6 +27,8 @@ pub(crate) struct Imported {
 pub(crate) enum Form {
     Exported,
     CloudEvent,
+    /// A line whose payload is the member of `--data-field`.
+    Row,
     Plain,
 }
 

@@ -1,5 +1,7 @@
 //! Turns a line into an event: a line of `export`, a CloudEvent, or any other JSON.
 
+use std::borrow::Cow;
+
 use serde_json::Value;
 use serde_json::value::RawValue;
 use strandline_core::storage::OwnedDraft;
@@ -12,6 +14,7 @@ use super::times;
 use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::exported::ExportedEvent;
 use crate::input::own_lines::OwnLine;
+use crate::input::values::excerpt::excerpt;
 use crate::input::values::explain::Bad;
 use crate::input::values::place::InputPlace;
 
@@ -22,6 +25,7 @@ pub(crate) struct Fields {
     pub(crate) time_member: Option<String>,
     pub(crate) source_member: Option<String>,
     pub(crate) tags_member: Option<String>,
+    pub(crate) data_member: Option<String>,
     /// Whether a line may lack `source_member`.
     pub(crate) has_default_source: bool,
     /// Whether a line may lack `type_member`. Otherwise, a misspelled name would go unnoticed.
@@ -63,6 +67,7 @@ impl Fields {
                 }
                 let form = match parsed.is_cloud_event() {
                     true => Form::CloudEvent,
+                    false if self.data_member.is_some() => Form::Row,
                     false => Form::Plain,
                 };
                 Imported {
@@ -86,6 +91,27 @@ impl Fields {
             || self.time_member.is_some()
             || self.source_member.is_some()
             || self.tags_member.is_some()
+            || self.data_member.is_some()
+    }
+
+    /// Returns the payload in the member `name`. It is copied as text, so that every number keeps its digits.
+    fn data<'a>(&self, name: &str, value: &'a RawValue) -> Result<Cow<'a, str>, Bad> {
+        let refused = |cause: &dyn std::fmt::Display| {
+            Bad::new(format!("the member {name:?}, which --data-field names, is not a payload: {cause}"))
+        };
+        let mut json = Cow::Borrowed(value.get());
+        if json.starts_with('"') {
+            // A string such as "42" could be meant as a number or as a string.
+            let is_container = |text: &String| text.trim_ascii_start().starts_with(['{', '[']);
+            let Some(text) = serde_json::from_str(&json).ok().filter(is_container) else {
+                let shown = excerpt(json.as_bytes(), 0);
+                return Err(refused(&format_args!("{shown} does not contain a JSON object or array")));
+            };
+            json = Cow::Owned(text);
+        }
+        let is_first = false;
+        parse_value(json.as_bytes(), is_first, &self.defaults).map_err(|bad| refused(&bad))?;
+        Ok(json)
     }
 
     fn tags(&self, members: Option<&Members<'_>>) -> Result<LineTags, Bad> {
@@ -130,6 +156,16 @@ impl Fields {
         let source = text(self.source_member.as_deref(), "source", self.has_default_source)?;
         draft.event_type = event_type.as_deref().unwrap_or(draft.event_type);
         draft.source = source.as_deref().unwrap_or(draft.source);
+
+        let data;
+        if let Some(name) = &self.data_member {
+            let Some(value) = member(name) else {
+                let missing = missing(name, "--data-field");
+                return Err(Bad::new(format!("{missing}; an event without data needs {{}} there, not null")));
+            };
+            data = self.data(name, value)?;
+            draft.payload = data.as_bytes();
+        }
 
         if let Some(name) = time_member {
             if let Some(value) = member(name) {
@@ -220,6 +256,7 @@ mod tests {
             time_member,
             source_member: None,
             tags_member: None,
+            data_member: None,
             has_default_source: false,
             has_default_type: true,
             fills_times: false,
@@ -234,7 +271,7 @@ mod tests {
             |value| parse([None, Some("t")], &format!(r#"{{"t":{value}}}"#)).ok()?.event.as_draft().timestamp;
         for value in [
             r#""2026-01-02T12:00:00.123Z""#,
-            r#""2026-01-02 12:00:00.123""#,
+            r#""2026-01-02 12:00:00.123 UTC""#,
             "1767355200.123",
             r#""1767355200.123""#,
             "1767355200123",

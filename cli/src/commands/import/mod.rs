@@ -41,8 +41,8 @@ use writer::Writer;
 /// The maximum length of a line in bytes. Escapes and Base64 can make a payload twice as long.
 const LINE_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + (64 << 10);
 
-/// Up to this many bytes of events wait for the first line that has the member of `--tags-field`.
-const UNTAGGED_BYTES_MAX: usize = 64 << 20;
+/// Up to this many bytes of events wait while later lines can still show that the input must be refused.
+const HELD_BYTES_MAX: usize = 64 << 20;
 
 /// Import events: append JSON Lines from files or standard input, with their numbers and times.
 ///
@@ -52,8 +52,9 @@ const UNTAGGED_BYTES_MAX: usize = 64 << 20;
 ///
 /// Any other JSON becomes the payload of a new event, byte for byte. If you repeat the import, the event is
 /// appended again. A CloudEvents 1.0 object sets the type, the source and the time. For other objects, name
-/// the members that contain the type, the source, the tags and the time. Times cannot be corrected later, so check them with
-/// --dry-run. Events keep the order of the input, and `import` warns if that seems to be newest first.
+/// the members that contain the type, the source, the tags and the time. For the rows of a table, also name
+/// the member with the payload. Times cannot be corrected later, so check them with --dry-run. Events keep
+/// the order of the input, so `import` refuses an input that is newest first.
 ///
 /// The checkpoint of a named follower contains event numbers. If it gets another number itself, `import` warns that
 /// the follower needs a new place.
@@ -78,6 +79,10 @@ pub(crate) struct Flags {
     /// Member that contains the tags of each event: a list, a list in a string, or one tag; a line may lack it
     #[arg(long, value_name = "MEMBER")]
     tags_field: Option<String>,
+    /// Member that contains the payload, as JSON or as a string with a JSON object or array in it; the default
+    /// is the whole line
+    #[arg(long, value_name = "MEMBER")]
+    data_field: Option<String>,
     /// Member that contains the time: a date, or a number of seconds, ms, µs or ns since 1970
     #[arg(long, value_name = "MEMBER")]
     time_field: Option<String>,
@@ -122,6 +127,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
         time_member,
         source_member: flags.source_field,
         tags_member: flags.tags_field,
+        data_member: flags.data_field,
         has_default_source: given.value_source("source") == Some(ValueSource::CommandLine),
         has_default_type,
         fills_times: flags.fill_times,
@@ -148,11 +154,11 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     signals::defer();
     let read = import.read(input);
     let read = import.refuse_unseen_tags_member(read);
+    let read = import.judge_order().and(read);
     let written = import.writer.append();
     let closed = import.writer.close();
     let saved = import.rejected.as_ref().map_or(Ok(()), Rejected::finish);
     let printed = import.writer.print_summary();
-    import.order.report(", and import it into a new journal");
     import.writer.warn_of_new_numbers();
 
     // Reports a failed write first, because its line precedes the one at which reading stopped. A failed close
@@ -209,7 +215,7 @@ impl Import {
                 },
                 Step::Bad(place, bad) => self.skip(place, &bad)?,
                 Step::Unreadable { place, text, is_cut } => self.set_aside_piece(place, text, is_cut)?,
-                Step::Pause if self.unseen_tags_member().is_some() => {}
+                Step::Pause if self.unseen_tags_member().is_some() || self.order.runs_backward() => {}
                 Step::Pause => self.writer.append()?,
                 Step::End => {
                     if let Some(refused) = self.batch.end_before(None) {
@@ -218,14 +224,42 @@ impl Import {
                     return Ok(());
                 }
             }
-            if self.unseen_tags_member().is_none() {
+
+            let can_hold_more = self.writer.waiting_bytes < HELD_BYTES_MAX;
+            // The first lines of a file do not show its order. Those of a pipe cannot wait for later ones.
+            let awaits_order =
+                input.has_only_files && self.order.has_moments() && !self.writer.has_appended();
+            if self.unseen_tags_member().is_some() {
+                if !can_hold_more {
+                    return Err(Failure::problem(anyhow!(
+                        "at most 64 MiB of events can wait for it; correct the name, or add the member to the first line, with the value null"
+                    )));
+                }
+            } else if self.order.runs_backward() {
+                if !can_hold_more {
+                    // `judge_order` now refuses the waiting events.
+                    return Ok(());
+                }
+            } else if !(awaits_order && can_hold_more) {
                 self.writer.append_if_due()?;
-            } else if self.writer.waiting_bytes >= UNTAGGED_BYTES_MAX {
-                return Err(Failure::problem(anyhow!(
-                    "at most 64 MiB of events can wait for it; correct the name, or add the member to the first line, with the value null"
-                )));
             }
         }
+    }
+
+    /// Discards the waiting events if the input is newest first, because their order cannot be corrected later.
+    fn judge_order(&mut self) -> Result<(), Failure> {
+        let Some(problem) = self.order.problem() else { return Ok(()) };
+        let Some(first) = self.writer.first_waiting().filter(|_| self.order.runs_backward()) else {
+            warn(format_args!("{problem}, and import it into a new journal"));
+            return Ok(());
+        };
+        self.writer.discard();
+        Err(Failure::problem(match self.writer.has_appended() {
+            true => {
+                anyhow!("{problem}, and import it into a new journal; the events before {first} are stored")
+            }
+            false => anyhow!("{problem}; nothing was imported"),
+        }))
     }
 
     /// Returns the name of `--tags-field` if all lines so far have lacked that member.

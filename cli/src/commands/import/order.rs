@@ -6,7 +6,6 @@ use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use super::imported::Imported;
 use crate::input::values::place::InputPlace;
-use crate::outcome::warn;
 
 /// Only this many entities are watched, to limit the memory.
 const ENTITIES_MAX: usize = 1 << 16;
@@ -19,6 +18,7 @@ type Moment = i128;
 /// The order of the events so far.
 #[derive(Default)]
 pub(super) struct Order {
+    first: Option<Moment>,
     all: Steps,
     pages: Pages,
     /// The input does not state which tags name an entity, so there are two guesses.
@@ -34,6 +34,7 @@ impl Order {
             (None, Some(time)) => Moment::from(time.as_millis()),
             (None, None) => return,
         };
+        self.first.get_or_insert(moment);
         if let Some(page) = &self.pages.current {
             self.all.note(page.last, moment, imported.place);
         }
@@ -48,17 +49,31 @@ impl Order {
         self.by_all_tags.note(entity.finish(), moment, imported.place);
     }
 
-    /// Warns if the input is newest first. `next_step` follows the advice to sort it.
-    pub(super) fn report(&self, next_step: &str) {
-        let Some((steps, pattern)) = self.reversal() else { return };
-        let Some(place) = steps.first_backward else { return };
-        warn(format_args!(
-            "{place}: the event is older than one before it, and the input seems to list {pattern} first; readers and folds get events in the order of the input, so sort it oldest first{next_step}"
-        ));
+    /// Whether any event so far has a time or a number.
+    pub(super) const fn has_moments(&self) -> bool {
+        self.first.is_some()
+    }
+
+    /// Whether the input so far is newest first as a whole. Other patterns are less certain.
+    pub(super) fn runs_backward(&self) -> bool {
+        let ends_earlier = self.pages.current.as_ref().map(|page| page.last) < self.first;
+        // Writers with different clocks blur the steps of the whole input, but not those of an entity.
+        let has_reversed_entities =
+            self.by_first_tag.steps.are_reversed() || self.by_all_tags.steps.are_reversed();
+        self.all.are_reversed() || ends_earlier && (self.all.forward == 0 || has_reversed_entities)
+    }
+
+    /// Returns a message if newer events seem to come first. It ends with the advice to sort the input.
+    pub(super) fn problem(&self) -> Option<String> {
+        let (steps, pattern) = self.reversal()?;
+        let place = steps.first_backward?;
+        Some(format!(
+            "{place}: the event is older than one before it, and the input seems to list {pattern} first; readers and folds get events in the order of the input, so sort it oldest first"
+        ))
     }
 
     fn reversal(&self) -> Option<(&Steps, &'static str)> {
-        if self.all.are_reversed() {
+        if self.runs_backward() {
             return Some((&self.all, "the newest event"));
         }
         let of_entities = [&self.by_first_tag.steps, &self.by_all_tags.steps];

@@ -22,8 +22,8 @@ pub(super) struct TimeSettings {
     /// '%d.%m.%Y %H:%M:%S'
     #[arg(long, value_name = "FORMAT", requires = "time_field")]
     time_format: Option<Format>,
-    /// Zone of times that state none: a name such as Europe/Berlin, an offset such as +09:00, or local; the
-    /// default is UTC, with a warning
+    /// Zone of times that state none: a name such as Europe/Berlin, an offset such as +09:00, or local;
+    /// without this flag, such times are refused
     #[arg(long, value_name = "ZONE", value_parser = parse_zone, allow_hyphen_values = true)]
     time_zone: Option<TimeZone>,
 }
@@ -50,6 +50,13 @@ pub(super) fn read(parser: &TimeParser, name: &str, member: &RawValue) -> Result
         Ok(text) => parser.text(&text),
         Err(_) => parser.number(value),
     };
+    let shown = || excerpt(member.get().as_bytes(), 0);
+    if reading.as_ref().is_ok_and(|reading| reading.doubt == Some(Doubt::NoZone)) {
+        return Err(Bad::with_remedy(format!(
+            "the member {name:?} has {}, which states no zone; name the zone, as with --time-zone UTC or --time-zone Europe/Berlin",
+            shown()
+        )));
+    }
     reading.map_err(|error| {
         let remedy = match &error {
             TimeError::OtherFormat { format, .. } => {
@@ -62,8 +69,10 @@ pub(super) fn read(parser: &TimeParser, name: &str, member: &RawValue) -> Result
             }
             _ => "describe it with --time-format, or set such lines aside with --salvage FILE".into(),
         };
-        let shown = excerpt(member.get().as_bytes(), 0);
-        Bad::with_remedy(format!("the member {name:?} is not a time: it has {shown}, and {error}; {remedy}"))
+        Bad::with_remedy(format!(
+            "the member {name:?} is not a time: it has {}, and {error}; {remedy}",
+            shown()
+        ))
     })
 }
 
@@ -107,7 +116,6 @@ impl ImportedTimes {
         let place = event.place;
         let time = event.event.as_draft().timestamp.and_then(rfc3339).unwrap_or_default();
         let (what, remedy) = match doubt {
-            Doubt::NoZone => ("states no zone, and is read in UTC", "state the zone with --time-zone"),
             Doubt::ClockChange => (
                 "falls into a change of the clocks, and is read with the earlier offset",
                 "to be exact, add their offsets to such times",

@@ -142,6 +142,16 @@ impl Writer {
         }
     }
 
+    /// Whether any event of the input has been appended.
+    pub(super) const fn has_appended(&self) -> bool {
+        self.summary.count > 0
+    }
+
+    /// The place of the first added event that is not appended yet.
+    pub(super) fn first_waiting(&self) -> Option<InputPlace> {
+        self.waiting.first().map(|first| first.place)
+    }
+
     /// Discards the added events that are not appended yet.
     pub(super) fn discard(&mut self) {
         self.waiting.clear();
@@ -154,7 +164,7 @@ impl Writer {
     }
 
     pub(super) fn warn_of_new_numbers(&mut self) {
-        if self.summary.count > 0 {
+        if self.has_appended() {
             self.renumbered.warn(&self.directory);
         }
     }

@@ -119,6 +119,8 @@ pub(crate) struct Input {
     begins_with_array: bool,
     has_hinted: bool,
     has_paused: bool,
+    /// Whether all inputs are files, so that reading never waits for another program.
+    pub(crate) has_only_files: bool,
 }
 
 impl Input {
@@ -175,6 +177,7 @@ impl Input {
             begins_with_array: false,
             has_hinted: false,
             has_paused: true,
+            has_only_files: total.is_some(),
         })
     }
 
