@@ -6,13 +6,12 @@ Needs cargo, a `strandline` with the feature `nats`, and a NATS server in NATS_S
 import os
 import re
 import shlex
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 from guides import files, without_files
 from read_model import assert_counts_each_event_once, guide_program
-from reader import PYTHON, ROOT, Reader, connected, page, programs, replace_once, stated_output
+from reader import PYTHON, ROOT, connected, page, programs, replace_once, stated_output
 from servers import Served
 
 import strandline
@@ -44,16 +43,6 @@ def guide():
     text = text.replace("--path ../strandline", f"--path {CLONE}")
     # The project gets the tested versions of the dependencies.
     return replace_once(r"\$ cargo init -q", rf"\g<0> && cp {CLONE}/Cargo.lock .", text)
-
-
-@pytest.fixture
-def reader(tmp_path, monkeypatch):
-    target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-    monkeypatch.setenv("CARGO_TARGET_DIR", str(target / "guides"))
-    monkeypatch.setenv("CARGO_PROFILE_DEV_DEBUG", "false")
-    monkeypatch.setenv("CARGO_INCREMENTAL", "0")
-    with closing(Reader(tmp_path)) as reader:
-        yield reader
 
 
 @pytest.mark.parametrize("languages", ["both", "Rust", "Python"])
