@@ -529,20 +529,18 @@ fn miss_the_loss(site: &mut Site) {
 }
 
 fn let_further_node_begin(site: &mut Site) {
-    let [a, b, c] = ["a", "b", "c"].map(|node| site.join(node));
-    site.publish(&a, "1");
-    drop(a);
-    site.publish(&b, "2");
-    drop((b, c));
+    site.stop_with_a_behind();
+    site.copy("b", "copy");
     site.delete_stream(&site.cluster);
     site.take_over("a --force").unwrap();
 
-    let b = site.start_waiting("b", "the missing node");
-    let (a, wait) = site.wait_of("a", "node `b` must begin it");
+    let copy = site.start_waiting("copy", "no node lists this directory");
+    let (a, wait) = site.wait_of("a", "node `copy` must begin it");
     assert_advises(&wait, "If it waits too, stop all nodes, and take over with its directory");
-    drop((a, b));
-    site.repeat_with_flags(&site.take_over("b").unwrap_err(), "b");
-    let _b = site.join("b");
+    drop((a, copy));
+    site.repeat_with_flags(&site.take_over("copy").unwrap_err(), "copy");
+    let _copy = site.join("copy");
+    site.follow_copy(&site.refusal_of("a"), "copy", "a");
     site.assert_continues(&site.join("a"), "12");
 }
 
