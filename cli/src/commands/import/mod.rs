@@ -249,7 +249,7 @@ impl Import {
     /// Discards the waiting events if the input is newest first, because their order cannot be corrected later.
     fn judge_order(&mut self) -> Result<(), Failure> {
         let Some(problem) = self.order.problem() else { return Ok(()) };
-        let Some(first) = self.writer.first_waiting().filter(|_| self.order.runs_backward()) else {
+        let (Some(first), true) = (self.writer.first_waiting(), self.order.runs_backward()) else {
             warn(format_args!("{problem}, and import it into a new journal"));
             return Ok(());
         };
