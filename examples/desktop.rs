@@ -224,7 +224,7 @@ impl Context {
 
     fn process(&mut self, event: &Event<'_>) -> Result<()> {
         if event.event_type == "window.resized" {
-            let resized: Resized = serde_json::from_slice(event.payload)?;
+            let resized: Resized = serde_json::from_slice(&event.content())?;
             self.window_width = Some(resized.width);
         }
         // The acknowledgement comes last, so that a crash can repeat an event but cannot skip it.

@@ -59,7 +59,8 @@ pub trait TypedEvent: Serialize + DeserializeOwned + PartialEq {
     /// Returns the event to append. You can add further tags to it, such as the id of a request.
     ///
     /// # Errors
-    /// Returns [`StoreError::Invalid`] if a reader would not get an equal value back, as with a NaN.
+    /// Returns [`StoreError::Invalid`] if a reader would not get an equal value back, as with a NaN, or if the
+    /// variant holds another enum.
     fn encode(&self) -> Result<OwnedDraft, StoreError> {
         let invalid = |message| StoreError::Invalid { message };
         let json = serde_json::to_string(self)
@@ -77,15 +78,15 @@ pub trait TypedEvent: Serialize + DeserializeOwned + PartialEq {
             tags: Tags::NONE,
             payload: payload.as_bytes(),
         };
-        let problem = match stored.decode::<Self>() {
+        let problem = match stored.decode_new::<Self>() {
             Ok(read) if read == *self => {
                 return Ok(OwnedDraft::new(event_type, Self::SOURCE, payload).tagged(self.tags()));
             }
             Ok(_) => "a reader would get another value back".to_string(),
-            Err(failure) => format!("a reader could not decode it: {}", failure.reason()),
+            Err(failure) => failure.reason().into(),
         };
         Err(invalid(format!(
-            "cannot encode an event of type `{event_type}`: {problem}; check for a NaN or an infinity, a skipped field, or fields that form a CloudEvent"
+            "cannot encode an event of type `{event_type}`: {problem}. Check for a NaN or an infinity, a skipped field, or fields that form a CloudEvent"
         )))
     }
 }

@@ -18,6 +18,12 @@ pub fn content(payload: Bound<'_, PyBytes>) -> Bound<'_, PyBytes> {
     PyBytes::new(payload.py(), &content)
 }
 
+/// Returns the numbers in JSON that a float changes, each after that float.
+#[pyfunction]
+pub fn rounded_numbers(json: &[u8]) -> Vec<(f64, &str)> {
+    strandline::core::base::content::rounded_numbers(json)
+}
+
 /// Returns whether a tag has the form by which a server recognises a repeated request.
 #[pyfunction]
 pub fn is_call_tag(tag: &str) -> bool {

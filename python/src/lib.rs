@@ -39,7 +39,7 @@ mod _native {
     #[pymodule_export]
     use crate::envelope::{pack, unpack};
     #[pymodule_export]
-    use crate::events::{Copies, check_unforged, content, is_call_tag};
+    use crate::events::{Copies, check_unforged, content, is_call_tag, rounded_numbers};
     #[pymodule_export]
     use crate::exchange::Exchange;
     use crate::failure::Failure;

@@ -14,6 +14,22 @@ if TYPE_CHECKING:
 _MISTAKE = "If that erasure was a mistake, do not update your backups; see docs/erasure.md"
 
 
+class DecodeError(ValueError):
+    """A stored event has an unknown type, does not fit its class, or is erased. The error has no part of the payload.
+
+    `seq` is the number of the event, and `is_unknown_type` is true if none of the classes has its type.
+    """
+
+    __module__ = "strandline.typed"
+
+    seq: int
+    is_unknown_type: bool
+
+
+class Unfit(Exception):
+    """A payload does not fit its class. The message has no part of the payload. No user sees this."""
+
+
 def decode(event: StoredEvent, classes: object) -> TypedEvent | None:
     """Reads the number of the event only for an error, so that decisions still share a sync."""
     try:
@@ -32,9 +48,13 @@ def decode(event: StoredEvent, classes: object) -> TypedEvent | None:
     else:
         try:
             return kind._parse(event.content)
-        except ValueError as error:
-            reason = str(error)
-    raise ValueError(f"cannot decode event {event.seq} of type `{event.type}`: {reason}")
+        except Unfit as unfit:
+            reason = str(unfit)
+    # Outside of the handler, this error does not keep the one of pydantic, which has the payload.
+    failure = DecodeError(f"cannot decode event {event.seq} of type `{event.type}`: {reason}")
+    failure.seq = event.seq
+    failure.is_unknown_type = kind is None
+    raise failure
 
 
 def is_typed(value: object) -> bool:
@@ -45,8 +65,7 @@ def is_typed(value: object) -> bool:
 @functools.lru_cache(1024)
 def _classes_by_type(classes: object) -> dict[str, type[TypedEvent]]:
     by_type: dict[str, type[TypedEvent]] = {}
-    is_union = typing.get_origin(classes) in (types.UnionType, typing.Union)
-    for kind in typing.get_args(classes) if is_union else [classes]:
+    for kind in _members(classes):
         if not isinstance(kind, type) or not is_typed(kind):
             raise TypeError(f"{kind!r} is not such a class")
         typed = typing.cast("type[TypedEvent]", kind)
@@ -54,3 +73,15 @@ def _classes_by_type(classes: object) -> dict[str, type[TypedEvent]]:
         if by_type.setdefault(event_type, typed) is not typed:
             raise TypeError(f"two classes have the TYPE `{event_type}`")
     return by_type
+
+
+def _members(classes: object) -> list[object]:
+    """Returns the members of a union. Each part of it may have a name from `type`, or be `Annotated`."""
+    origin = typing.get_origin(classes)
+    if origin in (types.UnionType, typing.Union):
+        return [member for part in typing.get_args(classes) for member in _members(part)]
+    if origin is typing.Annotated:
+        return _members(typing.get_args(classes)[0])
+    if hasattr(classes, "__value__"):
+        return _members(classes.__value__)
+    return [classes]

@@ -18,6 +18,8 @@ from ._store import Draft, Item, Page, position_of
 if TYPE_CHECKING:
     import builtins
 
+    from typing_extensions import TypeAliasType
+
     from .typed import TypedEvent
 
 Texts = str | Iterable[str]
@@ -83,12 +85,12 @@ class StoredEvent(Event):
     @overload
     def decode(self, classes: builtins.type[Typed]) -> Typed | None: ...
     @overload
-    def decode(self, classes: UnionType) -> Any: ...
+    def decode(self, classes: UnionType | TypeAliasType) -> Any: ...
     def decode(self, classes: object) -> Any:
         """Returns the value of a `strandline.typed.TypedEvent`. `classes` is one class, or a union such as `A | B`.
 
-        Raises `ValueError` if no class has the type of this event, or if its content does not fit the class. An erased
-        event gives `None` if its class is `ERASABLE`, and raises `ValueError` otherwise.
+        Raises `strandline.typed.DecodeError`, a `ValueError`, if no class has the type of this event, or if its content
+        does not fit the class. An erased event gives `None` if its class is `ERASABLE`, and raises it otherwise.
         """
         return _decoding.decode(self, classes)
 

@@ -2,23 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from datetime import datetime
-from typing import Any, ClassVar
+import dataclasses
+import functools
+import math
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime, time
+from decimal import Decimal
+from fractions import Fraction
+from typing import Any, ClassVar, get_args
 
 from . import _arguments as check
 from . import _native
+from ._decoding import DecodeError, Unfit
 from ._values import Event
 
 try:
     import pydantic
-    from pydantic_core import PydanticSerializationError, from_json
+    from pydantic_core import ErrorDetails, PydanticSerializationError, core_schema, from_json
+
+    from ._schema import GUESS, Schema
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError(
         "strandline.typed needs pydantic; install it with `pip install 'strandline[pydantic]'`", name=error.name
     ) from None
 
-__all__ = ["TypedEvent"]
+if pydantic.VERSION.startswith("2.12."):
+    raise ImportError("strandline.typed needs pydantic 2.13 or newer; run `pip install --upgrade pydantic`")
+
+__all__ = ["DecodeError", "TypedEvent"]
+
+_CAUSES_MAX = 5
+_PYDANTIC_ERRORS = frozenset(get_args(core_schema.ErrorType)) - {"assertion_error", "value_error"}
+# The parts of pydantic's messages that can quote the payload.
+_QUOTES = frozenset(["attribute", "encoding_error", "error", "tag", "tz_actual"])
 
 
 class TypedEvent(pydantic.BaseModel):
@@ -37,26 +54,36 @@ class TypedEvent(pydantic.BaseModel):
     SOURCE: ClassVar[str]
     ERASABLE: ClassVar[bool] = False
 
+    @classmethod
+    def __pydantic_init_subclass__(cls, **arguments: Any) -> None:
+        super().__pydantic_init_subclass__(**arguments)
+        if "encode" in cls.model_fields:
+            raise _hidden_method(cls, "encode")
+
     def tags(self) -> Iterable[str]:
         """Returns a tag for each entity that this event concerns."""
         raise NotImplementedError(f"{type(self).__name__} needs a method tags(), which names the entities of the event")
 
     def encode(self, *more_tags: str) -> Event:
         """Returns the event to append. Raises `ValueError` if a reader would not get an equal value back."""
-        event_type = self._event_type()
-        if not hasattr(self, "SOURCE"):
-            raise TypeError(f'{type(self).__name__} needs a source, such as SOURCE = "/shop"')
+        event_type, schema = _writable(type(self))
         if misspelt := self.model_fields_set - type(self).model_fields.keys() - set(self.model_extra or ()):
             raise ValueError(f"cannot encode an event of type `{event_type}`: it has no field {min(misspelt)!r}")
         try:
             data = self.model_dump_json(by_alias=True, round_trip=True, warnings=False).encode()
             is_same = _is_same(self._parse(_native.content(data)), self)
-        except (ValueError, PydanticSerializationError) as error:
-            raise ValueError(f"cannot encode an event of type `{event_type}`: {error}") from None
+        except (Unfit, ValueError, PydanticSerializationError) as error:
+            # The writer has the value anyway, so it gets the whole message of a validator.
+            raise ValueError(f"cannot encode an event of type `{event_type}`: {error.__cause__ or error}") from None
         if not is_same:
             raise ValueError(
                 f"cannot encode an event of type `{event_type}`: a reader would get another value back; "
                 "check for a NaN, an excluded field, a value whose type its field does not name, or a CloudEvent"
+            )
+        if "time" in schema.kinds and any(map(_loses_zone, _leaves(self))):
+            raise ValueError(
+                f"cannot encode an event of type `{event_type}`: a time of day would lose its zone; "
+                "store the zone in another field"
             )
         return Event(event_type, self.SOURCE, data, check.texts("tags()", self.tags()) + more_tags)
 
@@ -71,13 +98,128 @@ class TypedEvent(pydantic.BaseModel):
 
     @classmethod
     def _parse(cls, content: bytes) -> TypedEvent:
-        # These words are not JSON, but `json.dumps` writes them, and a nested model would accept them.
-        if b"NaN" in content or b"Infinity" in content:
-            from_json(content, allow_inf_nan=False)
-        # As an argument, this setting reaches nested models too.
-        strict = cls.model_config.get("strict") or None
-        # A later version of the writer may have added fields.
-        return cls.model_validate_json(content.strip() or b"{}", strict=strict, extra="ignore")
+        """Raises `Unfit` for a bad payload, whatever a validator has raised."""
+        schema = _schema_of(cls)
+        try:
+            # These words are not JSON, but `json.dumps` writes them, and a nested model would accept them.
+            if b"NaN" in content or b"Infinity" in content:
+                _check_json(content)
+            value: TypedEvent = schema.validator.validate_json(content.strip() or b"{}")
+        except pydantic.ValidationError as error:
+            causes = [_describe(details, schema) for details in error.errors() if GUESS not in details["loc"][-1:]]
+            raise Unfit("; ".join(causes[:_CAUSES_MAX])) from error
+        except Unfit:
+            raise
+        except Exception as error:
+            raise Unfit(f"a validator has raised {type(error).__name__}") from error
+
+        if schema.may_round and (rounded := _native.rounded_numbers(content)):
+            _check_numbers(value, rounded)
+        if schema.has_only_defaults and not value.model_fields_set:
+            _check_defaults(cls, content)
+        return value
+
+
+_schema_of = functools.lru_cache(1024)(Schema)
+
+
+@functools.lru_cache(1024)
+def _writable(cls: type[TypedEvent]) -> tuple[str, Schema]:
+    """Refuses a class that must not store events. It can still read those that it has stored before."""
+    event_type = cls._event_type()
+    if not hasattr(cls, "SOURCE") and "SOURCE" not in cls.model_fields:
+        raise TypeError(f'{cls.__name__} needs a source, such as SOURCE = "/shop"')
+    if "tags" in cls.model_fields:
+        raise _hidden_method(cls, "tags")
+    schema = _schema_of(cls)
+    if schema.unstable_type:
+        raise TypeError(
+            f"{cls.__name__} has {schema.unstable_type}, whose validity depends on the clock or the machine; "
+            "use the plain type, and check the value before you create the event"
+        )
+    return event_type, schema
+
+
+def _hidden_method(cls: type, name: str) -> TypeError:
+    return TypeError(
+        f"the field `{name}` of {cls.__name__} hides the method {name}(); rename the field, "
+        f'and keep its name in the payload with Field(alias="{name}")'
+    )
+
+
+def _describe(details: ErrorDetails, schema: Schema) -> str:
+    """Returns the place and the cause of an error. A key or a message of a validator could be personal data."""
+    place = ".".join(str(part) if part in schema.names else "*" for part in details["loc"])
+    kind = details["type"]
+    if kind not in _PYDANTIC_ERRORS:
+        cause = "a validator has refused the value"
+    elif kind == "json_invalid" or _QUOTES.isdisjoint(details.get("ctx", ())):
+        cause = details["msg"]
+    else:
+        cause = f"the value is invalid ({kind})"
+    return f"{place}: {cause}" if place else cause
+
+
+def _check_json(content: bytes) -> None:
+    try:
+        from_json(content, allow_inf_nan=False)
+    except ValueError as error:
+        raise Unfit(f"Invalid JSON: {error}") from None
+
+
+def _check_numbers(value: TypedEvent, rounded: list[tuple[float, str]]) -> None:
+    """Refuses a value that has got one of the rounded numbers. Only a float may round, and only a fraction."""
+    lost_in_float = set()
+    fractions = {}
+    for nearest, text in rounded:
+        is_integer = text.lstrip("-").isdigit()
+        if nearest == 0 or math.isinf(nearest) or (is_integer and text != f"{nearest:.0f}"):
+            lost_in_float.add(nearest)
+        if not is_integer:
+            fractions[nearest] = text
+
+    for leaf in _leaves(value):
+        if isinstance(leaf, (Decimal, Fraction)):
+            stored = fractions.get(float(leaf))
+            is_rounded = stored is not None and Decimal(stored) != leaf
+        else:
+            is_rounded = isinstance(leaf, float) and leaf in lost_in_float
+        if is_rounded:
+            raise Unfit("a number would be rounded; store it as a string, and read it as a Decimal")
+
+
+def _check_defaults(cls: type[TypedEvent], content: bytes) -> None:
+    """Refuses a payload without any field of the class, if it has one of them deeper inside."""
+    # A table may have its JSON in a string, whose quotes are escaped.
+    text = content.translate(None, b"\\ ")
+    for name, field in cls.model_fields.items():
+        if f'"{field.alias or name}":'.encode() in text:
+            raise Unfit(
+                f"it has none of the fields, and `{name}` is inside another member; import a table with --data-field"
+            )
+
+
+def _leaves(value: Any) -> Iterator[Any]:
+    """Yields the values inside of models and collections, at any depth."""
+    parts: Iterable[Any]
+    if isinstance(value, pydantic.BaseModel):
+        parts = [part for _, part in pydantic.BaseModel.__iter__(value)]
+    elif isinstance(value, Mapping):
+        parts = value.items()
+    elif isinstance(value, (list, tuple, set, frozenset, deque)):
+        parts = value
+    elif dataclasses.is_dataclass(value):
+        parts = [getattr(value, field.name, None) for field in dataclasses.fields(value)]
+    else:
+        yield value
+        return
+    for part in parts:
+        yield from _leaves(part)
+
+
+def _loses_zone(value: Any) -> bool:
+    """Whether this is a time of day whose offset depends on the date. It equals the same time without a zone."""
+    return isinstance(value, time) and value.tzinfo is not None and value.utcoffset() is None
 
 
 def _is_same(read: Any, value: Any) -> bool:

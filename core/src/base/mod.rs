@@ -6,7 +6,7 @@
 //! | `seq`, `time` | the numbers of records, segments and commits, and times |
 //! | `config` | the settings and limits of a journal |
 //! | `sbe` | the encoding of the records that Strandline stores for itself |
-//! | `content` | the data inside a CloudEvent |
+//! | `content` | the data inside a CloudEvent, and the numbers in JSON that a float changes |
 
 pub(crate) mod config;
 pub mod content;

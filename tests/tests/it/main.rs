@@ -26,3 +26,4 @@ mod size_limit;
 mod snapshots;
 mod tagged_drafts;
 mod typed;
+mod typed_values;
