@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use strandline::session::Answer;
 use strandline_core::cluster::{CLIENTS_MIN, NumberedCommand};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::error::SubmitError;
 use crate::vitals::{DEADLINE, Vitals};
@@ -86,6 +86,8 @@ pub(crate) struct Clients {
     state: Mutex<ClientTable>,
     /// Signals that a client got its answer.
     answered: Condvar,
+    /// Signals the same to tasks, and that their deadline may have passed.
+    room: Notify,
     /// The end of the names that this node gives to clients without one. No other process uses it.
     suffix: String,
     waiting_max: usize,
@@ -115,6 +117,7 @@ impl Clients {
         Self {
             state,
             answered: Condvar::new(),
+            room: Notify::new(),
             suffix,
             waiting_max: waiting_max.clamp(1, WAITING_MAX),
             vitals,
@@ -142,21 +145,39 @@ impl Clients {
         }
     }
 
-    /// Adds a command of a client that numbers its commands.
-    pub(crate) fn add(&self, client: &str, number: u64) -> Result<Ticket, SubmitError> {
+    /// Repeats `submit`, which must not wait, until it finds room or `deadline` has passed.
+    pub(crate) async fn retry(
+        &self,
+        deadline: Option<Instant>,
+        submit: impl Fn() -> Result<Ticket, SubmitError>,
+    ) -> Result<Ticket, SubmitError> {
+        loop {
+            // This future receives every signal from its creation on.
+            let room = self.room.notified();
+            match submit() {
+                Err(SubmitError::NoRoom(_)) if deadline.is_none_or(|deadline| Instant::now() < deadline) => {}
+                submitted => return submitted,
+            }
+            room.await;
+        }
+    }
+
+    /// Adds a command of a client that numbers its commands, if there is room by `room_by`. Its wait for the answer
+    /// ends at `deadline`.
+    pub(crate) fn add(
+        &self,
+        client: &str,
+        number: u64,
+        deadline: Instant,
+        room_by: Instant,
+    ) -> Result<Ticket, SubmitError> {
         let (sender, receiver) = oneshot::channel();
         if self.vitals.refusal().is_some() && self.stopped().is_none() {
             return Err(SubmitError::Unconfirmed(self.vitals.cause()));
         }
 
-        let deadline = Some(Instant::now() + DEADLINE);
-        let mut state = self.wait_for_room(deadline).map_err(|error| match error {
-            // The client may have sent this command before.
-            SubmitError::NoRoom(why) => SubmitError::Unconfirmed(why),
-            error => error,
-        })?;
-
-        let waiting = WaitingCommand { number, deadline, sender };
+        let mut state = self.wait_for_room(Some(room_by))?;
+        let waiting = WaitingCommand { number, deadline: Some(deadline), sender };
         if let Some(replaced) = state.waiting.insert(client.into(), waiting) {
             // The receiver may be gone, because the client's connection was lost.
             let _ = replaced.sender.send(Err(SubmitError::Replaced));
@@ -216,6 +237,7 @@ impl Clients {
         }
         drop(state);
         self.answered.notify_all();
+        self.room.notify_waiters();
         for (sender, outcome) in answered {
             // The receiver may be gone, because the client's connection was lost.
             let _ = sender.send(outcome);
@@ -228,6 +250,7 @@ impl Clients {
             waiting.deadline.is_some_and(|deadline| now >= deadline)
         };
         let late: Vec<_> = self.lock().waiting.extract_if(is_late).collect();
+        self.room.notify_waiters();
         for (_, waiting) in late {
             self.answered.notify_one();
             let _ = waiting.sender.send(Err(SubmitError::Unconfirmed(self.vitals.cause())));
@@ -243,6 +266,7 @@ impl Clients {
             std::mem::take(&mut state.waiting)
         };
         self.answered.notify_all();
+        self.room.notify_waiters();
         for waiting in waiting.into_values() {
             let _ = waiting.sender.send(Err(SubmitError::Stopped(Arc::clone(&why))));
         }
@@ -261,8 +285,9 @@ mod tests {
     #[test]
     fn only_a_command_that_its_client_can_repeat_expires() {
         let clients = Clients::new(String::new(), 2, Vitals::new());
-        let (before, numbered, (.., own)) =
-            (Instant::now(), clients.add("shop", 1).unwrap(), clients.add_own(None).unwrap());
+        let before = Instant::now();
+        let numbered = clients.add("shop", 1, before + DEADLINE, before).unwrap();
+        let (.., own) = clients.add_own(None).unwrap();
         clients.expire(before);
         let numbered = numbered.wait_timeout(Duration::ZERO).unwrap_err();
         clients.expire(Instant::now() + DEADLINE);
@@ -276,5 +301,24 @@ mod tests {
         let _waiting = clients.add_own(None).unwrap();
         assert!(matches!(clients.add_own(Some(Instant::now())), Err(SubmitError::NoRoom(_))));
         assert_eq!(clients.lock().waiting.len(), 1);
+    }
+
+    #[test]
+    fn a_task_waits_for_room_until_an_answer_or_the_stop() {
+        let clients = Clients::new(String::new(), 1, Vitals::new());
+        let submit = || clients.add_own(Some(Instant::now())).map(|(.., ticket)| ticket);
+        let context = &mut Context::from_waker(Waker::noop());
+        let (name, number, _ticket) = clients.add_own(None).unwrap();
+        let mut second = Box::pin(clients.retry(None, submit));
+        assert!(second.as_mut().poll(context).is_pending());
+        clients.answer(vec![(&name, number, Err(SubmitError::Replaced))]);
+        assert!(matches!(second.as_mut().poll(context), Poll::Ready(Ok(_))));
+
+        let mut late = Box::pin(clients.retry(Some(Instant::now()), submit));
+        assert!(matches!(late.as_mut().poll(context), Poll::Ready(Err(SubmitError::NoRoom(_)))));
+        let mut third = Box::pin(clients.retry(None, submit));
+        assert!(third.as_mut().poll(context).is_pending());
+        clients.stop("it was closed");
+        assert!(matches!(third.as_mut().poll(context), Poll::Ready(Err(SubmitError::Stopped(_)))));
     }
 }

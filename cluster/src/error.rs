@@ -22,6 +22,11 @@ pub enum ClusterOpenError {
         "the log has another session than the directory: {0}; choose another directory, or another name for the cluster"
     )]
     OtherSession(Box<str>),
+    /// The session of the directory or of the log has another setup than the one that was passed.
+    #[error(
+        "the session was created with another setup, which it keeps for good; pass the setup of the first node, and change the configuration with a command"
+    )]
+    OtherSetup,
     /// The log of an event bus was requested, but it belongs to a session.
     #[error("the log belongs to a session, not to an event bus; choose another name for the cluster")]
     NoBus,

@@ -182,14 +182,15 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         self.runtime.run(async move { link::Link::new(&cluster, seat) }).ok_or(ClusterOpenError::Closed)
     }
 
-    /// Opens the session in this directory, or creates it. The first node of the cluster decides the setup.
+    /// Opens the session in this directory, or creates it. All nodes must pass the setup of the first one.
     ///
     /// Blocks until the log answers. If the log was lost or restored, that takes until all nodes run, and a new node
     /// needs a running one. Up to `settings.unanswered_max` commands of this node wait for answers,
     /// but never more than 10,000.
     ///
     /// # Errors
-    /// Returns a [`ClusterOpenError`] if the session cannot be opened, or does not belong to the log.
+    /// Returns a [`ClusterOpenError`] if the session cannot be opened, has another setup, or does not belong to
+    /// the log.
     pub fn session<E: Engine + Send + 'static>(
         &self,
         directory: &Directory,

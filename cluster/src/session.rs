@@ -23,6 +23,7 @@ use crate::executor::Executor;
 use crate::link::{Attempt, Link};
 use crate::local::{Begun, LocalSession, begin, rejoin};
 use crate::network::Network;
+use crate::vitals::DEADLINE;
 use crate::{Background, Cluster, RUNTIME_THREAD};
 
 /// The maximum length of a command in bytes. A log such as JetStream accepts messages of 1 MiB by default.
@@ -100,6 +101,15 @@ impl<E: Engine + Send + 'static> ReplicatedSession<E> {
         self.submit_by(command, Instant::now().checked_add(timeout))
     }
 
+    /// Works like [`submit`](Self::submit), but waits for room without blocking the thread. If the future is
+    /// dropped before it completes, the command is not sent.
+    ///
+    /// # Errors
+    /// Returns the errors of `submit`.
+    pub async fn submit_async(&self, command: &[u8]) -> Result<Ticket, SubmitError> {
+        self.shared.clients.retry(None, || self.submit_timeout(command, Duration::ZERO)).await
+    }
+
     fn submit_by(&self, command: &[u8], deadline: Option<Instant>) -> Result<Ticket, SubmitError> {
         check_len("command", command.len(), COMMAND_BYTES_MAX)?;
         let (client, number, ticket) = self.shared.clients.add_own(deadline)?;
@@ -119,9 +129,38 @@ impl<E: Engine + Send + 'static> ReplicatedSession<E> {
     /// # Errors
     /// Returns a [`SubmitError`] if the node stopped, or the command or the name is too long.
     pub fn submit_as(&self, client: &str, number: u64, command: &[u8]) -> Result<Ticket, SubmitError> {
+        let deadline = Instant::now() + DEADLINE;
+        let command = NumberedCommand { client, number, command };
+        self.submit_numbered(command, deadline, deadline).map_err(unconfirmed)
+    }
+
+    /// Works like [`submit_as`](Self::submit_as), but waits for room without blocking the thread.
+    ///
+    /// # Errors
+    /// Returns the errors of `submit_as`.
+    pub async fn submit_as_async(
+        &self,
+        client: &str,
+        number: u64,
+        command: &[u8],
+    ) -> Result<Ticket, SubmitError> {
+        let deadline = Instant::now() + DEADLINE;
+        let submit =
+            || self.submit_numbered(NumberedCommand { client, number, command }, deadline, Instant::now());
+        self.shared.clients.retry(Some(deadline), submit).await.map_err(unconfirmed)
+    }
+
+    /// Waits for room until `room_by`. The ticket waits for the answer until `deadline`.
+    fn submit_numbered(
+        &self,
+        numbered: NumberedCommand<'_>,
+        deadline: Instant,
+        room_by: Instant,
+    ) -> Result<Ticket, SubmitError> {
+        let NumberedCommand { client, number, command } = numbered;
         check_len("name of the client", client.len(), CLIENT_BYTES_MAX)?;
         check_len("command", command.len(), COMMAND_BYTES_MAX)?;
-        let ticket = self.shared.clients.add(client, number)?;
+        let ticket = self.shared.clients.add(client, number, deadline, room_by)?;
         self.send(NumberedCommand { client, number, command });
         Ok(ticket)
     }
@@ -171,6 +210,14 @@ impl<E: Engine + Send + 'static> ReplicatedSession<E> {
     }
 }
 
+/// Converts a lack of room for a numbered command, which its client may have sent before.
+fn unconfirmed(error: SubmitError) -> SubmitError {
+    match error {
+        SubmitError::NoRoom(why) => SubmitError::Unconfirmed(why),
+        error => error,
+    }
+}
+
 fn check_len(what: &'static str, found: usize, max: usize) -> Result<(), SubmitError> {
     if found <= max { Ok(()) } else { Err(SubmitError::TooLong { what, found, max }) }
 }
@@ -183,9 +230,10 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     settings: SessionSettings,
 ) -> Result<ReplicatedSession<E>, ClusterOpenError> {
     let waiting_max = settings.unanswered_max;
-    let existing = match Session::<Numbered<E>>::open(directory, settings.clone()) {
+    let existing = match Session::<Numbered<E>>::open_with_setup(directory, setup, &settings) {
         Ok((session, _)) => Some(session),
         Err(SessionOpenError::NoSession) => None,
+        Err(SessionOpenError::OtherSetup) => return Err(ClusterOpenError::OtherSetup),
         Err(error) => return Err(ClusterOpenError::Session(Box::new(error))),
     };
     let next_command =
@@ -227,7 +275,7 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     }
     let session = match existing {
         Some(session) => session,
-        None => create::<E>(directory, log_setup.unwrap_or(&own_setup), settings)?,
+        None => create::<E>(directory, log_setup.unwrap_or(&own_setup), setup, settings)?,
     };
 
     let opened = session.clone();
@@ -241,15 +289,19 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     start_node(cluster, session, instance, link, end, is_first, waiting_max)
 }
 
-/// Creates a session with the setup of the log.
+/// Creates a session with the `recorded` setup of the log, if it is the one that the program has `passed`.
 fn create<E: Engine + Send + 'static>(
     directory: &Directory,
-    setup: &[u8],
+    recorded: &[u8],
+    passed: &[u8],
     settings: SessionSettings,
 ) -> Result<Session<Numbered<E>>, ClusterOpenError> {
-    let Setup { engine, setup } = Setup::decode(setup).map_err(ClusterOpenError::Start)?;
+    let Setup { engine, setup } = Setup::decode(recorded).map_err(ClusterOpenError::Start)?;
     if engine != Numbered::<E>::ID {
         return Err(ClusterOpenError::OtherSession(format!("its engine is `{engine}`").into()));
+    }
+    if setup != passed {
+        return Err(ClusterOpenError::OtherSetup);
     }
     Session::create_new(directory, setup, settings)
         .map_err(|error| ClusterOpenError::Session(Box::new(error)))

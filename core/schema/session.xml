@@ -2,7 +2,7 @@
 <!-- The first record of a session's journal `input`, and all records of its journal `state`. Message ids and the order of fields never change; new fields go to
      the end of a message's fields, with a higher version. An empty record of `state` replaces one that a salvage lost. -->
 <sbe:messageSchema xmlns:sbe="http://fixprotocol.io/2016/sbe" package="strandline.session"
-                   id="7302" version="3" semanticVersion="1.3" byteOrder="littleEndian">
+                   id="7302" version="4" semanticVersion="1.4" byteOrder="littleEndian">
   <types>
     <composite name="messageHeader">
       <type name="blockLength" primitiveType="uint16"/>
@@ -40,7 +40,7 @@
     </group>
   </sbe:message>
   <!-- The position of an engine, and the records with the pieces of its state. -->
-  <sbe:message name="Snapshot" id="3" blockLength="72" sinceVersion="1">
+  <sbe:message name="Snapshot" id="3" blockLength="76" sinceVersion="1">
     <field name="firstPieces" id="1" type="uint64" offset="0"/>
     <field name="endOfPieces" id="2" type="uint64" offset="8"/>
     <!-- The last command that was applied or skipped. -->
@@ -57,6 +57,8 @@
     <field name="digestHash6" id="11" type="uint32" offset="56"/>
     <field name="digestHash7" id="12" type="uint32" offset="60"/>
     <field name="digestLength" id="13" type="uint64" offset="64"/>
+    <!-- The engine's number for the format of the pieces. A snapshot of format 0 omits it, and states version 1. -->
+    <field name="format" id="18" type="uint32" offset="72" sinceVersion="4"/>
     <group name="skipped" id="14" blockLength="8" dimensionType="groupSizeEncoding">
       <field name="command" id="15" type="uint64" offset="0"/>
     </group>

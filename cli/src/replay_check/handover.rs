@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use strandline::session::{
-    Boundary, HandoverPlan, HandoverRefusal, OnDoubt, SessionOpenError, hand_over, plan_handover,
+    Boundary, HandoverOptions, HandoverPlan, HandoverRefusal, OnDoubt, SessionOpenError, hand_over_with,
+    plan_handover_with,
 };
 use strandline::tools::handovers;
 use strandline::{Directory, Disk, Engine, Seq};
 
-use super::{Flags, open};
+use super::{DifferenceDocument, Flags, open};
 use crate::outcome::{Failure, Outcome};
-use crate::output::terminal::{printable, stdout};
+use crate::output::terminal::{print_json, printable, stdout};
 
 /// A recorded handover, as a check prints it.
 #[derive(Serialize)]
@@ -58,6 +59,42 @@ impl HandoverLine {
     }
 }
 
+/// A plan as `--json` prints it. Boundaries are written as `--boundary` takes them.
+#[derive(Serialize)]
+struct PlanDocument {
+    handed_over: bool,
+    boundary: String,
+    ends: String,
+    closed: bool,
+    doubt: Option<String>,
+    snapshot: Option<u64>,
+    snapshot_differs: Option<bool>,
+    emitted: u64,
+    appends: u64,
+    panics_at: Option<u64>,
+    differing: u64,
+    differences: Vec<DifferenceDocument>,
+}
+
+impl PlanDocument {
+    fn of(plan: &HandoverPlan, flags: &Flags) -> Self {
+        Self {
+            handed_over: flags.hand_over,
+            boundary: plan.boundary.to_string(),
+            ends: plan.ends.to_string(),
+            closed: plan.is_closed,
+            doubt: plan.doubt.map(|doubt| doubt.to_string()),
+            snapshot: plan.snapshot.map(Seq::get),
+            snapshot_differs: plan.snapshot_differs,
+            emitted: plan.emitted.get(),
+            appends: plan.appends,
+            panics_at: plan.panics_at.map(Seq::get),
+            differing: plan.differing,
+            differences: plan.differences.iter().map(DifferenceDocument::of).collect(),
+        }
+    }
+}
+
 /// Parses `COMMAND:EVENT`.
 pub(super) fn parse_boundary(text: &str) -> Result<Boundary, &'static str> {
     let number = |text: &str| text.parse().ok().map(Seq::new);
@@ -70,7 +107,7 @@ pub(super) fn parse_boundary(text: &str) -> Result<Boundary, &'static str> {
 /// Prints the plan of a handover, and the flags that would record it.
 pub(super) fn plan<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
     let directory = lock(flags)?;
-    let planned = plan_handover::<E>(&directory, flags.boundary);
+    let planned = plan_handover_with::<E>(&directory, flags.boundary, options(flags));
     let plan = planned.map_err(|error| refusal(flags, error))?;
     let boundary = plan.boundary;
     let has_owned = HandoverLine::all(directory.disk()).iter().any(|handover| handover.from == E::ID);
@@ -79,20 +116,30 @@ pub(super) fn plan<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
             "This engine owns the session or has owned it, so only one with another `Engine::ID` can get it."
                 .into()
         }
+        _ if plan.snapshot_differs == Some(true) => {
+            "Run with --withdraw-snapshot and plan again. Only if the snapshot is right, hand over with --accept-snapshot.".into()
+        }
         Some(_) => format!(
             "Check the boundary first. Only if it is right, run again with: --hand-over --boundary {boundary} --accept-doubt"
         ),
         None => format!("If the boundary is right, run again with: --hand-over --boundary {boundary}"),
     };
-    print(&plan, &format!("Nothing was changed. {next_step}"))
+    print(flags, &plan, &format!("Nothing was changed. {next_step}"))
 }
 
 /// Records a handover at the boundary that the operator has confirmed.
 pub(super) fn record<E: Engine>(flags: &Flags, boundary: Boundary) -> Result<Outcome, Failure> {
     let on_doubt = if flags.accept_doubt { OnDoubt::Accept } else { OnDoubt::Refuse };
-    let recorded = hand_over::<E>(&lock(flags)?, boundary, on_doubt);
+    let recorded = hand_over_with::<E>(&lock(flags)?, boundary, on_doubt, options(flags));
     let plan = recorded.map_err(|error| refusal(flags, error))?;
-    print(&plan, &format!("The session now belongs to `{}`.", E::ID))
+    print(flags, &plan, &format!("The session now belongs to `{}`.", E::ID))
+}
+
+fn options(flags: &Flags) -> HandoverOptions {
+    let mut options = HandoverOptions::default();
+    options.all_differences = flags.all_differences || flags.json;
+    options.accept_snapshot = flags.accept_snapshot;
+    options
 }
 
 fn lock(flags: &Flags) -> Result<Directory, Failure> {
@@ -101,7 +148,11 @@ fn lock(flags: &Flags) -> Result<Directory, Failure> {
     Ok(Directory::open(&flags.directory)?)
 }
 
-fn print(plan: &HandoverPlan, last_line: &str) -> Result<Outcome, Failure> {
+fn print(flags: &Flags, plan: &HandoverPlan, last_line: &str) -> Result<Outcome, Failure> {
+    if flags.json {
+        print_json(&PlanDocument::of(plan, flags))?;
+        return Ok(Outcome::Sound);
+    }
     let mut out = stdout();
     for line in plan.to_string().lines().chain([last_line]) {
         writeln!(out, "{}", printable(line))?;
@@ -113,6 +164,9 @@ fn print(plan: &HandoverPlan, last_line: &str) -> Result<Outcome, Failure> {
 fn refusal<X: std::error::Error>(flags: &Flags, error: SessionOpenError<X>) -> Failure {
     let advice = match &error {
         SessionOpenError::Handover(HandoverRefusal::Doubtful(_)) => " (--plan-handover, then --accept-doubt)",
+        SessionOpenError::Handover(HandoverRefusal::SnapshotDiffers(_)) => {
+            " (--withdraw-snapshot, or --accept-snapshot)"
+        }
         _ => "",
     };
     Failure::cannot_run(anyhow::anyhow!("{}: {error}{advice}", flags.directory.display()))

@@ -63,7 +63,7 @@ use states::hex;
 /// If no version of the engine can repeat the recorded events, give the corrected engine a new ID, and run its
 /// check with `--plan-handover`.
 #[derive(Args, Clone, Debug)]
-#[command(group(ArgGroup::new("handover").conflicts_with_all(["states", "state", "restore_every", "json", "archive", "withdraw_snapshot", "new_state_format"])))]
+#[command(group(ArgGroup::new("handover").conflicts_with_all(["states", "state", "restore_every", "archive", "withdraw_snapshot", "new_state_format"])))]
 pub struct Flags {
     /// Directory of the session
     #[arg(value_name = "DIR")]
@@ -114,6 +114,13 @@ pub struct Flags {
     /// Hand over even if the plan doubts the boundary, for example because the last events before it disagree
     #[arg(long, requires = "hand_over", conflicts_with = "plan_handover")]
     accept_doubt: bool,
+    /// Hand over from the snapshot even if the new engine computes another state from the setup, for example
+    /// because it no longer has the old rules
+    #[arg(long, requires = "hand_over", conflicts_with = "plan_handover")]
+    accept_snapshot: bool,
+    /// List every event that differs in the plan of a handover, as `--json` does, instead of ten
+    #[arg(long, requires = "handover")]
+    all_differences: bool,
 }
 
 #[derive(Parser)]
@@ -155,13 +162,17 @@ enum CheckDocument {
     DiffersBeforeHandover {
         reason: String,
     },
-    Differs {
-        event: u64,
-        command: Option<u64>,
-        command_bytes: String,
-        recorded: Option<String>,
-        replayed: Option<String>,
-    },
+    Differs(DifferenceDocument),
+}
+
+/// An event that differs, with its payloads in Base64.
+#[derive(Serialize)]
+struct DifferenceDocument {
+    event: u64,
+    command: Option<u64>,
+    command_bytes: String,
+    recorded: Option<String>,
+    replayed: Option<String>,
 }
 
 /// Runs the whole program: parses the arguments, checks the session, and returns the exit code.
@@ -270,7 +281,9 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
             return Ok(Outcome::Sound);
         }
         Ok(Err(error)) => match (error.difference(), error.wrong_snapshot()) {
-            (Some(difference), _) => (CheckDocument::of(difference), Failure::problem(error)),
+            (Some(difference), _) => {
+                (CheckDocument::Differs(DifferenceDocument::of(difference)), Failure::problem(error))
+            }
             (_, Some(command)) => (state_differs(command, error.to_string()), Failure::problem(error)),
             _ if differs_before_handover(&error) => {
                 (CheckDocument::DiffersBeforeHandover { reason: error.to_string() }, Failure::problem(error))
@@ -401,10 +414,10 @@ fn print_result(
     Ok(out.flush()?)
 }
 
-impl CheckDocument {
+impl DifferenceDocument {
     fn of(difference: &Difference) -> Self {
         let base64 = |bytes: &[u8]| BASE64_STANDARD.encode(bytes);
-        Self::Differs {
+        Self {
             event: difference.event.get(),
             command: difference.command.map(Seq::get),
             command_bytes: base64(&difference.command_bytes),

@@ -82,6 +82,8 @@ impl<E: Engine> Resaved<E> {
 
 impl<E: Engine> Engine for Resaved<E> {
     const ID: &'static str = E::ID;
+    const STATE_FORMAT: u32 = E::STATE_FORMAT;
+    const OLDER_STATE_FORMATS: &'static [u32] = E::OLDER_STATE_FORMATS;
     type Error = E::Error;
 
     fn start(setup: &[u8]) -> Result<Self, Self::Error> {

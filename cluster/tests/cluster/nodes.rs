@@ -140,6 +140,23 @@ fn a_node_whose_commands_were_replaced_is_refused() {
 }
 
 #[test]
+fn a_node_with_another_setup_is_refused_when_it_joins_or_restarts() {
+    let (log, network) = (ModelLog::default(), MemoryNetwork::default());
+    let clusters = ["a", "b"].map(|node| Cluster::new(node, log.clone(), network.clone()).unwrap());
+    let directories = [(); 2].map(|()| TempDir::new().unwrap());
+    let assert_refused = |node: usize| {
+        let directory = Directory::open(directories[node].path()).unwrap();
+        let refused = clusters[node].session::<Tally>(&directory, b"other", SessionSettings::default());
+        assert!(matches!(refused.err(), Some(strandline_cluster::ClusterOpenError::OtherSetup)));
+    };
+    let first = open(&clusters[0], &directories[0]);
+    first.submit(b"buy").unwrap().wait().unwrap();
+    assert_refused(1);
+    drop(first);
+    assert_refused(0);
+}
+
+#[test]
 fn a_node_finds_its_last_command_behind_many_elections_with_few_records() {
     let (logs, directories) =
         ([(); 2].map(|()| ModelLog::default()), [(); 2].map(|()| TempDir::new().unwrap()));

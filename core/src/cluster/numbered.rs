@@ -176,6 +176,8 @@ impl<E: Engine> Engine for Numbered<E> {
             Err(_) => PREFIX,
         }
     };
+    const STATE_FORMAT: u32 = E::STATE_FORMAT;
+    const OLDER_STATE_FORMATS: &'static [u32] = E::OLDER_STATE_FORMATS;
     type Error = NumberedError<E::Error>;
 
     fn start(setup: &[u8]) -> Result<Self, Self::Error> {

@@ -48,6 +48,14 @@ pub trait Engine: Sized {
     /// `strandline::session::hand_over`.
     const ID: &'static str;
 
+    /// The number of the format in which [`save`](Self::save) emits the state. Each snapshot records it. Raise
+    /// it if this version saves an unchanged state in other pieces than the previous one. Default 0.
+    const STATE_FORMAT: u32 = 0;
+
+    /// The lower formats that [`restore`](Self::restore) converts without losing anything that matters. With any
+    /// other snapshot, a trimmed session opens only if the engine saves the restored pieces again. Default none.
+    const OLDER_STATE_FORMATS: &'static [u32] = &[];
+
     /// The reason why the engine refuses a setup.
     type Error: core::error::Error + Send + Sync + 'static;
 

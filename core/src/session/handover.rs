@@ -222,8 +222,9 @@ impl<E: Engine> Recomputation<E> {
         }
         self.next = seq.next();
         self.emitted.clear();
+        let is_skipped = self.is_skipped(seq);
         match &mut self.engine {
-            Some(_) if self.skip == Some(seq) || self.skipped.binary_search(&seq).is_ok() => {}
+            Some(_) if is_skipped => {}
             Some(engine) => engine.apply(seq, record, &mut self.emitted),
             None => {
                 self.engine = Some(start_engine(&setup_for(E::ID, record))?);
@@ -239,6 +240,15 @@ impl<E: Engine> Recomputation<E> {
     /// The next record that the engine needs.
     pub(super) const fn next(&self) -> Seq {
         self.next
+    }
+
+    /// The engine, once it has started.
+    pub(super) const fn engine(&self) -> Option<&E> {
+        self.engine.as_ref()
+    }
+
+    pub(super) fn is_skipped(&self, command: Seq) -> bool {
+        self.skip == Some(command) || self.skipped.binary_search(&command).is_ok()
     }
 
     /// The events of the last command.

@@ -17,6 +17,17 @@ pub(crate) const REPLICATED_PREFIX: &str = "numbered/1 ";
 /// The number of events that a plan shows of one command.
 const EVENTS_SHOWN_MAX: usize = 4;
 
+/// The choices of the operator for a handover and its plan.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HandoverOptions {
+    /// Whether [`HandoverPlan::differences`] has every differing event, which takes memory for each. Default no.
+    pub all_differences: bool,
+    /// Whether the new engine continues from the snapshot even if it computes another state from the setup, as
+    /// it does after old rules were deleted. Default no.
+    pub accept_snapshot: bool,
+}
+
 /// The effects of a handover at one boundary. Print it to get a report for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -25,23 +36,31 @@ pub struct HandoverPlan {
     pub boundary: Boundary,
     /// The last recorded command and event. This is the right boundary if every command was answered.
     pub ends: Boundary,
+    /// Whether the session was closed cleanly at `ends`, which makes that boundary certain.
+    pub is_closed: bool,
+    /// The last command in the snapshot from which the new engine computes its state. `None` for the setup.
+    pub snapshot: Option<Seq>,
+    /// Whether the new engine computes another state from the setup than from that snapshot. `None` if there is
+    /// no snapshot, or if commands before it are trimmed or lost.
+    pub snapshot_differs: Option<bool>,
     /// The number of commands before the boundary for which the engine emits other events than the recorded
     /// ones. It is too high if the engine emits more or fewer events, because later ones are then compared with
     /// those of other commands.
     pub differing: u64,
-    /// The first difference of each of these commands, for up to ten of them.
+    /// The first difference of each of these commands, for up to ten of them. With
+    /// [`HandoverOptions::all_differences`], every event that differs.
     pub differences: Vec<Difference>,
     /// The number of events that the next start appends for the commands after the boundary.
     pub appends: u64,
     /// The reason to doubt the boundary, if there is one.
     pub doubt: Option<Doubt>,
     /// The number of the last event before the boundary, if the new engine had emitted all of them.
-    pub(super) emitted: Seq,
+    pub emitted: Seq,
     /// Whether the engine differs from its predecessor before the boundary of the earlier handover.
     pub(super) differs_earlier: bool,
     pub(super) is_snapshot_withdrawn: bool,
     /// The command after the boundary at which the engine panics.
-    pub(super) panics_at: Option<Seq>,
+    pub panics_at: Option<Seq>,
     pub(super) commands: Vec<ShownRecord>,
     pub(super) events: Vec<ShownRecord>,
     pub(super) record: Handover,
@@ -61,6 +80,9 @@ pub enum Doubt {
     /// command, or its last event also fits an earlier one.
     #[error("the engines differ, and the boundary is right only if they emit the same number of events")]
     CountAssumed,
+    /// The boundary is not where the session was closed cleanly.
+    #[error("the session was closed cleanly at a later boundary")]
+    BeforeClose,
 }
 
 /// What a handover does if there is a [`Doubt`] about its boundary.
@@ -111,6 +133,11 @@ pub enum HandoverRefusal {
         "{0}, so the handover could double or omit events; read the commands and events around the boundary, and accept the doubt only if it is right"
     )]
     Doubtful(Doubt),
+    /// The snapshot has another state than the commands give, and the operator has not chosen it.
+    #[error(
+        "the new engine computes another state from the setup than from the snapshot after command {0}; withdraw the snapshot to compute the state from the setup, or accept it if the engine no longer has the rules of the older commands"
+    )]
+    SnapshotDiffers(Seq),
     /// The new engine panics at a command whose events it has to accept.
     #[error(
         "the new engine panics at command {0}, before the end of the recorded events; correct it, or let it ignore that command if it was once skipped"
@@ -146,6 +173,9 @@ impl HandoverPlan {
         Self {
             boundary,
             ends,
+            is_closed: false,
+            snapshot: Some(from).filter(|command| *command > Seq::ZERO),
+            snapshot_differs: None,
             differing: 0,
             differences: Vec::new(),
             appends: 0,
@@ -192,6 +222,9 @@ impl HandoverPlan {
     /// alone proves nothing once the numbers of events may have changed.
     pub(super) fn find_doubt(&self, last_events: LastEvents) -> Option<Doubt> {
         let has_unanswered = self.boundary.command < self.ends.command;
+        if self.is_closed {
+            return (self.boundary != self.ends).then_some(Doubt::BeforeClose);
+        }
         // A wrong count comes first, because the last events of a faulty engine often differ at the right boundary too.
         if !self.has_same_count() {
             Some(Doubt::CountDiffers)
@@ -208,12 +241,14 @@ impl HandoverPlan {
     /// result of a second run.
     ///
     /// # Errors
-    /// Returns a [`HandoverRefusal`] if the ID is not new, the runs differ, or a doubt is not accepted.
+    /// Returns a [`HandoverRefusal`] if the ID is not new, the runs differ, or a differing snapshot or a
+    /// doubt is not accepted.
     pub fn decide(
         &self,
         again: &Self,
         earlier: &[Handover],
         on_doubt: OnDoubt,
+        options: HandoverOptions,
     ) -> Result<Vec<Handover>, HandoverRefusal> {
         let mut all = earlier.to_vec();
         all.push(self.record.clone());
@@ -225,6 +260,9 @@ impl HandoverPlan {
         }
         if self.record != again.record {
             return Err(HandoverRefusal::NotDeterministic);
+        }
+        if self.snapshot_differs == Some(true) && !options.accept_snapshot {
+            return Err(HandoverRefusal::SnapshotDiffers(self.record.from));
         }
         match self.doubt {
             Some(doubt) if on_doubt == OnDoubt::Refuse => Err(HandoverRefusal::Doubtful(doubt)),
@@ -244,6 +282,10 @@ impl HandoverPlan {
         writeln!(f, "differing commands: {}", self.differing)?;
         for difference in &self.differences {
             writeln!(f, "  {difference}")?;
+        }
+        let unlisted = self.differing.saturating_sub(self.differences.len() as u64);
+        if unlisted > 0 && !self.differences.is_empty() {
+            writeln!(f, "  and {unlisted} more, which --all-differences lists")?;
         }
         if !self.has_same_count() {
             let emitted = self.emitted;
@@ -283,11 +325,13 @@ impl HandoverPlan {
                 "The new engine panics at command {command}. Correct it, or set `skip` after the handover."
             )?;
         }
-        if self.boundary != self.ends {
-            let ends = self.ends;
+        let ends = self.ends;
+        if self.is_closed {
+            writeln!(f, "The session was closed cleanly, so the boundary {ends} is certain.")?;
+        } else if self.boundary != ends {
             writeln!(
                 f,
-                "The files never show a clean close. If every command was answered, use the boundary {ends}. That is unlikely after a crash, or in the backup of a running session."
+                "No clean close is recorded. If every command was answered, use the boundary {ends}. That is unlikely after a crash, or in the backup of a running session."
             )?;
         }
         let Some(doubt) = self.doubt else { return Ok(()) };
@@ -304,12 +348,19 @@ impl HandoverPlan {
 
     fn fmt_start(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let from = self.record.from;
-        if from > Seq::ZERO && (self.differing > 0 || self.is_snapshot_withdrawn) {
+        let is_unchecked = from > Seq::ZERO && self.snapshot_differs.is_none();
+        if is_unchecked && self.differing > 0 || from > Seq::ZERO && self.is_snapshot_withdrawn {
             let withdrawn = if self.is_snapshot_withdrawn { "was withdrawn" } else { "may be wrong" };
             writeln!(
                 f,
                 "The snapshot {withdrawn}. If `save` or `restore` was the fault, a handover would lose a part of the state; see \"A wrong snapshot\" in docs/sessions-reference.md instead."
             )?;
+        }
+        if let Some(differs) = self.snapshot_differs {
+            let state = if differs { "another state" } else { "the same state" };
+            writeln!(f, "Compared with the snapshot, the setup and the commands give {state}.")?;
+        } else if is_unchecked {
+            writeln!(f, "The snapshot is not checked, because older commands are trimmed or lost.")?;
         }
         let start = match from {
             Seq::ZERO => "the setup".into(),

@@ -1,7 +1,7 @@
 //! Runs a new engine over a stopped session, to decide whether a handover at some boundary is allowed.
 //!
-//! The files do not show whether the session was closed, so they do not show which commands have all their
-//! events. A wrong boundary would double or omit events. Only the operator chooses it, and the survey refuses or
+//! Unless a clean close is recorded, the files do not show which commands have all their events.
+//! A wrong boundary would double or omit events. Only the operator chooses it, and the survey refuses or
 //! doubts it where the events speak against it.
 
 use alloc::string::String;
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::digest::EventDigest;
 use super::error::{Difference, ExecutionError};
 use super::handover::{Boundary, Handover, Recomputation};
-use super::handover_plan::{HandoverPlan, HandoverRefusal, LastEvents, ShownRecord};
+use super::handover_plan::{HandoverOptions, HandoverPlan, HandoverRefusal, LastEvents, ShownRecord};
 use super::opening::Opening;
 use super::restore::Origin;
 use super::state::Position;
@@ -21,7 +21,7 @@ use crate::{Engine, Events, Part, Seq};
 
 /// The number of commands and of events that a plan shows on each side of the boundary.
 const AROUND: u64 = 3;
-/// The number of differences that a plan shows.
+/// The number of differences that a plan shows by default.
 const DIFFERENCES_MAX: usize = 10;
 
 /// One run of a new engine. The caller reads the commands and the recorded events.
@@ -53,6 +53,7 @@ pub struct HandoverSurvey<E> {
     last_recorded: Option<Bytes>,
     /// How often the engine emits that event before the boundary.
     repetitions: usize,
+    options: HandoverOptions,
     plan: HandoverPlan,
 }
 
@@ -102,8 +103,20 @@ impl<E: Engine> HandoverSurvey<E> {
             do_last_events_agree: true,
             last_recorded,
             repetitions: 0,
+            options: HandoverOptions::default(),
             plan,
         })
+    }
+
+    /// Sets what the plan lists.
+    #[must_use]
+    pub fn with_options(self, options: HandoverOptions) -> Self {
+        Self { options, ..self }
+    }
+
+    /// Reports that a clean close is recorded for the ends of the journals.
+    pub const fn handle_closed(&mut self) {
+        self.plan.is_closed = true;
     }
 
     /// Returns the records of the journal `input` that the engine has not got yet.
@@ -149,18 +162,19 @@ impl<E: Engine> HandoverSurvey<E> {
         let emitted = self.run.emitted();
         let is_before = seq <= self.plan.boundary.command;
         let pairs = (self.next.get()..).zip(emitted.iter().zip(recorded));
-        let mut differing = pairs.filter(|(_, (emitted, recorded))| emitted != recorded);
-        match differing.next() {
-            None => {}
-            Some(_) if !is_before => self.has_differed_after = true,
-            Some((event, (emitted, recorded))) => {
-                self.plan.differing += 1;
-                if self.plan.differences.len() < DIFFERENCES_MAX {
-                    let command = Some((seq, command.clone()));
-                    let recorded = Some(recorded.clone());
-                    let difference = Difference::of::<E>(Seq::new(event), command, recorded, Some(emitted));
-                    self.plan.differences.push(difference);
-                }
+        let mut differing = pairs.filter(|(_, (emitted, recorded))| emitted != recorded).peekable();
+        let differs = differing.peek().is_some();
+        self.has_differed_after |= differs && !is_before;
+        if differs && is_before {
+            self.plan.differing += 1;
+            let has_room = self.plan.differences.len() < DIFFERENCES_MAX;
+            let listed = if self.options.all_differences { usize::MAX } else { usize::from(has_room) };
+            for (event, (emitted, recorded)) in differing.take(listed) {
+                // Copies do not keep the buffers of the reads alive.
+                let command = Some((seq, Bytes::copy_from_slice(command)));
+                let recorded = Some(Bytes::copy_from_slice(recorded));
+                let difference = Difference::of::<E>(Seq::new(event), command, recorded, Some(emitted));
+                self.plan.differences.push(difference);
             }
         }
         if is_before && !emitted.is_empty() {
@@ -188,11 +202,19 @@ impl<E: Engine> HandoverSurvey<E> {
         self.plan.panics_at = Some(command);
     }
 
-    /// Returns the last boundary that fits into the log if the old engine has emitted as many events as the new
-    /// one.
+    /// Returns the boundaries to propose, in the order in which to try them.
+    ///
+    /// After a crash, the first one is the last that fits into the log if both engines emit the same number of
+    /// events. The second one is for a log that ends inside a command for which the engines differ. It gives up
+    /// the missing events of that command, and of no later one.
     #[must_use]
-    pub const fn counted(&self) -> Boundary {
-        self.counted
+    pub fn proposals(&self) -> [Boundary; 2] {
+        let ends = self.plan.ends;
+        if self.plan.is_closed {
+            return [ends; 2];
+        }
+        let interrupted = self.counted.command.next().min(ends.command);
+        [self.counted, Boundary { command: interrupted, event: ends.event }]
     }
 
     /// Returns the recorded events that have to be passed to [`add_standing`](Self::add_standing), in order.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::error::{ExecutionError, SessionJournal};
 use super::execution::{Execution, ExecutionStep};
 use super::restore::Origin;
+use super::{REPLICATED_PREFIX, SETUP};
 use crate::base::IoFailure;
 use crate::{Engine, Events, ReadError, ReadRequest, RecordFraming, Seq, View};
 
@@ -93,6 +94,15 @@ impl<E: Engine> Session<E> {
     #[must_use]
     pub fn event(&self) -> Option<(Seq, &[u8])> {
         self.execution.event()
+    }
+
+    /// Returns whether to [record a close](super::close_record) at these durable ends of both journals, because
+    /// all commands have all their events. Only a handover reads that record, and a replicated session has none.
+    #[must_use]
+    pub fn records_close(&self, input_end: Seq, log_end: Seq) -> bool {
+        let has_all_commands = self.command().unwrap_or(SETUP).next() == input_end;
+        let has_all_events = self.execution.is_complete() && self.execution.next_event() == log_end;
+        has_all_commands && has_all_events && !E::ID.starts_with(REPLICATED_PREFIX)
     }
 
     /// Reports that the skipped command is recorded durably.

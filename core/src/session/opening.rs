@@ -11,6 +11,7 @@ use super::handover::Handover;
 use super::provenance::Provenance;
 use super::restore::Resaved;
 use super::restore::SavedState;
+use super::setup::Setup;
 use super::state::{Snapshot, StateRecord, Withdrawal};
 use super::usable::{StoredState, TrimLimit};
 use super::{FIRST_EVENT, SETUP};
@@ -34,6 +35,8 @@ pub enum OpenRefusal {
         /// The number of recorded commands.
         commands: u64,
     },
+    /// The session has another setup than the program has passed.
+    OtherSetup,
     /// The settings skip a command that cannot be skipped.
     Skip {
         /// The command.
@@ -126,6 +129,21 @@ fn first_command(snapshot: Option<&Snapshot>) -> Seq {
 }
 
 impl StoredState {
+    /// Checks that the session has the setup that a program passes. `first` is record 0 of the journal `input`,
+    /// if it is retained. The start reports another owner or a lost setup, so those are no refusal here.
+    ///
+    /// # Errors
+    /// Returns an [`OpenRefusal`] if the engine owns the session, and the setup differs.
+    pub fn check_setup(&self, first: Option<&[u8]>, passed: Setup<'_>) -> Result<(), OpenRefusal> {
+        let copy = self.newest().map(|snapshot| &*snapshot.setup);
+        let recorded = first.into_iter().chain(copy).find_map(|record| Setup::decode(record).ok());
+        let is_owner = self.owner(first).is_some_and(|owner| owner == passed.engine);
+        match recorded {
+            Some(recorded) if is_owner && recorded.setup != passed.setup => Err(OpenRefusal::OtherSetup),
+            _ => Ok(()),
+        }
+    }
+
     /// Predicts why a salvaged session with this state has no start. `input_first` is its oldest command, and
     /// `is_lost` returns whether the salvage replaces a command. Even if this returns `None`, the operator
     /// may have to skip commands or rebuild the events.
@@ -146,6 +164,8 @@ pub struct Opening {
     request: OpenRequest,
     stored: StoredState,
     input_end: Seq,
+    /// Whether the journal `input` still begins with the setup.
+    has_setup: bool,
     /// Whether the session can start with the setup, because nothing that this needs was trimmed.
     is_whole: bool,
     /// Whether another engine has made the snapshot.
@@ -208,6 +228,7 @@ impl Opening {
             request,
             stored,
             input_end: input.end,
+            has_setup: input.start == SETUP,
             is_whole,
             uses_snapshot,
             has_fallen_back: false,
@@ -239,28 +260,33 @@ impl Opening {
     }
 
     /// Returns whether the restored engine must save the pieces of the snapshot again to count as restored.
-    /// Other pieces mean a mistake or a new format. They are accepted only from a trusted snapshot that the
-    /// commands cannot replace. A withdrawal does not count against a new engine, which may save what the old
+    /// Other pieces mean a mistake or a new format. A new format is accepted only from a trusted snapshot that
+    /// the commands cannot replace. A withdrawal does not count against a new engine, which may save what the old
     /// one has forgotten.
     #[must_use]
     pub fn needs_same_pieces(&self) -> bool {
         self.stored.withdrawn.is_some() && !self.is_foreign || self.can_replace_snapshot()
     }
 
-    /// Returns whether an engine that saves these pieces counts as restored. One that drops a piece never does.
+    /// Returns whether an engine that saves these pieces counts as restored.
     #[must_use]
     pub fn accepts(&self, pieces: Resaved) -> bool {
         match pieces {
             Resaved::Same => true,
-            Resaved::Other => !self.needs_same_pieces(),
-            Resaved::Fewer => false,
+            Resaved::Converted => !self.needs_same_pieces(),
+            Resaved::Other => false,
         }
     }
 
     fn can_replace_snapshot(&self) -> bool {
+        self.is_whole && self.has_commands_of_snapshot()
+    }
+
+    /// Returns whether an engine can get the setup and all commands that the snapshot contains.
+    pub(super) fn has_commands_of_snapshot(&self) -> bool {
         let is_reached =
             |snapshot: &Snapshot| self.request.provenance.reaches(snapshot.position.command, self.skipped());
-        self.is_whole && self.snapshot().is_some_and(is_reached)
+        self.has_setup && self.snapshot().is_some_and(is_reached)
     }
 
     /// Reports that this build cannot restore the snapshot. Returns whether the session starts with the setup

@@ -1,7 +1,6 @@
 //! Where the execution of a session starts: with the setup, or with an engine that is restored from a
 //! snapshot.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -49,9 +48,9 @@ pub struct Restorer<E> {
 pub enum Resaved {
     /// The same pieces.
     Same,
-    /// Only some of them. The engine has dropped a part of its state, like an older version.
-    Fewer,
-    /// Some pieces are new. This is a new format, or a mistake.
+    /// Other pieces, and the engine names the format of the snapshot as an older one that it accepts.
+    Converted,
+    /// Other pieces for no stated reason. The engine may have dropped a part of its state, like an older version.
     Other,
 }
 
@@ -153,9 +152,9 @@ impl<E: Engine> Restorer<E> {
         if saved == self.pieces {
             return Resaved::Same;
         }
-        let restored = BTreeSet::from_iter(&self.pieces);
-        let is_part = saved.len() < self.pieces.len() && saved.iter().all(|piece| restored.contains(piece));
-        if is_part { Resaved::Fewer } else { Resaved::Other }
+        let format = self.snapshot.format;
+        let is_named = format < E::STATE_FORMAT && E::OLDER_STATE_FORMATS.contains(&format);
+        if is_named { Resaved::Converted } else { Resaved::Other }
     }
 
     /// Returns the engine and its position.
@@ -170,7 +169,7 @@ impl<E: Engine> Restorer<E> {
         if self.needs_same_pieces && self.resave() != Resaved::Same {
             return Err(ExecutionError::WrongSnapshot {
                 command: self.snapshot.position.command,
-                why: "an engine that is restored from it saves other pieces than the snapshot contains; correct `save` or `restore`. If you have only changed the format of the pieces, check with --archive or --new-state-format",
+                why: "an engine that is restored from it saves other pieces than the snapshot contains; correct `save` or `restore`. If you have only changed the format of the pieces, name the old one in `Engine::OLDER_STATE_FORMATS`, and check with --archive or --new-state-format",
             });
         }
         Ok((self.engine, self.snapshot.position))

@@ -350,6 +350,7 @@ impl<E: Engine> SnapshotMaker<E> {
             position: saved.position.clone(),
             skipped: self.skipped.clone(),
             setup: self.setup.clone(),
+            format: E::STATE_FORMAT,
         })
     }
 

@@ -20,6 +20,9 @@ pub(crate) const SKIPPED: Template = Template { id: 4, block_len: 8 };
 /// Version 2 adds one message. The others still state version 1.
 const SCHEMA_2: Schema = Schema { version: 2, ..SCHEMA };
 const WITHDRAWAL: Template = Template { id: 5, block_len: 8 };
+/// Version 4 adds the format to a snapshot. One of format 0 omits it, and still states version 1.
+pub(super) const SCHEMA_4: Schema = Schema { version: 4, ..SCHEMA };
+const SNAPSHOT_4: Template = Template { block_len: 76, ..SNAPSHOT };
 /// The length of a skipped command's number, the only field of its entry in a snapshot.
 const SKIPPED_ENTRY_LEN: u16 = 8;
 
@@ -85,6 +88,8 @@ pub struct Snapshot {
     /// The first record of the journal `input`, a [`Setup`](super::Setup). The snapshot has a copy, because
     /// trimming the journal `input` removes the original.
     pub setup: Bytes,
+    /// The [format](crate::Engine::STATE_FORMAT) of the pieces.
+    pub format: u32,
 }
 
 /// The pieces in one record. Iterates over them in order.
@@ -129,7 +134,10 @@ impl Snapshot {
         let Position { command, next_event, digest } = &self.position;
         let (hash, len, rest) = digest.state();
         let mut out = BytesMut::new();
-        SCHEMA.put_header(SNAPSHOT, &mut out);
+        match self.format {
+            0 => SCHEMA.put_header(SNAPSHOT, &mut out),
+            _ => SCHEMA_4.put_header(SNAPSHOT_4, &mut out),
+        }
         for number in [self.pieces.start, self.pieces.end, *command, *next_event] {
             out.put_u64_le(number.get());
         }
@@ -137,6 +145,9 @@ impl Snapshot {
             out.put_u32_le(word);
         }
         out.put_u64_le(len);
+        if self.format != 0 {
+            out.put_u32_le(self.format);
+        }
 
         let skipped = self.skipped.get(..usize::from(LEN_MAX)).unwrap_or(&self.skipped);
         out.put_u16_le(SKIPPED_ENTRY_LEN);
@@ -160,6 +171,7 @@ impl Snapshot {
             *word = block.u32("digest")?;
         }
         let len = block.u64("length of the digest")?;
+        let format = if block.rest.is_empty() { 0 } else { block.u32("format")? };
 
         let (entry_len, count) = rest.group("skipped commands")?;
         let mut skipped = Vec::new();
@@ -175,7 +187,7 @@ impl Snapshot {
         let partial_block = rest.data("digest")?;
         let digest = EventDigest::restore(hash, len, partial_block).ok_or(SbeError::Short("digest"))?;
         let setup = Bytes::copy_from_slice(rest.long_data("setup")?);
-        Ok(Self { pieces, position: Position { command, next_event, digest }, skipped, setup })
+        Ok(Self { pieces, position: Position { command, next_event, digest }, skipped, setup, format })
     }
 }
 

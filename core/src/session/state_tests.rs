@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use roxmltree::{Document, Node};
 
 use super::*;
-use crate::session::handover::{ENTRY_LEN, SCHEMA_3};
+use crate::session::handover::ENTRY_LEN;
 
 const XML: &str = include_str!("../../schema/session.xml");
 
@@ -17,6 +17,7 @@ fn snapshot() -> Snapshot {
         position: Position { command: Seq::new(3), next_event: Seq::new(4), digest },
         skipped: vec![Seq::new(5), Seq::new(6)],
         setup: Bytes::from_static(b"setup"),
+        format: 0,
     }
 }
 
@@ -72,14 +73,14 @@ fn ids_offsets_and_lengths_match_the_schema() {
     let document = Document::parse(XML).unwrap();
     let root = document.root_element();
     let number = |node: &Node<'_, '_>, name: &str| node.attribute(name).unwrap().parse::<u64>().unwrap();
-    assert_eq!((number(&root, "id"), number(&root, "version")), (SCHEMA.id.into(), SCHEMA_3.version.into()));
+    assert_eq!((number(&root, "id"), number(&root, "version")), (SCHEMA.id.into(), SCHEMA_4.version.into()));
     for (name, template, count, encoded) in [
         ("Pieces", PIECES, 0, {
             let mut packer = Packer::new();
             packer.add(b"1234567");
             packer.finish().unwrap()
         }),
-        ("Snapshot", SNAPSHOT, 13, snapshot().encode()),
+        ("Snapshot", SNAPSHOT_4, 14, Snapshot { format: 1, ..snapshot() }.encode()),
         ("Withdrawal", WITHDRAWAL, 1, Withdrawal { command: Seq::new(1) }.encode()),
         ("Skipped", SKIPPED, 1, StateRecord::encode_skipped(Seq::new(1))),
     ] {
@@ -116,6 +117,15 @@ fn the_golden_bytes_of_a_snapshot_stay_the_same() {
     ]
     .concat();
     assert_eq!(encoded, expected);
+}
+
+#[test]
+fn a_format_follows_the_fixed_fields_of_version_1() {
+    let plain = snapshot().encode();
+    let named = Snapshot { format: 7, ..snapshot() };
+    let expected = [&b"\x4c\0\x03\0\x86\x1c\x04\0"[..], &plain[8..80], &[7, 0, 0, 0], &plain[80..]].concat();
+    assert_eq!(named.encode(), expected);
+    assert_eq!(StateRecord::decode(&expected), Ok(StateRecord::Snapshot(named)));
 }
 
 #[test]

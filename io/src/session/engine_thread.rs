@@ -6,6 +6,7 @@ use std::time::Duration;
 use strandline_core::session::{Answered, ExecutionError, Origin, Session, SessionJournal, SessionStep};
 use strandline_core::{Engine, Events, ReadRequest, RecordFraming, Seq, View};
 
+use super::closing::record_close;
 use super::error::guard;
 use super::files::SessionFiles;
 use super::shared_engine::SharedEngine;
@@ -123,9 +124,21 @@ impl<E: Engine> EngineThread<E> {
         self.inner.stop(stopped);
     }
 
-    /// Returns the reason why no more commands will come.
+    /// Returns the reason why no more commands will come, and records it if it is a clean close.
     fn end(&self) -> SessionStopped {
-        self.inner.input.poisoned().map_or(SessionStopped::Closed, SessionStopped::Poisoned)
+        let SharedSession { input, events, .. } = &*self.inner;
+        if let Some(poisoned) = input.poisoned() {
+            return SessionStopped::Poisoned(poisoned);
+        }
+        if self.session.records_close(input.durable_end(), events.durable_end())
+            && !input.is_backup()
+            && let Err(error) = record_close(&**input.shared().performer.disk(), input, events)
+        {
+            tracing::warn!(
+                "the close is not recorded, so a handover would have to check its boundary: {error}"
+            );
+        }
+        SessionStopped::Closed
     }
 
     fn next(&mut self, when_idle: WhenIdle) -> Result<EngineStep, EngineStop<E>> {

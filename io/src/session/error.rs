@@ -33,6 +33,11 @@ pub enum SessionOpenError<E> {
         /// The number of records in `input`, including the setup.
         input: u64,
     },
+    /// The session has another setup than the one that was passed.
+    #[error(
+        "the session was created with another setup, which it keeps for good; pass that setup or call `Session::open`, and change the configuration with a command"
+    )]
+    OtherSetup,
     /// All files of the journal `events` are missing.
     #[error(
         "journal `events`: it is missing, although journal `input` has {commands} commands; restore its files, or rebuild them from the input (`rebuild_events`)"
@@ -161,6 +166,7 @@ impl<X> From<OpenRefusal> for SessionOpenError<X> {
             OpenRefusal::InputMissing => Self::InputMissing,
             OpenRefusal::AlreadyExists { input } => Self::AlreadyExists { input },
             OpenRefusal::EventsMissing { commands } => Self::EventsMissing { commands },
+            OpenRefusal::OtherSetup => Self::OtherSetup,
             OpenRefusal::Skip { command, why } => Self::Skip { command, why },
         }
     }

@@ -4,10 +4,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use strandline_core::session::{
-    Boundary, Handover, HandoverPlan, HandoverRefusal, HandoverSurvey, OnDoubt, Opening, Origin, Setup,
+    Boundary, Handover, HandoverOptions, HandoverPlan, HandoverRefusal, HandoverSurvey, OnDoubt, Opening,
+    Origin, Setup, SnapshotComparison,
 };
 use strandline_core::{Engine, RecordFraming, Seq};
 
+use super::closing::is_closed;
 use super::error::guard;
 use super::inspected::Inspected;
 use super::opening::{BlockingJournal, SessionJournals, append_state, open_state, read_one, restore_start};
@@ -28,7 +30,20 @@ pub fn plan_handover<E: Engine>(
     directory: &Directory,
     boundary: Option<Boundary>,
 ) -> Result<HandoverPlan, SessionOpenError<E::Error>> {
-    SessionJournals::<Inspected>::open(directory, &SessionSettings::default())?.plan_handover::<E>(boundary)
+    plan_handover_with::<E>(directory, boundary, HandoverOptions::default())
+}
+
+/// Works like [`plan_handover`], but takes options.
+///
+/// # Errors
+/// Returns the same errors as [`plan_handover`].
+pub fn plan_handover_with<E: Engine>(
+    directory: &Directory,
+    boundary: Option<Boundary>,
+    options: HandoverOptions,
+) -> Result<HandoverPlan, SessionOpenError<E::Error>> {
+    let journals = SessionJournals::<Inspected>::open(directory, &SessionSettings::default())?;
+    journals.plan_handover::<E>(directory, boundary, options)
 }
 
 /// Gives a stopped session to the engine `E`, which needs a new [`Engine::ID`]. This cannot be undone. Read
@@ -40,16 +55,30 @@ pub fn plan_handover<E: Engine>(
 ///
 /// # Errors
 /// Returns the errors of [`plan_handover`]. Also refuses an ID that the session has had, an engine that differs
-/// between two runs, and a doubtful boundary unless `on_doubt` accepts it.
+/// between two runs, a snapshot whose state differs from the one that `E` computes from the setup, and a doubtful
+/// boundary unless `on_doubt` accepts it.
 pub fn hand_over<E: Engine>(
     directory: &Directory,
     boundary: Boundary,
     on_doubt: OnDoubt,
 ) -> Result<HandoverPlan, SessionOpenError<E::Error>> {
+    hand_over_with::<E>(directory, boundary, on_doubt, HandoverOptions::default())
+}
+
+/// Works like [`hand_over`], but takes options.
+///
+/// # Errors
+/// Returns the same errors as [`hand_over`].
+pub fn hand_over_with<E: Engine>(
+    directory: &Directory,
+    boundary: Boundary,
+    on_doubt: OnDoubt,
+    options: HandoverOptions,
+) -> Result<HandoverPlan, SessionOpenError<E::Error>> {
     // A refusal must not open the journals for writing, because a copy then starts its own history.
     let settings = SessionSettings::default();
     let inspected = SessionJournals::<Inspected>::open(directory, &settings)?;
-    let decided = inspected.decide_handover::<E>(boundary, on_doubt)?;
+    let decided = inspected.decide_handover::<E>(directory, boundary, on_doubt, options)?;
     // Opening makes all records durable, so that no crash can lose one before the boundary.
     let mut journals = SessionJournals::<Journal<RecordFraming>>::open(directory, &settings)?;
     journals.record_handover(directory, &settings, &decided)?;
@@ -66,34 +95,42 @@ pub struct Decided {
 /// The result of one run of the new engine.
 struct Surveyed {
     plan: Result<HandoverPlan, HandoverRefusal>,
-    /// The last boundary that fits if this engine counts the events.
-    counted: Boundary,
+    /// The boundaries to propose, best first.
+    proposals: [Boundary; 2],
 }
 
 impl<J: BlockingJournal> SessionJournals<J> {
     /// Works like [`plan_handover`].
     pub fn plan_handover<E: Engine>(
         &self,
+        directory: &J::Directory,
         given: Option<Boundary>,
+        options: HandoverOptions,
     ) -> Result<HandoverPlan, SessionOpenError<E::Error>> {
-        let Surveyed { plan, counted } = self.survey::<E>(given.unwrap_or(self.ends()))?;
-        if given.is_some() || counted == self.ends() {
-            return Ok(plan?);
+        let survey = |boundary| self.survey::<E>(directory, boundary, options);
+        let Surveyed { mut plan, proposals: [best, fallback] } = survey(given.unwrap_or(self.ends()))?;
+        if given.is_none() && best != self.ends() {
+            plan = match survey(best)?.plan {
+                Err(_) => survey(fallback)?.plan,
+                fitting => fitting,
+            };
         }
-        // The ends would assume a clean close, so they are proposed only if the count does not fit.
-        let by_count = self.survey::<E>(counted)?.plan;
-        Ok(by_count.or(plan)?)
+        let mut plan = plan?;
+        plan.snapshot_differs = self.compare_snapshot::<E>(plan.boundary.command)?;
+        Ok(plan)
     }
 
     /// Runs the engine twice, and asks the core whether it may get the session.
     pub fn decide_handover<E: Engine>(
         &self,
+        directory: &J::Directory,
         boundary: Boundary,
         on_doubt: OnDoubt,
+        options: HandoverOptions,
     ) -> Result<Decided, SessionOpenError<E::Error>> {
-        let plan = self.survey::<E>(boundary)?.plan?;
-        let again = self.survey::<E>(boundary)?.plan?;
-        let handovers = plan.decide(&again, &self.stored.handovers, on_doubt)?;
+        let plan = self.plan_handover::<E>(directory, Some(boundary), options)?;
+        let again = self.survey::<E>(directory, boundary, HandoverOptions::default())?.plan?;
+        let handovers = plan.decide(&again, &self.stored.handovers, on_doubt, options)?;
         Ok(Decided { plan, handovers })
     }
 
@@ -118,10 +155,8 @@ impl<J: BlockingJournal> SessionJournals<J> {
         }
     }
 
-    /// Runs the engine once, from where opening would start the owner.
-    fn survey<E: Engine>(&self, boundary: Boundary) -> Result<Surveyed, SessionOpenError<E::Error>> {
-        let previous = self.owner()?;
-        HandoverPlan::check_engines(&previous, E::ID)?;
+    /// Chooses the start of the new engine, which is where opening would start the owner.
+    fn start_successor<E: Engine>(&self) -> Result<(Opening, Origin<E>), SessionOpenError<E::Error>> {
         let opening = Opening::new(
             self.request.clone(),
             self.stored.clone(),
@@ -132,15 +167,48 @@ impl<J: BlockingJournal> SessionJournals<J> {
         let restored = restore_start::<E>(self.state.as_ref(), &mut opening)?;
         opening.check_lost().map_err(SessionOpenError::Execution)?;
         let origin = Origin { restored, skipped: opening.skipped().to_vec() };
+        Ok((opening, origin))
+    }
+
+    /// Returns [`HandoverPlan::snapshot_differs`] for a boundary after the command `last`.
+    fn compare_snapshot<E: Engine>(&self, last: Seq) -> Result<Option<bool>, SessionOpenError<E::Error>> {
+        let (opening, origin) = self.start_successor::<E>()?;
+        let Some((restored, _)) = origin.restored else { return Ok(None) };
+        let Some(mut comparison) = SnapshotComparison::new(&opening, restored, last) else { return Ok(None) };
+        for record in self.input.read_range(comparison.commands()) {
+            let (seq, command) = record?;
+            // An engine without the old rules may panic at an old command.
+            let agrees = guard(seq, || comparison.agrees(seq, &command)).unwrap_or(false);
+            if !agrees {
+                return Ok(Some(true));
+            }
+        }
+        Ok(Some(false))
+    }
+
+    /// Runs the new engine once.
+    fn survey<E: Engine>(
+        &self,
+        directory: &J::Directory,
+        boundary: Boundary,
+        options: HandoverOptions,
+    ) -> Result<Surveyed, SessionOpenError<E::Error>> {
+        let previous = self.owner()?;
+        HandoverPlan::check_engines(&previous, E::ID)?;
+        let (opening, origin) = self.start_successor::<E>()?;
 
         let last = read_one(&self.events, boundary.event)?;
-        let mut survey = HandoverSurvey::new(origin, &opening, previous, self.ends(), boundary, last)?;
+        let survey = HandoverSurvey::new(origin, &opening, previous, self.ends(), boundary, last)?;
+        let mut survey = survey.with_options(options);
+        if is_closed(J::disk(directory), &self.input, &self.events) {
+            survey.handle_closed();
+        }
         self.compare_commands(&mut survey)?;
         for record in self.events.read_range(survey.standing()) {
             let (seq, event) = record?;
             survey.add_standing(seq, &event);
         }
-        Ok(Surveyed { counted: survey.counted(), plan: survey.finish() })
+        Ok(Surveyed { proposals: survey.proposals(), plan: survey.finish() })
     }
 
     /// Returns the ID of the engine that owns the session.

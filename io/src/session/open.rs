@@ -50,11 +50,11 @@ pub struct Resumed {
 
 impl<E: Engine + Send + 'static> Session<E> {
     /// Opens the session in the directory `path` with the default settings, or creates one with this setup.
-    /// An existing session keeps its own setup. The directory stays locked while the session is open.
+    /// An existing session must have the same setup; [`open`](Self::open) takes any. The directory stays locked while the session is open.
     ///
     /// # Errors
     /// Returns a [`SessionOpenError`] if the directory or a journal cannot be opened, the engine rejects the
-    /// setup, or the engine's events differ from the recorded ones.
+    /// setup, the session has another setup, or the engine's events differ from the recorded ones.
     pub fn open_or_create(path: impl AsRef<Path>, setup: &[u8]) -> Result<Self, SessionOpenError<E::Error>> {
         let directory = Directory::open(path).map_err(OpenError::from)?;
         let settings = SessionSettings::default();
@@ -98,7 +98,8 @@ impl<E: Engine + Send + 'static> Session<E> {
     /// settings. Returns a [`Resumed`] only if the session existed.
     ///
     /// # Errors
-    /// Returns a [`SessionOpenError`] if [`open`](Self::open) or [`create_new`](Self::create_new) fails.
+    /// Returns a [`SessionOpenError`] if [`open`](Self::open) or [`create_new`](Self::create_new) fails, or if
+    /// the session has another setup.
     pub fn open_or_create_with(
         directory: &Directory,
         setup: &[u8],
@@ -107,6 +108,19 @@ impl<E: Engine + Send + 'static> Session<E> {
         let (journals, existed) = SessionJournals::open_or_create::<E>(directory, setup, &settings)?;
         let (session, resumed) = Self::start(journals, &settings)?;
         Ok((session, existed.then_some(resumed)))
+    }
+
+    /// Works like [`open`](Self::open), but refuses a session with another setup.
+    ///
+    /// # Errors
+    /// Also returns [`SessionOpenError::OtherSetup`].
+    #[doc(hidden)]
+    pub fn open_with_setup(
+        directory: &Directory,
+        setup: &[u8],
+        settings: &SessionSettings,
+    ) -> Result<(Self, Resumed), SessionOpenError<E::Error>> {
+        Self::start(SessionJournals::open_with_setup::<E>(directory, setup, settings)?, settings)
     }
 
     fn start(

@@ -57,10 +57,22 @@ impl<J: BlockingJournal> SessionJournals<J> {
         setup: &[u8],
         settings: &SessionSettings,
     ) -> Result<(Self, bool), SessionOpenError<E::Error>> {
-        match Self::open(directory, settings) {
+        match Self::open_with_setup::<E>(directory, setup, settings) {
             Err(SessionOpenError::NoSession) => Ok((Self::create::<E>(directory, setup, settings)?, false)),
             opened => Ok((opened?, true)),
         }
+    }
+
+    /// Opens the journals of a session that has this setup.
+    pub(super) fn open_with_setup<E: Engine>(
+        directory: &J::Directory,
+        setup: &[u8],
+        settings: &SessionSettings,
+    ) -> Result<Self, SessionOpenError<E::Error>> {
+        let journals = Self::open(directory, settings)?;
+        let first = read_one(&journals.input, Seq::ZERO)?;
+        journals.stored.check_setup(first.as_deref(), Setup { engine: E::ID, setup })?;
+        Ok(journals)
     }
 
     pub(super) fn create<E: Engine>(
@@ -277,17 +289,13 @@ pub fn restore_engine<E: Engine>(
         let restored = restorer.finish().map_err(SessionOpenError::Execution)?;
         if opening.is_some_and(|opening| !opening.accepts(saved)) {
             let message = match saved {
-                Resaved::Fewer => {
-                    "it drops some pieces, like an older version; to drop them on purpose, let it save a new piece too"
-                }
-                _ => "it then saves other pieces",
+                Resaved::Converted => "it then saves the state in a newer format".to_string(),
+                _ => format!(
+                    "it then saves other pieces, so a part of the state could be lost (the snapshot has format {}; if only the format has changed, raise `Engine::STATE_FORMAT` above that number, and list the number in `OLDER_STATE_FORMATS`)",
+                    snapshot.format
+                ),
             };
             return Err(SessionOpenError::NotRestored { command, message: message.into() });
-        }
-        if saved != Resaved::Same {
-            tracing::warn!(
-                "the engine saves other pieces than its snapshot of command {command} has; unless their format is new, correct `save` or `restore`"
-            );
         }
         Ok(restored)
     });

@@ -46,6 +46,8 @@ impl<E> SharedEngine<E> {
 
 impl<E: Engine> Engine for SharedEngine<E> {
     const ID: &'static str = E::ID;
+    const STATE_FORMAT: u32 = E::STATE_FORMAT;
+    const OLDER_STATE_FORMATS: &'static [u32] = E::OLDER_STATE_FORMATS;
     type Error = E::Error;
 
     fn start(setup: &[u8]) -> Result<Self, Self::Error> {

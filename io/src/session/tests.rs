@@ -13,7 +13,7 @@ use super::*;
 use crate::directory::files::directory::Directory;
 use crate::disk::test_disk::{EIO, ENOSPC, Fault, TestDisk};
 use crate::session::{ExecutionError, ReplayCheckError, SessionOpenError};
-use crate::{Config, Events, RecordJournal};
+use crate::{AppendError, Config, Events, RecordJournal};
 
 /// An engine with a sum that starts at the number in its setup. Each command adds its own length to the sum.
 /// Command `n` emits `n % 3` events, which contain the sum and the command. The engine panics at the command
@@ -321,6 +321,46 @@ fn submit_blocks_while_too_many_commands_are_in_flight() {
     disk.release_syncs();
     first.into_iter().for_each(|ticket| drop(ticket.wait().unwrap()));
     assert_eq!(third.join().unwrap(), Seq::new(3));
+}
+
+#[test]
+fn a_task_waits_for_room_without_blocking_and_a_cancelled_one_submits_nothing() {
+    let disk = TestDisk::new();
+    let few = SessionSettings { unanswered_max: 1, ..settings() };
+    let session = Adding::create_new(&Directory::on(disk.clone()), b"0", few).unwrap();
+    disk.hold_syncs();
+    let _first = session.submit(b"a").unwrap();
+    let (wakes, woken) = channel();
+    let waker = when_woken(move || wakes.send(()).unwrap());
+    let context = &mut Context::from_waker(&waker);
+    assert!(Box::pin(session.submit_async(b"cancelled")).as_mut().poll(context).is_pending());
+    assert!(session.inner.lock().waiting_tasks.is_empty());
+
+    let mut second = Box::pin(session.submit_async(b"b"));
+    assert!(second.as_mut().poll(context).is_pending());
+    disk.release_syncs();
+    wait_until("the task is woken", || woken.try_recv().is_ok());
+    let Poll::Ready(ticket) = second.as_mut().poll(context) else { panic!("there is room") };
+    assert_eq!(ticket.unwrap().wait().unwrap().command, Seq::new(2));
+}
+
+#[test]
+fn a_close_ends_the_wait_of_a_task_for_room() {
+    let disk = TestDisk::new();
+    let few = SessionSettings { unanswered_max: 1, ..settings() };
+    let session = Adding::create_new(&Directory::on(disk.clone()), b"0", few).unwrap();
+    disk.hold_syncs();
+    let _first = session.submit(b"a").unwrap();
+    let held = disk.clone();
+    let waker = when_woken(move || held.release_syncs());
+    let context = &mut Context::from_waker(&waker);
+    let mut second = Box::pin(session.submit_async(b"b"));
+    assert!(second.as_mut().poll(context).is_pending());
+    let closing = session.clone();
+    let closer = thread::spawn(move || closing.close());
+    wait_until("the session is closed", || closer.is_finished());
+    let refused = second.as_mut().poll(context);
+    assert!(matches!(refused, Poll::Ready(Err(SubmitError::Stopped(SessionStopped::Closed)))));
 }
 
 /// A waker that runs a function when it is woken for the first time.

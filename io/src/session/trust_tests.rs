@@ -19,12 +19,21 @@ const NEW_FORMAT: u8 = 3;
 const CANNOT_RESTORE: u8 = 4;
 const DOUBLES_FEE: u8 = 5;
 const SAVES_MORE: u8 = 6;
+/// Has a third format, and names no older one.
+const NAMES_NO_FORMAT: u8 = 7;
 
 /// A command of one byte sets the fee, which only the command `charge` shows.
 struct Bank<const BUILD: u8>(u8);
 
 impl<const BUILD: u8> Engine for Bank<BUILD> {
     const ID: &'static str = "bank/1";
+    const STATE_FORMAT: u32 = match BUILD {
+        NEW_FORMAT => 1,
+        NAMES_NO_FORMAT => 2,
+        _ => 0,
+    };
+    // A number that is not lower than the build's own has no effect.
+    const OLDER_STATE_FORMATS: &'static [u32] = if BUILD == NAMES_NO_FORMAT { &[] } else { &[0, 1, 2] };
     type Error = Infallible;
 
     fn start(_: &[u8]) -> Result<Self, Infallible> {
@@ -45,6 +54,7 @@ impl<const BUILD: u8> Engine for Bank<BUILD> {
             SAVES_NO_FEE => emit(&[]),
             SAVES_MORE => [&[self.0][..], &[self.0, 1]].into_iter().for_each(emit),
             NEW_FORMAT => emit(&[self.0, 0]),
+            NAMES_NO_FORMAT => emit(&[self.0, 0, 0]),
             _ => emit(&[self.0]),
         }
     }
@@ -184,14 +194,41 @@ fn the_check_of_a_trimmed_session_requires_the_same_pieces_unless_the_format_is_
     assert!(open::<NEW_FORMAT>(&disk, None).1.snapshot.is_some());
 }
 
+#[track_caller]
+fn assert_not_restored<const BUILD: u8>(disk: &TestDisk, format: u32) {
+    let error = Session::<Bank<BUILD>>::open(&Directory::on(disk.clone()), settings(None)).unwrap_err();
+    assert!(matches!(error, SessionOpenError::NotRestored { .. }), "{error}");
+    assert!(error.to_string().contains(&format!("the snapshot has format {format};")), "{error}");
+}
+
 #[test]
-fn a_trimmed_session_does_not_open_with_an_engine_that_drops_a_piece() {
+fn a_trimmed_session_refuses_other_pieces_unless_their_older_format_is_named() {
     let disk = closed::<SAVES_MORE>(&[5], true);
-    let error = Session::<Bank<CORRECT>>::open(&Directory::on(disk.clone()), settings(None)).unwrap_err();
-    assert!(error.to_string().contains("it drops some pieces"), "{error}");
+    assert_not_restored::<CORRECT>(&disk, 0);
     assert!(open::<NEW_FORMAT>(&disk, None).1.snapshot.is_some());
-    assert!(open::<SAVES_MORE>(&closed::<CORRECT>(&[5], true), None).1.snapshot.is_some());
+    let disk = closed::<CORRECT>(&[5], true);
+    assert_not_restored::<SAVES_MORE>(&disk, 0);
+    assert_not_restored::<RESTORES_NO_FEE>(&disk, 0);
+    assert_not_restored::<NAMES_NO_FORMAT>(&disk, 0);
     assert_eq!(open::<CORRECT>(&closed::<SAVES_MORE>(&[5], false), None).1.snapshot, None);
+}
+
+#[test]
+fn a_trimmed_session_refuses_a_rollback_from_a_newer_format() {
+    assert_not_restored::<CORRECT>(&closed::<NEW_FORMAT>(&[5], true), 1);
+    assert_not_restored::<NEW_FORMAT>(&closed::<NAMES_NO_FORMAT>(&[5], true), 2);
+}
+
+#[test]
+fn another_setup_is_refused_also_after_a_trim() {
+    for is_trimmed in [false, true] {
+        let directory = Directory::on(closed::<CORRECT>(&[5], is_trimmed));
+        let open = |setup| Session::<Bank<CORRECT>>::open_or_create_with(&directory, setup, settings(None));
+        let error = open(b"other").unwrap_err();
+        assert!(matches!(error, SessionOpenError::OtherSetup), "{error}");
+        assert!(error.to_string().contains("`Session::open`"), "{error}");
+        assert!(open(b"").unwrap().1.is_some());
+    }
 }
 
 #[test]

@@ -9,8 +9,12 @@ use bytes::Bytes;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use strandline::session::{HandoverRefusal, OnDoubt, SessionOpenError, SessionSettings, SessionStopped};
-use strandline::tools::{BlockingJournal, SessionJournals, provenance, recompute, restore_engine};
+use strandline::session::{
+    HandoverOptions, HandoverRefusal, OnDoubt, SessionOpenError, SessionSettings, SessionStopped,
+};
+use strandline::tools::{
+    BlockingJournal, SessionJournals, is_closed, provenance, recompute, record_close, restore_engine,
+};
 use strandline::{AppendError, Disk, OpenError, Poisoned};
 use strandline_core::session::{
     Answered, CheckStep, Checked, EventDigest, Origin, ReplayCheck, Restorer, SavedState, Session,
@@ -85,14 +89,18 @@ pub(crate) fn open_journals(
 pub(crate) fn hand_over(disk: &SimDisk, limits: Limits) -> Result<Option<Seq>, End> {
     let settings = limits.settings();
     let mut journals = open_journals(disk, limits, &settings)?;
-    let boundary = journals.plan_handover::<Teller>(None)?.boundary;
-    let decided = match journals.decide_handover::<Successor>(boundary, OnDoubt::Accept) {
+    let directory = (disk.clone(), limits);
+    let options = HandoverOptions::default();
+    let plan = journals.plan_handover::<Teller>(&directory, None, options)?;
+    let boundary = plan.boundary;
+    let on_doubt = if plan.is_closed { OnDoubt::Refuse } else { OnDoubt::Accept };
+    let decided = match journals.decide_handover::<Successor>(&directory, boundary, on_doubt, options) {
         Err(End::Handover(HandoverRefusal::LaterEventsDiffer | HandoverRefusal::Panics(_))) => {
             return Ok(None);
         }
         decided => decided?,
     };
-    journals.record_handover(&(disk.clone(), limits), &settings, &decided)?;
+    journals.record_handover(&directory, &settings, &decided)?;
     Ok(Some(boundary.command))
 }
 
@@ -155,6 +163,16 @@ impl<const OMITS_FEE: bool, const SUCCESSOR: bool> Machine<Teller<OMITS_FEE, SUC
             .append(Timestamp::from_millis(1), &command(next))
             .map(drop)
             .map_err(stopped)
+    }
+
+    /// Records the close if the core allows it. A full disk prevents the record, but not the close.
+    pub(crate) fn close(&self, disk: &SimDisk) {
+        let SessionJournals { input, events, .. } = &self.journals;
+        if self.engine.session.records_close(input.retained().end, events.retained().end)
+            && record_close(disk, input, events).is_ok()
+        {
+            assert!(is_closed(disk, input, events), "S13: the recorded close does not count");
+        }
     }
 
     /// Trims all commands and events up to the newest snapshot.

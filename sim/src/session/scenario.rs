@@ -189,6 +189,8 @@ pub(crate) enum Step {
     /// The program trims all commands and events up to the newest snapshot.
     Trim,
     Restart,
+    /// The program closes the session after up to this many turns, and opens it again.
+    Close(u32),
     /// The process is killed, and an operator hands the session over to the successor.
     HandOver,
     /// Whether the disk is full from now on.
@@ -231,6 +233,14 @@ impl SessionScenario {
         if !omits_fee && choice.random_bool(0.4) {
             let at = choice.random_range(1..len - 1);
             steps.splice(at..at, steps_until_handover(&mut choice, limits.snapshot_every));
+        }
+        if !omits_fee && choice.random_bool(0.7) {
+            let handover = steps.iter().position(|step| *step == Step::HandOver);
+            let at = handover.filter(|_| choice.random_bool(0.4));
+            let at = at.unwrap_or_else(|| choice.random_range(1..steps.len()));
+            // With few turns, commands lack their events, as after a failure of the engine's thread.
+            let turns = if choice.random_bool(0.8) { super::ALL } else { choice.random_range(1..60) };
+            steps.insert(at, Step::Close(turns));
         }
         Self { seed, limits, steps, omits_fee }
     }

@@ -22,6 +22,8 @@ pub const LOCK: &str = ".lock";
 pub const SERVER: &str = "server.json";
 /// The secret for the role `admin` of that server, if it has no tokens.
 pub const SERVER_SECRET: &str = "server.secret";
+/// The record of the clean close of a session.
+pub const SESSION_CLOSED: &str = "session-closed";
 pub(crate) const MEMBERSHIP: &str = "cluster-membership";
 const REMOVED: &str = ".strandline-removed-";
 

@@ -132,9 +132,15 @@ impl<'a> Words<'a> {
         let [command, next_event] = <[u64; 2]>::try_from(self.list("snapshot", &[])).ok()?.map(Seq::new);
         let position = Position { command, next_event, digest: EventDigest::default() };
         Some(
-            Snapshot { pieces: Seq::ZERO..Seq::ZERO, position, skipped: vec![], setup: Bytes::new() }
-                .encode()
-                .into(),
+            Snapshot {
+                pieces: Seq::ZERO..Seq::ZERO,
+                position,
+                skipped: vec![],
+                setup: Bytes::new(),
+                format: 0,
+            }
+            .encode()
+            .into(),
         )
     }
 

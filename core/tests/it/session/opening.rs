@@ -27,7 +27,7 @@ fn snapshot(piece: u64, command: u64) -> Snapshot {
         next_event: Seq::new(command + 1),
         digest: EventDigest::default(),
     };
-    Snapshot { pieces: seqs(piece..piece + 1), position, skipped: Vec::new(), setup: Bytes::new() }
+    Snapshot { pieces: seqs(piece..piece + 1), position, skipped: Vec::new(), setup: Bytes::new(), format: 0 }
 }
 
 fn stored(first: u64, records: &[Bytes]) -> StoredState {

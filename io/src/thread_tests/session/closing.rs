@@ -69,7 +69,9 @@ fn a_close_answers_all_accepted_commands() {
         let late = session.submit(b"<late>").map(drop);
         assert!(matches!(late, Err(SubmitError::Stopped(SessionStopped::Closed))), "{late:?}");
         assert!(
-            disk.names().iter().all(|name| name.ends_with(".seg") || name.ends_with(".manifest")),
+            disk.names()
+                .iter()
+                .all(|name| [".seg", ".manifest", "session-closed"].iter().any(|end| name.ends_with(end))),
             "{:?}",
             disk.names()
         );

@@ -6,7 +6,7 @@ use strandline::session::Doubt;
 use super::*;
 
 /// Records commands without their events, as a crash does.
-fn add_unanswered(place: &Place, commands: &[&str]) {
+pub(super) fn add_unanswered(place: &Place, commands: &[&str]) {
     let (input, _) = RecordJournal::open_with(&place.directory(), "input", settings(None).input).unwrap();
     input.append_all(commands.iter().map(|command| command.as_bytes())).unwrap();
     input.close().unwrap();
@@ -38,7 +38,7 @@ fn after_a_crash_the_unanswered_commands_get_their_events_once() {
 
 #[test]
 fn a_last_event_that_differs_at_the_same_count_is_a_doubt() {
-    let plan = Place::with(&["sell", "report"]).plan::<CORRECTED>(None).unwrap();
+    let plan = Place::killed_after(&["sell", "report"]).plan::<CORRECTED>(None).unwrap();
     assert_eq!((plan.boundary, plan.doubt), (at(2, 2), Some(Doubt::LastEventsDiffer)));
 }
 
@@ -56,7 +56,8 @@ fn repeated_events_do_not_hide_a_wrong_boundary() {
 #[test]
 fn an_engine_with_more_events_never_gets_a_wrong_boundary_without_a_doubt() {
     for unanswered in 0..4 {
-        let place = Place::with(&["ping", "settle", "ping", "settle", "ping", "ping", "ping", "ping"]);
+        let place =
+            Place::killed_after(&["ping", "settle", "ping", "settle", "ping", "ping", "ping", "ping"]);
         add_unanswered(&place, &["ping"; 3][..unanswered]);
         let right = place.plan::<FAULTY>(None).unwrap().boundary;
         assert_eq!(right, at(8, 8));
@@ -84,7 +85,7 @@ fn events_that_the_new_engine_drops_do_not_hide_an_unanswered_command() {
 
 #[test]
 fn a_clean_close_is_never_inferred_if_the_last_command_gets_another_event() {
-    let place = Place::with(&["sell", "sell", "settle"]);
+    let place = Place::killed_after(&["sell", "sell", "settle"]);
     let plan = place.plan::<WITH_FEE>(None).unwrap();
     assert_eq!((plan.boundary, plan.ends, plan.appends), (at(2, 2), at(3, 3), 1));
     assert!(plan.to_string().contains("If every command was answered, use the boundary 3:3"), "{plan}");
@@ -114,4 +115,33 @@ fn a_session_without_commands_can_be_handed_over() {
     place.hand_over::<CORRECTED>(at(0, 0)).unwrap();
     assert_eq!(place.sell::<CORRECTED>(30, true), "sale 30");
     check::<CORRECTED>(&place.path, Some(&place.path)).unwrap();
+}
+
+/// Emits two events for each command. The old version omits the second one of `report`, as a crash does.
+struct Till<const IS_NEW: bool>;
+
+impl<const IS_NEW: bool> Engine for Till<IS_NEW> {
+    const ID: &'static str = if IS_NEW { "till/2" } else { "till/1" };
+    type Error = std::convert::Infallible;
+
+    fn start(_: &[u8]) -> Result<Self, Self::Error> {
+        Ok(Self)
+    }
+
+    fn apply(&mut self, _: Seq, command: &[u8], events: &mut strandline::Events) {
+        if command == b"report" && !IS_NEW {
+            return events.push(b"unordered");
+        }
+        events.push(command);
+        events.push(b"billed");
+    }
+}
+
+#[test]
+fn a_crash_inside_a_differing_command_costs_no_event_of_a_later_one() {
+    let place = Place::new();
+    submit(&Session::<Till<false>>::open_or_create(&place.path, b"").unwrap(), &["sell", "report"]);
+    add_unanswered(&place, &["sell", "sell"]);
+    let plan = plan_handover::<Till<true>>(&place.directory(), None).unwrap();
+    assert_eq!((plan.boundary, plan.appends, plan.doubt), (at(2, 3), 4, Some(Doubt::CountDiffers)));
 }

@@ -14,7 +14,7 @@ fn handed_over() -> Place {
     place
 }
 
-fn strandline(command: &str, from: &Path, to: Option<&Path>, flags: &[&str]) -> Output {
+pub(super) fn strandline(command: &str, from: &Path, to: Option<&Path>, flags: &[&str]) -> Output {
     let mut program = Command::new(env!("CARGO_BIN_EXE_strandline-for-tests"));
     program.arg(command).arg(from).args(flags);
     if let Some(to) = to {
@@ -37,13 +37,13 @@ fn damage(place: &Place, journal: &str, bytes: &[u8]) {
     panic!("no file has these bytes");
 }
 
-fn salvaged(place: &Place) -> Place {
+pub(super) fn salvaged(place: &Place) -> Place {
     let copy = Place::new();
     strandline("salvage", &place.path, Some(&copy.path), &[]);
     copy
 }
 
-fn remove_events(place: &Place) {
+pub(super) fn remove_events(place: &Place) {
     let is_events = |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with("events-");
     place.files().into_keys().filter(is_events).for_each(|path| fs::remove_file(path).unwrap());
 }

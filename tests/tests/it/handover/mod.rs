@@ -1,11 +1,13 @@
 //! Hands sessions over to corrected engines, on real files.
 
 mod boundaries;
+mod closes;
 mod copies;
 #[allow(unreachable_pub, reason = "a program shares this file")]
 #[path = "../../../shop/engine.rs"]
 mod engine;
 mod program;
+mod wrong_snapshots;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -56,6 +58,17 @@ impl Place {
         submit(&session, commands);
         session.close().unwrap();
         place
+    }
+
+    /// Works like [`with`](Self::with) for a process that is killed after its last answer.
+    fn killed_after(commands: &[&str]) -> Self {
+        let place = Self::with(commands);
+        fs::remove_file(place.close_file()).unwrap();
+        place
+    }
+
+    fn close_file(&self) -> PathBuf {
+        self.path.join("session-closed")
     }
 
     /// Records 60 sales and a snapshot, and then a report and a sale that no snapshot contains.

@@ -50,8 +50,31 @@ fn the_program_shows_a_plan_and_acts_only_on_a_confirmed_boundary() {
 }
 
 #[test]
+fn a_plan_lists_all_differences_on_request_and_as_json() {
+    let place = Place::with(&["report"; 12]);
+    let short = run(CORRECTED, &place, &["--plan-handover"], 0);
+    assert!(short.contains("  and 2 more, which --all-differences lists\n"), "{short}");
+    let long = run(CORRECTED, &place, &["--plan-handover", "--all-differences"], 0);
+    assert_eq!([&short, &long].map(|plan| plan.matches("caused by command").count()), [10, 12]);
+
+    for flags in [&["--json", "--plan-handover"][..], &["--json", "--hand-over", "--boundary", "12:12"]] {
+        let mut plan: Value = serde_json::from_str(&run(CORRECTED, &place, flags, 0)).unwrap();
+        let differences = plan.as_object_mut().unwrap().remove("differences").unwrap();
+        assert_eq!(differences.as_array().unwrap().len(), 12);
+        assert_eq!(differences[11]["command"], 12);
+        assert_eq!(differences[11]["replayed"], "aXRlbXMgc29ydGVk");
+        let expected = json!({
+            "handed_over": flags.contains(&"--hand-over"), "boundary": "12:12", "ends": "12:12", "closed": true,
+            "doubt": null, "snapshot": null, "snapshot_differs": null, "emitted": 12, "appends": 0,
+            "panics_at": null, "differing": 12,
+        });
+        assert_eq!(plan, expected);
+    }
+}
+
+#[test]
 fn last_events_that_disagree_need_a_second_flag() {
-    let place = Place::with(&["sell", "report"]);
+    let place = Place::killed_after(&["sell", "report"]);
     assert!(run(CORRECTED, &place, &["--plan-handover"], 0).ends_with("--boundary 2:2 --accept-doubt\n"));
     assert!(run(CORRECTED, &place, &["--hand-over", "--boundary", "2:2"], 2).contains("--accept-doubt"));
     run(CORRECTED, &place, &["--hand-over", "--boundary", "2:2", "--accept-doubt"], 0);
