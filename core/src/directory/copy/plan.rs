@@ -1,6 +1,9 @@
 //! Decides which bytes of a journal a backup or a restore copies, and what the copy states about itself.
 
 use alloc::vec::Vec;
+use core::hash::Hasher as _;
+
+use siphasher::sip::SipHasher13;
 
 use crate::directory::{EVENT_JOURNAL, Fault, FaultKind, SUBSCRIPTIONS, Survey, judge};
 use crate::storage::journal::closing_mark;
@@ -94,6 +97,18 @@ impl CopyPlan {
             kept.last().and_then(|last| closing_mark::<F>(last, len(last), manifest.trimmed..end, latest));
         let segments = kept.iter().map(|segment| (segment.id(), len(segment))).collect();
         Ok(Self { parts: BackupPlan { segments, mark, end }, manifest })
+    }
+
+    /// Starts a new history if this restore leaves out records of `source`. Its backups would otherwise pass for
+    /// outdated ones until a writer has opened it.
+    pub fn branch_if_cut(&mut self, source: &Survey) {
+        if self.is_fulfilled_by(source) || self.manifest.history.current().is_none() {
+            return;
+        }
+        // Equal restores may share a history, because the first writer of each starts its own.
+        let mut hasher = SipHasher13::new();
+        hasher.write(&self.manifest.encode_file());
+        self.manifest.history.branch(hasher.finish().max(1), self.manifest.end);
     }
 
     /// Whether the survey of the written copy shows all planned records.

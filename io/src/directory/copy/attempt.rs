@@ -168,6 +168,9 @@ impl CopyAttempt<'_> {
         let mut journals = Vec::new();
         for ((source, scan), plan) in surveys.into_iter().zip(&mut scans).zip(plans) {
             let Some(mut plan) = plan else { continue };
+            if matches!(self.request.kind, CopyKind::Restore(Some(_)) | CopyKind::RestoreBefore(_)) {
+                plan.branch_if_cut(&source);
+            }
             if let Some(id) = self.request.separate_as {
                 plan.manifest.history.separate(id.wrapping_add(written.len() as u64));
             }
