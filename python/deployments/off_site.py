@@ -2,6 +2,7 @@
 
 import getpass
 import os
+import shutil
 import subprocess
 
 from reader import ROOT
@@ -36,3 +37,12 @@ def install(root, machine, monkeypatch):
     }
     for name, value in settings.items():
         monkeypatch.setenv(name, str(value))
+
+
+def wrap(program, script, folder, monkeypatch):
+    """Puts a shell script in the place of a program. The script can call that program as `real`."""
+    wrapper = folder / "wrapper" / program
+    wrapper.parent.mkdir(exist_ok=True)
+    wrapper.write_text(f'#!/bin/sh -e\nreal() {{ "{shutil.which(program)}" "$@"; }}\n{script}\n')
+    wrapper.chmod(0o755)
+    monkeypatch.setenv("PATH", str(wrapper.parent), prepend=os.pathsep)

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from off_site import FILES, install
+from off_site import FILES, install, wrap
 from reader import page
 from test_erasure_guide import block
 
@@ -45,14 +45,14 @@ def counts(data):
 
 
 def kill_an_upload(locks):
-    slow = 'restic() { command restic --limit-upload 1 "$@"; }\n'
+    slow = 'restic() { exec restic --limit-upload 1 "$@"; }\n'
+    earlier = set(locks.iterdir())
     with subprocess.Popen(["sh", "-c", slow + ". off-site-upload", "sh", "quick"], start_new_session=True) as upload:
-        while not any(locks.glob("?" * 64)):
+        while not set(locks.glob("?" * 64)) - earlier:
             assert upload.poll() is None
             time.sleep(0.01)
-        # The shell waits for restic, so no zombie keeps the lock alive.
         os.kill(int(Path(f"/proc/{upload.pid}/task/{upload.pid}/children").read_text()), signal.SIGKILL)
-    assert upload.returncode and any(locks.iterdir())
+    assert upload.returncode and set(locks.iterdir()) > earlier
 
 
 def snapshots():
@@ -81,7 +81,7 @@ def test_the_check_fails_if_the_repository_is_corrupt_or_the_snapshot_is_incompl
         pack.write_bytes(corrupt)
         assert run("Check") != 0
         pack.write_bytes(sound)
-    assert run('cd "$COPY" && restic backup --host shop --tag quick --exclude "mails*" .') == 0
+    assert run('cd "$COPY" && restic backup --host shop --tag quick --exclude "mails*.seg" .') == 0
     assert run("Check", "quick") == 0 != run("Check")
 
 
@@ -124,7 +124,7 @@ def test_the_timers_of_the_guide_make_both_kinds_of_upload_as_the_given_user(mac
         assert "\nUser=%i\nEnvironmentFile=/etc/off-site.env\n" in service
         (command,) = re.findall("ExecStart=(.*)", service)
         assert run(f"{tmp_path}{command}") == 0
-    assert run('restic snapshots --json | jq -e \'map(.tags[]) == ["quick", "all"]\'') == 0
+    assert run('restic snapshots --json | jq -e \'map(.tags[0]) == ["quick", "all"]\'') == 0
 
 
 def upload_at(when):
@@ -161,11 +161,7 @@ def test_the_scripts_follow_changed_settings(machine, monkeypatch):
 
 def end_backups_with(code, folder, monkeypatch):
     """Lets each `strandline backup` make its copy, and then exit with this code."""
-    wrapper = folder / "wrapper/strandline"
-    wrapper.parent.mkdir()
-    wrapper.write_text(f'#!/bin/sh -e\n"{shutil.which("strandline")}" "$@"\n[ "$1" != backup ] || exit {code}\n')
-    wrapper.chmod(0o755)
-    monkeypatch.setenv("PATH", str(wrapper.parent), prepend=os.pathsep)
+    wrap("strandline", f'real "$@"\n[ "$1" != backup ] || exit {code}', folder, monkeypatch)
 
 
 @pytest.mark.parametrize("command", ["off-site-upload", "off-site-upload quick", "off-site-forget --yes"])

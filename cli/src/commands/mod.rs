@@ -15,6 +15,7 @@ pub(crate) mod erase;
 pub(crate) mod export;
 pub(crate) mod followers;
 pub(crate) mod import;
+pub(crate) mod off_site;
 pub(crate) mod publish;
 pub(crate) mod record;
 pub(crate) mod relay;
