@@ -106,6 +106,22 @@ def test_a_restore_to_an_earlier_event_wins_even_before_a_program_opens_it(machi
     assert run("Upload", "quick") == 0
 
 
+def test_another_node_can_upload_but_cannot_undo_a_restore_of_its_cluster(machine):
+    def become(node):
+        shutil.rmtree(machine)
+        shutil.copytree(ROOT / "tests/releases/data/d448f9c3" / node, machine / "data")
+        assert run('strandline backup "$DATA" --to "$COPY"') == 3
+
+    for node in "node-1", "node-0":
+        become(node)
+        assert run("Upload", "quick") == 3
+    assert run('rm -r "$DATA" && strandline restore "$COPY" --to "$DATA" --until 2 && rm -r "$COPY"') == 0
+    assert run('strandline backup "$DATA" --to "$COPY"') == 3
+    assert run("off-site-upload quick") == 3
+    become("node-1")
+    assert "a newer history" in error_of("off-site-upload quick")
+
+
 def test_an_unrelated_store_is_not_uploaded_and_makes_the_choice_fail(machine, released_upload):
     assert run("Upload") == 0
     shutil.rmtree(machine)

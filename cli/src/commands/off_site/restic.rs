@@ -11,7 +11,7 @@ use strandline::bus::EVENT_JOURNAL;
 use strandline::tools::{known_journals, manifest_of, open_to_read, read_any_membership};
 use strandline_core::JournalName;
 use strandline_core::cluster::Membership;
-use strandline_core::directory::copy::{Contents, FollowedLog};
+use strandline_core::directory::copy::{Contents, FollowedLog, Writer};
 use strandline_core::storage::manifest::Manifest;
 
 /// A snapshot, as restic lists it.
@@ -90,8 +90,12 @@ pub(super) fn contents_of(backup: &Path) -> anyhow::Result<Contents> {
     let log = membership.and_then(|membership| {
         let identity = membership.lineage.identity?;
         let has_own_events = membership.first_own(events.end) < events.end;
-        let has_left = membership.is_outside || has_own_events || membership.lineage.restored_end.is_some();
-        Some(FollowedLog { store: identity.store, run: identity.run, has_left })
+        let writer = match membership.lineage.restored_end {
+            Some(_) => Writer::Cut,
+            None if membership.is_outside || has_own_events => Writer::Own,
+            None => Writer::Log,
+        };
+        Some(FollowedLog { store: identity.store, run: identity.run, writer })
     });
     let names = known_journals(&*disk)?.into_iter();
     let manifests = names.filter_map(|name| manifest_of(&*disk, &name).map(|manifest| (name, manifest)));

@@ -28,8 +28,29 @@ pub struct FollowedLog {
     pub store: HistoryId,
     /// A number that is higher for each later log of that store.
     pub run: u64,
-    /// Whether the directory has since written or left out events without the log.
-    pub has_left: bool,
+    /// The origin of the end of its events.
+    pub writer: Writer,
+}
+
+/// The origin of the end of a journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Writer {
+    /// All events come from the log of a cluster.
+    Log,
+    /// The directory has written events without a cluster.
+    Own,
+    /// A restore has left out events of the log, so the directory can never follow that log again.
+    Cut,
+}
+
+impl Writer {
+    const fn word(self) -> &'static str {
+        match self {
+            Self::Log => "log",
+            Self::Own => "own",
+            Self::Cut => "cut",
+        }
+    }
 }
 
 /// Two backups of which neither continues or has replaced the other, as indexes.
@@ -45,8 +66,7 @@ struct JournalContents {
     end: Seq,
     /// The run of its log. `None` without a cluster.
     run: Option<u64>,
-    /// Whether all events come from that log.
-    follows_log: bool,
+    writer: Writer,
 }
 
 impl Contents {
@@ -64,7 +84,7 @@ impl Contents {
                 histories: manifest.history.branches.iter().map(|(id, _)| *id).collect(),
                 end: manifest.end,
                 run: log.map(|log| log.run),
-                follows_log: log.is_some_and(|log| !log.has_left),
+                writer: log.map_or(Writer::Own, |log| log.writer),
             };
             if log.is_none() || name.as_str() == EVENT_JOURNAL {
                 journals.insert(name, journal);
@@ -150,21 +170,24 @@ impl JournalContents {
             return Some(Ordering::Less);
         }
         // The nodes of a cluster have the same events, but each has its own histories.
-        let is_same_log = is_same_store && self.run.is_some();
+        let is_same_log = is_same_store && [self.writer, other.writer].contains(&Writer::Log);
         (is_same_log || self.histories == other.histories).then_some(Ordering::Equal)
     }
 
-    /// A node that began as a copy of another one also has a later history, but replaces nothing.
     fn has_replaced(&self, other: &Self) -> bool {
-        let has_branched = self.histories != other.histories && self.histories.starts_with(&other.histories);
-        has_branched && !self.follows_log
+        match (self.writer, other.writer) {
+            // A node that began as a copy of another node has a later history, but the same events.
+            (Writer::Log, _) => false,
+            (Writer::Cut, Writer::Log) => self.store == other.store,
+            _ => self.histories != other.histories && self.histories.starts_with(&other.histories),
+        }
     }
 
     fn label(&self, name: &JournalName) -> String {
         let store = self.store.map(|id| id.to_string()).unwrap_or_default();
         let histories = Vec::from_iter(self.histories.iter().map(HistoryId::to_string)).join(".");
         let run = self.run.map(|run| run.to_string()).unwrap_or_default();
-        let writer = if self.follows_log { "log" } else { "own" };
+        let writer = self.writer.word();
         format!("{LABEL}/{name}/{store}/{histories}/{}/{run}/{writer}", self.end)
     }
 
@@ -176,7 +199,9 @@ impl JournalContents {
             histories: histories.split_terminator('.').map(|id| id.parse().ok()).collect::<Option<_>>()?,
             end: Seq::new(end.parse().ok()?),
             run: run.parse().ok(),
-            follows_log: writer == "log",
+            writer: [Writer::Log, Writer::Own, Writer::Cut]
+                .into_iter()
+                .find(|known| known.word() == writer)?,
         };
         Some((JournalName::parse(name).ok()?, journal))
     }
@@ -251,14 +276,21 @@ mod tests {
 
     #[test]
     fn nodes_of_one_log_differ_only_by_their_ends_until_one_leaves_it() {
-        let log = FollowedLog { store: HistoryId(1), run: 5, has_left: false };
+        let log = FollowedLog { store: HistoryId(1), run: 5, writer: Writer::Log };
         let node = of_cluster(&[1], 9, log);
         assert_order(&of_cluster(&[7], 10, log), &node, Some(Greater));
         assert_order(&node, &of_cluster(&[1, 2], 8, log), Some(Greater));
-        assert_order(&of_cluster(&[1, 2], 4, FollowedLog { has_left: true, ..log }), &node, Some(Greater));
+        assert_order(
+            &of_cluster(&[1, 2], 4, FollowedLog { writer: Writer::Own, ..log }),
+            &node,
+            Some(Greater),
+        );
         assert_order(&of_cluster(&[7], 4, FollowedLog { run: 6, ..log }), &node, Some(Greater));
         assert_order(&of_cluster(&[7], 10, FollowedLog { store: HistoryId(7), ..log }), &node, None);
         assert_order(&node, &single(&[1], 8), Some(Greater));
+        assert_order(&of_cluster(&[7], 4, FollowedLog { writer: Writer::Cut, ..log }), &node, Some(Greater));
+        let left = FollowedLog { writer: Writer::Own, ..log };
+        assert_order(&of_cluster(&[1, 2], 12, left), &of_cluster(&[1, 3], 11, left), None);
     }
 
     #[test]

@@ -15,7 +15,7 @@ mod unchanged;
 mod whole_batches;
 
 pub use crate::storage::recovery::first_of_version_1;
-pub use contents::{Contents, FollowedLog, Unrelated};
+pub use contents::{Contents, FollowedLog, Unrelated, Writer};
 pub use earlier::{Conflict, Earlier, EarlierFile, Fate, KeptFile, Update, head_salt};
 pub use ends::{FileEnds, sealed_in_both};
 pub use moment::{Clocks, Cut, Moment};
