@@ -8,6 +8,17 @@ groups:
         for: 1m
         annotations:
           summary: The server is down, its certificate has expired, or it refuses the token of Prometheus.
+      - alert: StrandlineGone
+        # Without a target, there is no `up` that could be 0. Silence this alert if you remove a server on purpose.
+        expr: max_over_time(up{job="strandline"}[1d]) unless on (instance) up{job="strandline"}
+        for: 2m
+        annotations:
+          summary: The server has disappeared from the targets of Prometheus, so none of its alerts can fire.
+      - alert: StrandlineNoTargets
+        expr: absent(up{job="strandline"})
+        for: 5m
+        annotations:
+          summary: Prometheus has no target in the job strandline, so no other alert can fire. Check its configuration.
       - alert: StrandlineRestarts
         # A server exits after a disk error, and its supervisor can restart it between two scrapes.
         expr: changes(strandline_start_timestamp_seconds[30m]) >= 3
@@ -46,6 +57,10 @@ groups:
 
   - name: strandline-disk
     rules:
+      - alert: StrandlineCorrupt
+        expr: strandline_journal_corrupt_sequence > 0
+        annotations:
+          summary: The server has found corrupt or lost events. Keep your backups, and run strandline doctor on its directory.
       - alert: StrandlineDiskLow
         expr: strandline_disk_free_bytes / strandline_disk_size_bytes < 0.1
         for: 5m

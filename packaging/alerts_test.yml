@@ -6,7 +6,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{instance="down",job="strandline"}', values: 1x4 0x24}
-      - {series: 'up{instance="healthy",job="strandline"}', values: 1x29}
+      - &target {series: 'up{instance="healthy",job="strandline"}', values: 1x120}
       - {series: 'up{instance="restarted",job="strandline"}', values: 1x4 0 1x23}
       - {series: 'strandline_start_timestamp_seconds{instance="quiet"}', values: 0x2 180x2 360x2 540x2 720x2 900x2 1080x2 1260x2 1440x2 1620x2}
       - {series: 'strandline_start_timestamp_seconds{instance="busy"}', values: 0+60x29}
@@ -20,9 +20,51 @@ tests:
           - {labels: '{alertname="StrandlineRestarts",instance="quiet"}', value: 1}
           - {labels: '{alertname="StrandlineRestarts",instance="busy"}', value: 1}
 
+  - name: a server disappears from the targets
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'up{instance="gone",job="strandline"}', values: 1x4 stale}
+      - {series: 'up{instance="gone-while-down",job="strandline"}', values: 1x4 0 stale}
+      - {series: 'up{instance="back",job="strandline"}', values: 1x4 stale 1x23}
+      - {series: 'up{instance="relabelled",job="strandline",zone="a"}', values: 1x4 stale}
+      - {series: 'up{instance="relabelled",job="strandline",zone="b"}', values: _x5 1x24}
+      - {series: 'up{instance="unrelated",job="other"}', values: 1x4 stale}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 29m
+        exp_samples:
+          - {labels: '{alertname="StrandlineGone",instance="gone"}', value: 1}
+          - {labels: '{alertname="StrandlineGone",instance="gone-while-down"}', value: 1}
+
+  - name: the job has no targets, and never had any
+    interval: 1m
+    input_series:
+      - {series: 'up{instance="misnamed",job="events"}', values: 1x29}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 29m
+        exp_samples:
+          - {labels: '{alertname="StrandlineNoTargets"}', value: 1}
+
+  - name: a server finds corruption
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'strandline_journal_corrupt_sequence{instance="healthy"}', values: 0x29}
+      - {series: 'strandline_journal_corrupt_sequence{instance="found"}', values: 0x9 500x19}
+      - {series: 'strandline_journal_corrupt_sequence{instance="since-its-start"}', values: 1x29}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 29m
+        exp_samples:
+          - {labels: '{alertname="StrandlineCorrupt",instance="found"}', value: 1}
+          - {labels: '{alertname="StrandlineCorrupt",instance="since-its-start"}', value: 1}
+
   - name: requests fail
     interval: 1m
     input_series:
+      - *target
       - {series: 'strandline_requests_refused_total{instance="busy",status="503"}', values: 0+900x29}
       - {series: 'strandline_requests_refused_total{instance="quiet",status="500"}', values: &quiet 0x2 1x2 2x2 3x2 4x2 5x2 6x2 7x2 8x2 9x2}
       - {series: 'strandline_requests_refused_total{instance="healthy",status="503"}', values: 0x29}
@@ -51,6 +93,7 @@ tests:
   - name: requests of the store are slow
     interval: 1m
     input_series:
+      - *target
       - {series: 'strandline_store_request_seconds_bucket{instance="busy",outcome="stored",le="1.0"}', values: 0x29}
       - {series: 'strandline_store_request_seconds_bucket{instance="busy",outcome="stored",le="5.0"}', values: 0+900x29}
       - {series: 'strandline_store_request_seconds_bucket{instance="busy",outcome="stored",le="+Inf"}', values: 0+900x29}
@@ -74,6 +117,7 @@ tests:
   - name: the disk fills up
     interval: 1m
     input_series:
+      - *target
       - {series: 'strandline_disk_free_bytes{instance="healthy"}', values: 2e9x29}
       - {series: 'strandline_disk_size_bytes{instance="healthy"}', values: 1e10x29}
       - {series: 'strandline_requests_refused_total{instance="healthy",status="507"}', values: 0x29}
@@ -101,6 +145,7 @@ tests:
   - name: syncs are slow, or hang
     interval: 1m
     input_series:
+      - *target
       - {series: 'strandline_sync_seconds_sum{instance="busy"}', values: 0+60x29}
       - {series: 'strandline_sync_seconds_count{instance="busy"}', values: 0+100x29}
       - {series: 'strandline_sync_seconds_sum{instance="quiet"}', values: 0x2 0.5x2 1x2 1.5x2 2x2 2.5x2 3x2 3.5x2 4x2 4.5x2}
@@ -127,6 +172,7 @@ tests:
   - name: a follower is dead, fails, or needs an operator
     interval: 1m
     input_series:
+      - *target
       - {series: 'strandline_follower_lag_seconds{instance="dead",follower="mailer"}', values: 0x4 0+60x24}
       - {series: 'strandline_follower_lag_seconds{instance="too-slow",follower="mailer"}', values: 0+30x29}
       - {series: 'strandline_follower_lag_seconds{instance="bursts",follower="mailer"}', values: 0+60x3 150+60x3 300+60x3 450+60x3 600+60x3 750+60x3 900+60x3 1050+60x1}
@@ -165,6 +211,7 @@ tests:
   - name: a reload fails, or the certificate expires
     interval: 1m
     input_series:
+      - *target
       - {series: 'strandline_reload_failed{instance="bad-tokens",file="access"}', values: 0x4 1x24}
       - {series: 'strandline_reload_failed{instance="bad-key",file="certificate"}', values: 0x4 1x24}
       # The key is written a moment after its certificate.
@@ -183,6 +230,7 @@ tests:
   - name: a cluster is degraded, or its log is short
     interval: 1m
     input_series:
+      - *target
       - {series: 'strandline_cluster_condition{instance="healthy",condition="ready"}', values: 0 1x119}
       - {series: 'strandline_cluster_condition{instance="healthy",condition="disk_full"}', values: 0x120}
       - {series: 'strandline_cluster_nodes_missing{instance="healthy"}', values: 0x9 1 0x109}

@@ -24,7 +24,7 @@ use crate::body::Bodies;
 use crate::compact;
 use crate::connections::Shutdown;
 use crate::guard::{self, Gate, Guard};
-use crate::observe::{self, DiskMeasures, Metrics, RecentShortage};
+use crate::observe::{self, DiskMeasures, FAILURE_STATUSES, Metrics, RecentShortage};
 use crate::origin::{self, Origin};
 use crate::page;
 use crate::problem::Problem;
@@ -294,9 +294,12 @@ fn guarded_publish<S: Backend>(
     State(shared): SharedState<S>,
     request: Request,
 ) -> BoxFuture<'static, Response> {
+    let is_of_page = page::has_sent(request.headers());
     let caller = match shared.gate.admit(&request) {
         Ok(caller) => caller,
-        Err(refusal) => return Box::pin(std::future::ready(shared.counted(refusal.into_response()))),
+        Err(refusal) => {
+            return Box::pin(std::future::ready(shared.counted(refusal.into_response(), is_of_page)));
+        }
     };
     let (head, body) = request.into_parts();
     // The allocator is much faster for a small future.
@@ -305,7 +308,7 @@ fn guarded_publish<S: Backend>(
         // The identity tells a client behind a balancer that another node may do better.
         let refuse = |problem: Problem| store::with_identity(&shared.backend, problem.into_response());
         let response = publish::publish(&shared, head, body).await.unwrap_or_else(refuse);
-        shared.counted(response)
+        shared.counted(response, is_of_page)
     })
 }
 
@@ -319,7 +322,7 @@ fn guarded_store<S: Backend>(
     let headers = head.headers;
     Box::pin(async move {
         let response = store::exchange(&shared, admitted, &headers, body).await;
-        shared.counted(response)
+        shared.counted(response, page::has_sent(&headers))
     })
 }
 
@@ -328,15 +331,19 @@ async fn count_refusals<S: Backend>(
     request: Request,
     next: middleware::Next,
 ) -> Response {
-    shared.counted(next.run(request).await)
+    let is_of_page = page::has_sent(request.headers());
+    shared.counted(next.run(request).await, is_of_page)
 }
 
 impl<S> ServerState<S> {
-    /// Counts the response if it is a refusal, and logs a lack of space.
-    fn counted(&self, response: Response) -> Response {
+    /// Counts the response if it is a refusal, and logs a lack of space. A look at the page must raise no alert, so its
+    /// failures do not count. Its other refusals do, so that its header cannot hide a wrong token.
+    fn counted(&self, response: Response, is_of_page: bool) -> Response {
         let status = response.status();
         if status.is_client_error() || status.is_server_error() {
-            self.streams.metrics.refused.get_or_create(&[("status", status.as_u16().to_string())]).inc();
+            if !(is_of_page && FAILURE_STATUSES.contains(&status.as_u16())) {
+                self.streams.metrics.refused.get_or_create(&[("status", status.as_u16().to_string())]).inc();
+            }
             if let Some(problem) = response.extensions().get::<Problem>() {
                 self.shortage.log(problem);
             }

@@ -28,7 +28,7 @@ use crate::backend::Backend;
 use crate::history;
 use crate::parameters::Parameters;
 use crate::problem::Problem;
-use crate::store::event_ids;
+use crate::store::{event_ids, hides_bookkeeping};
 
 /// The media type of a page.
 pub(crate) const BATCH: &str = "application/cloudevents-batch+json";
@@ -98,9 +98,17 @@ pub(crate) fn explain(refused: Problem, query: Option<&str>) -> Problem {
     Problem { detail, ..refused }
 }
 
+fn parse(headers: &HeaderMap, query: Option<&str>) -> Result<PageRequest, Problem> {
+    let mut request = PageRequest::parse(query, strandline::timestamp())?;
+    if hides_bookkeeping(headers)? {
+        request.by = request.by.hiding_bookkeeping();
+    }
+    Ok(request)
+}
+
 /// Answers `HEAD` like `GET`, but without reading events.
 pub(crate) fn check(headers: &HeaderMap, query: Option<&str>) -> Result<Response, Problem> {
-    PageRequest::parse(query, strandline::timestamp())?;
+    parse(headers, query)?;
     history::followed(headers, query, PARAMETERS)?;
     Ok(([(CONTENT_TYPE, HeaderValue::from_static(BATCH))], Body::empty()).into_response())
 }
@@ -111,7 +119,7 @@ pub(crate) async fn answer<S: Backend>(
     headers: &HeaderMap,
     query: Option<&str>,
 ) -> Result<Response, Problem> {
-    let request = PageRequest::parse(query, strandline::timestamp())?;
+    let request = parse(headers, query)?;
     let followed = history::followed(headers, query, PARAMETERS)?;
     let freshness = fresh::confirm(backend, &request).await?;
 

@@ -25,7 +25,7 @@ use crate::server::SharedState;
 use crate::store::reads::StoreHandle;
 use crate::store::with_identity;
 pub use measured_disk::{DiskMeasures, MeasuredDisk};
-pub(crate) use metrics::Metrics;
+pub(crate) use metrics::{FAILURE_STATUSES, Metrics};
 pub(crate) use recent_shortage::RecentShortage;
 pub use security_metrics::SecurityState;
 pub(crate) use store_metrics::{MeasuredRequest, StoreOutcome};

@@ -87,6 +87,8 @@ pub(crate) struct MeasuredRequest<'a> {
     pub(crate) outcome: StoreOutcome,
     /// Whether it has asked to wait for events.
     pub(crate) is_follower: bool,
+    /// Whether the server's own page has sent it. It is then not counted.
+    pub(crate) is_of_page: bool,
 }
 
 impl StoreMetrics {
@@ -110,7 +112,13 @@ impl StoreMetrics {
 
     pub(crate) fn begin(&self) -> MeasuredRequest<'_> {
         let outcome = StoreOutcome::Abandoned;
-        MeasuredRequest { metrics: self, began: Instant::now(), outcome, is_follower: false }
+        MeasuredRequest {
+            metrics: self,
+            began: Instant::now(),
+            outcome,
+            is_follower: false,
+            is_of_page: false,
+        }
     }
 
     pub(crate) fn note_turn_wait(&self, wait: Duration) {
@@ -121,6 +129,9 @@ impl StoreMetrics {
 impl Drop for MeasuredRequest<'_> {
     fn drop(&mut self) {
         use StoreOutcome::{Abandoned, Followed, Read};
+        if self.is_of_page {
+            return;
+        }
         // Followers often leave a wait. Even if one fails, its time is no sign of a slow server.
         let (counted, timed) = match self.outcome {
             outcome if !self.is_follower => (outcome, outcome),

@@ -31,6 +31,7 @@ export function reconcile(parent, items, key, make, update) {
   }
 }
 
+const PROBLEMS_MAX = 3;
 const COUNT = new Intl.NumberFormat('en');
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
 const TIME_UNITS = [[86_400, 'd'], [3_600, 'h'], [60, 'min']];
@@ -52,3 +53,10 @@ export function duration(seconds) {
 
 /** Returns a number with its unit, in the singular or the plural. */
 export const plural = (number, one, many = `${one}s`) => `${count(number)} ${number === 1 ? one : many}`;
+
+/** Returns the first few problems, and a sentence that counts the others. `kind` is the noun for their subjects. */
+export function firstFew(problems, kind) {
+  const others = problems.length - PROBLEMS_MAX;
+  if (others <= 0) return problems;
+  return [...problems.slice(0, PROBLEMS_MAX), `${plural(others, `more ${kind} needs`, `more ${kind}s need`)} attention.`];
+}

@@ -1,6 +1,6 @@
 // Shows the named followers, if the metrics have any.
 
-import { byId, count, duration, element, plural, reconcile, setText } from './dom.js';
+import { byId, count, duration, element, firstFew, reconcile, setText } from './dom.js';
 import { value } from './metrics.js';
 
 const PREFIX = 'strandline_follower_';
@@ -8,7 +8,6 @@ const PENDING_MAX = 1000; // the server counts no further
 const OUTDATED_SECONDS = 10;
 const STALLED_SECONDS = 60; // twice the default patience, after which another instance takes over
 const WATCHED_SECONDS = 5; // until the page judges a follower that was already behind
-const PROBLEMS_MAX = 3;
 
 let earlier = new Map(); // the followers of the previous call, by name
 
@@ -28,9 +27,7 @@ export function show(all) {
   setText(byId('followers-hint'), hints.join(' ').trim());
   byId('followers-card').hidden = followers.length === 0 && !isOutdated;
 
-  const problems = troubled.slice(0, PROBLEMS_MAX).map(problemOf);
-  const others = troubled.length - PROBLEMS_MAX;
-  if (others > 0) problems.push(`${plural(others, 'more follower needs', 'more followers need')} attention.`);
+  const problems = firstFew(troubled.map(problemOf), 'follower');
   const doubts = isOutdated ? [`The server has not read its followers for ${duration(age)}.`] : [];
   if (followers.some(isUnjudged)) doubts.push('A follower is far behind. The page watches whether it catches up.');
   return { count: followers.length, problems, doubts };

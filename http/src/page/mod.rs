@@ -7,6 +7,7 @@ use axum::extract::OriginalUri;
 use axum::http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
+use axum::http::{HeaderMap, HeaderName};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 
@@ -21,7 +22,7 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the media type and the text of each file.
-const FILES: [(&str, &str, &str); 24] = [
+const FILES: [(&str, &str, &str); 21] = [
     // A program that merges these routes may have its own `/index.html`.
     ("/strandline.html", HTML, INDEX),
     ("/page/icon.svg", "image/svg+xml", include_str!("icon.svg")),
@@ -29,25 +30,27 @@ const FILES: [(&str, &str, &str); 24] = [
     ("/page/parts.css", CSS, include_str!("parts.css")),
     ("/page/api.js", SCRIPT, include_str!("api.js")),
     ("/page/dom.js", SCRIPT, include_str!("dom.js")),
-    ("/page/entity.js", SCRIPT, include_str!("entity.js")),
-    ("/page/envelope.js", SCRIPT, include_str!("envelope.js")),
     ("/page/events.js", SCRIPT, include_str!("events.js")),
-    ("/page/filtered.js", SCRIPT, include_str!("filtered.js")),
     ("/page/followers.js", SCRIPT, include_str!("followers.js")),
     ("/page/history.js", SCRIPT, include_str!("history.js")),
     ("/page/journal.js", SCRIPT, include_str!("journal.js")),
     ("/page/json.js", SCRIPT, include_str!("json.js")),
     ("/page/link.js", SCRIPT, include_str!("link.js")),
+    ("/page/listing.js", SCRIPT, include_str!("listing.js")),
     ("/page/metrics.js", SCRIPT, include_str!("metrics.js")),
     ("/page/page.js", SCRIPT, include_str!("page.js")),
+    ("/page/payload.js", SCRIPT, include_str!("payload.js")),
     ("/page/publish.js", SCRIPT, include_str!("publish.js")),
     ("/page/rates.js", SCRIPT, include_str!("rates.js")),
-    ("/page/sse.js", SCRIPT, include_str!("sse.js")),
-    ("/page/stream.js", SCRIPT, include_str!("stream.js")),
     ("/page/subscriptions.js", SCRIPT, include_str!("subscriptions.js")),
     ("/page/times.js", SCRIPT, include_str!("times.js")),
     ("/page/verdict.js", SCRIPT, include_str!("verdict.js")),
 ];
+
+/// Whether a request comes from the page.
+pub(crate) fn has_sent(headers: &HeaderMap) -> bool {
+    headers.contains_key(const { HeaderName::from_static("strandline-page") })
+}
 
 /// Returns the routes of the page. They need no token: the page asks the user for one, and sends it with its
 /// requests.

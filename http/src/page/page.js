@@ -1,17 +1,15 @@
-// Connects the parts of the page: the stream of events, the data that is refreshed regularly, and the controls.
+// Connects the parts of the page: the list of events, the data that is refreshed regularly, and the controls.
 
 import { journalWithRole, json, onTokenNeeded, request } from './api.js';
 import { byId, setText } from './dom.js';
-import { EntitySource } from './entity.js';
-import { EventList } from './events.js';
-import { FilteredSource } from './filtered.js';
+import * as events from './events.js';
 import * as followers from './followers.js';
 import { JournalStrip } from './journal.js';
 import { fromFragment, toFragment } from './link.js';
+import { Listing } from './listing.js';
 import { samples, value } from './metrics.js';
 import * as publish from './publish.js';
 import { Rates } from './rates.js';
-import { EventStream } from './stream.js';
 import * as subscriptions from './subscriptions.js';
 import * as verdict from './verdict.js';
 
@@ -21,23 +19,25 @@ const STATES = {
   listening: 'Connected',
   waiting: 'Not connected',
   paused: 'Paused',
-  ended: 'Ended',
   refused: 'Refused',
 };
 
-const events = new EventList();
 const strip = new JournalStrip();
 const rates = new Rates();
-const stream = new EventStream(showState);
+let listing = null;
 
-function showState(state, detail) {
+function showListing() {
+  const { problem, notice, last, isPaused } = listing;
+  const state = isPaused && listing.state === 'listening' ? 'paused' : listing.state;
+  const detail = state === 'paused' ? `after ${last}` : problem;
   byId('status').dataset.state = state;
-  const after = state === 'paused' && stream.after !== null ? `after ${stream.after}` : '';
-  setText(byId('status'), [STATES[state], detail || after].filter((part) => part !== '').join(': '));
-  setText(byId('pause'), stream.isRunning ? 'Pause' : 'Resume');
+  setText(byId('status'), detail === '' ? STATES[state] : `${STATES[state]}: ${detail}`);
+  setText(byId('pause'), isPaused ? 'Resume' : 'Pause');
+  setText(byId('list-problem'), problem === '' ? notice : `The events cannot be loaded: ${problem}`);
+  events.show(listing);
 }
 
-// The controls of the stream.
+// The controls of the list.
 
 const form = byId('wanted');
 const lines = (text) => text.split('\n').map((line) => line.trim()).filter((line) => line !== '');
@@ -73,28 +73,18 @@ function fillForm(fields) {
   showBegin();
 }
 
-/** Returns the source of the events that the fields select. Only the store can follow tags. */
-function source(fields) {
-  const filter = { tags: fields.tag, types: fields.type, sources: fields.source, domains: fields.domain };
-  const sequence = BigInt(fields.sequence[0] ?? 0);
-  const start = { mode: fields.begin[0] ?? 'last', after: sequence > 0n ? sequence - 1n : 0n };
-  return filter.tags.length > 0 ? new EntitySource(filter, start, events) : new FilteredSource(filter, start, events);
-}
-
-let shown = null; // the source of the list, and the controller that aborts its requests
-
 function begin() {
   const fields = readForm();
-  shown?.requests.abort();
-  shown = { source: source(fields), requests: new AbortController() };
-  events.clear();
-  // A filter by type or source has checkpoints only if the user asks for them.
-  byId('checkpoints').checked = fields.type.length + fields.source.length > 0;
-  events.showCheckpoints(byId('checkpoints').checked);
-  setText(byId('older-problem'), '');
+  const parameters = ['tag', 'type', 'source', 'domain'].flatMap((name) => fields[name].map((one) => [name, one]));
+  // The server also leaves them in if the filter names their type.
+  const namesFollower = fields.source.some((source) => source.startsWith('/strandline/follower'));
+  const filter = { parameters, hidesCheckpoints: !byId('checkpoints').checked && !namesFollower };
+  const start = { mode: fields.begin[0] ?? 'last', sequence: BigInt(fields.sequence[0] ?? 0) };
+  listing?.stop();
+  listing = new Listing(filter, start, showListing);
+  showListing();
   setText(byId('link-problem'), '');
   document.title = [...fields.tag, 'Strandline'].join(' – ');
-  stream.start(shown.source);
 }
 
 /** Shows what the form selects, and puts that into the address. */
@@ -118,24 +108,16 @@ function applyAddress() {
   setText(byId('link-problem'), problem);
 }
 
-async function loadOlder() {
-  const { signal } = shown.requests;
-  const before = events.oldest;
-  try {
-    const page = await shown.source.fetchBefore(before, signal);
-    if (!signal.aborted) events.addOlder(page, before);
-    setText(byId('older-problem'), '');
-  } catch (error) {
-    if (!signal.aborted) setText(byId('older-problem'), `The older events could not be loaded: ${error.message}`);
-  }
+function showNewest() {
+  form.elements.begin.value = 'last';
+  showBegin();
+  applyForm();
 }
 
 /** Shows the newest events with a tag. */
 function selectTag(tag) {
   setTags([tag]);
-  form.elements.begin.value = 'last';
-  showBegin();
-  applyForm();
+  showNewest();
   // The button that had the focus is gone.
   form.elements.tag.focus();
 }
@@ -151,6 +133,11 @@ form.addEventListener('submit', (event) => {
   event.preventDefault();
   applyForm();
 });
+form.addEventListener('keydown', (event) => {
+  if (event.key !== 'Enter' || event.shiftKey || event.isComposing || !event.target.matches('textarea')) return;
+  event.preventDefault();
+  form.requestSubmit();
+});
 window.addEventListener('hashchange', applyAddress);
 byId('skip').addEventListener('click', (event) => {
   // The browser would replace the selection in the address.
@@ -160,9 +147,15 @@ byId('skip').addEventListener('click', (event) => {
 byId('events').addEventListener('click', ({ target }) => {
   if (target.matches('.tag')) selectTag(target.textContent);
 });
-byId('checkpoints').addEventListener('change', ({ target }) => events.showCheckpoints(target.checked));
-byId('older').addEventListener('click', loadOlder);
-byId('pause').addEventListener('click', () => (stream.isRunning ? stream.pause() : stream.resume()));
+byId('checkpoints').addEventListener('change', () => form.requestSubmit());
+byId('older').addEventListener('click', () => listing.load('older'));
+byId('newer').addEventListener('click', () => listing.load('newer'));
+byId('newest').addEventListener('click', showNewest);
+byId('pause').addEventListener('click', () => {
+  listing.isPaused = !listing.isPaused;
+  listing.wake();
+  showListing();
+});
 
 // The data that is refreshed regularly.
 
@@ -193,10 +186,10 @@ async function refresh() {
     const requests = [journalWithRole(), json('v1/subscriptions'), metrics(), askReadiness()];
     const [journal, { subscriptions: listed }, all, readiness] = await Promise.all(requests);
     strip.show(journal, listed, all ?? []);
-    subscriptions.show(listed);
+    const judged = subscriptions.show(listed);
     rates.show(journal, all ?? []);
     const named = followers.show(all ?? []);
-    verdict.show({ journal, subscriptions: listed, readiness, followers: named, all, rates });
+    verdict.show({ journal, subscriptions: judged, readiness, followers: named, all, rates });
   } catch (error) {
     verdict.showUnknown(`The page cannot read the server's state, so the data below may be outdated: ${error.message}`);
   }
@@ -209,10 +202,14 @@ async function keepRefreshing() {
   }
 }
 
-onTokenNeeded(() => verdict.showUnknown('The page needs a token to check the server.'));
+onTokenNeeded(() => {
+  verdict.showUnknown('The page needs a token to check the server.');
+  if (listing.state === 'listening') listing.state = 'connecting';
+  showListing();
+});
 // A hidden page is not refreshed, so its verdict can be hours old when the user returns.
 document.addEventListener('visibilitychange', () => verdict.showUnknown('The page is checking the server.'));
-publish.listen();
+publish.listen(() => listing.wake());
 subscriptions.listen(refresh);
 applyAddress();
 keepRefreshing();

@@ -5,6 +5,9 @@ import { byId } from './dom.js';
 
 const form = byId('publish');
 const outcome = byId('publish-outcome');
+const copyButton = byId('publish-copy');
+
+let generated = { fields: null, id: null }; // the last generated id, and the event that it belongs to
 
 /** Returns the event in JSON. Inserts the data as text, so that numbers keep all digits. */
 function cloudEvent(id, tags, data) {
@@ -33,6 +36,13 @@ function newId() {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('');
 }
 
+/** Returns the same id for the same event, so that neither a second click nor a retry publishes it twice. */
+function generatedId() {
+  const fields = JSON.stringify([...new FormData(form)]);
+  if (generated.fields !== fields) generated = { fields, id: newId() };
+  return generated.id;
+}
+
 /** Returns the error in the data, or an empty text if it is valid. */
 function problemOf(data) {
   if (data === '') return '';
@@ -56,10 +66,10 @@ async function publish(id, data) {
   const { sequence } = await response.json();
   const words = response.status === 201 ? 'Published as' : 'Already published as';
   report(`${words} ${sequence}.`, false);
+  copyButton.hidden = response.status === 201 || id !== generated.id;
 }
 
-async function submit(event) {
-  event.preventDefault();
+async function submit() {
   const { data, id } = form.elements;
   const text = data.value.trim();
   const problem = problemOf(text);
@@ -73,21 +83,27 @@ async function submit(event) {
   if (button.getAttribute('aria-disabled') === 'true') return;
   button.setAttribute('aria-disabled', 'true'); // `disabled` would lose the focus
   report('Publishing …', false);
-  const chosen = id.value || newId();
+  copyButton.hidden = true;
   try {
-    await publish(chosen, text);
-    if (id.dataset.made === chosen) id.value = '';
+    await publish(id.value || generatedId(), text);
   } catch (error) {
     const isKnown = error instanceof Refused && !error.isTransient;
-    // The event may have been published. Keep its id, so that another attempt does not publish it twice.
-    if (!isKnown) id.dataset.made = id.value = chosen;
-    const hint = isKnown ? '' : '. You can publish it again: the id prevents a second copy.';
+    const hint = isKnown ? '' : '. You can publish it again, because the same event is stored only once.';
     report(`${error.message}${hint}`, true);
   } finally {
     button.setAttribute('aria-disabled', 'false');
   }
 }
 
-export function listen() {
-  form.addEventListener('submit', submit);
+/** Handles the form. Calls `onSent` after each attempt. */
+export function listen(onSent) {
+  form.addEventListener('submit', (event) => {
+    event.preventDefault();
+    submit().then(onSent);
+  });
+  copyButton.addEventListener('click', () => {
+    generated = { fields: null, id: null };
+    byId('publish-button').focus();
+    form.requestSubmit();
+  });
 }

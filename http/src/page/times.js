@@ -1,25 +1,24 @@
-// Shows the times in the rows. A stream does not report when an event was stored, so the page asks the store for that.
+// Shows the times in the rows. A page of events does not report when an event was stored, so the page asks the store for that.
 
 import { request } from './api.js';
 import { byId, element } from './dom.js';
 
 const READS_MAX = 200;
-const PAUSE_MS = 250; // between two requests, so that the rows of a fast stream share one
+const PAUSE_MS = 250; // between two requests, so that the rows of a page share one
 
 let isAsking = false;
 
 /** Shows the event's own time, or else the time when it was stored. Until that is known, shows when it arrived. */
-export function eventTime(own, { id, storedMs }, at) {
+export function eventTime(own, sequence) {
   if (own !== null) return time(new Date(own), '', own);
-  if (storedMs !== undefined) return storedTime(storedMs);
-  const made = time(at, 'arrived', 'The event has no time of its own.');
-  made.dataset.unknown = id;
+  const made = time(new Date(), 'arrived', 'The event has no time of its own.');
+  made.dataset.unknown = sequence;
   askSoon();
   return made;
 }
 
 /** Shows a time in UTC, so that everyone who opens a link sees the same day. */
-export function time(date, kind, title) {
+function time(date, kind, title) {
   const made = element('time', `time ${kind}`, '?');
   made.title = title;
   if (Number.isNaN(date.getTime())) return made;

@@ -10,20 +10,21 @@ const CERTIFICATE_SECONDS_MIN = 14 * 86_400;
 const TITLES = { well: 'Well', attention: 'Needs attention', unknown: 'State unknown' };
 
 /**
- * Shows the verdict. `readiness` and `followers` each have a list of `problems`, and a list of `doubts` about what the
- * page cannot see. `all` has the samples of the metrics, or is null.
+ * Shows the verdict. `readiness`, `followers` and `subscriptions` each have a list of `problems`, and a list of `doubts`
+ * about what the page cannot see. `all` has the samples of the metrics, or is null.
  */
 export function show({ journal, subscriptions, readiness, followers, all, rates }) {
   const problems = [
     ...(readiness.problems.length > 0 ? readiness.problems : ofJournal(journal)),
+    ...ofCorruption(all ?? []),
     ...ofRequests(rates.failures),
     ...ofDisk(all ?? [], rates.syncSeconds),
     ...followers.problems,
-    ...subscriptions.filter(hasLostEvents).map(({ name }) => `The subscription “${name}” has missed events.`),
+    ...subscriptions.problems,
     ...ofCluster(all ?? []),
     ...ofSecrets(all ?? []),
   ];
-  const doubts = [...readiness.doubts, ...followers.doubts];
+  const doubts = [...readiness.doubts, ...followers.doubts, ...subscriptions.doubts];
   if (all === null) doubts.push('The page gets no metrics, so it cannot check the disk and the followers.');
 
   if (problems.length > 0) draw('attention', [...problems, ...doubts]);
@@ -48,11 +49,14 @@ function checked(all, followers) {
   return `The server is ready for events. ${disk}${followers.count > 0 ? ' No follower is stalled.' : ''}`;
 }
 
-const hasLostEvents = ({ name, state, gap }) => name !== null && (state === 'EXPIRED' || Boolean(gap));
-
 function ofJournal({ stopped, shortage }) {
   if (stopped) return [`The journal stopped: ${stopped}`];
   return shortage ? [`The last append was refused, and none has succeeded since: ${shortage}`] : [];
+}
+
+function ofCorruption(all) {
+  const event = value(all, 'strandline_journal_corrupt_sequence');
+  return event > 0 ? [`Event ${event} is corrupt or lost. Run “strandline doctor” on the directory to find all such events.`] : [];
 }
 
 function ofRequests(failures) {

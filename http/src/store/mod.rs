@@ -18,6 +18,7 @@ use crate::access::{Caller, Role};
 use crate::backend::Backend;
 use crate::body::{CountedBody, Room, SHORT_BYTES_MAX, check_encoding, text};
 use crate::observe::{MeasuredRequest, StoreOutcome};
+use crate::page;
 use crate::parameters::header;
 use crate::problem::Problem;
 use crate::server::ServerState;
@@ -85,6 +86,7 @@ pub(crate) async fn exchange<S: Backend>(
     body: Body,
 ) -> Response {
     let mut measured = server.streams.metrics.store.begin();
+    measured.is_of_page = page::has_sent(headers);
     let response = match admitted {
         Ok(caller) => {
             let exchanged = try_exchange(server, &caller, headers, body, &mut measured).await;
@@ -200,7 +202,7 @@ fn expectation_in(headers: &HeaderMap) -> Result<Option<Expectation>, Problem> {
     parsed.map_err(|error| Problem::bad(format!("the header `Strandline-Store` is not valid: {error}")))
 }
 
-fn hides_bookkeeping(headers: &HeaderMap) -> Result<bool, Problem> {
+pub(crate) fn hides_bookkeeping(headers: &HeaderMap) -> Result<bool, Problem> {
     match header(headers, Request::HIDE_HEADER)? {
         None => Ok(false),
         Some(Request::HIDE_BOOKKEEPING) => Ok(true),

@@ -57,6 +57,11 @@ pub trait StoreReads: Send + Sync {
         None
     }
 
+    /// Returns a retained event that is known to be corrupt or lost.
+    fn corrupt_event(&self) -> Option<Seq> {
+        None
+    }
+
     /// Measures the file system of the journal. Returns `None` if that is not possible.
     fn disk_space(&self) -> BoxFuture<'static, Option<DiskSpace>> {
         Box::pin(async { None })
@@ -108,6 +113,10 @@ impl StoreReads for EventBus {
 
     fn drops_above(&self) -> Option<u64> {
         Self::drops_above(self)
+    }
+
+    fn corrupt_event(&self) -> Option<Seq> {
+        self.events().corrupt_event()
     }
 
     fn disk_space(&self) -> BoxFuture<'static, Option<DiskSpace>> {

@@ -101,6 +101,17 @@ impl Page {
     pub(crate) fn go_to(&mut self, url: &str) {
         self.events.clear();
         self.call("Page.navigate", &json!({"url": url}));
+        self.wait_for_load();
+    }
+
+    /// Clicks on a control that loads another document.
+    pub(crate) fn click_to_load(&mut self, selector: &str) {
+        self.events.clear();
+        self.click(selector);
+        self.wait_for_load();
+    }
+
+    fn wait_for_load(&mut self) {
         while !self.events.iter().any(|event| event["method"] == "Page.loadEventFired") {
             let message = self.message();
             self.events.push(message);
@@ -180,6 +191,11 @@ impl Page {
 
     pub(crate) fn submit(&mut self, selector: &str) {
         self.evaluate(&format!("document.querySelector({selector:?}).requestSubmit()"));
+    }
+
+    pub(crate) fn set_width(&mut self, width: u32) {
+        let window = json!({"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false});
+        self.call("Emulation.setDeviceMetricsOverride", &window);
     }
 
     /// Waits until the page asks for a token, and enters it.

@@ -1,5 +1,5 @@
 // Tests the modules that need no document. The function receives them, and returns a list of failures.
-async ({ sse, json, metrics }) => {
+async ({ json, metrics }) => {
   const failures = [];
   let checked = 0;
   const same = (what, found, expected) => {
@@ -8,50 +8,6 @@ async ({ sse, json, metrics }) => {
       failures.push(`${what}: ${JSON.stringify(found)} is not ${JSON.stringify(expected)}`);
     }
   };
-
-  // The messages are the same wherever the bytes are split.
-  const message = (data, id = null, type = 'message') => ({ id, type, data });
-  const streams = [
-    ['line feeds', 'data: a\n\ndata: b\n\n', [message('a'), message('b')]],
-    ['returns', 'data: a\r\rdata: b\r\r', [message('a'), message('b')]],
-    ['both', 'data: a\r\n\r\ndata: b\r\n\r\n', [message('a'), message('b')]],
-    ['both within a message', 'id: 7\r\ndata: a\r\ndata: b\r\n\r\n', [message('a\nb', '7')]],
-    ['a mixture', 'data: a\r\n\ndata: b\r\r\ndata: c\n\r', [message('a'), message('b'), message('c')]],
-    ['several lines', 'data: a\ndata:\ndata:  b\n\n', [message('a\n\n b')]],
-    ['all fields', 'id: 7\nevent: t.x\ndata: {"a":1}\n\n', [message('{"a":1}', '7', 't.x')]],
-    ['an id is its own message’s', 'id: 7\ndata: a\n\ndata: b\n\n', [message('a', '7'), message('b')]],
-    ['comments', ':\n\n: hello\ndata: a\n:data: b\n\n', [message('a')]],
-    ['no space', 'data:a\nid:1\n\n', [message('a', '1')]],
-    ['no colon', 'data\n\n', [message('')]],
-    ['no data', 'id: 1\nevent: t\n\n', []],
-    ['only an id', 'id: 00\n\n', [{ id: '00', type: 'strandline.live', data: '' }]],
-    ['no colon twice', 'data\ndata\n\n', [message('\n')]],
-    ['a colon in the value', 'data: a: b\n\n', [message('a: b')]],
-    ['unknown fields', 'date: x\nDATA: y\ndata: a\n\n', [message('a')]],
-    ['a type without data', 'event: t\n\ndata: a\n\n', [message('a')]],
-    ['an id with a zero', 'id: 1\0\ndata: a\n\n', [message('a')]],
-    ['a byte order mark', '\ufeffdata: a\n\n', [message('a')]],
-    ['characters of two, three and four bytes', 'data: é€🌊\nid: ü\n\n', [message('é€🌊', 'ü')]],
-    ['separators that end no line', 'data: a\u2028b\u0085c\n\n', [message('a\u2028b\u0085c')]],
-    ['an end in the middle', 'data: a\n\ndata: b\n', [message('a')]],
-  ];
-  for (const [what, text, expected] of streams) {
-    const bytes = new TextEncoder().encode(text);
-    const parse = (...cuts) => {
-      const parser = new sse.SseParser();
-      const ends = [...cuts, bytes.length];
-      return ends.flatMap((end, at) => parser.push(bytes.slice(ends[at - 1] ?? 0, end)));
-    };
-    for (let first = 0; first <= bytes.length; first += 1) {
-      for (let second = first; second <= bytes.length; second += 1) {
-        same(`${what}, split at ${first} and ${second}`, parse(first, second), expected);
-      }
-    }
-    same(`${what}, byte by byte`, parse(...bytes.keys()), expected);
-  }
-  const parser = new sse.SseParser();
-  parser.push(new TextEncoder().encode('retry: 1500\nretry: 2x\nretry:\n'));
-  same('the wait', parser.retry, 1500);
 
   // JSON keeps its original text.
   const members = (text) => [...json.members(text)];
@@ -88,6 +44,6 @@ async ({ sse, json, metrics }) => {
   same('restarted', [metrics.added(twice, counts), metrics.added([], counts)], [null, null]);
   same('rates', [metrics.rate(10, 30, 2), metrics.rate(30, 10, 2), metrics.rate(null, 1, 2)], [10, null, null]);
 
-  if (checked < 1_000) failures.push(`only ${checked} cases were checked`);
+  if (checked < 25) failures.push(`only ${checked} cases were checked`);
   return failures;
 }

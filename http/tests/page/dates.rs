@@ -63,11 +63,6 @@ fn an_event_without_a_time_shows_when_it_was_stored() {
         let times = ["2024-03-05 09:00:00.000", "2024-03-04 09:00:00.000", "2024-03-03 09:00:00.000"];
         wait_until("the rows show the stored times", || page.visible("#events .time") == times);
         assert_eq!(label(page), "\"when stored\"");
-        // The list of an entity ends after 1 MiB.
-        select(page, "c1");
-        shows(page, "3 2");
-        assert_eq!(page.visible("#events .time"), times[..2]);
-        assert_eq!(label(page), "\"when stored\"");
         running
     });
 }
@@ -79,8 +74,7 @@ fn the_date_and_the_type_fit_into_windows_of_every_width() {
     with_page(running, |running, page| {
         shows(page, "1");
         for width in [320, 600, 800, 1_000, 1_280] {
-            let window = json!({"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false});
-            page.call("Emulation.setDeviceMetricsOverride", &window);
+            page.set_width(width);
             let too_narrow = page.evaluate(
                 "[...document.querySelectorAll('html, #events, #events .time, #events .type')]
                    .filter((e) => e.scrollWidth > e.clientWidth).map((e) => e.localName)",

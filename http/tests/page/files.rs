@@ -38,7 +38,7 @@ fn references(path: &str, text: &str) -> Vec<String> {
 #[test]
 fn every_file_has_its_media_type_and_the_policy() {
     let files = files();
-    for path in ["/", "/page/icon.svg", "/page/page.css", "/page/page.js", "/page/sse.js"] {
+    for path in ["/", "/page/icon.svg", "/page/page.css", "/page/page.js", "/page/json.js"] {
         assert!(files.contains_key(path), "{path} is not among {:?}", files.keys());
     }
     for (path, (head, _)) in &files {

@@ -1,11 +1,16 @@
 //! Tests the page of a running bus.
 
+use serde_json::json;
 use strandline::bus::{BusSettings, Retention};
 use strandline_http::Guard;
 use strandline_testkit::{Tool, skip};
 
 use crate::browser::Page;
+use crate::entity::shows;
 use crate::server::Running;
+
+/// The bit of this key in the modifiers of the DevTools protocol.
+const SHIFT: u8 = 8;
 
 /// Runs a test with an open page. Skips it if there is no browser.
 pub(crate) fn with_page(running: Running, test: impl FnOnce(Running, &mut Page) -> Running) {
@@ -37,14 +42,13 @@ fn markup_in_events_is_shown_as_text() {
             ["org.example.gap", "org.example.<img src=x onerror=globalThis.ran=1>"]
         );
         assert_eq!(page.texts("#events .seq"), ["2", "1"]);
-        assert_eq!(page.texts("#events .notice"), [""; 0]);
+        assert_eq!(page.texts("#events .gap"), [""; 0]);
         page.click("#events li:last-child summary");
         page.wait_for("document.querySelector('#events .data') !== null");
         let data = page.texts("#events .data").join("");
         assert_eq!(data, format!("{{\n  \"{markup}\": \"{markup}\",\n  \"n\": 1.50\n}}"));
-        page.wait_for("document.querySelectorAll('#subscriptions tr').length === 2");
-        assert_eq!(page.texts("#subscriptions tr:first-child > *")[0], "ledger");
-        assert_eq!(page.texts("#subscriptions tr:last-child > *")[0], "unnamed");
+        page.wait_for("document.querySelectorAll('#subscriptions tr').length > 0");
+        assert_eq!(page.texts("#subscriptions th"), ["ledger"], "the page needs no subscription");
         let made = "document.images.length + ':' + String(globalThis.ran)";
         assert_eq!(page.evaluate(made), "0:undefined");
         running
@@ -71,12 +75,14 @@ fn the_server_applies_the_filter_or_refuses_it() {
         page.submit("#wanted");
         page.wait_for("document.getElementById('status').dataset.state === 'refused'");
         assert!(page.texts("#status")[0].contains("`300` is not a domain"), "{:?}", page.texts("#status"));
+        assert!(page.visible("#list-problem")[0].contains("`300` is not a domain"));
+        assert_eq!(page.visible("#no-events"), [""; 0]);
         running
     });
 }
 
 #[test]
-fn the_stream_continues_after_a_pause_and_after_a_restart() {
+fn the_list_continues_after_a_pause_and_after_a_restart() {
     with_page(Running::new(), |running, page| {
         running.publish("before", "1");
         page.show_all_events();
@@ -86,40 +92,10 @@ fn the_stream_continues_after_a_pause_and_after_a_restart() {
         running.publish("in.between", "1");
         page.click("#pause");
         page.wait_for("document.querySelectorAll('#events .event').length === 2");
-        let ended = running.end();
-        page.wait_for("document.querySelector('#events .notice') !== null");
-        let running = ended.begin_again();
+        let running = running.end().begin_again();
         running.publish("after", "1");
         page.wait_for("document.querySelectorAll('#events .event').length === 3");
-        let rows = page.texts("#events .type, #events .notice strong");
-        assert_eq!(rows, ["after", "Shutdown", "in.between", "before"]);
-        running
-    });
-}
-
-#[test]
-fn a_gap_is_shown_and_the_list_has_a_maximum_length() {
-    let running = Running::new();
-    let publish = |running: &Running, events: u64| {
-        let tickets: Vec<_> = (0..events)
-            .map(|_| {
-                let draft = strandline::EventDraft::new("t", "/test", b"1");
-                running.bus.publish_nowait(draft).unwrap()
-            })
-            .collect();
-        tickets.into_iter().for_each(|ticket| _ = ticket.wait().unwrap());
-    };
-    publish(&running, 1_001);
-    with_page(running, |running, page| {
-        page.show_all_events();
-        page.wait_for("document.querySelector('#events .gap') !== null");
-        let gap = page.texts("#events .gap").join("");
-        assert!(gap.contains("events 1 to 1001 are not delivered (1,001 match the filter)"), "{gap}");
-        publish(&running, 500);
-        page.wait_for("document.querySelector('#events .seq')?.textContent === '1501'");
-        let rows = page.texts("#events > li");
-        assert_eq!(rows.len(), 200);
-        assert_eq!(page.texts("#event-count"), ["200 listed"]);
+        assert_eq!(page.texts("#events .type"), ["after", "in.between", "before"]);
         running
     });
 }
@@ -141,7 +117,7 @@ fn the_page_opens_with_the_newest_events_and_loads_older_ones_without_gaps_or_re
     with_page(running, |running, page| {
         shows(page, 1_951, 2_000);
         assert_eq!(page.texts("#events .preview")[0], "12345678901234567890.10");
-        // This event is published after the page was read, and before the stream is requested.
+        // This event is published after the page was read, and before the next one is requested.
         page.evaluate(
             "{ const original = fetch;
                globalThis.fetch = async (path, options) => {
@@ -159,44 +135,14 @@ fn the_page_opens_with_the_newest_events_and_loads_older_ones_without_gaps_or_re
         // New events displace the oldest rows, which can be loaded again. A second click loads no page twice.
         publish(&running, 160);
         shows(page, 1_962, 2_161);
-        page.evaluate(
-            "{ const original = fetch;
-               globalThis.histories = [];
-               globalThis.fetch = (path, options) => {
-                 if (path.includes('before=')) histories.push(new Headers(options.headers).get('Strandline-History'));
-                 return original(path, options);
-               }; }",
-        );
         page.evaluate("[1, 2].forEach(() => document.getElementById('older').click())");
         shows(page, 1_912, 2_161);
         page.click("#older");
         publish(&running, 1);
         shows(page, 1_881, 2_162);
-        let history = running.bus.history().unwrap().to_string();
-        assert_eq!(page.evaluate("histories"), serde_json::json!([history, history, history]));
         let last = page.texts("#events > li:last-child").join("");
         assert!(last.contains("events 1 to 1880 are missing: retention has dropped them"), "{last}");
         assert_eq!(page.evaluate("document.getElementById('older').hidden"), true);
-        running
-    });
-}
-
-#[test]
-fn each_notice_has_a_title_and_a_text() {
-    with_page(Running::new(), |running, page| {
-        page.evaluate(
-            "import('/page/events.js').then(({ EventList }) => {
-               const list = new EventList();
-               const notices = [['awaiting_ack', '{\"sequence\":7}'], ['ended', '{}'], ['else', '<b>']];
-               for (const [type, data] of notices) list.add({ id: null, type: `strandline.${type}`, data });
-             })",
-        );
-        page.wait_for("document.querySelectorAll('#events .notice').length === 3");
-        assert_eq!(page.texts("#events .notice strong"), ["strandline.else", "Ended", "Awaiting"]);
-        let words = page.texts("#events .notice span");
-        assert_eq!(words[0], "<b>");
-        assert!(words[1].starts_with("another connection took over the subscription"), "{words:?}");
-        assert_eq!(words[2], "the server waits until event 7 is acknowledged");
         running
     });
 }
@@ -320,7 +266,7 @@ fn the_page_asks_for_a_token_and_sends_it_with_every_request() {
         page.fill("#token-value", "a token of ours");
         page.submit("#token");
         page.wait_for("document.querySelector('#events .event') !== null");
-        page.wait_for("document.querySelector('#subscriptions tr') !== null");
+        page.wait_for("document.getElementById('next').textContent === '2'");
         assert_eq!(page.evaluate("document.getElementById('token').hidden"), true);
         assert_eq!(page.evaluate("document.getElementById('token-value').value"), "");
         running
@@ -362,10 +308,60 @@ fn segments_are_shown_as_retained_pinned_or_expired() {
         assert!(gone > 0 && segments[0].starts_with("events 1 to "), "{segments:?}");
         assert!(segments[gone..].iter().all(|segment| segment.ends_with(", retained")), "{segments:?}");
         assert_eq!(blocks, segments);
-        // The stream starts with the oldest retained event, so there is no gap.
+        // The list starts with the oldest retained event, so there is no gap.
         page.show_all_events();
         page.wait_for("document.querySelector('#events .seq')?.textContent === '25'");
-        assert_eq!(page.texts("#events .notice"), [""; 0]);
+        assert_eq!(page.texts("#events .gap"), [""; 0]);
+        running
+    });
+}
+
+#[test]
+fn enter_applies_a_filter_and_shift_enter_begins_a_line() {
+    let running = Running::new();
+    running.publish("a", "1");
+    running.publish("b", "1");
+    with_page(running, |running, page| {
+        let enter = |page: &mut Page, modifiers: u8| {
+            let key = json!({"type": "keyDown", "key": "Enter", "text": "\r", "modifiers": modifiers});
+            page.call("Input.dispatchKeyEvent", &key);
+        };
+        shows(page, "2 1");
+        page.evaluate("document.querySelector('#wanted [name=type]').focus()");
+        page.call("Input.insertText", &json!({"text": "a"}));
+        enter(page, SHIFT);
+        assert_eq!(page.evaluate("location.hash"), "");
+        page.call("Input.insertText", &json!({"text": "c"}));
+        enter(page, 0);
+        assert_eq!(page.evaluate("location.hash"), "#type=a&type=c");
+        shows(page, "1");
+        running
+    });
+}
+
+#[test]
+fn the_values_and_the_button_of_a_subscription_fit_into_windows_of_every_width() {
+    let running = Running::new();
+    running.set_admin_secret("0123456789-secret");
+    running.subscribe("the-ledger-of-the-northern-harbour");
+    running.publish_many(100);
+    with_page(running, |running, page| {
+        page.wait_for("document.querySelector('#subscriptions button') !== null");
+        for width in [320, 390, 800, 1_366] {
+            page.set_width(width);
+            let faults = page.evaluate(
+                "{ const card = document.querySelector('.subscriptions').getBoundingClientRect();
+                   const boxes = [...document.querySelectorAll('#subscriptions tr > *')].map((cell) => {
+                     const range = document.createRange();
+                     range.selectNodeContents(cell);
+                     return range.getBoundingClientRect();
+                   });
+                   const touch = (a, b) => a !== b && a.top < b.bottom && b.top < a.bottom
+                     && a.left < b.right + 4 && b.left < a.right + 4;
+                   boxes.filter((a) => a.width === 0 || a.right > card.right || boxes.some((b) => touch(a, b))).length }",
+            );
+            assert_eq!(faults, 0, "{width}");
+        }
         running
     });
 }

@@ -12,14 +12,13 @@ use crate::browser::Page;
 use crate::server::Running;
 
 const CASES: &str = include_str!("cases.js");
-const MODULES: [(&str, &str); 3] = [
-    ("sse", include_str!("../../src/page/sse.js")),
+const MODULES: [(&str, &str); 2] = [
     ("json", include_str!("../../src/page/json.js")),
     ("metrics", include_str!("../../src/page/metrics.js")),
 ];
 
 #[test]
-fn the_parsers_of_streams_json_and_metrics_follow_their_formats() {
+fn the_parsers_of_json_and_metrics_follow_their_formats() {
     let failures = if Tool::Node.find().is_ok() { with_node() } else { with_browser(&need!(Browser)) };
     assert_eq!(failures, "[]");
 }
@@ -33,7 +32,7 @@ fn with_node() -> String {
     }
     let (_, cases) = CASES.split_once('\n').unwrap();
     run.push_str(&format!(
-        "const cases = {cases};\nconsole.log(JSON.stringify(await cases({{ sse, json, metrics }})));\n"
+        "const cases = {cases};\nconsole.log(JSON.stringify(await cases({{ json, metrics }})));\n"
     ));
     fs::write(folder.path().join("run.mjs"), run).unwrap();
     let output = Command::new("node").arg(folder.path().join("run.mjs")).output().unwrap();

@@ -12,7 +12,7 @@ const OTHER_TOKEN: &str = "fedcba9876543210";
 
 /// Names the visible forms and buttons, except for those that only read. So it also finds a new control.
 const CONTROLS: &str = "[...document.querySelectorAll('form, button')]
-    .filter((e) => e.checkVisibility() && !e.closest('#token, #wanted, #pause, #older, .tag'))
+    .filter((e) => e.checkVisibility() && !e.closest('#token, #wanted, #sign-out, #pause, #older, #newer-buttons, .download, .tag'))
     .map((e) => e.getAttribute('id') ?? e.ariaLabel).join()";
 const OF_WRITE: &str = "publish,publish-button";
 const OF_ADMIN: &str = "Remove ledger,publish,publish-button";
@@ -117,7 +117,8 @@ fn the_controls_go_with_a_removed_token_and_the_list_continues_with_another() {
             "new Promise((onHeld) => {
                const original = fetch;
                globalThis.fetch = async (path, options) => {
-                 if (path !== 'v1/journal') return original(path, options);
+                 // The list of events asks for the journal too, but ignores the role.
+                 if (!new Error().stack.includes('journalWithRole')) return original(path, options);
                  globalThis.fetch = original;
                  const text = await (await original(path, options)).text();
                  await new Promise((release) => { globalThis.release = release; onHeld(); });
@@ -138,6 +139,21 @@ fn the_controls_go_with_a_removed_token_and_the_list_continues_with_another() {
         page.wait_for("document.querySelector('#events .seq').textContent === '3'");
         assert_eq!(page.texts("#events .seq"), ["3", "2", "1"]);
         assert_eq!(page.evaluate("[...seen]"), json!([""]));
+        running
+    });
+}
+
+#[test]
+fn signing_out_removes_the_token_and_the_events() {
+    with_page(running_with("read"), |running, page| {
+        assert_eq!(page.visible("#sign-out"), [""; 0]);
+        page.enter_token(TOKEN);
+        shows(page, "2 1");
+        assert_eq!(page.visible("#sign-out"), ["Sign out"]);
+        page.click_to_load("#sign-out");
+        page.wait_for("!document.getElementById('token').hidden");
+        assert_eq!(page.visible("#sign-out, #events .event"), [""; 0]);
+        assert_eq!(page.evaluate("sessionStorage.length"), 0);
         running
     });
 }

@@ -7,7 +7,7 @@ use strandline_core::store::named::{CHECKPOINT_TYPE, Name, NameList};
 use strandline_http::Guard;
 
 use crate::browser::Page;
-use crate::entity::append;
+use crate::entity::{append, shows};
 use crate::live::with_page;
 use crate::server::Running;
 
@@ -33,7 +33,7 @@ fn add_mailer(running: &Running) {
 }
 
 /// Waits for a verdict with a reason that contains `words`.
-fn says(page: &mut Page, title: &str, words: &str) {
+pub(crate) fn says(page: &mut Page, title: &str, words: &str) {
     let text = |id| format!("document.getElementById('{id}').textContent");
     page.wait_for(&format!(
         "{} === {title:?} && {}.includes({words:?})",
@@ -207,13 +207,13 @@ fn rows_show_a_long_payload_and_checkpoints_only_on_request() {
     with_page(running, |running, page| {
         let laptop = json!({"width": 1366, "height": 768, "deviceScaleFactor": 1, "mobile": false});
         page.call("Emulation.setDeviceMetricsOverride", &laptop);
-        page.wait_for("document.querySelectorAll('#events .event').length === 3");
-        assert_eq!(page.visible("#event-count, #events .seq"), ["1 listed, 2 checkpoints hidden", "3"]);
+        page.wait_for("document.querySelectorAll('#events .event').length === 1");
+        assert_eq!(page.visible("#event-count, #events .seq"), ["1 listed", "3"]);
         let is_whole = "{ const preview = document.querySelector('#events .preview');
                           preview.scrollWidth === preview.clientWidth && preview.scrollHeight === preview.clientHeight }";
         assert_eq!(page.evaluate(is_whole), true);
         page.click("#checkpoints");
-        assert_eq!(page.visible("#event-count, #events .seq"), ["3 listed", "3", "2", "1"]);
+        shows(page, "3 2 1");
 
         page.click("#checkpoints");
         page.fill("[name=type]", CHECKPOINT_TYPE);

@@ -294,6 +294,7 @@ impl Identities {
                         Err(error) if is_shortage => return Err(error),
                         Err(_) if ask(journal, |core| core.view().first()) > cursor.next_seq() => {}
                         Err(error) => {
+                            journal.note_read_error(&error);
                             tracing::error!("{error}; a repetition of this event may be stored again");
                             break cursor.next_seq().next();
                         }
@@ -358,6 +359,7 @@ impl Identities {
             && segment.events.end() > ask(journal, |core| core.view().first())
         {
             segment.skipped.get_or_init(|| error);
+            journal.note_read_error(&error);
             tracing::error!(
                 "{}: some events cannot be read, so their repetitions cannot be recognised; run `strandline doctor`",
                 performer.journal().segment_file(id)

@@ -71,6 +71,8 @@ pub(crate) struct Shared<F: Framing> {
     pub(crate) node_refusal: Mutex<Option<String>>,
     /// Whether the journal belongs to a bus with a size limit, and no warning has reported that yet.
     pub(crate) has_unreported_limit: AtomicBool,
+    /// The newest record that a read has found corrupt, or 0.
+    pub(crate) newest_corrupt: AtomicU64,
 }
 
 /// Returns a number that no other journal or store of the process has.
@@ -269,6 +271,7 @@ impl<F: Framing> Shared<F> {
             id: next_journal_id(),
             node_refusal: Mutex::new(None),
             has_unreported_limit: AtomicBool::new(false),
+            newest_corrupt: AtomicU64::new(0),
         }
     }
 

@@ -30,6 +30,9 @@ pub trait RunningJournal<F: Framing = EventFraming> {
 
     /// Calls `change` with the state machine, unless that must no longer be used.
     fn with_core(&self, change: &mut dyn FnMut(&mut Core<F>));
+
+    /// Reports a failed read, so that the journal can remember corruption.
+    fn note_read_error(&self, _: &ReadError) {}
 }
 
 impl<F: Framing> RunningJournal<F> for Shared<F> {
@@ -43,6 +46,10 @@ impl<F: Framing> RunningJournal<F> for Shared<F> {
         {
             change(core);
         }
+    }
+
+    fn note_read_error(&self, error: &ReadError) {
+        Self::note_read_error(self, error);
     }
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod feed;
 pub(crate) mod reader;
 
 pub(crate) mod background_read;
+mod corruption;
 pub(crate) mod digests;
 pub(crate) mod loaded;
 mod look_up;

@@ -77,6 +77,7 @@ impl<F: Framing> Reader<F> {
                 CursorStep::Read(request) => {
                     drop(state);
                     let read = self.cursor.handle_read(self.files.read(request));
+                    let read = read.inspect_err(|error| shared.note_read_error(error));
                     state = shared.lock();
                     self.cursor.unless_trimmed(read, state.view())?;
                 }
@@ -119,6 +120,7 @@ impl<F: Framing> Reader<F> {
                 None => Ok(()),
             };
 
+            let read = read.inspect_err(|error| shared.note_read_error(error));
             let mut state = shared.lock();
             self.cursor.unless_trimmed(read, state.view())?;
             let step = match self.poll_cursor(state.view())? {

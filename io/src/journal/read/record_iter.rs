@@ -262,7 +262,8 @@ impl<F: Framing> RecordIter<F> {
                 CursorStep::Records(batch) => self.batch = Some(batch),
                 CursorStep::Read(request) => {
                     let read = self.cursor.handle_read(self.files.read(request));
-                    if read.is_err() {
+                    if let Err(error) = &read {
+                        self.files.shared.note_read_error(error);
                         self.files.with_view(|view| self.cursor.unless_trimmed(read, view))??;
                     }
                 }

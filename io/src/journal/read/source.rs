@@ -44,6 +44,7 @@ impl<'a> OpenJournal<'a> {
 
     /// After a bad read, the next selection must find a file that an operator has replaced meanwhile.
     fn note_error(&self, error: &ReadError) {
+        self.shared.note_read_error(error);
         if let ReadError::Failed { .. } | ReadError::Shrank { .. } | ReadError::Corrupt { .. } = error {
             self.shared.performer.close_read_files();
         }
