@@ -28,7 +28,7 @@ impl Certificate {
     /// Only warns of most faults, because some clients may accept the chain, and there is no better one.
     pub(crate) fn load(chain: &SecretFile, key: &SecretFile) -> anyhow::Result<Self> {
         let loaded = read(chain, key)?;
-        for fault in loaded.chain.faults(UnixTime::now()) {
+        for fault in loaded.chain.faults(Vec::new(), UnixTime::now()) {
             if fault == Fault::Expired {
                 bail!("{}: {fault}", chain.path.display());
             }
@@ -41,10 +41,9 @@ impl Certificate {
     /// Open connections continue. No client can resume an earlier session, so each one sees the new certificate.
     pub(crate) fn replace(&self, chain: &SecretFile, key: &SecretFile) -> anyhow::Result<()> {
         let new = read(chain, key)?;
-        let now = UnixTime::now();
-        let checked = new.chain.check_replaces(&self.used().chain, now);
+        let checked = new.chain.check_replaces(&self.used().chain, UnixTime::now());
         checked.with_context(|| chain.path.display().to_string())?;
-        if new.chain.changes_authority(&self.used().chain, now) {
+        if new.chain.changes_authority(&self.used().chain) {
             warn(format_args!(
                 "{}: the chain now ends at another authority; if clients do not trust that one, add the missing intermediate certificates",
                 chain.path.display()

@@ -3,34 +3,40 @@
 //! The server knows neither the authorities that its clients trust, nor the names that they use. So it checks only the
 //! chain itself, and compares it with the one in use.
 
+use std::slice;
 use std::time::Duration;
 
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
+use tokio_rustls::rustls::pki_types::{
+    AlgorithmIdentifier, CertificateDer, InvalidSignature, ServerName, SignatureVerificationAlgorithm,
+    TrustAnchor, UnixTime,
+};
 use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+/// The key of an authority that is not in the file, in DER: an empty algorithm, and no bits.
+const UNKNOWN_KEY: &[u8] = &[0x30, 0, 0x03, 1, 0];
 
-/// The certificates of a file. The first one is the server's own.
+type Der = CertificateDer<'static>;
+
+/// The certificates of a file, at least one. The first one is the server's own.
 pub(super) struct Chain {
-    certificates: Vec<CertificateDer<'static>>,
+    certificates: Vec<Der>,
     /// Whether the file has a part of another certificate, which the PEM parser has skipped.
     has_fragment: bool,
 }
 
 /// A reason why clients would refuse a chain.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Fault {
     #[error("the certificate has expired; renew it, or correct the clock")]
     Expired,
-    #[error("the certificate is not valid yet; wait for that, or correct the clock")]
+    #[error("a certificate in it is not valid yet; wait for that, or correct the clock")]
     Early,
     #[error(
         "a certificate in it is incomplete; copy the whole file again, with a line break after each certificate"
     )]
     Fragment,
-    #[error(
-        "an intermediate certificate has expired or is not valid yet; get the current one, or correct the clock"
-    )]
+    #[error("an intermediate certificate has expired; get the current one, or correct the clock")]
     Untimely,
     #[error(
         "its other certificates are not the authorities that have issued the first one; add the right ones"
@@ -46,17 +52,19 @@ pub(super) enum Fault {
         "the certificate has none of the names that are in use now; issue it again, or restart to change the names"
     )]
     Renamed,
-    #[error("the certificate is not meant for servers; issue it again with `extendedKeyUsage=serverAuth`")]
+    #[error("a certificate in it is not meant for servers; issue it with `extendedKeyUsage=serverAuth`")]
     NotForServers,
     #[error(
         "some clients refuse the certificate of an authority; issue it again with `basicConstraints=CA:FALSE`"
     )]
     Authority,
+    #[error("its verification fails with {0}; issue it again, or restart if your clients accept it")]
+    Unverified(String),
 }
 
 impl Chain {
     /// `pem` is the text from which the certificates come.
-    pub(super) fn new(certificates: Vec<CertificateDer<'static>>, pem: &str) -> Self {
+    pub(super) fn new(certificates: Vec<Der>, pem: &str) -> Self {
         let has_skipped = pem.matches(" CERTIFICATE-----").count() != 2 * certificates.len();
         let last_line = pem.trim_end().lines().next_back().unwrap_or_default();
         let has_garbage = certificates.iter().any(|der| anchor_from_trusted_cert(der).is_err());
@@ -65,21 +73,31 @@ impl Chain {
 
     /// Returns the last second in which all certificates that clients need are valid, in Unix time.
     pub(super) fn expiry(&self, now: UnixTime) -> Option<u64> {
-        self.path(now).iter().filter_map(Link::not_after).min()
+        let path = verify(&self.certificates, &self.anchors(Vec::new()), now);
+        path.as_ref().unwrap_or(&self.certificates).iter().filter_map(not_after).min()
     }
 
-    /// Returns the faults of the chain itself.
-    pub(super) fn faults(&self, now: UnixTime) -> Vec<Fault> {
-        let path = self.path(now);
-        let Some((own, issuers)) = path.split_first() else { return Vec::new() };
-        let mut faults = Vec::from_iter(own.fault(now));
-        let others = [
-            (self.has_fragment, Fault::Fragment),
-            (issuers.iter().any(|link| link.is_untimely(now)), Fault::Untimely),
-            (self.is_unlinked(&path, now), Fault::Unlinked),
-            (own.names().is_empty(), Fault::Nameless),
-        ];
-        faults.extend(others.into_iter().filter_map(|(is_found, fault)| is_found.then_some(fault)));
+    /// Returns the faults for a client that trusts these authorities, and those at which the chain itself ends.
+    pub(super) fn faults(&self, trusted: Vec<TrustAnchor<'_>>, now: UnixTime) -> Vec<Fault> {
+        let has_expired = |der| not_after(der).is_some_and(|end| end < now.as_secs());
+        let mut faults = Vec::from_iter(self.has_fragment.then_some(Fault::Fragment));
+        if let Err(error) = verify(&self.certificates, &self.anchors(trusted), now) {
+            faults.push(match error {
+                Error::CertExpired { .. } if has_expired(&self.certificates[0]) => Fault::Expired,
+                Error::CertExpired { .. } => Fault::Untimely,
+                Error::CertNotValidYet { .. } => Fault::Early,
+                Error::UnknownIssuer | Error::InvalidSignatureForPublicKey => Fault::Unlinked,
+                Error::CaUsedAsEndEntity => Fault::Authority,
+                Error::RequiredEkuNotFoundContext(_) => Fault::NotForServers,
+                // The details after the name are lists of bytes.
+                other => Fault::Unverified(other.to_string().split('(').take(1).collect()),
+            });
+            // The verifier returns only one error, which must not hide an expired intermediate.
+            faults.extend(self.certificates[1..].iter().any(has_expired).then_some(Fault::Untimely));
+        }
+        let is_nameless = parse(&self.certificates[0]).is_none_or(|own| names(&own).is_empty());
+        faults.extend(is_nameless.then_some(Fault::Nameless));
+        faults.dedup();
         faults
     }
 
@@ -88,150 +106,141 @@ impl Chain {
     /// That also holds after the one in use has expired. Taking a faulty chain would end the alerts, but not the outage.
     pub(super) fn check_replaces(&self, used: &Self, now: UnixTime) -> Result<(), Fault> {
         // The expiry of the one in use must not hide its other faults.
-        let last_valid = used.path(now).first().and_then(Link::not_after).map(Duration::from_secs);
-        let tolerated = used.faults(last_valid.map_or(now, UnixTime::since_unix_epoch).min(now));
+        let last_valid = not_after(&used.certificates[0]).map(Duration::from_secs);
+        let then = last_valid.map_or(now, UnixTime::since_unix_epoch).min(now);
+        let tolerated = used.faults(Vec::new(), then);
         let is_worse =
             |fault: &Fault| matches!(fault, Fault::Expired | Fault::Early) || !tolerated.contains(fault);
-        match self.faults(now).into_iter().find(is_worse) {
+
+        // If the new file has the root of the chain in use, its key and its constraints count.
+        let mut roots = Vec::from_iter(self.certificates.iter().filter_map(root));
+        roots.retain(|root| verify(&used.certificates, slice::from_ref(root), then).is_ok());
+        match self.faults(used.anchors(roots), now).into_iter().find(is_worse) {
             Some(fault) => Err(fault),
-            None if self.is_shorter_than(used, now) => Err(Fault::Shortened),
+            None if self.is_shorter_than(used) => Err(Fault::Shortened),
             None if self.is_renamed(used) => Err(Fault::Renamed),
             None => Ok(()),
         }
     }
 
     /// Whether clients must trust another authority than before. A file that lacks its last certificate looks the same.
-    pub(super) fn changes_authority(&self, used: &Self, now: UnixTime) -> bool {
-        let authority = |chain: &Self| chain.path(now).last().map(|top| top.parsed.issuer().to_vec());
-        authority(self) != authority(used)
+    pub(super) fn changes_authority(&self, used: &Self) -> bool {
+        let anchors = used.anchors(Vec::new());
+        let mut issued = parse(&self.certificates[0]).into_iter().chain(self.intermediates());
+        !issued.any(|issued| anchors.iter().any(|anchor| *anchor.subject == *issued.issuer()))
     }
 
     /// Whether no client could use the same name for both chains.
     fn is_renamed(&self, used: &Self) -> bool {
-        let own = self.certificates.first().and_then(Link::of);
-        let (Some(own), Some(used)) = (own, used.certificates.first().and_then(Link::of)) else {
-            return false;
-        };
-        let names = used.names();
-        let shares_name = own.names().iter().any(|name| names.contains(name));
+        let [Some(own), Some(used)] = [self, used].map(|it| parse(&it.certificates[0])) else { return false };
+        let used_names = names(&used);
+        let shares_name = names(&own).iter().any(|name| used_names.contains(name));
         // A wildcard covers names that differ from it.
-        !(names.is_empty() || shares_name || own.covers_host_of(&used) || used.covers_host_of(&own))
+        !(used_names.is_empty() || shares_name || covers_host(&own, &used) || covers_host(&used, &own))
     }
 
     /// Whether this chain ends below an intermediate authority, as far as the one in use can show that.
-    fn is_shorter_than(&self, used: &Self, now: UnixTime) -> bool {
-        let path = self.path(now);
-        let used = used.path(now);
-        let (Some(top), Some(used_top)) = (path.last(), used.last()) else { return false };
-        let reaches_root = top.is_self_signed() && path.len() > 1;
-        if reaches_root || top.parsed.issuer() == used_top.parsed.issuer() {
-            return false;
-        }
-        let mut intermediates = used.iter().skip(1).filter(|link| !link.is_self_signed());
+    fn is_shorter_than(&self, used: &Self) -> bool {
+        let mut absent = self.anchors(Vec::new());
+        absent.retain(|anchor| *anchor.subject_public_key_info == *UNKNOWN_KEY);
+        let lacks = |name: &[u8]| absent.iter().any(|anchor| *anchor.subject == *name);
         // Authorities take turns with their intermediates, so a lone certificate can need an unknown one.
-        intermediates.any(|link| path.len() == 1 || link.has_issued(top))
+        let is_lone = self.certificates.len() == 1;
+        self.changes_authority(used) && used.intermediates().any(|other| is_lone || lacks(other.subject()))
     }
 
-    /// Lets the verifier of a client check the signatures, as if it trusted the end of the path.
-    fn is_unlinked(&self, path: &[Link<'_>], now: UnixTime) -> bool {
-        let others = &self.certificates[1..];
-        let (own, anchors) = match path {
-            [own] if others.is_empty() || own.is_self_signed() => return false,
-            // A root can have an old format, which is not parsed as a link.
-            [own] => (own, Vec::from_iter(others)),
-            [own, .., top] => (own, vec![top.der]),
-            [] => return false,
-        };
-        let anchors = Vec::from_iter(anchors.into_iter().flat_map(anchor_from_trusted_cert));
-        let is_wrong = matches!(
-            own.verify(&anchors, others, now),
-            Err(Error::UnknownIssuer | Error::InvalidSignatureForPublicKey | Error::EndEntityUsedAsCa)
-        );
-        let is_no_authority = |link: &Link<'_>| matches!(link.fault(now), None | Some(Fault::NotForServers));
-        is_wrong || path[1..].iter().any(|link| !link.is_self_signed() && is_no_authority(link))
-    }
-
-    /// Returns the first certificate, its issuer, and so on. Clients ignore the other ones.
-    fn path(&self, now: UnixTime) -> Vec<Link<'_>> {
-        let mut path = Vec::from_iter(self.certificates.first().and_then(Link::of));
-        let mut others = Vec::from_iter(self.certificates.iter().skip(1).filter_map(Link::of));
-        // Of two certificates with one name, a client takes the valid one.
-        others.sort_by_key(|link| link.is_untimely(now));
-        while let Some(top) = path.last().filter(|top| !top.is_self_signed())
-            && let Some(index) = others.iter().position(|link| link.has_issued(top))
-        {
-            path.push(others.remove(index));
+    /// Adds the authorities at which the chain ends: its roots, and the issuers that the file does not contain.
+    fn anchors<'a>(&'a self, mut anchors: Vec<TrustAnchor<'a>>) -> Vec<TrustAnchor<'a>> {
+        anchors.extend(self.certificates.iter().filter_map(root));
+        let present = Vec::from_iter(self.certificates.iter().flat_map(anchor_from_trusted_cert));
+        // If the file has other certificates, one of them should have issued the server's own.
+        let lone = if self.certificates.len() == 1 { parse(&self.certificates[0]) } else { None };
+        for issued in self.intermediates().chain(lone) {
+            if !anchors.iter().chain(&present).any(|known| *known.subject == *issued.issuer()) {
+                anchors.push(TrustAnchor {
+                    subject: issued.issuer().to_vec().into(),
+                    subject_public_key_info: UNKNOWN_KEY.into(),
+                    name_constraints: None,
+                });
+            }
         }
-        path
+        anchors
+    }
+
+    fn intermediates(&self) -> impl Iterator<Item = EndEntityCert<'_>> {
+        self.certificates[1..].iter().filter(|der| root(der).is_none()).filter_map(parse)
     }
 }
 
-/// A certificate that could be parsed. The verifier reveals most of its contents only in errors.
-struct Link<'a> {
-    der: &'a CertificateDer<'a>,
-    parsed: EndEntityCert<'a>,
+/// Accepts every signature by [`UNKNOWN_KEY`]. So the verifier checks the rest of a chain without its root.
+#[derive(Debug)]
+struct Unchecked(AlgorithmIdentifier);
+
+impl SignatureVerificationAlgorithm for Unchecked {
+    fn verify_signature(&self, _: &[u8], _: &[u8], _: &[u8]) -> Result<(), InvalidSignature> {
+        Ok(())
+    }
+
+    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
+        AlgorithmIdentifier::from_slice(&[])
+    }
+
+    fn signature_alg_id(&self) -> AlgorithmIdentifier {
+        self.0
+    }
 }
 
-impl<'a> Link<'a> {
-    fn of(der: &'a CertificateDer<'static>) -> Option<Self> {
-        Some(Self { der, parsed: EndEntityCert::try_from(der).ok()? })
-    }
+/// Verifies the first certificate as a client does. Returns the certificates of the path that it has found.
+fn verify(chain: &[Der], anchors: &[TrustAnchor<'_>], at: UnixTime) -> Result<Vec<Der>, Error> {
+    let mut algorithms = super::provider().signature_verification_algorithms.all.to_vec();
+    let unchecked = Vec::from_iter(algorithms.iter().map(|real| Unchecked(real.signature_alg_id())));
+    algorithms.extend(unchecked.iter().map(|it| it as &dyn SignatureVerificationAlgorithm));
 
-    fn has_issued(&self, other: &Link<'_>) -> bool {
-        self.parsed.subject() == other.parsed.issuer()
-    }
+    let own = EndEntityCert::try_from(&chain[0])?;
+    let path =
+        own.verify_for_usage(&algorithms, anchors, &chain[1..], at, KeyUsage::server_auth(), None, None)?;
+    let is_issuer = |der: &&Der| {
+        path.intermediate_certificates().any(|it| it.der() == **der)
+            || root(der).as_ref() == Some(path.anchor())
+    };
+    Ok(chain[..1].iter().chain(chain[1..].iter().filter(is_issuer)).cloned().collect())
+}
 
-    fn is_self_signed(&self) -> bool {
-        self.has_issued(self)
-    }
+fn parse(der: &Der) -> Option<EndEntityCert<'_>> {
+    EndEntityCert::try_from(der).ok()
+}
 
-    fn verify(
-        &self,
-        anchors: &[TrustAnchor<'_>],
-        others: &[CertificateDer<'_>],
-        at: UnixTime,
-    ) -> Result<(), Error> {
-        let algorithms = super::provider().signature_verification_algorithms.all;
-        self.parsed
-            .verify_for_usage(algorithms, anchors, others, at, KeyUsage::server_auth(), None, None)
-            .map(drop)
-    }
+/// Returns the authority of a certificate that is its own issuer.
+fn root(der: &Der) -> Option<TrustAnchor<'_>> {
+    let anchor = anchor_from_trusted_cert(der).ok()?;
+    let is_root = match parse(der) {
+        Some(parsed) => parsed.subject() == parsed.issuer(),
+        // A root can have an old format, whose issuer the verifier does not reveal.
+        None => memchr::memmem::find_iter(der, &*anchor.subject).count() > 1,
+    };
+    is_root.then_some(anchor)
+}
 
-    /// Returns the first fault that it has as the certificate of a server, whoever has issued it.
-    fn fault(&self, now: UnixTime) -> Option<Fault> {
-        match self.verify(&[], &[], now).err()? {
-            Error::CertExpired { .. } => Some(Fault::Expired),
-            Error::CertNotValidYet { .. } => Some(Fault::Early),
-            Error::CaUsedAsEndEntity => Some(Fault::Authority),
-            Error::RequiredEkuNotFoundContext(_) => Some(Fault::NotForServers),
-            _ => None,
-        }
+/// The verifier reveals this time only in an error.
+fn not_after(der: &Der) -> Option<u64> {
+    match verify(slice::from_ref(der), &[], UnixTime::since_unix_epoch(Duration::MAX)) {
+        Err(Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
+        _ => None,
     }
+}
 
-    fn is_untimely(&self, now: UnixTime) -> bool {
-        matches!(self.fault(now), Some(Fault::Expired | Fault::Early))
+/// Returns the host names and addresses, in a form that is only good for comparisons.
+fn names(own: &EndEntityCert<'_>) -> Vec<String> {
+    let nobody = ServerName::try_from("invalid").expect("this is a host name");
+    match own.verify_is_valid_for_subject_name(&nobody) {
+        Err(Error::CertNotValidForName(names)) => names.presented,
+        _ => vec![String::new()],
     }
+}
 
-    fn not_after(&self) -> Option<u64> {
-        match self.verify(&[], &[], UnixTime::since_unix_epoch(Duration::MAX)) {
-            Err(Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
-            _ => None,
-        }
-    }
-
-    /// Returns its host names and addresses, in a form that is only good for comparisons.
-    fn names(&self) -> Vec<String> {
-        let nobody = ServerName::try_from("invalid").expect("this is a host name");
-        match self.parsed.verify_is_valid_for_subject_name(&nobody) {
-            Err(Error::CertNotValidForName(names)) => names.presented,
-            _ => vec![String::new()],
-        }
-    }
-
-    fn covers_host_of(&self, other: &Link<'_>) -> bool {
-        let mut hosts = other.parsed.valid_dns_names().flat_map(ServerName::try_from);
-        hosts.any(|host| self.parsed.verify_is_valid_for_subject_name(&host).is_ok())
-    }
+fn covers_host(own: &EndEntityCert<'_>, other: &EndEntityCert<'_>) -> bool {
+    let mut hosts = other.valid_dns_names().flat_map(ServerName::try_from);
+    hosts.any(|host| own.verify_is_valid_for_subject_name(&host).is_ok())
 }
 
 #[cfg(test)]
@@ -292,7 +301,6 @@ mod tests {
         let below_brief = &*issuer.issue("below", "brief", 60, SERVER);
         let direct = &*issuer.issue("direct", "root", 60, SERVER);
         let below_direct = &*issuer.issue("second", "direct", 60, SERVER);
-        let root_twin = &*issuer.issue("root-twin", "root-twin", 100, "");
         let nameless = &*issuer.issue("nameless", "root", 60, "-addext basicConstraints=CA:FALSE");
         let for_clients = format!("{SERVER} -addext extendedKeyUsage=clientAuth");
         let for_clients = &*issuer.issue("client", "root", 60, &for_clients);
@@ -303,9 +311,9 @@ mod tests {
         let check = |parts: &[&str], now| chain(parts).check_replaces(&used, now);
         for good in [&[new, middle][..], &[new, root, middle, brief], &[direct], &[new, middle, "# note\n"]] {
             assert_eq!(check(good, now), Ok(()));
-            assert!(!chain(good).changes_authority(&used, now));
+            assert!(!chain(good).changes_authority(&used));
         }
-        assert!(chain(&[new]).changes_authority(&chain(&[direct]), now));
+        assert!(chain(&[new]).changes_authority(&chain(&[direct])));
         for (parts, fault) in [
             (&[new][..], Fault::Shortened),
             (&[new, root], Fault::Unlinked),
@@ -315,12 +323,11 @@ mod tests {
             (&[new, BEGIN, "\nAAAA\n-----END CERTIFICATE-----\n"], Fault::Fragment),
             (&[below_brief, brief], Fault::Untimely),
             (&[below_brief], Fault::Shortened),
-            (&[below_direct, direct], Fault::Unlinked),
-            (&[new, middle, root_twin], Fault::Unlinked),
+            (&[below_direct, direct], Fault::Unverified("EndEntityUsedAsCa".into())),
             (&[nameless], Fault::Nameless),
             (&[for_clients], Fault::NotForServers),
         ] {
-            assert_eq!(check(parts, now), Err(fault));
+            assert_eq!(check(parts, now).as_ref(), Err(&fault));
             assert_eq!(check(parts, at(end + 1)), Err(fault), "also after the one in use has expired");
         }
         assert_eq!(check(&[new, middle], at(end + 1)), Ok(()));
@@ -350,5 +357,67 @@ mod tests {
             assert_eq!(chain(&[root]).check_replaces(&chain(&[own]), now), Err(Fault::Nameless));
         }
         assert_eq!(chain(&[new, middle, brief]).expiry(now), chain(&[middle]).expiry(now));
+    }
+
+    #[test]
+    fn any_new_error_of_the_verifier_refuses_a_chain() {
+        let issuer = Issuer { openssl: need!(Openssl), folder: TempDir::new().unwrap() };
+        let limit = "-addext nameConstraints=critical,permitted;DNS:localhost";
+        let wide = SERVER.replace("DNS:localhost", "DNS:localhost,DNS:example.org");
+        let root = &*issuer.issue("root", "root", 100, limit);
+        let middle = &*issuer.issue("middle", "root", 50, "");
+        let old = &*issuer.issue("old", "middle", 10, SERVER);
+        let outside = &*issuer.issue("outside", "middle", 10, &wide);
+        let below = |flags: &str, own: &str| {
+            let other = issuer.issue("other", "root", 50, flags);
+            issuer.issue("new", "other", 10, own) + &other
+        };
+        let last = issuer.issue("last", "root", 50, "-addext basicConstraints=CA:TRUE,pathlen:0");
+        let deeper = issuer.issue("deeper", "last", 50, "");
+        let too_deep = [issuer.issue("deep", "deeper", 10, SERVER), deeper, last].concat();
+
+        let unverified = |name: &str| Fault::Unverified(name.into());
+        for (used, new, fault) in [
+            (&[old, middle][..], below(limit, &wide), unverified("NameConstraintViolation")),
+            (&[old, middle], [outside, middle, root].concat(), unverified("NameConstraintViolation")),
+            (&[old, middle, root], [outside, middle].concat(), unverified("NameConstraintViolation")),
+            (&[old, middle], too_deep, unverified("PathLenConstraintViolated")),
+            (&[old, middle], below("-addext extendedKeyUsage=clientAuth", SERVER), Fault::NotForServers),
+            (
+                &[old, middle],
+                below("-addext 1.2.3=critical,DER:0500", SERVER),
+                unverified("UnsupportedCriticalExtension"),
+            ),
+            (&[old, middle], below("-sha1", SERVER), unverified("UnsupportedSignatureAlgorithmContext")),
+        ] {
+            let now = UnixTime::now();
+            assert_eq!(chain(&[&new]).check_replaces(&chain(used), now), Err(fault));
+            assert_eq!(chain(&[&new]).check_replaces(&chain(&[&new]), now), Ok(()));
+        }
+    }
+
+    #[test]
+    fn certificates_that_a_client_does_not_need_never_refuse_a_chain() {
+        let issuer = Issuer { openssl: need!(Openssl), folder: TempDir::new().unwrap() };
+        issuer.issue("root", "root", 100, "");
+        let middle = &*issuer.issue("middle", "root", 50, "");
+        let own = &*issuer.issue("own", "middle", 10, SERVER);
+        let direct = &*issuer.issue("direct", "root", 10, SERVER);
+        let middle_twin = &*issuer.issue("middle-twin", "root", 50, "");
+        let root_twin = &*issuer.issue("root-twin", "root-twin", 100, "");
+        let former = &*issuer.issue("former", "former", 100, "");
+        let expired_cross = &*issuer.issue("root-cross", "former", 1, "-key root.key");
+
+        let used = chain(&[own, middle]);
+        let now = at(used.expiry(UnixTime::now()).unwrap() - 5 * DAY);
+        for parts in [
+            &[own, middle_twin, middle][..],
+            &[own, middle, root_twin],
+            &[own, middle, expired_cross],
+            &[direct, former],
+        ] {
+            assert_eq!(chain(parts).check_replaces(&used, now), Ok(()));
+            assert!(!chain(parts).changes_authority(&used));
+        }
     }
 }
