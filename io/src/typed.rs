@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
-use strandline_core::storage::{DecodeError, Event, OwnedDraft, Tags};
+use strandline_core::storage::{DecodeError, Event, OwnedDraft, Tags, decode_unstored};
 use strandline_core::{Seq, Timestamp};
 
 use crate::{OwnedEvent, StoreError};
@@ -78,7 +78,7 @@ pub trait TypedEvent: Serialize + DeserializeOwned + PartialEq {
             tags: Tags::NONE,
             payload: payload.as_bytes(),
         };
-        let problem = match stored.decode_new::<Self>() {
+        let problem = match decode_unstored::<Self>(&stored) {
             Ok(read) if read == *self => {
                 return Ok(OwnedDraft::new(event_type, Self::SOURCE, payload).tagged(self.tags()));
             }
@@ -86,7 +86,7 @@ pub trait TypedEvent: Serialize + DeserializeOwned + PartialEq {
             Err(failure) => failure.reason().into(),
         };
         Err(invalid(format!(
-            "cannot encode an event of type `{event_type}`: {problem}. Check for a NaN or an infinity, a skipped field, or fields that form a CloudEvent"
+            "cannot encode an event of type `{event_type}`: {problem}. Check for a NaN or an infinity, a skipped field, an ambiguous untagged enum, a nested `Option`, or fields that form a CloudEvent"
         )))
     }
 }

@@ -33,6 +33,8 @@ if pydantic.VERSION.startswith("2.12."):
 __all__ = ["DecodeError", "TypedEvent"]
 
 _CAUSES_MAX = 5
+# A float holds every integer below this one.
+_EXACT_INTEGERS = 2**53
 _PYDANTIC_ERRORS = frozenset(get_args(core_schema.ErrorType)) - {"assertion_error", "value_error"}
 # The parts of pydantic's messages that can quote the payload.
 _QUOTES = frozenset(["attribute", "encoding_error", "error", "tag", "tz_actual"])
@@ -70,15 +72,18 @@ class TypedEvent(pydantic.BaseModel):
         if misspelt := self.model_fields_set - type(self).model_fields.keys() - set(self.model_extra or ()):
             raise ValueError(f"cannot encode an event of type `{event_type}`: it has no field {min(misspelt)!r}")
         try:
-            data = self.model_dump_json(by_alias=True, round_trip=True, warnings=False).encode()
-            is_same = _is_same(self._parse(_native.content(data)), self)
+            data = _dump(self)
+            read = self._parse(_native.content(data))
+            is_same = _is_same(read, self)
         except (Unfit, ValueError, PydanticSerializationError) as error:
             # The writer has the value anyway, so it gets the whole message of a validator.
             raise ValueError(f"cannot encode an event of type `{event_type}`: {error.__cause__ or error}") from None
         if not is_same:
+            changed = [f" in `{name}`" for name, part in self if not _is_same(getattr(read, name, None), part)]
             raise ValueError(
-                f"cannot encode an event of type `{event_type}`: a reader would get another value back; "
-                "check for a NaN, an excluded field, a value whose type its field does not name, or a CloudEvent"
+                f"cannot encode an event of type `{event_type}`: a reader would get another value back"
+                f"{''.join(changed[:1])}; check for a NaN, an excluded or secret field, an ambiguous union, a validator "
+                "that changes the value, a value whose type its field does not name, or a CloudEvent"
             )
         if "time" in schema.kinds and any(map(_loses_zone, _leaves(self))):
             raise ValueError(
@@ -105,6 +110,9 @@ class TypedEvent(pydantic.BaseModel):
             if b"NaN" in content or b"Infinity" in content:
                 _check_json(content)
             value: TypedEvent = schema.validator.validate_json(content.strip() or b"{}")
+            if schema.may_round and (rounded := _native.rounded_numbers(content)) and _is_rounded(value, rounded):
+                _check_same_text(value, content)
+            return value
         except pydantic.ValidationError as error:
             causes = [_describe(details, schema) for details in error.errors() if GUESS not in details["loc"][-1:]]
             raise Unfit("; ".join(causes[:_CAUSES_MAX])) from error
@@ -112,12 +120,6 @@ class TypedEvent(pydantic.BaseModel):
             raise
         except Exception as error:
             raise Unfit(f"a validator has raised {type(error).__name__}") from error
-
-        if schema.may_round and (rounded := _native.rounded_numbers(content)):
-            _check_numbers(value, rounded)
-        if schema.has_only_defaults and not value.model_fields_set:
-            _check_defaults(cls, content)
-        return value
 
 
 _schema_of = functools.lru_cache(1024)(Schema)
@@ -149,9 +151,11 @@ def _hidden_method(cls: type, name: str) -> TypeError:
 
 def _describe(details: ErrorDetails, schema: Schema) -> str:
     """Returns the place and the cause of an error. A key or a message of a validator could be personal data."""
-    place = ".".join(str(part) if part in schema.names else "*" for part in details["loc"])
+    place = ".".join(str(part) if part in schema.names or part in schema.kinds else "*" for part in details["loc"])
     kind = details["type"]
-    if kind not in _PYDANTIC_ERRORS:
+    if kind == "is_instance_of":
+        cause = "the value has another type, or is a time in an ambiguous form, such as digits or months"
+    elif kind not in _PYDANTIC_ERRORS:
         cause = "a validator has refused the value"
     elif kind == "json_invalid" or _QUOTES.isdisjoint(details.get("ctx", ())):
         cause = details["msg"]
@@ -167,8 +171,8 @@ def _check_json(content: bytes) -> None:
         raise Unfit(f"Invalid JSON: {error}") from None
 
 
-def _check_numbers(value: TypedEvent, rounded: list[tuple[float, str]]) -> None:
-    """Refuses a value that has got one of the rounded numbers. Only a float may round, and only a fraction."""
+def _is_rounded(value: TypedEvent, rounded: list[tuple[float, str]]) -> bool:
+    """Whether a value seems to have got one of the rounded numbers. Only a float may round, and only a fraction."""
     lost_in_float = set()
     fractions = {}
     for nearest, text in rounded:
@@ -179,24 +183,29 @@ def _check_numbers(value: TypedEvent, rounded: list[tuple[float, str]]) -> None:
             fractions[nearest] = text
 
     for leaf in _leaves(value):
-        if isinstance(leaf, (Decimal, Fraction)):
-            stored = fractions.get(float(leaf))
-            is_rounded = stored is not None and Decimal(stored) != leaf
-        else:
-            is_rounded = isinstance(leaf, float) and leaf in lost_in_float
-        if is_rounded:
-            raise Unfit("a number would be rounded; store it as a string, and read it as a Decimal")
+        if isinstance(leaf, float) and leaf in lost_in_float:
+            return True
+        is_exact_type = isinstance(leaf, (Decimal, Fraction)) or type(leaf) is int and abs(leaf) >= _EXACT_INTEGERS
+        if is_exact_type and (stored := fractions.get(_nearest_float(leaf))) and Decimal(stored) != leaf:
+            return True
+    return False
 
 
-def _check_defaults(cls: type[TypedEvent], content: bytes) -> None:
-    """Refuses a payload without any field of the class, if it has one of them deeper inside."""
-    # A table may have its JSON in a string, whose quotes are escaped.
-    text = content.translate(None, b"\\ ")
-    for name, field in cls.model_fields.items():
-        if f'"{field.alias or name}":'.encode() in text:
-            raise Unfit(
-                f"it has none of the fields, and `{name}` is inside another member; import a table with --data-field"
-            )
+def _nearest_float(number: Decimal | Fraction | int) -> float:
+    try:
+        return float(number)
+    except OverflowError:
+        return math.inf
+
+
+def _check_same_text(value: TypedEvent, content: bytes) -> None:
+    """Refuses a value that seems rounded, unless it gives the same payload again. Two fields can be near each other."""
+    if _dump(value) != content:
+        raise Unfit("a number would be rounded; store it as a string, and read it as a Decimal")
+
+
+def _dump(value: TypedEvent) -> bytes:
+    return value.model_dump_json(by_alias=True, round_trip=True, warnings=False).encode()
 
 
 def _leaves(value: Any) -> Iterator[Any]:
@@ -208,6 +217,8 @@ def _leaves(value: Any) -> Iterator[Any]:
         parts = value.items()
     elif isinstance(value, (list, tuple, set, frozenset, deque)):
         parts = value
+    elif isinstance(value, pydantic.Secret):
+        parts = [value.get_secret_value()]
     elif dataclasses.is_dataclass(value):
         parts = [getattr(value, field.name, None) for field in dataclasses.fields(value)]
     else:

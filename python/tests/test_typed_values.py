@@ -145,6 +145,10 @@ def test_a_generated_decimal_is_read_exactly_or_refused(stored):
             assert digits >= 10**15
 
 
+class Open(BaseModel, extra="allow"):
+    pass
+
+
 class Price(BaseModel):
     amount: Decimal = Decimal(0)
     rate: float = 0.0
@@ -160,6 +164,9 @@ class Price(BaseModel):
         (float, "1e-400"),
         (Price, '{"rate":1e400}'),
         (Any, "[1e400]"),
+        (pydantic.Secret[Decimal], "1.123456789012345678"),
+        (Annotated[int, Field(strict=False)], "9007199254740993.0"),
+        (Open, '{"a":1e400}'),
     ],
 )
 def test_a_number_that_would_be_rounded_is_refused(read, annotation, json):
@@ -173,12 +180,14 @@ def test_a_float_takes_the_nearest_value_of_a_fraction_and_leaves_other_fields_a
     assert read(list[float], "[1152921504606846976,1152921504606847000]") == [2.0**60] * 2
 
 
+def test_an_integer_does_not_block_the_float_that_is_nearest_to_it(stored):
+    held = holder(tuple[int, float])
+    value = held(value=(2**63 - 1, 2.0**63))
+    assert stored(value.encode().data).decode(held) == value
+
+
 class Card(BaseModel, extra="forbid"):
     cents: int
-
-
-class Context(BaseModel, extra="allow"):
-    pass
 
 
 class Lax(BaseModel, strict=False):
@@ -191,7 +200,7 @@ class Cash:
 
 
 def test_a_nested_value_follows_its_own_settings(read):
-    assert read(Context, '{"trace":"t1"}').model_extra == {"trace": "t1"}
+    assert read(Open, '{"trace":"t1"}').model_extra == {"trace": "t1"}
     assert read(Lax, '{"cents":"5","newer":1}') == Lax(cents=5)
     assert read(Annotated[int, Field(strict=False)], '"5"') == 5
     for annotation in Card, Card | int, Cash | int, tuple[Cash, Cash] | Cash:
@@ -199,9 +208,23 @@ def test_a_nested_value_follows_its_own_settings(read):
             read(annotation, '{"cents":500,"voucher":"V1"}')
 
 
+def test_a_union_takes_no_model_for_another_unless_a_literal_names_it(read):
+    voucher = pydantic.create_model("Voucher", amount=(Decimal, ...), code=(str, ...))
+    with pytest.raises(DecodeError, match="Voucher.code"):
+        read(Price | voucher, '{"amount":"5","code":123}')
+    assert read(Visa | Price, '{"kind":"visa","newer":1}') == Visa(kind="visa")
+
+
+def test_encode_names_the_field_that_would_change():
+    with pytest.raises(ValueError, match="another value back in `value`"):
+        holder(str | Decimal)(value=Decimal(1)).encode()
+
+
 def test_a_nested_value_without_settings_ignores_an_added_field(read):
     newer = '{"cents":5,"newer":1}'
     assert read(tuple[Cash, Cash], f"[{newer},{newer}]") == (Cash(5), Cash(5))
+    assert read(tuple[Cash, Cash, int | str], f"[{newer},{newer},1]") == (Cash(5), Cash(5), 1)
+    assert read(holder(int), '{"value":5,"newer":1}').value == 5
     assert read(TypedDict("Members", {"cents": int}), newer) == {"cents": 5}
 
 
@@ -244,17 +267,9 @@ def test_a_type_that_depends_on_the_clock_or_the_machine_only_reads(read, annota
 def test_a_missing_field_gets_only_a_constant_default(stored):
     event = stored("{}")
     assert event.decode(holder(Annotated[Price, Field(default_factory=Price)])).value == Price()
-    for factory in uuid.uuid4, date.today:
+    for factory in uuid.uuid4, date.today, lambda: date.today().isoformat():
         with pytest.raises(DecodeError, match="give it a constant default"):
             event.decode(holder(Annotated[Any, Field(default_factory=factory)]))
-
-
-def test_a_row_whose_fields_are_inside_a_member_is_not_read_as_defaults(stored):
-    held = holder(Annotated[int, Field(default=1)])
-    for row in '{"id":1,"data":{"value": 4}}', r'{"id":1,"data":"{\"value\":4}"}':
-        with pytest.raises(DecodeError, match="`value` is inside another member"):
-            stored(row).decode(held)
-    assert stored('{"newer":"value"}').decode(held).value == 1
 
 
 def refuse(text):

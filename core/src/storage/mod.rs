@@ -88,10 +88,11 @@ pub use condition::{Condition, ConditionError, Unmet};
 pub use files::{InvalidName, names};
 pub use filter::Filter;
 pub use framing::{
-    Batch, Bounds, CallId, Checksum, DecodeError, DraftError, Event, EventDraft, Frame, FramingKind,
-    LOST_TYPE, Layout, Links, Mark, OpaqueRecord, OwnedDraft, RESERVED_TYPES, Records, TAG_BYTES_MAX,
-    TAGS_MAX, Tags,
+    Batch, Bounds, CallId, Checksum, DraftError, Event, EventDraft, Frame, FramingKind, LOST_TYPE, Layout,
+    Links, Mark, OpaqueRecord, OwnedDraft, RESERVED_TYPES, Records, TAG_BYTES_MAX, TAGS_MAX, Tags,
 };
+#[cfg(feature = "serde")]
+pub use framing::{DecodeError, decode_unstored};
 pub use history::{History, HistoryId, InvalidHistory, InvalidPosition, Position};
 pub use index::missing::{OPEN_END, Trims};
 pub use index::{EventPlace, IndexBuilder, SegmentView};

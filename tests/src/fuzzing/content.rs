@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::value::RawValue;
-use strandline::core::base::content::content_of;
+use strandline::core::base::content::{content_of, rounded_numbers};
 use strandline::core::storage::OwnedDraft;
 use strandline::core::storage::side::repeats_cloud_event;
 use strandline_http::cloud_event::{CloudEvent, Members};
@@ -14,6 +14,7 @@ const ATTRIBUTES: &[u8] = br#"{"specversion":"1.0","id":"1","source":"s","type":
 pub(super) fn run(bytes: &[u8]) {
     check(bytes);
     check_repeats(bytes);
+    check_numbers(bytes);
     check(&[ATTRIBUTES, bytes, b"}"].concat());
     check(&[ATTRIBUTES, br#""data":"#, bytes, b"}"].concat());
     check(&[ATTRIBUTES, br#""data_base64":""#, bytes, br#""}"#].concat());
@@ -29,6 +30,19 @@ fn check_repeats(data: &[u8]) {
     if str::from_utf8(data).is_ok_and(|json| serde_json::from_str::<&RawValue>(json).is_ok()) {
         assert_eq!(repeats, [true, false], "{}", String::from_utf8_lossy(data));
     }
+}
+
+/// Uses the input as a value before a long number. That number is found after any value, and never inside a string.
+fn check_numbers(value: &[u8]) {
+    const LONG: &str = "1.123456789012345678";
+    let list = [b"[", value, b",", LONG.as_bytes(), b"]"].concat();
+    let found = rounded_numbers(&list);
+    let Ok(text) = str::from_utf8(value) else { return };
+    if serde_json::from_str::<&RawValue>(text).is_ok() {
+        assert_eq!(found.last().map(|(_, number)| *number), Some(LONG), "{text}");
+    }
+    let string = serde_json::to_vec(text).expect("any text can be a string");
+    assert!(rounded_numbers(&string).is_empty(), "{text}");
 }
 
 fn check(payload: &[u8]) {

@@ -199,20 +199,11 @@ fn a_struct_in_the_place_of_the_enum_is_refused() {
         decode::<Sale>("sold", json).unwrap_err(),
         decode::<Flat<Option<u8>>>("sold", json).unwrap_err(),
         decode::<Newtype<Sale>>("sold", json).unwrap_err(),
+        decode::<Untagged<bool, Sale>>("sold", json).unwrap_err(),
     ] {
         assert!(error.reason().starts_with("the type to decode is not an enum"), "{error}");
         assert!(!error.is_unknown_type());
     }
-}
-
-#[test]
-fn a_row_whose_fields_are_inside_a_member_is_not_read_as_defaults() {
-    for row in [r#"{"id":1,"data":{"seats": 4}}"#, r#"{"id":1,"data":"{\"seats\":4}"}"#] {
-        let error = payload::<Sale>(row).unwrap_err();
-        assert!(error.reason().contains("`seats` is inside another member"), "{error}");
-    }
-    assert_eq!(payload(r#"{"newer":"seats"}"#), Ok(Sale { seats: 0 }));
-    assert_eq!(payload(r#"{"seats":4,"before":{"seats":3}}"#), Ok(Sale { seats: 4 }));
 }
 
 #[test]
@@ -221,12 +212,6 @@ fn a_variant_that_holds_an_enum_is_not_encoded_but_still_decoded() {
     let error = Holder::Held(inner.clone()).encode().unwrap_err();
     assert!(error.to_string().contains("its variant holds an enum"), "{error}");
     assert_eq!(payload(r#"{"Named":{"value":2}}"#), Ok(inner));
-}
-
-#[test]
-fn an_untagged_enum_of_enums_reads_the_events_of_each() {
-    let read = decode::<Untagged<External<u8>, Holder<Sale>>>("held", r#"{"seats":4}"#);
-    assert_eq!(read, Ok(Untagged::Second(Holder::Held(Sale { seats: 4 }))));
 }
 
 #[test]

@@ -160,8 +160,9 @@ impl Fields {
         let data;
         if let Some(name) = &self.data_member {
             let Some(value) = member(name) else {
-                let missing = missing(name, "--data-field");
-                return Err(Bad::new(format!("{missing}; an event without data needs {{}} there, not null")));
+                return Err(Bad::new(format!(
+                    "the member {name:?}, which --data-field names, is missing or null; an event without data needs {{}} there"
+                )));
             };
             data = self.data(name, value)?;
             draft.payload = data.as_bytes();

@@ -3,6 +3,7 @@
 
 mod batch;
 mod call;
+#[cfg(feature = "serde")]
 mod decode;
 mod event;
 mod flipped_bit;
@@ -19,7 +20,8 @@ use crate::{Seq, Timestamp};
 
 pub use batch::{Batch, Records};
 pub use call::CallId;
-pub use decode::DecodeError;
+#[cfg(feature = "serde")]
+pub use decode::{DecodeError, decode_unstored};
 pub(crate) use event::RawLabels;
 pub use event::{Event, EventDraft, EventFraming};
 pub use record::{OpaqueRecord, RecordFraming};

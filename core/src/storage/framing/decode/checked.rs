@@ -10,7 +10,9 @@ use serde::de::{
     Visitor,
 };
 
-use super::reading::{INEXACT, Names, Reading, Target};
+use super::reading::{INEXACT, Reading, Target};
+
+type Names = &'static [&'static str];
 
 /// Wraps a deserializer, and then everything that it gets or hands out.
 pub(super) struct Checked<'a, T> {
@@ -34,7 +36,6 @@ fn exact<T, E: Error>(value: T, is_exact: bool) -> Result<T, E> {
 macro_rules! read_values {
     ($target:expr => $($method:ident($($name:ident: $type:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(self, $($name: $type,)* visitor: V) -> Result<V::Value, D::Error> {
-            self.reading.has_value.set(true);
             self.inner.$method($($name,)* Checked { inner: visitor, reading: self.reading, target: $target })
         }
     )*};
@@ -46,7 +47,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Checked<'_, D> {
     read_values!(Target::F32 => deserialize_f32());
     read_values!(Target::F64 => deserialize_f64());
     read_values!(Target::of::<V>() =>
-        deserialize_any() deserialize_bool() deserialize_char() deserialize_str() deserialize_string()
+        deserialize_bool() deserialize_char() deserialize_str() deserialize_string()
         deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64() deserialize_i128()
         deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128()
         deserialize_bytes() deserialize_byte_buf() deserialize_option() deserialize_unit() deserialize_seq()
@@ -54,8 +55,17 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Checked<'_, D> {
         deserialize_tuple(len: usize) deserialize_tuple_struct(name: &'static str, len: usize)
     );
 
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        self.reading.require_variant()?;
+        self.inner.deserialize_any(Checked {
+            inner: visitor,
+            reading: self.reading,
+            target: Target::of::<V>(),
+        })
+    }
+
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.reading.begin_struct(&[])?;
+        self.reading.begin_struct()?;
         self.inner.deserialize_map(self.reading.check(visitor))
     }
 
@@ -65,7 +75,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Checked<'_, D> {
         fields: Names,
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.reading.begin_struct(fields)?;
+        self.reading.begin_struct()?;
         self.inner.deserialize_struct(name, fields, self.reading.check(visitor))
     }
 
@@ -214,7 +224,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Checked<'_, A> {
     }
 
     fn struct_variant<V: Visitor<'de>>(self, fields: Names, visitor: V) -> Result<V::Value, A::Error> {
-        self.reading.begin_struct(fields)?;
+        self.reading.begin_struct()?;
         self.inner.struct_variant(fields, self.reading.check(visitor))
     }
 }

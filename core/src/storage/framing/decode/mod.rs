@@ -46,9 +46,17 @@ impl DecodeError {
     }
 }
 
+/// Works like [`Event::decode`] for an event that is not stored yet.
+///
+/// # Errors
+/// Also refuses a variant that holds an enum.
+pub fn decode_unstored<E: DeserializeOwned>(event: &Event<'_>) -> Result<E, DecodeError> {
+    event.read(Purpose::Encode)
+}
+
 impl Event<'_> {
     /// Returns the variant that the type of the event names, with the fields in its [`content`](Self::content).
-    /// `E` is usually a `TypedEvent`.
+    /// `E` is usually a `TypedEvent`. It needs the feature `serde`.
     ///
     /// Unknown fields are ignored, and an empty content counts as `{}`. An erased event fits only a variant that
     /// holds an `Option`, and is then `None`.
@@ -58,12 +66,6 @@ impl Event<'_> {
     /// decimal would be rounded.
     pub fn decode<E: DeserializeOwned>(&self) -> Result<E, DecodeError> {
         self.read(Purpose::Decode)
-    }
-
-    /// Works like [`decode`](Self::decode) for an event that is not stored yet, and refuses a variant that holds an enum.
-    #[doc(hidden)]
-    pub fn decode_new<E: DeserializeOwned>(&self) -> Result<E, DecodeError> {
-        self.read(Purpose::Encode)
     }
 
     fn read<E: DeserializeOwned>(&self, purpose: Purpose) -> Result<E, DecodeError> {
@@ -89,11 +91,6 @@ impl Event<'_> {
         }
         if purpose == Purpose::Encode && reading.holds_enum.get() {
             return Err(self.undecodable(HOLDS_ENUM.into()));
-        }
-        if let Some(field) = reading.misplaced_field() {
-            return Err(self.undecodable(format!(
-                "it has none of the fields, and `{field}` is inside another member; import a table with --data-field"
-            )));
         }
         Ok(value)
     }

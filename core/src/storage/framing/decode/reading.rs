@@ -14,21 +14,17 @@ use crate::base::content::rounded_numbers;
 
 pub(super) const INEXACT: &str =
     "a number would be rounded; store it as a string, and read it with a type that holds all its digits";
-pub(super) const NOT_AN_ENUM: &str = "the type to decode is not an enum; use an enum with a variant for each type of event, without `serde(tag)`";
-
-pub(super) type Names = &'static [&'static str];
+pub(super) const NOT_AN_ENUM: &str = "the type to decode is not an enum; use an enum with a variant for each type of event, without `serde(tag)` or `serde(untagged)`";
 
 #[derive(Default)]
 pub(super) struct Reading<'a> {
     json: &'a [u8],
     /// The numbers that a float changes, after the bits of that float. Most payloads never need them.
     rounded: OnceCell<BTreeSet<(u64, String)>>,
-    /// The fields of the variant.
-    fields: Cell<Option<Names>>,
+    /// Whether the variant has requested named fields.
+    has_fields: Cell<bool>,
     /// Whether the type has recognised the name, or has requested the payload.
     pub(super) has_variant: Cell<bool>,
-    /// Whether one of the `fields` has got a value.
-    pub(super) has_value: Cell<bool>,
     /// Whether the variant holds an enum instead of fields.
     pub(super) holds_enum: Cell<bool>,
     /// Whether a type has got a number as a map, which it may not understand.
@@ -42,33 +38,20 @@ impl<'a> Reading<'a> {
         Self { json, ..Self::default() }
     }
 
-    /// Refuses a struct in the place of the enum, because it would take the type of the event for an unknown field.
-    pub(super) fn begin_struct<E: Error>(&self, fields: Names) -> Result<(), E> {
-        if !self.has_variant.get() {
-            return Err(E::custom(NOT_AN_ENUM));
-        }
-        let outer = self.fields.get();
-        self.has_value.set(outer.is_some());
-        self.fields.set(outer.or(Some(fields)));
-        Ok(())
+    /// Refuses another type in the place of the enum, because it could take the type of the event for an unknown field.
+    pub(super) fn require_variant<E: Error>(&self) -> Result<(), E> {
+        if self.has_variant.get() { Ok(()) } else { Err(E::custom(NOT_AN_ENUM)) }
+    }
+
+    pub(super) fn begin_struct<E: Error>(&self) -> Result<(), E> {
+        self.has_fields.set(true);
+        self.require_variant()
     }
 
     pub(super) fn begin_enum(&self) {
-        self.has_value.set(true);
-        if self.has_variant.get() && self.fields.get().is_none() {
+        if self.has_variant.get() && !self.has_fields.get() {
             self.holds_enum.set(true);
         }
-    }
-
-    /// Returns a field that occurs inside an unknown member, if all fields have got their defaults.
-    pub(super) fn misplaced_field(&self) -> Option<&'static str> {
-        if self.has_value.get() {
-            return None;
-        }
-        let fields = self.fields.get()?;
-        // A table may have its JSON in a string, whose quotes are escaped.
-        let text = String::from_utf8_lossy(self.json).replace(['\\', ' '], "");
-        fields.iter().copied().find(|field| text.contains(&format!("\"{field}\":")))
     }
 
     /// Whether the target has the stored number if it gets this float.
