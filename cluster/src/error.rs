@@ -24,9 +24,12 @@ pub enum ClusterOpenError {
     OtherSession(Box<str>),
     /// The session of the directory or of the log has another setup than the one that was passed.
     #[error(
-        "the session was created with another setup, which it keeps for good; pass the setup of the first node, and change the configuration with a command"
+        "the session was created with another setup, which it keeps for good; pass the setup of the first node, which this error has in `recorded`, and change the configuration with a command"
     )]
-    OtherSetup,
+    OtherSetup {
+        /// The setup of the session.
+        recorded: bytes::Bytes,
+    },
     /// The log of an event bus was requested, but it belongs to a session.
     #[error("the log belongs to a session, not to an event bus; choose another name for the cluster")]
     NoBus,

@@ -233,7 +233,9 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     let existing = match Session::<Numbered<E>>::open_with_setup(directory, setup, &settings) {
         Ok((session, _)) => Some(session),
         Err(SessionOpenError::NoSession) => None,
-        Err(SessionOpenError::OtherSetup) => return Err(ClusterOpenError::OtherSetup),
+        Err(SessionOpenError::OtherSetup { recorded }) => {
+            return Err(ClusterOpenError::OtherSetup { recorded });
+        }
         Err(error) => return Err(ClusterOpenError::Session(Box::new(error))),
     };
     let next_command =
@@ -251,11 +253,11 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
             .status();
 
     let opened = existing.clone();
-    let setup = own_setup.clone();
+    let first_record = own_setup.clone();
     let waiting = status.clone();
     let begun = cluster.runtime.run(async move {
         let log = link.log.clone();
-        let attempt = |attempt: Attempt| begin(&log, opened.as_ref(), &setup, attempt.first, was_node);
+        let attempt = |attempt: Attempt| begin(&log, opened.as_ref(), &first_record, attempt.first, was_node);
         let begun = link.search(attempt, || Some(waiting.clone())).await;
         begun.map(|begun| (link, begun))
     });
@@ -301,7 +303,7 @@ fn create<E: Engine + Send + 'static>(
         return Err(ClusterOpenError::OtherSession(format!("its engine is `{engine}`").into()));
     }
     if setup != passed {
-        return Err(ClusterOpenError::OtherSetup);
+        return Err(ClusterOpenError::OtherSetup { recorded: setup.to_vec().into() });
     }
     Session::create_new(directory, setup, settings)
         .map_err(|error| ClusterOpenError::Session(Box::new(error)))

@@ -117,7 +117,7 @@ pub(super) fn plan<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
                 .into()
         }
         _ if plan.snapshot_differs == Some(true) => {
-            "Run with --withdraw-snapshot and plan again. Only if the snapshot is right, hand over with --accept-snapshot.".into()
+            "Run with --withdraw-snapshot, put any trimmed files back, and plan again. Only if the snapshot is right, hand over with --accept-snapshot.".into()
         }
         Some(_) => format!(
             "Check the boundary first. Only if it is right, run again with: --hand-over --boundary {boundary} --accept-doubt"

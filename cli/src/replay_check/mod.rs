@@ -94,7 +94,7 @@ pub struct Flags {
     /// Let `--states` and `--state` use the saved bytes of the state instead of their description
     #[arg(long)]
     saved_bytes: bool,
-    /// Accept that the engine saves other pieces than it has restored from the snapshot of a trimmed session
+    /// Accept that the engine converts the snapshot of a trimmed session from one of its older formats
     #[arg(long)]
     new_state_format: bool,
     /// Check nothing, and withdraw the newest snapshot of a stopped session, so that it allows no trim and

@@ -147,7 +147,8 @@ fn a_node_with_another_setup_is_refused_when_it_joins_or_restarts() {
     let assert_refused = |node: usize| {
         let directory = Directory::open(directories[node].path()).unwrap();
         let refused = clusters[node].session::<Tally>(&directory, b"other", SessionSettings::default());
-        assert!(matches!(refused.err(), Some(strandline_cluster::ClusterOpenError::OtherSetup)));
+        let Err(strandline_cluster::ClusterOpenError::OtherSetup { recorded }) = refused else { panic!() };
+        assert_eq!(recorded, "");
     };
     let first = open(&clusters[0], &directories[0]);
     first.submit(b"buy").unwrap().wait().unwrap();

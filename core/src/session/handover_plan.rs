@@ -135,9 +135,14 @@ pub enum HandoverRefusal {
     Doubtful(Doubt),
     /// The snapshot has another state than the commands give, and the operator has not chosen it.
     #[error(
-        "the new engine computes another state from the setup than from the snapshot after command {0}; withdraw the snapshot to compute the state from the setup, or accept it if the engine no longer has the rules of the older commands"
+        "the new engine computes another state from the setup than from the snapshot after command {0}; to compute the state from the setup, withdraw the snapshot and put any trimmed files back, or accept it if the engine no longer has the rules of the older commands"
     )]
     SnapshotDiffers(Seq),
+    /// The operator has chosen the snapshot, but the new engine would start with the setup.
+    #[error(
+        "there is no snapshot to accept, or the new engine does not save it back as it was; keep the format of the state, or hand over from the setup without accepting a snapshot"
+    )]
+    NoSnapshot,
     /// The new engine panics at a command whose events it has to accept.
     #[error(
         "the new engine panics at command {0}, before the end of the recorded events; correct it, or let it ignore that command if it was once skipped"
@@ -264,6 +269,9 @@ impl HandoverPlan {
         if self.snapshot_differs == Some(true) && !options.accept_snapshot {
             return Err(HandoverRefusal::SnapshotDiffers(self.record.from));
         }
+        if self.snapshot.is_none() && options.accept_snapshot {
+            return Err(HandoverRefusal::NoSnapshot);
+        }
         match self.doubt {
             Some(doubt) if on_doubt == OnDoubt::Refuse => Err(HandoverRefusal::Doubtful(doubt)),
             _ => Ok(all),
@@ -357,7 +365,7 @@ impl HandoverPlan {
             )?;
         }
         if let Some(differs) = self.snapshot_differs {
-            let state = if differs { "another state" } else { "the same state" };
+            let state = if differs { "another state" } else { "the same saved state and events" };
             writeln!(f, "Compared with the snapshot, the setup and the commands give {state}.")?;
         } else if is_unchecked {
             writeln!(f, "The snapshot is not checked, because older commands are trimmed or lost.")?;

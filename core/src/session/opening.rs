@@ -35,8 +35,6 @@ pub enum OpenRefusal {
         /// The number of recorded commands.
         commands: u64,
     },
-    /// The session has another setup than the program has passed.
-    OtherSetup,
     /// The settings skip a command that cannot be skipped.
     Skip {
         /// The command.
@@ -129,19 +127,14 @@ fn first_command(snapshot: Option<&Snapshot>) -> Seq {
 }
 
 impl StoredState {
-    /// Checks that the session has the setup that a program passes. `first` is record 0 of the journal `input`,
-    /// if it is retained. The start reports another owner or a lost setup, so those are no refusal here.
-    ///
-    /// # Errors
-    /// Returns an [`OpenRefusal`] if the engine owns the session, and the setup differs.
-    pub fn check_setup(&self, first: Option<&[u8]>, passed: Setup<'_>) -> Result<(), OpenRefusal> {
+    /// Returns the setup of the session if it differs from the one that a program passes. `first` is record 0 of the
+    /// journal `input`, if it is retained. The start reports another owner or a lost setup, so those give `None`.
+    #[must_use]
+    pub fn other_setup(&self, first: Option<&[u8]>, passed: Setup<'_>) -> Option<Bytes> {
         let copy = self.newest().map(|snapshot| &*snapshot.setup);
-        let recorded = first.into_iter().chain(copy).find_map(|record| Setup::decode(record).ok());
+        let recorded = first.into_iter().chain(copy).find_map(|record| Setup::decode(record).ok())?;
         let is_owner = self.owner(first).is_some_and(|owner| owner == passed.engine);
-        match recorded {
-            Some(recorded) if is_owner && recorded.setup != passed.setup => Err(OpenRefusal::OtherSetup),
-            _ => Ok(()),
-        }
+        (is_owner && recorded.setup != passed.setup).then(|| Bytes::copy_from_slice(recorded.setup))
     }
 
     /// Predicts why a salvaged session with this state has no start. `input_first` is its oldest command, and
@@ -290,12 +283,12 @@ impl Opening {
     }
 
     /// Reports that this build cannot restore the snapshot. Returns whether the session starts with the setup
-    /// instead. The snapshot remains usable for other builds.
-    pub const fn handle_not_restored(&mut self) -> bool {
-        if self.is_whole {
-            self.uses_snapshot = false;
-        }
-        self.is_whole
+    /// instead. The snapshot remains usable for other builds. If only the snapshot has the effects of lost
+    /// commands, the operator must first choose to skip them.
+    pub fn handle_not_restored(&mut self) -> bool {
+        let falls_back = self.can_replace_snapshot() || self.is_whole && self.skip().is_some();
+        self.uses_snapshot &= !falls_back;
+        falls_back
     }
 
     fn commands(&self) -> Range<Seq> {

@@ -39,11 +39,11 @@ pub struct Restorer<E> {
     snapshot: Snapshot,
     /// The hash of each restored piece.
     pieces: Vec<u64>,
-    needs_same_pieces: bool,
+    tolerated: Resaved,
 }
 
-/// The pieces that a restored engine saves, compared with those of its snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The pieces that a restored engine saves, compared with those of its snapshot. Later variants are worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Resaved {
     /// The same pieces.
@@ -109,14 +109,14 @@ impl<E: Engine> Restorer<E> {
             engine: start_engine(&snapshot.setup)?,
             snapshot,
             pieces: Vec::new(),
-            needs_same_pieces: false,
+            tolerated: Resaved::Other,
         })
     }
 
-    /// Sets whether [`finish`](Self::finish) requires that the engine saves the restored pieces again.
+    /// Sets the worst pieces that [`finish`](Self::finish) accepts from the restored engine. Default any.
     #[must_use]
-    pub fn with_same_pieces(self, is_required: bool) -> Self {
-        Self { needs_same_pieces: is_required, ..self }
+    pub fn tolerating(self, tolerated: Resaved) -> Self {
+        Self { tolerated, ..self }
     }
 
     /// Returns the records of the journal `state` that have to be passed to [`add`](Self::add), in order.
@@ -166,7 +166,7 @@ impl<E: Engine> Restorer<E> {
         if record < self.snapshot.pieces.end {
             return Err(ExecutionError::State { record, error: SbeError::Short("pieces of the snapshot") });
         }
-        if self.needs_same_pieces && self.resave() != Resaved::Same {
+        if self.tolerated < Resaved::Other && self.resave() > self.tolerated {
             return Err(ExecutionError::WrongSnapshot {
                 command: self.snapshot.position.command,
                 why: "an engine that is restored from it saves other pieces than the snapshot contains; correct `save` or `restore`. If you have only changed the format of the pieces, name the old one in `Engine::OLDER_STATE_FORMATS`, and check with --archive or --new-state-format",

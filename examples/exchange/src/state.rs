@@ -8,8 +8,8 @@
 //! ```
 //!
 //! The lines of a market's orders follow the line of the market. If you change the format of a line, the
-//! program must still read the old format. A session may have a snapshot of an earlier version of the
-//! program.
+//! program must still read the old format, and name it in `Engine::OLDER_STATE_FORMATS`. A session may have a
+//! snapshot of an earlier version of the program.
 
 use std::fmt;
 

@@ -63,7 +63,9 @@ enum EngineStep {
     Gather,
     Commit,
     /// All durable commands are answered. Check whether later commands were rolled back.
-    Look,
+    Look {
+        has_rolled_back: bool,
+    },
     /// No more commands will come.
     End,
 }
@@ -96,7 +98,7 @@ impl<E: Engine> EngineThread<E> {
                 None => guard(Seq::ZERO, || self.next(WhenIdle::Return)).map_err(EngineStop::Session)??,
             };
             match next {
-                EngineStep::Look | EngineStep::End => break,
+                EngineStep::Look { .. } | EngineStep::End => break,
                 next => self.perform(next)?,
             }
         }
@@ -131,7 +133,6 @@ impl<E: Engine> EngineThread<E> {
             return SessionStopped::Poisoned(poisoned);
         }
         if self.session.records_close(input.durable_end(), events.durable_end())
-            && !input.is_backup()
             && let Err(error) = record_close(&**input.shared().performer.disk(), input, events)
         {
             tracing::warn!(
@@ -162,7 +163,7 @@ impl<E: Engine> EngineThread<E> {
                 if when_idle == WhenIdle::Wait && !has_rolled_back {
                     drop(shared.wait_for_progress(state, None));
                 }
-                EngineStep::Look
+                EngineStep::Look { has_rolled_back }
             }
         })
     }
@@ -177,8 +178,11 @@ impl<E: Engine> EngineThread<E> {
                 Ok(())
             }
             EngineStep::Commit => self.commit(),
-            EngineStep::Look => {
-                self.inner.make_room();
+            EngineStep::Look { has_rolled_back } => {
+                // A producer may already have removed those commands, without waking the others.
+                if self.inner.lock().remove_rolled_back() || has_rolled_back {
+                    self.inner.announce_room();
+                }
                 Ok(())
             }
             EngineStep::End => Ok(()),

@@ -37,7 +37,10 @@ pub enum SessionOpenError<E> {
     #[error(
         "the session was created with another setup, which it keeps for good; pass that setup or call `Session::open`, and change the configuration with a command"
     )]
-    OtherSetup,
+    OtherSetup {
+        /// The setup of the session.
+        recorded: bytes::Bytes,
+    },
     /// All files of the journal `events` are missing.
     #[error(
         "journal `events`: it is missing, although journal `input` has {commands} commands; restore its files, or rebuild them from the input (`rebuild_events`)"
@@ -166,7 +169,6 @@ impl<X> From<OpenRefusal> for SessionOpenError<X> {
             OpenRefusal::InputMissing => Self::InputMissing,
             OpenRefusal::AlreadyExists { input } => Self::AlreadyExists { input },
             OpenRefusal::EventsMissing { commands } => Self::EventsMissing { commands },
-            OpenRefusal::OtherSetup => Self::OtherSetup,
             OpenRefusal::Skip { command, why } => Self::Skip { command, why },
         }
     }

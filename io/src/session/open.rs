@@ -50,7 +50,8 @@ pub struct Resumed {
 
 impl<E: Engine + Send + 'static> Session<E> {
     /// Opens the session in the directory `path` with the default settings, or creates one with this setup.
-    /// An existing session must have the same setup; [`open`](Self::open) takes any. The directory stays locked while the session is open.
+    /// An existing session must have the same setup; [`open`](Self::open) takes any. The directory stays locked
+    /// while the session is open.
     ///
     /// # Errors
     /// Returns a [`SessionOpenError`] if the directory or a journal cannot be opened, the engine rejects the
@@ -110,20 +111,7 @@ impl<E: Engine + Send + 'static> Session<E> {
         Ok((session, existed.then_some(resumed)))
     }
 
-    /// Works like [`open`](Self::open), but refuses a session with another setup.
-    ///
-    /// # Errors
-    /// Also returns [`SessionOpenError::OtherSetup`].
-    #[doc(hidden)]
-    pub fn open_with_setup(
-        directory: &Directory,
-        setup: &[u8],
-        settings: &SessionSettings,
-    ) -> Result<(Self, Resumed), SessionOpenError<E::Error>> {
-        Self::start(SessionJournals::open_with_setup::<E>(directory, setup, settings)?, settings)
-    }
-
-    fn start(
+    pub(super) fn start(
         mut journals: SessionJournals<Journal<RecordFraming>>,
         settings: &SessionSettings,
     ) -> Result<(Self, Resumed), SessionOpenError<E::Error>> {

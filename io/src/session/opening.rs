@@ -71,8 +71,10 @@ impl<J: BlockingJournal> SessionJournals<J> {
     ) -> Result<Self, SessionOpenError<E::Error>> {
         let journals = Self::open(directory, settings)?;
         let first = read_one(&journals.input, Seq::ZERO)?;
-        journals.stored.check_setup(first.as_deref(), Setup { engine: E::ID, setup })?;
-        Ok(journals)
+        match journals.stored.other_setup(first.as_deref(), Setup { engine: E::ID, setup }) {
+            Some(recorded) => Err(SessionOpenError::OtherSetup { recorded }),
+            None => Ok(journals),
+        }
     }
 
     pub(super) fn create<E: Engine>(
@@ -290,6 +292,10 @@ pub fn restore_engine<E: Engine>(
         if opening.is_some_and(|opening| !opening.accepts(saved)) {
             let message = match saved {
                 Resaved::Converted => "it then saves the state in a newer format".to_string(),
+                _ if snapshot.format > E::STATE_FORMAT => format!(
+                    "a newer version has saved it in format {}, so a part of the state could be lost",
+                    snapshot.format
+                ),
                 _ => format!(
                     "it then saves other pieces, so a part of the state could be lost (the snapshot has format {}; if only the format has changed, raise `Engine::STATE_FORMAT` above that number, and list the number in `OLDER_STATE_FORMATS`)",
                     snapshot.format

@@ -219,7 +219,9 @@ fn only_a_missing_session_is_created_and_only_an_existing_one_is_opened() {
     assert!(resumed.is_none());
     session.close().unwrap();
     drop(session);
-    let (session, resumed) = Adding::open_or_create_with(&directory, b"another setup", settings()).unwrap();
+    let other = Adding::open_or_create_with(&directory, b"another setup", settings()).unwrap_err();
+    assert!(matches!(&other, SessionOpenError::OtherSetup { recorded } if recorded == "100"), "{other}");
+    let (session, resumed) = Adding::open_or_create_with(&directory, b"100", settings()).unwrap();
     assert_eq!(resumed.map(|resumed| resumed.commands), Some(0));
     assert_eq!(session.durable_end(SessionJournal::Input), Seq::new(1), "the first setup is kept");
     drop(session);

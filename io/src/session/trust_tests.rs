@@ -186,37 +186,45 @@ fn a_build_that_restores_another_state_fails_the_check_and_starts_with_the_setup
 fn the_check_of_a_trimmed_session_requires_the_same_pieces_unless_the_format_is_new() {
     let disk = closed::<CORRECT>(&[5], true);
     assert_wrong(check::<RESTORES_NO_FEE>(&disk, None), "other pieces");
-    assert_wrong(check::<RESTORES_NO_FEE>(&disk, Some(&disk)), "another state");
+    assert_wrong(check::<RESTORES_NO_FEE>(&disk, Some(&disk)), "other pieces");
+    assert_wrong(check::<NAMES_NO_FORMAT>(&disk, Some(&disk)), "other pieces");
     assert!(catch_unwind(AssertUnwindSafe(|| check::<CANNOT_RESTORE>(&disk, Some(&disk)))).is_err());
     check::<NEW_FORMAT>(&disk, Some(&disk)).unwrap();
     let options = CheckOptions { new_state_format: true, ..CheckOptions::default() };
     replay_check_with::<Bank<NEW_FORMAT>>(disk.path(), &options, |_, _| {}).unwrap();
+    replay_check_with::<Bank<NAMES_NO_FORMAT>>(disk.path(), &options, |_, _| {}).unwrap_err();
     assert!(open::<NEW_FORMAT>(&disk, None).1.snapshot.is_some());
 }
 
 #[track_caller]
-fn assert_not_restored<const BUILD: u8>(disk: &TestDisk, format: u32) {
+fn assert_not_restored<const BUILD: u8>(disk: &TestDisk, cause: &str) {
     let error = Session::<Bank<BUILD>>::open(&Directory::on(disk.clone()), settings(None)).unwrap_err();
     assert!(matches!(error, SessionOpenError::NotRestored { .. }), "{error}");
-    assert!(error.to_string().contains(&format!("the snapshot has format {format};")), "{error}");
+    assert!(error.to_string().contains(cause), "{error}");
 }
 
 #[test]
 fn a_trimmed_session_refuses_other_pieces_unless_their_older_format_is_named() {
     let disk = closed::<SAVES_MORE>(&[5], true);
-    assert_not_restored::<CORRECT>(&disk, 0);
+    assert_not_restored::<CORRECT>(&disk, "the snapshot has format 0;");
     assert!(open::<NEW_FORMAT>(&disk, None).1.snapshot.is_some());
     let disk = closed::<CORRECT>(&[5], true);
-    assert_not_restored::<SAVES_MORE>(&disk, 0);
-    assert_not_restored::<RESTORES_NO_FEE>(&disk, 0);
-    assert_not_restored::<NAMES_NO_FORMAT>(&disk, 0);
+    assert_not_restored::<SAVES_MORE>(&disk, "the snapshot has format 0;");
+    assert_not_restored::<RESTORES_NO_FEE>(&disk, "the snapshot has format 0;");
+    assert_not_restored::<NAMES_NO_FORMAT>(&disk, "the snapshot has format 0;");
     assert_eq!(open::<CORRECT>(&closed::<SAVES_MORE>(&[5], false), None).1.snapshot, None);
 }
 
 #[test]
 fn a_trimmed_session_refuses_a_rollback_from_a_newer_format() {
-    assert_not_restored::<CORRECT>(&closed::<NEW_FORMAT>(&[5], true), 1);
-    assert_not_restored::<NEW_FORMAT>(&closed::<NAMES_NO_FORMAT>(&[5], true), 2);
+    assert_not_restored::<CORRECT>(
+        &closed::<NEW_FORMAT>(&[5], true),
+        "a newer version has saved it in format 1",
+    );
+    assert_not_restored::<NEW_FORMAT>(
+        &closed::<NAMES_NO_FORMAT>(&[5], true),
+        "a newer version has saved it in format 2",
+    );
 }
 
 #[test]
@@ -225,7 +233,10 @@ fn another_setup_is_refused_also_after_a_trim() {
         let directory = Directory::on(closed::<CORRECT>(&[5], is_trimmed));
         let open = |setup| Session::<Bank<CORRECT>>::open_or_create_with(&directory, setup, settings(None));
         let error = open(b"other").unwrap_err();
-        assert!(matches!(error, SessionOpenError::OtherSetup), "{error}");
+        assert!(
+            matches!(&error, SessionOpenError::OtherSetup { recorded } if recorded.is_empty()),
+            "{error}"
+        );
         assert!(error.to_string().contains("`Session::open`"), "{error}");
         assert!(open(b"").unwrap().1.is_some());
     }

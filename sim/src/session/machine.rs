@@ -17,7 +17,7 @@ use strandline::tools::{
 };
 use strandline::{AppendError, Disk, OpenError, Poisoned};
 use strandline_core::session::{
-    Answered, CheckStep, Checked, EventDigest, Origin, ReplayCheck, Restorer, SavedState, Session,
+    Answered, CheckStep, Checked, EventDigest, Origin, ReplayCheck, Resaved, Restorer, SavedState, Session,
     SessionJournal, SessionStep, SnapshotMaker, SnapshotStep, StateRecord, StoredState, TrimLimit,
 };
 use strandline_core::{Config, Output, RecordFraming, Report, Seq, Timestamp, View};
@@ -283,7 +283,7 @@ impl<const OMITS_FEE: bool, const SUCCESSOR: bool> Machine<Teller<OMITS_FEE, SUC
         let SavedState { snapshot, skipped } = stored.saved;
         let mut origin = Origin::<Teller<false, SUCCESSOR>> { restored: None, skipped };
         if let Some(snapshot) = snapshot {
-            let mut restorer = Restorer::new(snapshot).map_err(stopped)?.with_same_pieces(true);
+            let mut restorer = Restorer::new(snapshot).map_err(stopped)?.tolerating(Resaved::Same);
             for record in read_records(state(&self.journals), restorer.missing())? {
                 restorer.add(&record).map_err(stopped)?;
             }

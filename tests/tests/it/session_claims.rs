@@ -89,7 +89,8 @@ fn a_restored_engine_must_save_the_same_pieces() {
     assert_prints(check(&session, "forgets").args(["--restore-every", "1"]), 1, "after command 503");
     let trimmed = record(|_| 1, true);
     assert_prints(&mut check(&trimmed, "forgets"), 1, "saves other pieces");
-    assert_prints(check(&trimmed, "forgets").arg("--new-state-format"), 0, "not compared: the state");
+    assert_prints(check(&trimmed, "forgets").arg("--new-state-format"), 1, "saves other pieces");
+    assert_prints(check(&trimmed, "none").arg("--new-state-format"), 0, "not compared: the state");
 }
 
 #[test]

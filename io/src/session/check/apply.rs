@@ -4,11 +4,13 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::session::{Audit, EventDigest, FIRST_EVENT, Origin, Position, setup_for, start_engine};
+use strandline_core::session::{
+    Audit, EventDigest, FIRST_EVENT, Origin, Position, Resaved, setup_for, start_engine,
+};
 use strandline_core::storage::{ScanOptions, Verdict};
 use strandline_core::{Engine, Events, RecordFraming, Seq};
 
-use super::start::{CheckStart, PieceCheck};
+use super::start::CheckStart;
 use super::{ExecutionError, ReplayCheckError, SessionJournal, target};
 use crate::directory::inspect::InspectError;
 use crate::directory::inspect::step::ReadStep;
@@ -86,7 +88,7 @@ impl Owner {
 pub fn check_snapshot<E: Engine>(disk: Arc<dyn Disk>) -> Result<(), ReplayCheckError<E::Error>> {
     let start = CheckStart::find::<E>(&disk)?;
     let Some(audit) = start.audit::<E>(&disk)? else {
-        if start.origin::<E>(&disk, PieceCheck::MustMatch)?.restored.is_some() {
+        if start.origin::<E>(&disk, Resaved::Same)?.restored.is_some() {
             return Ok(());
         }
         // There is no snapshot, but the start checks the ID of the engine.
@@ -166,7 +168,7 @@ fn apply_from<E: Engine>(
     owner: Owner,
     mut visit: impl FnMut(&Applied<'_, E>) -> ControlFlow<()>,
 ) -> Result<(), ReplayCheckError<E::Error>> {
-    let Origin { restored, skipped } = start.origin::<E>(&disk, PieceCheck::MayDiffer)?;
+    let Origin { restored, skipped } = start.origin::<E>(&disk, Resaved::Other)?;
     let (mut engine, from) = match restored {
         Some((engine, position)) => (Some(engine), position.command.next()),
         None => (None, Seq::ZERO),

@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use strandline_core::session::{
-    Audit, CheckError, CheckScope, Handover, Origin, Position, Provenance, Restorer, Snapshot, StoredState,
-    setup_for,
+    Audit, CheckError, CheckScope, Handover, Origin, Position, Provenance, Resaved, Restorer, Snapshot,
+    StoredState, setup_for,
 };
 use strandline_core::storage::{Batch, ScanOptions, Verdict};
 use strandline_core::{Engine, JournalName, RecordFraming, SegmentId, Seq};
@@ -30,13 +30,6 @@ pub(super) struct CheckStart {
     pub(super) skipped: Vec<Seq>,
     pub(super) provenance: Provenance,
     pub(super) stored: StoredState,
-}
-
-/// Whether a restored engine must save the same pieces as its snapshot has.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum PieceCheck {
-    MustMatch,
-    MayDiffer,
 }
 
 impl CheckStart {
@@ -75,11 +68,12 @@ impl CheckStart {
     pub(super) fn origin<E: Engine>(
         &self,
         disk: &Arc<dyn Disk>,
-        pieces: PieceCheck,
+        tolerated: Resaved,
     ) -> Result<Origin<E>, ReplayCheckError<E::Error>> {
-        let pieces = if self.stored.has_foreign_snapshot() { PieceCheck::MayDiffer } else { pieces };
+        let tolerated =
+            if self.stored.has_foreign_snapshot() { tolerated.max(Resaved::Converted) } else { tolerated };
         let restored = match &self.snapshot {
-            Some(snapshot) if !self.has_history => Some(restore(disk, snapshot, pieces)?),
+            Some(snapshot) if !self.has_history => Some(restore(disk, snapshot, tolerated)?),
             _ => None,
         };
         Ok(Origin { restored, skipped: self.skipped.clone() })
@@ -95,8 +89,14 @@ impl CheckStart {
             return Ok(None);
         }
 
-        let restored = match catch_unwind(AssertUnwindSafe(|| restore(disk, snapshot, PieceCheck::MayDiffer)))
-        {
+        let restored = catch_unwind(AssertUnwindSafe(|| match restore(disk, snapshot, Resaved::Converted) {
+            // Only a trimmed session refuses other pieces.
+            Err(error) if error.wrong_snapshot().is_some() && !is_trimmed(disk, &self.stored) => {
+                restore(disk, snapshot, Resaved::Other)
+            }
+            restored => restored,
+        }));
+        let restored = match restored {
             // Opening would start with the setup instead.
             Err(_)
             | Ok(Err(ReplayCheckError::Check(CheckError::Execution(ExecutionError::Restore { .. }))))
@@ -120,8 +120,8 @@ pub(super) fn find_start<E: Engine>(
     options: &CheckOptions,
 ) -> Result<Prepared<E>, ReplayCheckError<E::Error>> {
     let start = CheckStart::find::<E>(disk)?;
-    let pieces = if options.new_state_format { PieceCheck::MayDiffer } else { PieceCheck::MustMatch };
-    let origin = start.origin(disk, pieces)?;
+    let tolerated = if options.new_state_format { Resaved::Converted } else { Resaved::Same };
+    let origin = start.origin(disk, tolerated)?;
     let audit = start.audit(disk)?;
     let provenance = start.provenance;
     let Some(handover) = start.stored.handovers.last() else {
@@ -155,9 +155,9 @@ fn stored_state<X>(disk: &Arc<dyn Disk>) -> Result<StoredState, ReplayCheckError
 fn restore<E: Engine>(
     disk: &Arc<dyn Disk>,
     snapshot: &Snapshot,
-    pieces: PieceCheck,
+    tolerated: Resaved,
 ) -> Result<(E, Position), ReplayCheckError<E::Error>> {
-    let mut restorer = Restorer::new(snapshot.clone())?.with_same_pieces(pieces == PieceCheck::MustMatch);
+    let mut restorer = Restorer::new(snapshot.clone())?.tolerating(tolerated);
     read_state(disk, snapshot.pieces.start, |record, payload| {
         // A running session may have trimmed the first pieces meanwhile. `finish` reports that.
         let is_next = record == restorer.missing().start && record < snapshot.pieces.end;

@@ -75,11 +75,11 @@ fn files_that_were_put_back_and_have_grown_to_the_same_ends_outdate_the_close() 
 }
 
 #[test]
-fn no_copy_has_the_close_and_reading_a_backup_records_none() {
+fn no_copy_has_the_close() {
     let place = Place::with(&["sell", "sell"]);
     let backup = Place::new();
     assert!(strandline("backup", &place.path, Some(&backup.path), &[]).status.success());
-    assert_eq!(backup.events::<FAULTY>().len(), 2);
+    backup.open::<FAULTY>(settings(None)).unwrap_err();
     let restored = Place::new();
     assert!(strandline("restore", &backup.path, Some(&restored.path), &[]).status.success());
     for copy in [backup, restored, salvaged(&place)] {

@@ -59,6 +59,12 @@ fn differs<const VERSION: u8>(place: &Place) -> Option<bool> {
     plan_handover::<Account<VERSION>>(&place.directory(), None).unwrap().snapshot_differs
 }
 
+fn accept_snapshot(place: &Place) -> Result<HandoverPlan, SessionOpenError<std::convert::Infallible>> {
+    let mut options = HandoverOptions::default();
+    options.accept_snapshot = true;
+    hand_over_with::<Account<SAVES_FLAG>>(&place.directory(), at(32, 32), OnDoubt::Refuse, options)
+}
+
 fn pay(place: &Place) -> String {
     let (session, _) = Session::<Account<SAVES_FLAG>>::open(&place.directory(), settings(None)).unwrap();
     submit(&session, &["pay"])
@@ -80,6 +86,7 @@ fn a_snapshot_that_differs_is_refused_until_it_is_withdrawn() {
     let hand_over = |on_doubt| hand_over::<Account<SAVES_FLAG>>(&place.directory(), at(32, 32), on_doubt);
     assert!(matches!(refusal(hand_over(OnDoubt::Accept)), HandoverRefusal::SnapshotDiffers(_)));
     strandline::session::withdraw_snapshot(&place.directory()).unwrap();
+    assert_eq!(refusal(accept_snapshot(&place)), HandoverRefusal::NoSnapshot);
     assert_eq!(hand_over(OnDoubt::Refuse).unwrap().snapshot, None);
     assert_eq!(pay(&place), "refused");
 }
@@ -87,8 +94,6 @@ fn a_snapshot_that_differs_is_refused_until_it_is_withdrawn() {
 #[test]
 fn an_operator_can_choose_a_snapshot_that_differs() {
     let place = recorded("freeze", "look");
-    let mut options = HandoverOptions::default();
-    options.accept_snapshot = true;
-    hand_over_with::<Account<SAVES_FLAG>>(&place.directory(), at(32, 32), OnDoubt::Refuse, options).unwrap();
+    accept_snapshot(&place).unwrap();
     assert_eq!(pay(&place), "done");
 }
