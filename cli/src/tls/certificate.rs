@@ -41,7 +41,8 @@ impl Certificate {
     /// Open connections continue. No client can resume an earlier session, so each one sees the new certificate.
     pub(crate) fn replace(&self, chain: &SecretFile, key: &SecretFile) -> anyhow::Result<()> {
         let new = read(chain, key)?;
-        let checked = new.chain.check_replaces(&self.used().chain, UnixTime::now());
+        let now = UnixTime::now();
+        let checked = new.chain.check_replaces(&self.used().chain, now);
         checked.with_context(|| chain.path.display().to_string())?;
         if new.chain.changes_authority(&self.used().chain) {
             warn(format_args!(
@@ -50,7 +51,8 @@ impl Certificate {
             ));
         }
         key.check_rights()?;
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = new;
+        let chain = new.chain.into_path(&self.used().chain, now);
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Loaded { chain, ..new };
         Ok(())
     }
 

@@ -38,9 +38,7 @@ pub(super) enum Fault {
     Fragment,
     #[error("an intermediate certificate has expired; get the current one, or correct the clock")]
     Untimely,
-    #[error(
-        "its other certificates are not the authorities that have issued the first one; add the right ones"
-    )]
+    #[error("it lacks an authority that has issued its certificates, or has a wrong one; use the full chain")]
     Unlinked,
     #[error(
         "it seems to lack an intermediate certificate; use the full chain, or restart if no client needs more"
@@ -120,6 +118,15 @@ impl Chain {
             None if self.is_shorter_than(used) => Err(Fault::Shortened),
             None if self.is_renamed(used) => Err(Fault::Renamed),
             None => Ok(()),
+        }
+    }
+
+    /// Leaves out the certificates that clients do not need. They would later pass for faults of the chain in use.
+    pub(super) fn into_path(self, used: &Self, now: UnixTime) -> Self {
+        let path_to = |trusted| verify(&self.certificates, &self.anchors(trusted), now);
+        match path_to(Vec::new()).or_else(|_| path_to(used.anchors(Vec::new()))) {
+            Ok(certificates) => Self { certificates, ..self },
+            Err(_) => self,
         }
     }
 
@@ -418,6 +425,11 @@ mod tests {
         ] {
             assert_eq!(chain(parts).check_replaces(&used, now), Ok(()));
             assert!(!chain(parts).changes_authority(&used));
+
+            let next = chain(parts).into_path(&used, now);
+            assert!(next.expiry(now) > Some(now.as_secs()));
+            assert_eq!(chain(&[own, middle]).check_replaces(&next, now), Ok(()));
+            assert_eq!(chain(&[own, middle_twin]).check_replaces(&next, now), Err(Fault::Unlinked));
         }
     }
 }
