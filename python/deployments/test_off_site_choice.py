@@ -151,8 +151,9 @@ def test_released_snapshots_are_chosen_by_their_contents_alone_and_among_new_one
 
 
 @pytest.mark.usefixtures("odd_restic")
-def test_forgetting_fails_while_an_earlier_snapshot_of_the_store_is_left(machine):
-    assert run("SNAPSHOT_HOST=former off-site-upload quick") == 0
+@pytest.mark.parametrize("is_released", [False, True])
+def test_forgetting_fails_while_an_earlier_snapshot_of_the_store_is_left(machine, released_upload, is_released):
+    assert run(f"SNAPSHOT_HOST=former {released_upload if is_released else 'off-site-upload'} quick") == 0
     (former,) = snapshots()
     ignored = error_of("off-site-upload quick && IGNORES_FORGET=yes off-site-forget --yes")
     assert sum(snapshot in ignored for snapshot in snapshots()) == 2

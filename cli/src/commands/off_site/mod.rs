@@ -43,7 +43,11 @@ enum Step {
         verified: bool,
     },
     /// Check that the preferred snapshot and the preferred verified one are recent
-    CheckAges,
+    CheckAges {
+        /// Compare as many snapshots of 0.7.0 as a recovery does
+        #[arg(long)]
+        thorough: bool,
+    },
     /// Remove the locks of the repository if all are dead, and print those that stay
     Unlock,
     /// Check that no snapshot of the store has one of the ids on standard input
@@ -77,7 +81,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         Step::Settings => Ok(vec![place.copy.display().to_string()]),
         Step::Tags => place.tags(),
         Step::Preferred { verified } => place.preferred_id(if verified { VERIFIED } else { ANY }),
-        Step::CheckAges => place.check_ages().map(|()| Vec::new()),
+        Step::CheckAges { thorough } => {
+            let depth = if thorough { Depth::Thorough } else { Depth::Recent };
+            place.check_ages(depth).map(|()| Vec::new())
+        }
         Step::Unlock => locks::remove_dead(&place.copy),
         Step::CheckGone => place.check_gone().map(|()| Vec::new()),
     };
@@ -133,9 +140,7 @@ impl Place {
             Depth::Recent => 10,
             Depth::Thorough => 120,
         };
-        let is_wanted = |snapshot: &&Snapshot| {
-            self.has(snapshot) && snapshot.tags.iter().any(|tag| kinds.contains(&tag.as_str()))
-        };
+        let is_wanted = |snapshot: &&Snapshot| self.has(snapshot) && snapshot.has_tag(kinds);
         let mut candidates = Vec::new();
         for snapshot in snapshots.iter().filter(is_wanted) {
             if let Some(contents) = snapshot.recorded_contents() {
@@ -197,12 +202,12 @@ impl Place {
         Ok(own.labels().collect())
     }
 
-    fn check_ages(&self) -> anyhow::Result<()> {
+    fn check_ages(&self, depth: Depth) -> anyhow::Result<()> {
         let snapshots = restic::snapshots()?;
         for (name, kinds) in [("MAX_AGE", ANY), ("MAX_VERIFIED_AGE", VERIFIED)] {
             let age = setting(name)?;
             let age_ms_max = parse_duration(&age).map_err(|reason| anyhow!("{name}: {reason}"))?;
-            let snapshot = self.preferred(&snapshots, kinds, Depth::Recent)?;
+            let snapshot = self.preferred(&snapshots, kinds, depth)?;
             let age_ms = restic::age_ms(snapshot.time);
             let relation = if age_ms < 0 { "further in the future" } else { "older" };
             ensure!(
@@ -218,12 +223,19 @@ impl Place {
     fn check_gone(&self) -> anyhow::Result<()> {
         let earlier = io::read_to_string(io::stdin()).context("standard input cannot be read")?;
         let own = contents_of(&self.copy).with_context(|| self.copy.display().to_string())?;
-        let mut left = restic::snapshots()?;
-        left.retain(|snapshot| {
-            let has_store = snapshot.recorded_contents().is_some_and(|theirs| own.shares_store_with(&theirs));
-            (has_store || self.has(snapshot)) && earlier.contains(&snapshot.id)
-        });
-        let ids = Vec::from_iter(left.into_iter().map(|snapshot| snapshot.id));
+        let mut ids = Vec::new();
+        for snapshot in restic::snapshots()?.into_iter().filter(|snapshot| earlier.contains(&snapshot.id)) {
+            let has_store = match snapshot.recorded_contents() {
+                _ if self.has(&snapshot) => true,
+                Some(theirs) => own.shares_store_with(&theirs),
+                // Other programs can share the repository, and their snapshots have no manifest.
+                None => {
+                    snapshot.has_tag(ANY)
+                        && snapshot.read_contents().is_ok_and(|theirs| own.shares_store_with(&theirs))
+                }
+            };
+            ids.extend(has_store.then_some(snapshot.id));
+        }
         ensure!(
             ids.is_empty(),
             "earlier snapshots of this store still exist, and may have erased payloads; run `restic forget {}`, and then this script again",

@@ -28,6 +28,10 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
+    pub(super) fn has_tag(&self, tags: &[&str]) -> bool {
+        self.tags.iter().any(|tag| tags.contains(&tag.as_str()))
+    }
+
     /// The contents that its tags state. `None` if the scripts of 0.7.0 or earlier have uploaded it.
     pub(super) fn recorded_contents(&self) -> Option<Contents> {
         Contents::from_labels(self.tags.iter().map(String::as_str))
@@ -42,7 +46,7 @@ impl Snapshot {
         let restore = ["restore", "--no-lock", &self.id, "--target", &target];
         let contents = run(&[&restore[..], &files].concat()).and_then(|_| contents_of(folder.path()));
         contents.map_err(|error| {
-            anyhow!("the snapshot {self} cannot be read: {error:#}; if that happens again, delete it with `restic forget`")
+            anyhow!("the snapshot {self} cannot be read: {error:#}; if that happens again, delete it with `restic forget`, or recover from another one with `restic restore ID`")
         })
     }
 }

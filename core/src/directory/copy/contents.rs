@@ -7,7 +7,7 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-use crate::directory::EVENT_JOURNAL;
+use crate::directory::{EVENT_JOURNAL, SUBSCRIPTIONS};
 use crate::storage::HistoryId;
 use crate::storage::manifest::Manifest;
 use crate::{JournalName, Seq};
@@ -73,6 +73,7 @@ impl Contents {
     /// Describes a backup by its manifests. Returns `None` if it has none.
     ///
     /// Only the events of a cluster node count, because each node numbers its other records itself.
+    /// Subscriptions never count, because they must not decide between two histories of events.
     pub fn new(
         manifests: impl Iterator<Item = (JournalName, Manifest)>,
         log: Option<FollowedLog>,
@@ -86,7 +87,7 @@ impl Contents {
                 run: log.map(|log| log.run),
                 writer: log.map_or(Writer::Own, |log| log.writer),
             };
-            if log.is_none() || name.as_str() == EVENT_JOURNAL {
+            if name.as_str() == EVENT_JOURNAL || log.is_none() && name.as_str() != SUBSCRIPTIONS {
                 journals.insert(name, journal);
             }
         }
@@ -272,6 +273,13 @@ mod tests {
         assert_order(&restored, &several(&[("a", &[1], 9), ("b", &[2, 4], 9)]), None);
         assert_order(&several(&[("a", &[1], 9), ("b", &[2], 10)]), &original, Some(Greater));
         assert_order(&original, &several(&[("a", &[1], 9)]), Some(Greater));
+    }
+
+    #[test]
+    fn subscriptions_play_no_part() {
+        let replaced = several(&[(EVENT_JOURNAL, &[1], 9), (SUBSCRIPTIONS, &[2, 3], 9)]);
+        let successor = several(&[(EVENT_JOURNAL, &[1, 4], 9), (SUBSCRIPTIONS, &[2, 5], 1)]);
+        assert_order(&successor, &replaced, Some(Greater));
     }
 
     #[test]
