@@ -82,5 +82,6 @@ function download(file, name) {
   link.href = URL.createObjectURL(file);
   link.download = name;
   link.click();
-  URL.revokeObjectURL(link.href);
+  // Some browsers begin the download only later.
+  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
 }

@@ -39,7 +39,8 @@ function withProgress(subscription) {
 
 const msSince = (at) => performance.now() - at;
 const isConnected = ({ state }) => state === 'LIVE' || state === 'REPLAYING';
-const isCatchingUp = (one) => isConnected(one) && msSince(one.shrunkAt) < STALLED_MS;
+// The subscriber may be connected to another node.
+const isCatchingUp = (one) => msSince(one.shrunkAt) < STALLED_MS;
 const isFarBehind = (one) => one.lag_events >= FAR_EVENTS && !isCatchingUp(one);
 const isUnjudged = (one) => isFarBehind(one) && isConnected(one) && msSince(one.seenAt) < WATCHED_MS;
 

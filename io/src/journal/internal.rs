@@ -151,6 +151,12 @@ impl<F: Framing> Journal<F> {
 
 #[doc(hidden)]
 impl EventJournal {
+    /// Returns a retained event that is known to be corrupt or lost.
+    #[must_use]
+    pub fn corrupt_event(&self) -> Option<Seq> {
+        self.shared().corrupt_event()
+    }
+
     /// Works like [`append_tagged`](Self::append_tagged) without waiting for the commit. The ticket has the number
     /// of the last event. If the conflicting event is not durable yet, the ticket reports the conflict. Without
     /// [`Config::index_events`](crate::Config::index_events), the first condition blocks while it builds the index.

@@ -2,9 +2,8 @@
 
 use strandline_core::base::IoCause;
 use strandline_core::storage::Trims;
-use strandline_core::{Framing, ReadError, Seq};
+use strandline_core::{EventFraming, Framing, ReadError, Seq};
 
-use crate::journal::EventJournal;
 use crate::journal::shared::Shared;
 use crate::sync::atomic::Ordering;
 
@@ -23,14 +22,12 @@ impl<F: Framing> Shared<F> {
     }
 }
 
-#[doc(hidden)]
-impl EventJournal {
+impl Shared<EventFraming> {
     /// Returns a retained event that a read has found corrupt since the journal was opened, or one whose loss no
     /// operator has accepted. Reads no file.
-    #[must_use]
-    pub fn corrupt_event(&self) -> Option<Seq> {
-        let found = Seq::new(self.shared().newest_corrupt.load(Ordering::Relaxed));
-        let state = self.shared().try_lock().ok()?;
+    pub(crate) fn corrupt_event(&self) -> Option<Seq> {
+        let found = Seq::new(self.newest_corrupt.load(Ordering::Relaxed));
+        let state = self.try_lock().ok()?;
         let view = state.view();
         if found > Seq::ZERO && found >= view.first() {
             return Some(found);
