@@ -41,7 +41,7 @@ pub fn take_over(
     let stored = takeover.membership.clone();
     if stored.address.servers.is_empty() {
         return Err(refused(
-            "the directory belongs to no cluster on NATS; for a log of your own, call `Cluster::take_over`"
+            "the directory belongs to no cluster on NATS, or has left it, so it can be served without a takeover; for a log of your own, call `Cluster::take_over`"
                 .into(),
         ));
     }

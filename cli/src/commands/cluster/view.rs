@@ -202,7 +202,7 @@ fn problems(nodes: &[Node], of_stream: &[String]) -> Vec<String> {
 fn absences(running: usize, missing: &BTreeSet<Box<str>>, expected: Option<usize>) -> Vec<String> {
     let describe = |name| {
         format!(
-            "node {name} is missing; start it, or replace it. If it is gone for good and you want fewer nodes, stop all nodes, and run `strandline cluster takeover DIR --force` on one of the others"
+            "node {name} is missing; start it, or replace it. If it is gone for good and you want fewer nodes, stop all nodes, and run `strandline cluster takeover DIR --force` on one of the others, which gives up any events that only the missing node has"
         )
     };
     let mut problems: Vec<_> = missing.iter().map(describe).collect();

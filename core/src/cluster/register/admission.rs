@@ -69,7 +69,7 @@ impl Survey {
         known.roster.merge(&own.register.roster);
         let Some(closer) = closer_of(&self.last_record, &known) else { return Ok(()) };
         Err(format!(
-            "{closer} has taken over and closed the stream, so only its directory can continue the cluster; to continue on this stream, start that directory as a node, and when it is ready, this one. If the cluster has moved, start this node with the flags of the new stream. If it has gone back to one machine, keep this node stopped, or, to begin a new cluster from that machine, delete the stream with `nats stream rm`, and give the other nodes copies of its directory. If that directory is lost for good, run `strandline cluster takeover DIR --force` on another node's directory or a restored copy"
+            "{closer} has taken over and closed the stream, so only its directory can continue the cluster; to continue on this stream, start that directory as a node, and when it is ready, this one. If the cluster has moved, start this node with the flags of the new stream. If it has gone back to one machine, or has run `cluster leave`, keep this node stopped, or, to begin a new cluster from that machine, delete the stream with `nats stream rm`, and give the other nodes copies of its directory. If that directory is lost for good, run `strandline cluster takeover DIR --force` on another node's directory or a restored copy"
         ))
     }
 
