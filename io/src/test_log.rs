@@ -10,6 +10,8 @@ use tracing::{Level, Metadata, span};
 
 /// Returns the warnings and errors that `steps` logs on this thread.
 pub(crate) fn warnings_of(steps: impl FnOnce()) -> Vec<String> {
+    // With only one subscriber, `tracing` disables a message for good if another thread reaches it first.
+    let _second = tracing::Dispatch::new(Warnings::default());
     let warnings = Arc::new(Warnings::default());
     tracing::subscriber::with_default(Arc::clone(&warnings), steps);
     warnings.messages.lock().unwrap().clone()
