@@ -99,6 +99,9 @@ impl Fields {
         let refused = |cause: &dyn std::fmt::Display| {
             Bad::new(format!("the member {name:?}, which --data-field names, is not a payload: {cause}"))
         };
+        if value.get() == "null" {
+            return Err(refused(&"it is null, and an event without data needs {} there"));
+        }
         let mut json = Cow::Borrowed(value.get());
         if json.starts_with('"') {
             // A string such as "42" could be meant as a number or as a string.
@@ -159,11 +162,8 @@ impl Fields {
 
         let data;
         if let Some(name) = &self.data_member {
-            let Some(value) = member(name) else {
-                return Err(Bad::new(format!(
-                    "the member {name:?}, which --data-field names, is missing or null; an event without data needs {{}} there"
-                )));
-            };
+            let value = members.and_then(|members| find(members, name));
+            let value = value.ok_or_else(|| Bad::new(missing(name, "--data-field")))?;
             data = self.data(name, value)?;
             draft.payload = data.as_bytes();
         }
