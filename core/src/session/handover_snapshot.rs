@@ -10,7 +10,7 @@ use super::opening::Opening;
 use super::restore::Origin;
 use crate::{Engine, Seq};
 
-/// A run of the new engine from the setup, beside one from the snapshot. The caller reads the commands.
+/// A run of the new engine from the setup, alongside one from the snapshot. The caller reads the commands.
 #[derive(Debug)]
 pub struct SnapshotComparison<E> {
     run: Recomputation<E>,
