@@ -20,6 +20,9 @@ use super::subscription_records;
 /// The bytes between two records in an input of the target `records`.
 pub const SEPARATOR: &[u8] = b"\n--\n";
 
+/// The length of the block, the message and the schema of a snapshot in version 1. A newer version has the format too.
+const SNAPSHOT_WITHOUT_FORMAT: [u8; 6] = [72, 0, 3, 0, 0x86, 0x1c];
+
 /// Decodes a record. Returns its fields as text, and its new encoding.
 type Codec = fn(&[u8]) -> Result<(String, Bytes), SbeError>;
 
@@ -105,7 +108,10 @@ fn check_codec(codec: Codec, bytes: &[u8]) -> bool {
     assert!(codec(&encoded[..encoded.len() - 1]).is_err(), "a record without its end was accepted");
     let block_len = u16::from_le_bytes([encoded[0], encoded[1]]);
     let (block, rest) = encoded[8..].split_at(block_len.into());
-    let newer = [&(block_len + 3).to_le_bytes(), &encoded[2..6], &[9, 0], block, b"new", rest, b"new"];
+    let omitted: &[u8] = if encoded.starts_with(&SNAPSHOT_WITHOUT_FORMAT) { &[0; 4] } else { &[] };
+    let block = [block, omitted, b"new"].concat();
+    let block_len = u16::try_from(block.len()).expect("a short block");
+    let newer = [&block_len.to_le_bytes(), &encoded[2..6], &[9, 0], &block, rest, b"new"];
     assert_eq!(codec(&newer.concat()), wanted, "the fields of a newer version were not skipped");
     true
 }
