@@ -6,7 +6,8 @@ export CI=true
 export CARGO_TERM_COLOR=never RUST_BACKTRACE=1
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 tools=$(realpath -m "${TOOLS:-$target/tools}")
-oldest=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+# The newest Rust that conda-forge has with its source, and with standard libraries for other systems.
+cross=1.96
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -54,17 +55,19 @@ build_manual() {
   PATH=$tools/mdbook/bin:$PATH python3 -B packaging/manual/build.py "$1"
 }
 
-# Puts the oldest supported Rust on the PATH. It has the standard library for macOS, Windows and Arm, and its source.
-use_oldest_rust() {
-  from_conda "rust-$oldest" {rust,rust-src,rust-std-{x86_64-{apple-darwin,pc-windows-msvc},aarch64-unknown-linux-gnu}}"=$oldest"
-  PATH=$tools/rust-$oldest/bin:$PATH
-  rustc --version | grep -qF "rustc $oldest."
+# Puts that Rust on the PATH.
+use_cross_rust() {
+  from_conda "rust-$cross" {rust,rust-src,rust-std-{aarch64-apple-darwin,x86_64-pc-windows-msvc}}"=$cross"
+  PATH=$tools/rust-$cross/bin:$PATH
+  rustc --version | grep -qF "rustc $cross."
 }
 
-# with_oldest COMMAND ARGUMENT...: runs a command of cargo with the oldest supported Rust. A warning is a failure.
-with_oldest() (
-  use_oldest_rust
-  RUSTFLAGS='-D warnings' cargo "$1" -q --locked --target-dir "$target/oldest" "${@:2}"
+# with_cross COMMAND ARGUMENT...: runs a command of cargo with that Rust. A warning is a failure, unless it is
+# about a lint that only a newer Rust has.
+with_cross() (
+  use_cross_rust
+  RUSTFLAGS='-D warnings -A unknown_lints -A unfulfilled_lint_expectations' \
+    cargo "$1" -q --locked --ignore-rust-version --target-dir "$target/cross" "${@:2}"
 )
 
 new_venv() {

@@ -3,7 +3,7 @@
 #
 #   core/mutants.sh [FILE...]     some of the files that core/mutants.toml names (default: all)
 #
-# Exits with 1 if core/mutants.survivors lacks a survivor, or, without FILE, lists one too many. Needs Rust 1.95.
+# Exits with 1 if core/mutants.survivors lacks a survivor, or, without FILE, lists one too many.
 # Installs cargo-gamma, which builds all mutants into one program; a build for each would take a day. Its report is
 # in target/mutants/report, and a second run there is much faster.
 set -euo pipefail

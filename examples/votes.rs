@@ -114,7 +114,8 @@ fn serve(address: &str, session: &ReplicatedSession<Votes>) -> Result<Infallible
         }
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
-    Ok(clients.join().map_err(|_| "no more clients can be accepted")??)
+    let Err(error) = clients.join().map_err(|_| "no more clients can be accepted")?;
+    Err(error.into())
 }
 
 fn accept(listener: &TcpListener, session: &ReplicatedSession<Votes>) -> io::Result<Infallible> {

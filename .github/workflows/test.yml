@@ -16,7 +16,7 @@ concurrency:
 
 env:
   # A newer Clippy would fail a change for lints that did not exist when the code was written.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 
 defaults:
   run:
@@ -36,7 +36,7 @@ jobs:
           # The test of file systems unpacks packages of Debian 12. The parts of one job share their builds.
           - os: ubuntu-24.04
             container: rust:bookworm
-            script: .ci/release dependencies workflow oldest_rust macos windows wine arm bench doc_links manual
+            script: .ci/release dependencies workflow macos windows wine arm bench doc_links manual
           - os: ubuntu-24.04
             container: rust:bookworm
             script: .ci/release replay simulations fuzz cargo_fuzz dcb accounts file_systems

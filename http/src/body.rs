@@ -76,7 +76,7 @@ impl Room {
         self.shrink_to(bytes);
         let more = bytes.div_ceil(ROOM_BYTES).min(self.memory.share_max) - self.units;
         let take = |free: usize| free.checked_sub(more);
-        if more > 0 && self.memory.free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
+        if more > 0 && self.memory.free.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
             let detail = "too many large requests at once; try again in a moment";
             return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
         }

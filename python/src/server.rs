@@ -1,6 +1,6 @@
 //! Answers other processes on a Unix socket. Its threads need no GIL, so a busy owner delays no guest.
 
-use std::io::{self, BufReader, Read as _};
+use std::io::{self, BufReader, Read as _, Write as _};
 use std::mem::ManuallyDrop;
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
@@ -13,8 +13,6 @@ use std::{fs, thread};
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{Mode, chmod, fchmod};
-use rustix::io::retry_on_intr;
-use rustix::net::SendFlags;
 use socket2::{Domain, SockAddr, Socket, Type};
 use strandline::core::storage::receipt::Receipt;
 
@@ -132,10 +130,11 @@ impl Guest {
 }
 
 fn answer(guest: &UnixStream, calls: &Calls, greeting: &[u8]) -> io::Result<()> {
+    let send = |bytes: &[u8]| (&*guest).write_all(bytes);
     guest.set_nonblocking(false)?;
     guest.set_write_timeout(Some(WRITE_TIMEOUT))?;
     let greeting_length = (greeting.len() as u64).to_le_bytes();
-    send(guest, &[&greeting_length, greeting].concat())?;
+    send(&[&greeting_length, greeting].concat())?;
 
     let mut input = BufReader::new(guest);
     let mut header = [0; 8];
@@ -151,25 +150,11 @@ fn answer(guest: &UnixStream, calls: &Calls, greeting: &[u8]) -> io::Result<()> 
         // The guest has read all earlier messages, so this does not block. It fails if the guest has left.
         let announce = |Receipt { first, time }| {
             let receipt = (RECEIPT, first.get().to_le_bytes(), time.as_millis().to_le_bytes());
-            _ = send(guest, &frame(&receipt));
+            _ = send(&frame(&receipt));
         };
         let answer = calls.call(&request, announce);
-        send(guest, &encode(answer))?;
+        send(&encode(answer))?;
     }
     // This answers a request that is on its way, so that the guest can repeat it.
-    send(guest, &encode(Err(Kind::OwnerLeft.with(""))))
-}
-
-/// Works like `write_all`. With Rust 1.89, that raises SIGPIPE if the guest has left, which can end the owner.
-fn send(guest: &UnixStream, mut unsent: &[u8]) -> io::Result<()> {
-    // Apple's systems lack the flag.
-    #[cfg(target_vendor = "apple")]
-    let flags = SendFlags::empty();
-    #[cfg(not(target_vendor = "apple"))]
-    let flags = SendFlags::NOSIGNAL;
-    while !unsent.is_empty() {
-        let sent = retry_on_intr(|| rustix::net::send(guest, unsent, flags))?;
-        unsent = &unsent[sent..];
-    }
-    Ok(())
+    send(&encode(Err(Kind::OwnerLeft.with(""))))
 }

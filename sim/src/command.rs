@@ -77,7 +77,6 @@ pub struct Flags {
 /// Runs the simulation that the flags describe. Writes the trace, the counts of each seed and the first
 /// violation to stdout. Writes the progress and the total counts to stderr. Returns success if every check
 /// holds.
-#[must_use]
 pub fn run(flags: &Flags) -> ExitCode {
     run_reported(flags, run_workload)
 }
@@ -110,7 +109,6 @@ pub struct Workloads {
 
 impl Workloads {
     /// Runs the chosen workload like [`run`], or else the one that `flags` choose.
-    #[must_use]
     pub fn run(&self, flags: &Flags) -> ExitCode {
         #[cfg(feature = "network")]
         if self.store {

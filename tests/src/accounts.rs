@@ -42,8 +42,8 @@ impl Transfer {
     #[must_use]
     pub fn encode(self) -> [u8; 12] {
         let mut bytes = [0; 12];
-        for (part, number) in bytes.chunks_exact_mut(4).zip([self.from, self.to, self.amount]) {
-            part.copy_from_slice(&number.to_le_bytes());
+        for (part, number) in bytes.as_chunks_mut().0.iter_mut().zip([self.from, self.to, self.amount]) {
+            *part = number.to_le_bytes();
         }
         bytes
     }

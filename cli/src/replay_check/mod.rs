@@ -176,13 +176,11 @@ struct DifferenceDocument {
 }
 
 /// Runs the whole program: parses the arguments, checks the session, and returns the exit code.
-#[must_use]
 pub fn main<E: Engine>() -> ExitCode {
     run::<E>(&Program::parse().flags)
 }
 
 /// Checks the session that the flags name, and returns the exit code.
-#[must_use]
 pub fn run<E: Engine>(flags: &Flags) -> ExitCode {
     exit_code(run_mode::<Resaved<E>>(flags))
 }

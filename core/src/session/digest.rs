@@ -109,8 +109,8 @@ impl EventDigest {
         self.update_encoded([0; BLOCK_LEN].get(..zeros).unwrap_or_default());
         self.update_encoded(&bits.to_be_bytes());
         let mut digest = [0; 32];
-        for (bytes, word) in digest.chunks_exact_mut(4).zip(self.hash) {
-            bytes.copy_from_slice(&word.to_be_bytes());
+        for (bytes, word) in digest.as_chunks_mut().0.iter_mut().zip(self.hash) {
+            *bytes = word.to_be_bytes();
         }
         digest
     }

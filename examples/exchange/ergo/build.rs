@@ -10,6 +10,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .with_dispatch(false)
         .with_display_debug(false)
         .with_meta_attributes(false);
-    ergo_sbe::generate_to_out_dir("../schema/exchange.xml", config)?;
+    ergo_sbe::generate(std::path::Path::new("../schema/exchange.xml"), config)?.write_to_out_dir()?;
     Ok(())
 }

@@ -363,7 +363,6 @@ impl Shutdown {
 
 #[cfg(test)]
 mod tests {
-    use std::future::Future as _;
     use std::pin::pin;
     use std::task::{Context, Waker};
 

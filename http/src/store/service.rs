@@ -158,6 +158,7 @@ impl<S: Backend> StoreService<S> {
     }
 
     /// Returns the store if it is the one that the client expects, and otherwise the refusal.
+    #[expect(clippy::result_large_err, reason = "the refusal is the reply to the request")]
     async fn admit(
         &self,
         reads: &dyn StoreReads,

@@ -76,15 +76,15 @@ run_node() {
   fi
   local version
   version=$(node -p 'process.versions.node')
-  if [ "${version%%.*}" -lt 20 ]; then
-    skip node "eventsource 4.1.1 needs node 20, this is $version"
+  if [ "${version%%.*}" -lt 26 ]; then
+    skip node "the test needs Node.js 26, and this is $version"
     return
   fi
   mkdir "$work/node"
   if ! timeout 180 npm install --prefix "$work/node" --cache "$work/npm" --ignore-scripts --no-audit --no-fund \
-    --no-update-notifier --fetch-retries 2 --fetch-timeout 10000 eventsource@4.1.1 cloudevents@10.0.0 \
+    --no-update-notifier --fetch-retries 2 --fetch-timeout 10000 eventsource@5.1.9 cloudevents@10.0.0 \
     >"$work/installed.txt" 2>&1; then
-    skip node "eventsource 4.1.1 and cloudevents 10.0.0 cannot be installed: $(grep -m 1 -i error "$work/installed.txt" || echo 'it took too long')"
+    skip node "eventsource 5.1.9 and cloudevents 10.0.0 cannot be installed: $(grep -m 1 -i error "$work/installed.txt" || echo 'it took too long')"
     return
   fi
   # node looks for modules in the directory of the script.

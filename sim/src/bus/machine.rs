@@ -6,7 +6,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline::bus::EventBusError;
 use strandline::tools::{Identities, LimitsFrom, OpenedBus, Recorder, Records, open_bus, other_bytes};

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::Seq;
 use strandline_core::bus::{ConnectionId, GapReason, SubscribeRequest, SubscriptionGap};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline::bus::BusSettings;
 use strandline_core::base::Verify;

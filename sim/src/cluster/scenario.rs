@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::bus::Retention;
 
@@ -99,7 +99,8 @@ impl ClusterScenario {
         let retention = |_| {
             let compact_above = random.random_range(12..32) << 10;
             let bytes_max = compact_above + (random.random_range(2..32) << 10);
-            let age_ms_max = Some(random.random_range(500..10_000)).filter(|_| random.random());
+            let age_ms = random.random_range(500..10_000);
+            let age_ms_max = random.random::<bool>().then_some(age_ms);
             (seed % 2 == 1 && random.random_bool(0.8)).then_some(Retention {
                 age_ms_max,
                 compact_above,

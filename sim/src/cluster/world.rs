@@ -5,7 +5,7 @@ mod faults;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::Seq;
 use strandline_core::base::Monotonic;

@@ -1,6 +1,6 @@
 //! Saves positions in a journal, whose files are then replaced by an earlier plain copy that gets other events.
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::base::SyncPolicy;
 use strandline_core::storage::{EventDraft, Filter, Position};

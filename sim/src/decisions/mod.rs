@@ -22,7 +22,7 @@ mod index_files;
 mod machine;
 mod receipts;
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::base::{SyncPolicy, Verify};
 use strandline_core::{Config, Timestamp};

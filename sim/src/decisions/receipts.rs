@@ -1,6 +1,6 @@
 //! Judges receipts after kills, rollbacks and steps of the clock. Most appends have equal contents.
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::storage::OwnedDraft;
 use strandline_core::storage::receipt::{Fate, Receipt};

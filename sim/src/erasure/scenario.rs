@@ -1,6 +1,6 @@
 //! The choices that a seed makes before anything is written.
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 /// The source and tag of the events that are erased.

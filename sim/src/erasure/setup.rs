@@ -1,6 +1,6 @@
 //! Builds the directory and the backup that an erasure finds.
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline::tools::{
     Identities, LimitsFrom, Opened, Unshared, adopt_side_files, store_index, store_summary,

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-use rand::Rng;
+use rand::RngExt;
 use strandline_core::base::{EffectId, SyncPolicy};
 use strandline_core::bus::{EventQuery, Found};
 use strandline_core::storage::{Condition, ConditionError, EventDraft, Filter, Unmet};

@@ -6,7 +6,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::storage::Filter;
 use strandline_http::client::{Client, Connect as _, Received, Stream, SubscribeRequest, Subscriber};

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::bus::{BusConfig, Retention};
 

@@ -1,7 +1,7 @@
 //! The accidents of a directory, and the ways out.
 
 use bytes::BytesMut;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use strandline::tools::accept_faults;
 use strandline_core::directory::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, STATE, SUBSCRIPTIONS};

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline::disk::{DiskLayer, Entry};
 use strandline::tools::{CopyKind, CopyRequest, Destination, known_journals, open_journal};

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 use strandline::disk::{DiskFile, DiskLayer};
 use strandline::maintenance::JournalSalvage;

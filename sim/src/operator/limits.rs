@@ -2,7 +2,7 @@
 //! a backup accepts no append (D13).
 
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline::tools::{CopyKind, LimitsFrom, accept_faults, manifest_of, open_journal};
 use strandline_core::bus::{BusConfig, Retention, TrimLimits};

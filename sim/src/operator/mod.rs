@@ -30,7 +30,7 @@ mod work;
 
 use std::collections::{BTreeSet, HashSet};
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use crate::disk::{DiskState, SimDisk, Snapshot, Survivors};

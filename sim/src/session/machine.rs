@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline::session::{
     HandoverOptions, HandoverRefusal, OnDoubt, SessionOpenError, SessionSettings, SessionStopped,

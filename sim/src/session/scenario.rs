@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline::session::SessionSettings;
 use strandline_core::{Config, Engine, Events, Seq};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use strandline::{
     AppendError, Config, Directory, Journal, JournalName, OpenError, Poisoned, ReadStep, ReadUpTo, Reader,
     RecordFraming, ScanOptions, Seq, inspect,

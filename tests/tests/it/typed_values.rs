@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rust_decimal::Decimal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -230,7 +230,7 @@ fn an_error_has_no_part_of_the_payload() {
     for error in [
         field::<Closed>(r#"{"x, expected secret":1}"#).unwrap_err(),
         field::<jiff::civil::Date>(r#""secret""#).unwrap_err(),
-        field::<jiff::Zoned>(r#""2027-01-04T10:30:00Z[secret]""#).unwrap_err(),
+        field::<jiff::ZonedDateTime>(r#""2027-01-04T10:30:00Z[secret]""#).unwrap_err(),
         field::<External<u8>>(r#"{"x, expected secret":1}"#).unwrap_err(),
         field::<BTreeMap<u8, u8>>(r#"{"secret":1}"#).unwrap_err(),
         field::<Decimal>(r#""secret""#).unwrap_err(),

@@ -1,7 +1,7 @@
 //! A trader places orders close to the last price that it knows. It also cancels and modifies its own orders,
 //! which it knows from the answers.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::Events;
 

@@ -227,7 +227,7 @@ impl DiskLayer for FullDisk {
 
     fn write_at(&self, file: &DiskFile, offset: u64, data: &[u8]) -> io::Result<usize> {
         let len = data.len() as u64;
-        let takes = self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(len));
+        let takes = self.left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(len));
         takes.map_err(|_| io::Error::from(io::ErrorKind::StorageFull))?;
         self.disk.write_at(file, offset, data)
     }

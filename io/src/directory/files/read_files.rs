@@ -43,7 +43,7 @@ impl Share {
         // One publish can open the identities of all segments, which must leave shares for selections.
         let max = if matches!(file, ReadFile::Side(_, SideFile::Identities)) { all / 2 } else { all };
         let add = |kept| (kept < max).then_some(kept + 1);
-        KEPT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok().map(|_| Self)
+        KEPT.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok().map(|_| Self)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The publishers, subscribers and readers of a simulated bus. They change between the nodes.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use strandline_core::base::Monotonic;
 use strandline_core::bus::{AckRequest, ConnectionId, Delivery, GapReason, SubscribeRequest};
 use strandline_core::cluster::{SubscriptionChange, Token};

@@ -1,6 +1,6 @@
 //! The faults of a simulated bus, and its operator.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use strandline_core::Seq;
 use strandline_core::base::Monotonic;
 use strandline_core::bus::SubscribeRequest;

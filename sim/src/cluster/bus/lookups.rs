@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use strandline_core::Seq;
 use strandline_core::cluster::Lookup;
 use strandline_core::storage::side::Identity;

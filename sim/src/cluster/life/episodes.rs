@@ -1,6 +1,6 @@
 //! What happens to a cluster. Each episode begins and ends with three ready nodes.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::storm::{STORM, Storm};
 use super::takeover::Failure;

@@ -25,7 +25,7 @@ mod takeover;
 mod tests;
 
 use bytes::Bytes;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::base::Monotonic;
 use strandline_core::cluster::Membership;

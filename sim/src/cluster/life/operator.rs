@@ -1,6 +1,6 @@
 //! The commands of the operator, and the accidents of the machines.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use strandline_core::Seq;
 use strandline_core::cluster::Registrar;

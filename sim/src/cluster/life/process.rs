@@ -1,7 +1,7 @@
 //! The process of a node. It takes the same steps as `cluster/src/link/`, and can crash between any two.
 
 use bytes::Bytes;
-use rand::Rng as _;
+use rand::RngExt as _;
 use strandline_core::Seq;
 use strandline_core::base::Monotonic;
 use strandline_core::cluster::{

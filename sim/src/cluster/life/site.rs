@@ -1,6 +1,6 @@
 //! The servers: a log, the time of its creation, and its label.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use strandline_core::Seq;
 use strandline_core::cluster::{ClusterAddress, Label, LogRecord, checksum};

@@ -1,6 +1,6 @@
 //! Accidents and mistakes in any order. None of them uses force, so none may fork the cluster.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::directory::Directory;
 use super::{ALL, NODES, Weather, World};

@@ -1,6 +1,6 @@
 //! The command `cluster takeover`. It takes the same steps as `cluster/src/takeover.rs`, and can crash between any two.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use strandline_core::cluster::{
     Claim, JoinError, LogUnavailable, PreparedTakeover, Report, Takeover, join_bus, join_session,
 };

@@ -1,6 +1,6 @@
 //! The faults of a simulated session, and its operator.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use strandline_core::Seq;
 use strandline_core::cluster::{LogRecord, NumberedCommand, OwnCommands as _};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::rc::Rc;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use strandline::{Access, Disk as _};
 use strandline_core::storage::names::FileName;

@@ -7,7 +7,7 @@ mod writer;
 
 use std::collections::HashSet;
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::base::Verify;
 use strandline_core::storage::side::SideFile;

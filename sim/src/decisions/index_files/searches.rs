@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use strandline_core::base::Monotonic;
 use strandline_core::storage::SelectionEnd::{self, Newest, Oldest};
 use strandline_core::storage::side::IndexNeed;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use strandline::tools::{
     Opened, Unshared, adopt_side_files, load_tier, open_journal, serve_index, store_index, store_last_index,

@@ -2,7 +2,7 @@
 //! records are durable. Each corruption affects only a copy of the disk, so that the run itself continues
 //! unchanged.
 
-use rand::Rng;
+use rand::RngExt;
 use strandline::tools::Opened;
 use strandline::{Access, Disk, OpenError};
 use strandline_core::storage::{Mark, Verdict};

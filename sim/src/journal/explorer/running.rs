@@ -3,7 +3,7 @@
 
 use std::any::Any;
 
-use rand::Rng;
+use rand::RngExt;
 use strandline::Performer;
 use strandline_core::base::{EffectId, IoFailure, Monotonic};
 use strandline_core::storage::{Accepted, AppendError, Mark, OwnedDraft};

@@ -1,6 +1,6 @@
 //! Generates a script from a seed.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Forgery, Operation, Script, Settings, SimRng, Stream, SwarmFaults};
 use crate::disk::Survivors;

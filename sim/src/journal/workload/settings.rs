@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use rand::Rng;
+use rand::RngExt;
 use strandline_core::base::{RecoveryPolicy, SyncPolicy};
 use strandline_core::storage::FramingKind;
 use strandline_core::{Config, Seq, Timestamp};

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline::bus::BusSettings;
 use strandline_core::bus::BusConfig;

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use strandline::bus::{BusSettings, EventBus, Received, Retention, SubscribeRequest, Subscriber};
 use strandline::maintenance::restore_directory;
 use strandline::{Directory, EventDraft, Seq, backup_directory};

@@ -6,7 +6,7 @@ mod warnings;
 
 use std::time::Duration;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline::{EventStore, OwnedDraft, Query, States, StoreError};
 use strandline_http::client::Client;
