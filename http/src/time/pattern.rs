@@ -37,10 +37,7 @@ impl Pattern {
         let invalid = |error: jiff::Error| TimeError::Invalid(error.to_string());
         let parts = BrokenDownTime::parse(&self.0, text).map_err(invalid)?;
         if let Some(time) = parts.timestamp() {
-            let fraction = i128::from(parts.subsec_nanosecond().unwrap_or(0));
-            let is_negative = time.as_second() < 0 || time.is_zero() && text.contains("-0");
-            let fraction = if is_negative { -fraction } else { fraction };
-            return Ok(Reading { nanoseconds: time.as_nanosecond() + fraction, doubt: None });
+            return Ok(Reading { nanoseconds: time.as_nanosecond(), doubt: None });
         }
 
         let date = parts.to_datetime().map_err(invalid)?;
