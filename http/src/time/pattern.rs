@@ -37,7 +37,9 @@ impl Pattern {
         let invalid = |error: jiff::Error| TimeError::Invalid(error.to_string());
         let parts = BrokenDownTime::parse(&self.0, text).map_err(invalid)?;
         if let Some(time) = parts.timestamp() {
-            return Ok(Reading { nanoseconds: time.as_nanosecond(), doubt: None });
+            // jiff drops the sign of a time such as `-0.5`.
+            let sign = if time.as_second() == 0 && text.contains("-0") { -1 } else { 1 };
+            return Ok(Reading { nanoseconds: sign * time.as_nanosecond(), doubt: None });
         }
 
         let date = parts.to_datetime().map_err(invalid)?;

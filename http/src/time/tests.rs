@@ -133,6 +133,7 @@ fn a_pattern_reads_any_order() {
     assert_eq!(by("@%s", "@1709641845"), Ok((MS, None)));
     assert!(by("%b %d %H:%M:%S", "Mar 5 12:30:45").is_err(), "the year is missing");
     assert_eq!(by("%s.%f", "-0.5"), Ok((-500, None)));
+    assert_eq!(by("%s.%f", "-1.5"), Ok((-1_500, None)));
     assert!(by("%m/%d/%Y %T%.f", "03/05/24 12:00:00.100245").is_err());
     assert!(["%Y-%m-%d %H:%m", "%F %H:%m", "%Y-%M-%d %T"].iter().all(|it| it.parse::<Format>().is_err()));
     assert!(by("%m/%d/%Y", "03/05/24").is_err() && by("%m/%d/%Y", "01/01/0001").is_ok());
