@@ -37,9 +37,12 @@ impl Pattern {
         let invalid = |error: jiff::Error| TimeError::Invalid(error.to_string());
         let parts = BrokenDownTime::parse(&self.0, text).map_err(invalid)?;
         if let Some(time) = parts.timestamp() {
-            // jiff drops the sign of a time such as `-0.5`.
-            let sign = if time.as_second() == 0 && text.contains("-0") { -1 } else { 1 };
-            return Ok(Reading { nanoseconds: sign * time.as_nanosecond(), doubt: None });
+            // jiff adds the fraction even to a negative time, such as `-1.5`.
+            let fraction = i128::from(parts.subsec_nanosecond().unwrap_or(0));
+            let whole = time.as_nanosecond() - fraction;
+            let is_negative = whole < 0 || whole == 0 && text.contains("-0");
+            let fraction = if is_negative { -fraction } else { fraction };
+            return Ok(Reading { nanoseconds: whole + fraction, doubt: None });
         }
 
         let date = parts.to_datetime().map_err(invalid)?;
