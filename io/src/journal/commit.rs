@@ -8,7 +8,7 @@
 //!
 //! The leader stops when its own commit has ended, and hands the lead to a thread that waits for the next
 //! commit. So if only one thread appends, it writes and syncs all its commits itself. No thread works for
-//! others longer than one commit.
+//! others longer than one commit. Before a commit starts, it may [wait briefly](super::gather) for the writers of the last one.
 //!
 //! Waiters refer to a commit and not to a sequence number. After a rollback, which discards a commit that ran
 //! out of space, other records get its numbers.
@@ -16,15 +16,17 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
 use std::task::Waker;
+use std::time::Duration;
 
 use strandline_core::base::{CommitId, EffectId, Shortage};
 use strandline_core::{Completion, Effect, Framing, Seq};
 
 use crate::journal::error::AppendError;
+use crate::journal::gather::Writer;
 use crate::journal::shared::{JournalState, Parked, Shared, Wakes};
 use crate::poisoned::Poisoned;
 use crate::sync::atomic::{AtomicUsize, Ordering};
-use crate::sync::{Condvar, Locked, Mutex, MutexGuard, thread};
+use crate::sync::{Condvar, Instant, Locked, Mutex, MutexGuard, thread};
 use crate::threads::fork::Process;
 
 /// The outcome of a commit.
@@ -64,6 +66,8 @@ pub(crate) struct SharedOutcome {
     /// The number of threads that wait in [`park`](Self::park). It changes only under the journal's lock, so
     /// that the leader knows whether a thread can take over.
     waiters: AtomicUsize,
+    /// The number of [eager](super::gather) writers. It changes only under the journal's lock too.
+    eager: AtomicUsize,
     inner: Mutex<OutcomeState>,
     changed: Condvar,
 }
@@ -77,9 +81,21 @@ struct OutcomeState {
     wakers: Vec<Waker>,
 }
 
+impl OutcomeState {
+    /// Whether the waiters have no reason to wake up.
+    const fn is_pending(&self) -> bool {
+        !self.lead_offered && self.outcome.is_none()
+    }
+}
+
 impl SharedOutcome {
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { waiters: AtomicUsize::new(0), inner: Mutex::default(), changed: Condvar::new() })
+        Arc::new(Self {
+            waiters: AtomicUsize::new(0),
+            eager: AtomicUsize::new(0),
+            inner: Mutex::default(),
+            changed: Condvar::new(),
+        })
     }
 
     pub(crate) fn outcome(&self) -> Option<Outcome> {
@@ -107,6 +123,19 @@ impl SharedOutcome {
 
     pub(crate) fn has_waiters(&self) -> bool {
         self.waiters.load(Ordering::Relaxed) > 0
+    }
+
+    pub(crate) fn add_eager(&self) {
+        self.eager.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Sleeps until [`park`](Self::park) would return at once. Returns `true` if the time is over before that.
+    fn times_out(&self, time: Duration) -> bool {
+        let mut inner = self.inner();
+        inner.has_sleepers = true;
+        let waited = self.changed.wait_timeout_while(inner, time, |inner| inner.is_pending());
+        let (inner, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        inner.is_pending()
     }
 
     /// Blocks until the commit has ended or this thread receives the lead.
@@ -257,26 +286,68 @@ impl<F: Framing> Shared<F> {
         if self.is_forked() {
             return Outcome::Poisoned(Poisoned::Forked);
         }
+        if let Some(outcome) = commit.outcome() {
+            return outcome;
+        }
+
+        let writer = Writer::thread(self.id);
+        let is_gathered = state.gathering.is_active();
+        state.gathering.arrive(writer, commit);
+        let outcome = self.wait_or_lead(state, commit);
+        if is_gathered {
+            writer.note_return();
+        }
+        outcome
+    }
+
+    fn wait_or_lead<'a>(
+        &'a self,
+        mut state: MutexGuard<'a, JournalState<F>>,
+        commit: &SharedOutcome,
+    ) -> Outcome {
         loop {
             if let Some(outcome) = commit.outcome() {
                 return outcome;
             }
+            let mut timer = None;
             if !state.leading && state.has_work() {
-                state.leading = true;
-                self.lead(state, LeadUntil::Settled(commit));
-            } else {
-                commit.add_waiter();
-                drop(state);
-                match commit.park() {
-                    Woken::Settled(outcome) => return outcome,
-                    Woken::Lead => {
-                        let state = self.lock();
-                        commit.remove_waiter();
-                        self.lead(state, LeadUntil::Settled(commit));
-                    }
+                let Some(time) = state.time_to_gather() else {
+                    state.leading = true;
+                    self.lead(state, LeadUntil::Settled(commit));
+                    state = self.lock();
+                    continue;
+                };
+                if !state.gathering.has_timer {
+                    state.gathering.has_timer = true;
+                    timer = Some(time);
                 }
             }
+
+            commit.add_waiter();
+            drop(state);
+            if timer.is_some_and(|time| commit.times_out(time)) {
+                state = self.lock();
+                // While another thread leads, it relies on this one to take an offer.
+                if !state.leading {
+                    state.gathering.has_timer = false;
+                    commit.remove_waiter();
+                    continue;
+                }
+                drop(state);
+            }
+            if let Woken::Settled(outcome) = commit.park() {
+                return outcome;
+            }
+
             state = self.lock();
+            commit.remove_waiter();
+            if commit.outcome().is_none() && state.has_work() {
+                // The next round leads, or keeps the timer.
+                state.leading = false;
+            } else {
+                self.lead(state, LeadUntil::Settled(commit));
+                state = self.lock();
+            }
         }
     }
 
@@ -299,6 +370,9 @@ impl<F: Framing> Shared<F> {
         // Declared after the guard. So if this thread panics, it releases the lock before the guard takes it.
         let mut state = state;
         state.leader = Some(thread::current().id());
+        state.gathering.commit_begins();
+        let oldest = state.commits.oldest().cloned();
+        let began = Instant::now();
 
         while let LeaderStep::Perform(id, effect) = self.next(&mut state, until, &mut guard.wakes) {
             if !state.background.is_empty() {
@@ -314,6 +388,9 @@ impl<F: Framing> Shared<F> {
         }
         self.last_ends.note(state.view());
         state.leader = None;
+        if let Some(commit) = oldest.filter(|commit| commit.outcome().is_some()) {
+            state.gathering.commit_ended(began, Instant::now(), commit.eager.load(Ordering::Relaxed));
+        }
         self.hand_over_lead(&mut state);
         drop(state);
         let mut wakes = guard.disarm();
@@ -390,6 +467,7 @@ impl<F: Framing> Shared<F> {
             (Parked::Forever, deadline) => has_work || deadline.is_some(),
             (Parked::Until(at), deadline) => has_work || deadline.is_some_and(|deadline| deadline < at),
             (Parked::Linger, _) => has_work && !state.may_linger(),
+            (Parked::Gather(_), _) => has_work,
             (Parked::No, _) => false,
         };
         // The housekeeping thread must also wake up after the journal is closed or poisoned, because `close`

@@ -198,6 +198,10 @@ impl<F: Framing> Shared<F> {
             progress.commits = commits;
             parked =
                 if is_busy { Parked::Until(self.clock.monotonic().after(BUSY_MS)) } else { Parked::Forever };
+        } else if state.has_work()
+            && let Some(time) = state.time_to_gather()
+        {
+            parked = Parked::Gather(time);
         } else if state.has_work() {
             // Linger once for each pending commit, and then lead. If another thread has led meanwhile, a
             // newer commit is pending now, so linger again.
@@ -320,6 +324,7 @@ impl<F: Framing> Shared<F> {
         let timeout = match parked {
             Parked::No => return state,
             Parked::Linger => LINGER,
+            Parked::Gather(time) => time,
             Parked::Until(deadline) => self.clock.until(deadline),
             // A journal that was only opened expects no more work.
             Parked::Forever if state.counted.counts.commits == 0 && !state.leading => Duration::ZERO,

@@ -17,6 +17,7 @@ mod cache;
 pub(crate) mod changes;
 pub(crate) mod commit;
 pub(crate) mod error;
+mod gather;
 pub(crate) mod housekeeping;
 pub(crate) mod index;
 pub(crate) mod internal;

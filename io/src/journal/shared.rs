@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
+use std::time::Duration;
 
 use strandline_core::base::{CommitId, EffectId, Monotonic};
 use strandline_core::storage::History;
@@ -23,6 +24,7 @@ use crate::journal::cache::IndexMemory;
 use crate::journal::commit::{CommitCounter, Commits, Outcome, SharedOutcome};
 use crate::journal::decide::running::Deciders;
 use crate::journal::error::AppendError;
+use crate::journal::gather::Gathering;
 use crate::journal::housekeeping::{Housekeeping, SparePlan};
 use crate::poisoned::Poisoned;
 use crate::sync::atomic::{AtomicBool, Ordering};
@@ -88,6 +90,7 @@ pub(crate) type OnStop = Box<dyn FnOnce(Poisoned) + Send>;
 pub(crate) struct JournalState<F: Framing> {
     core: Core<F>,
     pub(crate) commits: Commits,
+    pub(crate) gathering: Gathering,
     /// The threads that wait for a flush, a close, or a conflicting event. Those that wait only for the acknowledgement of a commit
     /// are in `commits`.
     pub(crate) watches: Vec<(Watch, Arc<SharedOutcome>)>,
@@ -184,6 +187,8 @@ pub(crate) enum Parked {
     No,
     /// It waits briefly, so that more records join the pending commit.
     Linger,
+    /// It waits this long for the writers of the last commit.
+    Gather(Duration),
     /// It sleeps until the core's next deadline.
     Until(Monotonic),
     /// It sleeps until another thread wakes it, or it has retired.
@@ -224,6 +229,7 @@ impl<F: Framing> Shared<F> {
             core,
             counted,
             commits: Commits::default(),
+            gathering: Gathering::default(),
             watches: Vec::new(),
             leading: false,
             leader: None,
@@ -456,10 +462,15 @@ impl<F: Framing> JournalState<F> {
         self.commits.iter().chain(watched).any(|state| state.is_polled())
     }
 
+    /// Whether a commit is pending that more records can join.
+    pub(crate) fn can_gather(&self) -> bool {
+        let has_room = !self.commits.is_empty() && !self.commits.has_full_one();
+        has_room && !self.closing && self.poisoned().is_none()
+    }
+
     /// Whether it is better to wait for more records before the pending commit starts.
     pub(crate) fn may_linger(&self) -> bool {
-        let gathers = !self.commits.is_empty() && !self.commits.has_full_one();
-        gathers && !self.closing && self.poisoned().is_none() && !self.is_polled()
+        self.can_gather() && !self.is_polled()
     }
 
     /// Returns the oldest commit or watch for which a thread waits. That thread can lead.

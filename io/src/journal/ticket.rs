@@ -10,7 +10,8 @@ use strandline_core::{Framing, Seq};
 
 use crate::journal::commit::{Outcome, SharedOutcome};
 use crate::journal::error::AppendError;
-use crate::journal::shared::Shared;
+use crate::journal::gather::Writer;
+use crate::journal::shared::{Parked, Shared};
 use crate::poisoned::Poisoned;
 use crate::threads::fork::Process;
 
@@ -38,6 +39,8 @@ use crate::threads::fork::Process;
 pub struct Ticket<F: Framing> {
     shared: Arc<Shared<F>>,
     pending: Pending,
+    /// Whether a task has begun to wait.
+    is_awaited: bool,
 }
 
 /// An append whose result depends on a commit.
@@ -66,7 +69,7 @@ impl Pending {
 
 impl<F: Framing> Ticket<F> {
     pub(crate) const fn new(shared: Arc<Shared<F>>, pending: Pending) -> Self {
-        Self { shared, pending }
+        Self { shared, pending, is_awaited: false }
     }
 
     /// Returns the sequence number that the record gets if it is committed. After [`AppendError::NoSpace`] or
@@ -127,17 +130,26 @@ impl<F: Framing> Future for Ticket<F> {
     type Output = Result<Seq, AppendError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        if let Some(outcome) = self.commit().register(self.process(), context.waker()) {
-            return Poll::Ready(self.pending.result(outcome));
+        let ticket = self.get_mut();
+        let writer = Writer::task(ticket.shared.id, context.waker());
+        if let Some(outcome) = ticket.commit().register(ticket.process(), context.waker()) {
+            writer.note_return();
+            return Poll::Ready(ticket.pending.result(outcome));
         }
-        if self.shared.is_forked() {
+        if ticket.shared.is_forked() {
             return Poll::Ready(Err(AppendError::Poisoned(Poisoned::Forked)));
+        }
+
+        let mut state = ticket.shared.lock();
+        if !ticket.is_awaited {
+            ticket.is_awaited = true;
+            state.gathering.arrive(writer, &ticket.pending.commit);
         }
         // A task must not lead, because it may run on a thread that must not block. So the housekeeping
         // thread commits the record.
-        let mut state = self.shared.lock();
-        if !state.leading {
-            self.shared.wake_housekeeping(&mut state);
+        let is_gathering = matches!(state.parked, Parked::Gather(_)) && state.time_to_gather().is_some();
+        if !state.leading && !is_gathering {
+            ticket.shared.wake_housekeeping(&mut state);
         }
         Poll::Pending
     }

@@ -13,6 +13,7 @@ mod conditions;
 mod failures;
 mod feeds;
 mod followers;
+mod gathering;
 mod memory_disk;
 mod retiring;
 mod session;
