@@ -5,18 +5,20 @@
 //! The next poll searches the sealed segments, in a copy of their indexes. It asks for the blocks of those indexes
 //! that are in files.
 
+mod planned;
+
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use core::ops::{ControlFlow, Range};
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 
+use self::planned::Planned;
 use crate::base::IoFailure;
-use crate::storage::framing::{Frame, Front, front};
 use crate::storage::index::missing::Absence;
-use crate::storage::index::{EventCache, Hit, IndexNeed, ReadSpan, Search};
-use crate::storage::{History, Layout, OPEN_END, Position, Query, Trims};
-use crate::{EventFraming, ReadError, ReadRequest, SegmentId, Seq, View};
+use crate::storage::index::{EventCache, IndexNeed, ReadSpan, Search};
+use crate::storage::{History, OPEN_END, Position, Query, Trims};
+use crate::{EventFraming, ReadError, ReadRequest, Seq, View};
 
 /// The number of events in the first plan. Each later plan has four times as many, up to the maximum. The first
 /// plan of the newest events has only one, because most callers need no more.
@@ -112,73 +114,6 @@ enum Progress {
     All,
 }
 
-/// A matching event.
-#[derive(Debug)]
-struct Planned {
-    seq: Seq,
-    segment: SegmentId,
-    layout: Layout,
-    bytes: Range<u64>,
-    /// `None` until the event is read.
-    frame: Option<Bytes>,
-    /// Whether the buffer of the frame may contain events that do not match.
-    is_sparse: bool,
-    /// Whether the cache was asked for the event, and did not have it.
-    is_missed: bool,
-    /// Whether the rest of its atomic batch is a checkpoint that the query hides.
-    precedes_hidden_end: bool,
-}
-
-impl Planned {
-    fn new(hit: Hit<'_>, view: &View<EventFraming>) -> Self {
-        let Hit { seq, segment, bytes, precedes_hidden_end } = hit;
-        let frame = view.frame_in_memory(seq);
-        Self {
-            seq,
-            segment: segment.id(),
-            layout: segment.layout(),
-            bytes,
-            frame,
-            is_sparse: true,
-            is_missed: false,
-            precedes_hidden_end,
-        }
-    }
-
-    /// Takes the frame, if it is read. A sparse one is copied, so that a caller who keeps it does not keep the events
-    /// of other entities in memory.
-    fn hand_out(&mut self) -> Option<Bytes> {
-        let frame = self.frame.take()?;
-        if self.precedes_hidden_end {
-            return Some(EventFraming::ending_batch(&frame));
-        }
-        Some(if self.is_sparse { Bytes::copy_from_slice(&frame) } else { frame })
-    }
-
-    /// Verifies the event and stores its frame. The bytes begin at the offset `base`, before the event.
-    fn take(&mut self, mut own: Bytes, base: u64) -> Result<(), ReadError> {
-        let Self { seq: expected, segment, .. } = *self;
-        let read = own.len();
-        let end = base + own.len() as u64;
-        let position =
-            |offset: u64| usize::try_from(offset.saturating_sub(base)).unwrap_or(usize::MAX).min(read);
-        // Unlike a slice, this allocates nothing if the event was read alone.
-        own.truncate(position(self.bytes.end));
-        own.advance(position(self.bytes.start));
-        match front::<EventFraming>(self.layout, &own) {
-            Front::Whole { len, frame: Frame::Record(event, _) } if event.seq == expected => {
-                own.truncate(len);
-                self.frame = Some(own);
-                Ok(())
-            }
-            Front::Incomplete { .. } if end < self.bytes.end => {
-                Err(ReadError::Shrank { segment, end, expected })
-            }
-            _ => Err(ReadError::Corrupt { segment, offset: self.bytes.start, expected }),
-        }
-    }
-}
-
 impl SelectionCursor {
     /// Selects among the events that are durable now. The view needs no index yet.
     #[must_use]
@@ -200,7 +135,7 @@ impl SelectionCursor {
             plan_events: None,
             wanted: usize::MAX,
             deferred: None,
-            search: Search::default(),
+            search: Search::new(true),
             span: ReadSpan::QUERY,
             ahead: 0,
             failed: None,
@@ -295,9 +230,20 @@ impl SelectionCursor {
 
     fn retain(&mut self, keeps: impl Fn(Seq) -> bool) {
         self.deferred = None;
-        self.search = Search::default();
+        self.search = Search::new(self.search.uses_places());
         self.oldest.retain(|planned| keeps(planned.seq));
         self.newest.retain(|planned| keeps(planned.seq));
+    }
+
+    /// Discards both plans, and lets the indexes find the rest. They know whether an unreadable event matters.
+    fn plan_without_places(&mut self) {
+        for Planned { seq, .. } in self.oldest.drain(..).chain(self.newest.drain(..)) {
+            let Range { start, end } =
+                if self.unplanned.is_empty() { seq..seq } else { self.unplanned.clone() };
+            self.unplanned = start.min(seq)..end.max(seq.next());
+        }
+        self.deferred = None;
+        self.search = Search::new(false);
     }
 
     /// Returns the plan of this end, and that of the other one.
@@ -351,17 +297,27 @@ impl SelectionCursor {
 
     /// Returns the next event at one end, or what is needed to get it.
     pub fn poll(&mut self, end: SelectionEnd) -> SelectionStep {
-        if self.needs_plan(end) {
-            return SelectionStep::Plan;
-        }
-        if let Some(need) = self.search.need() {
-            return SelectionStep::Index(need);
+        loop {
+            if self.needs_plan(end) {
+                return SelectionStep::Plan;
+            }
+            if let Some(need) = self.search.need() {
+                return SelectionStep::Index(need);
+            }
+
+            let (own, other) = match end {
+                SelectionEnd::Oldest => (&mut self.oldest, &mut self.newest),
+                SelectionEnd::Newest => (&mut self.newest, &mut self.oldest),
+            };
+            if own.is_empty() {
+                own.extend(other.drain(..).rev());
+            }
+            if own.pop_front_if(|next| next.is_mistaken(&self.query)).is_none() {
+                break;
+            }
         }
 
-        let (own, other) = self.plans(end);
-        if own.is_empty() {
-            own.extend(other.drain(..).rev());
-        }
+        let (own, _) = self.plans(end);
         if let Some(frame) = own.front_mut().and_then(Planned::hand_out)
             && let Some(Planned { seq, .. }) = own.pop_front()
         {
@@ -456,7 +412,7 @@ impl SelectionCursor {
 
         let mut events = own.iter_mut().take(count);
         let Some(first) = events.next() else { return };
-        let expected = first.seq;
+        let Planned { seq: expected, is_listed, .. } = *first;
         let result = match answer {
             Ok(bytes) => {
                 for later in events {
@@ -472,6 +428,7 @@ impl SelectionCursor {
             Ok(()) => self.span.grow(),
             // The unreadable bytes may belong to another event.
             Err(_) if count > 1 => self.ahead = 0,
+            Err(_) if is_listed => self.plan_without_places(),
             Err(error) => self.failed = Some((expected, error)),
         }
     }

@@ -18,6 +18,7 @@ pub fn store_summary<F: Framing>(journal: &dyn RunningJournal<F>, parts: usize) 
     let Some(builder) = ask(journal, |core| core.summary_builder(parts)) else { return false };
     let Some(builder) = builder.with_indexes(|segment| whole_index(journal, segment)) else { return false };
     let id = builder.id();
+    ask(journal, |core| core.outgrow_summary(id));
     // Without room, the summary stays due.
     let Some(len) = write(journal, &builder) else { return false };
     let head = journal.performer().read_summary_head(id);

@@ -1,7 +1,7 @@
 //! Finds a *wrong* index file: it is valid and has the right last event, but was made from other events. It remains
-//! when another copy of a segment replaces the indexed one. A scan that skips the indexed events would trust it.
+//! when another copy of a segment replaces the indexed one.
 //!
-//! Every scan sums the digest that an index stores. Even a check removes a wrong file, because the next quick opening
+//! Every scan sums the digest that an index stores. Even a check removes a wrong file, because a quick opening of 0.7.0
 //! would trust it.
 
 use super::{Fingerprint, IndexBuilder, IndexedPrefix, SegmentView};

@@ -403,7 +403,7 @@ impl View<EventFraming> {
     /// # Panics
     /// Panics if the filter is not empty and the view has no index of events.
     /// [`Config::index_events`](crate::Config::index_events) enables the index. With
-    /// [`Verify::Quick`](crate::base::Verify::Quick), the view has only the index of the newest events.
+    /// [`Verify::Quick`](crate::base::Verify::Quick), the default, the view has only the index of the newest events.
     #[must_use]
     pub fn count_matches(&self, filter: &Filter, from: Seq, to: Seq) -> u64 {
         let from = from.max(self.first());

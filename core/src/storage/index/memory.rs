@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::file::{IndexFile, IndexFileId};
 use super::sections::{Section, Tier};
-use super::{EventIndex, SegmentView, View};
+use super::{EventIndex, STRIDE, SegmentView, View};
 use crate::base::Verify;
 use crate::{Framing, ReadRequest, Seq};
 
@@ -84,6 +84,11 @@ impl SegmentView {
         self.file_in_use().is_none_or(|file| file.has_in_memory(Tier::Filters))
     }
 
+    /// Whether this segment can find the events of a text without a read.
+    pub(super) fn has_lists_in_memory(&self) -> bool {
+        self.file_in_use().is_none_or(|file| TIERS.into_iter().all(|tier| file.has_in_memory(tier)))
+    }
+
     fn set_file(&mut self, file: IndexFile) {
         if file.is_pinned() {
             // The file has the offset of every event.
@@ -118,12 +123,14 @@ impl<F: Framing> View<F> {
         let mut next = None;
         let summarised = self.summaries.end();
         let all = Seq::ZERO..self.written_end;
-        // Every search needs the filters of segments without a summary. For each match, the offsets save two reads.
+        // Every search needs the indexes of segments without a summary. For each match, the offsets save two reads.
         let by_use = [
             (Tier::Filters, summarised..all.end),
-            (Tier::Offsets, all.clone()),
+            (Tier::Offsets, summarised..all.end),
+            (Tier::Lists, summarised..all.end),
+            (Tier::Offsets, all.start..summarised),
             (Tier::Filters, all.start..summarised),
-            (Tier::Lists, all),
+            (Tier::Lists, all.start..summarised),
         ];
         for (tier, events) in by_use {
             let segments = self.segments.iter_mut().rev().filter(|segment| events.contains(&segment.first));
@@ -165,6 +172,37 @@ impl<F: Framing> View<F> {
         {
             Arc::make_mut(file).set_tier(load.tier, Section::Memory(bytes));
         }
+    }
+
+    /// Returns the load that a reader needs to begin near `seq`, instead of at the start of its segment.
+    #[must_use]
+    pub fn plan_seek(&self, seq: Seq) -> Option<TierLoad> {
+        let segment = self.segment_of(seq).filter(|segment| !segment.side.has_seek_points)?;
+        let file = segment.file_in_use()?;
+        let (known, _) = segment.seek(seq)?;
+        let is_far = known < seq && known == segment.first && !self.tail.has(seq);
+        let tier = Tier::Offsets;
+        is_far.then(|| TierLoad { file: file.id(), tier, range: file.range(tier), bytes: None })
+    }
+
+    /// Takes the result of [`plan_seek`](Self::plan_seek), and keeps only the few offsets that a scan would have noted.
+    pub(crate) fn add_seek_points(&mut self, load: TierLoad) {
+        let Some(segment) = self.segment_mut(load.file.segment) else { return };
+        let file = segment.file.as_deref().filter(|file| file.id() == load.file);
+        let Some((file, bytes)) = file.zip(load.bytes) else { return };
+        let mut file = file.clone();
+        file.set_tier(load.tier, Section::Memory(bytes));
+
+        let events = &file.body.events;
+        let strides = file.body.segment.bytes / STRIDE + 1;
+        let step = usize::try_from(events.len() / strides).unwrap_or(usize::MAX).max(1);
+        let numbers =
+            (segment.first.get()..events.fingerprint(segment.first).end.get()).step_by(step).map(Seq::new);
+        let points = &mut segment.index.points;
+        points.extend(numbers.filter_map(|seq| Some((seq, events.offset(seq)?))));
+        points.sort_unstable();
+        points.dedup_by_key(|(seq, _)| *seq);
+        segment.side.has_seek_points = true;
     }
 
     /// Lets a file that was just written replace the index of a sealed segment in memory.

@@ -50,6 +50,8 @@ pub(crate) struct Hit<'a> {
     pub(crate) bytes: Range<u64>,
     /// Whether the rest of its atomic batch is a checkpoint that the query hides.
     pub(crate) precedes_hidden_end: bool,
+    /// Whether only a summary has named the event. It may then not match.
+    pub(crate) is_listed: bool,
 }
 
 /// The index of some adjacent events of a segment.
@@ -82,6 +84,17 @@ pub(crate) struct Search {
 }
 
 impl Search {
+    /// Returns a search whose hits can be [listed](Hit::is_listed) ones, if `uses_places` is set.
+    pub(crate) fn new(uses_places: bool) -> Self {
+        let mut search = Self::default();
+        search.probes.uses_places = uses_places;
+        search
+    }
+
+    pub(crate) const fn uses_places(&self) -> bool {
+        self.probes.uses_places
+    }
+
     /// Passes the matches at one end of `left` to `take`, and removes the searched numbers from `left`. Stops if
     /// `take` breaks, if the search has a [need](Self::need), or if it has taken long.
     pub(crate) fn run<'a>(
@@ -97,7 +110,16 @@ impl Search {
         while left.start < left.end {
             let searched = match self.probes.narrow(view, wanted, left.clone(), end) {
                 Narrowed::Waits => return,
-                Narrowed::RuledOut(events) => events,
+                Narrowed::RuledOut(events) => {
+                    let mut listed = self.probes.listed(view, wanted, events.clone());
+                    while let Some(hit) = end.next_of(&mut listed) {
+                        end.pass(left, hit.seq..hit.seq.next());
+                        if take(hit).is_break() {
+                            return;
+                        }
+                    }
+                    events
+                }
                 Narrowed::Possible(events) => {
                     let mut pieces = view.pieces(events.start, events.end);
                     while let Some(piece) = end.next_of(&mut pieces) {
@@ -192,7 +214,7 @@ impl Search {
             let Some(bytes) = bytes else { break SearchObstacle::Bad };
             let seq = piece.index.seq(at);
             end.pass(left, seq..seq.next());
-            take(Hit { seq, segment: piece.segment, bytes, precedes_hidden_end })?;
+            take(Hit { seq, segment: piece.segment, bytes, precedes_hidden_end, is_listed: false })?;
         };
 
         assert!(file.is_some(), "an index in memory is complete and valid");

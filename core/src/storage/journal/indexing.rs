@@ -43,6 +43,11 @@ impl<F: Framing> Journal<F> {
         self.view.summary_builder(parts, self.config.salt_seed)
     }
 
+    /// Stops using the earlier file with the name of a summary. Call this before you write the summary.
+    pub fn outgrow_summary(&mut self, id: SummaryId) {
+        self.view.outgrow_summary(id);
+    }
+
     /// Works like [`View::add_summary`].
     pub fn add_summary(&mut self, id: SummaryId, head: &[u8], file_len: u64) -> bool {
         self.view.add_summary(id, head, file_len)
@@ -56,6 +61,11 @@ impl<F: Framing> Journal<F> {
     /// Works like [`View::plan_index_memory`].
     pub fn plan_index_memory(&mut self, bytes_max: usize) -> Option<TierLoad> {
         self.view.plan_index_memory(bytes_max)
+    }
+
+    /// Takes the result of [`View::plan_seek`].
+    pub fn add_seek_points(&mut self, load: TierLoad) {
+        self.view.add_seek_points(load);
     }
 
     /// Works like [`View::add_tier`].

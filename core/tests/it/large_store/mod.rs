@@ -1,6 +1,7 @@
 //! A journal of many segments, with index files and summaries.
 
 mod pinned;
+mod places;
 mod summaries;
 mod wide;
 
@@ -12,7 +13,7 @@ use strandline_core::storage::side::{
     IndexFile, IndexHome, IndexNeed, SideFile, StoredIndex, SummaryId, SummaryRead,
 };
 use strandline_core::storage::{OwnedDraft, Query, SelectionCursor, SelectionStep};
-use strandline_core::{Config, ReadRequest, SegmentId, Seq};
+use strandline_core::{Config, ReadError, ReadRequest, SegmentId, Seq};
 
 use crate::disk::at;
 use crate::store::{Store, numbers, uncached};
@@ -57,6 +58,14 @@ impl Large {
         large
     }
 
+    /// Appends an event in a new segment.
+    fn append(&mut self, event: OwnedDraft) {
+        self.store.journal.append(at(1_000_000), event.as_draft()).unwrap();
+        self.store.run();
+        self.events.push(event);
+        self.store_indexes();
+    }
+
     fn store_indexes(&mut self) {
         let indexes = Vec::from_iter(self.store.view().segments().rev().skip(1).filter_map(StoredIndex::of));
         for index in indexes {
@@ -77,6 +86,7 @@ impl Large {
         let mut written = Vec::new();
         while let Some(builder) = self.store.journal.summary_builder(parts) {
             let builder = builder.with_indexes(|segment| self.index_of(segment.id())).unwrap();
+            self.store.journal.outgrow_summary(builder.id());
             let read = |read: SummaryRead| self.read(read.kind, read.request);
             let (len, blocks) = builder.encode(&read);
             let file = Vec::from_iter(blocks).concat();
@@ -130,6 +140,10 @@ impl Large {
 
     /// Returns the retained matches, ascending.
     fn select(&mut self, query: &Query, end: SelectionEnd) -> Vec<u64> {
+        self.try_select(query, end).unwrap()
+    }
+
+    fn try_select(&mut self, query: &Query, end: SelectionEnd) -> Result<Vec<u64>, ReadError> {
         self.needs.clear();
         let mut cursor = SelectionCursor::new(query, self.store.view());
         cursor.skip_trimmed();
@@ -138,10 +152,10 @@ impl Large {
             match cursor.poll(end) {
                 SelectionStep::Event(frame) if end == Newest => frames.insert(0, frame),
                 SelectionStep::Event(frame) => frames.push(frame),
-                SelectionStep::Plan => cursor.plan(end, self.store.journal.view_to_search()).unwrap(),
+                SelectionStep::Plan => cursor.plan(end, self.store.journal.view_to_search())?,
                 SelectionStep::Read(read) => cursor.handle_read(end, Ok(self.store.read(read))),
                 SelectionStep::Index(need) => cursor.handle_index(&self.serve(need)),
-                SelectionStep::End => return numbers(&frames),
+                SelectionStep::End => return Ok(numbers(&frames)),
             }
         }
         panic!("the selection does not end");

@@ -23,23 +23,36 @@ fn each_full_group_of_sealed_segments_or_summaries_gets_one() {
     assert_eq!(large.summarise(2), [(1, 1), (1, 3), (1, 5), (1, 7), (1, 9), (2, 1), (2, 5), (3, 1)]);
     large.store.write("a");
     assert_eq!(large.summarise(2), [(1, 11), (2, 9)]);
-    assert_eq!(Large::new(Files, 15, 1).summarise(16), []);
 }
 
 #[test]
-fn a_search_visits_only_the_segments_that_have_its_texts() {
+fn the_newest_summary_grows_in_four_steps() {
+    let mut large = Large::new(Files, 0, 1);
+    let mut written = Vec::new();
+    for sealed in 1..=24 {
+        large.append(event(sealed + 1));
+        written.extend(large.summarise(16).into_iter().map(|(_, first)| (sealed, first)));
+        large.check(&Query::tagged("account:3").or(request(sealed)));
+        assert!(large.visited().iter().all(|first| *first > sealed - sealed % 4), "{sealed} segments");
+    }
+    assert_eq!(written, [(4, 1), (8, 1), (12, 1), (16, 1), (20, 17), (24, 17)]);
+    assert_eq!(Large::new(Files, 15, 1).summarise(16), [(1, 1)]);
+}
+
+#[test]
+fn a_search_for_rare_texts_visits_only_the_segments_without_a_summary() {
     let mut large = Large::new(Files, 31, 1);
     large.summarise(3);
     let account = Query::tagged("account:3");
     for (query, summary_reads, visited) in [
         (request(0), 2, vec![31]),
-        (request(14), 4, vec![14, 31]),
+        (request(14), 4, vec![31]),
         (request(0).tag("account:3"), 2, vec![31]),
-        (account.clone().tag("request:10"), 7, vec![10, 31]),
-        (request(2).or(request(3).tag("account:3")).or(request(29)), 13, vec![2, 3, 29, 31]),
-        (account, 9, vec![3, 10, 17, 24, 31]),
-        (request(9).or(Filter::all().source("/0").source("/x")), 18, vec![1, 2, 3, 4, 9, 31]),
-        (Filter::all().event_type("t3").into(), 2, vec![30, 31]),
+        (account.clone().tag("request:10"), 7, vec![31]),
+        (request(2).or(request(3).tag("account:3")).or(request(29)), 13, vec![31]),
+        (account, 9, vec![31]),
+        (request(9).or(Filter::all().source("/0").source("/x")), 18, vec![31]),
+        (Filter::all().event_type("t3").into(), 2, vec![31]),
         (Filter::all().source("t3").source("request:1").into(), 4, vec![31]),
         (request(0).or(Filter::all().domain(9)), 0, (1..=31).collect()),
     ] {
@@ -52,7 +65,7 @@ fn a_search_visits_only_the_segments_that_have_its_texts() {
 
 #[test]
 fn a_lookup_ends_when_all_parts_are_possible() {
-    let mut large = Large::new(Files, 16, 7);
+    let mut large = Large::new(Files, 16, 14);
     large.summarise(16);
     large.check(&Query::tagged("account:1").or(request(2)));
     assert_eq!(large.summary_reads(), 1);
@@ -158,7 +171,7 @@ fn all_summaries_of_a_view_have_one_key_and_a_possible_shape() {
     let mut source = pairs(4);
     let mut large = Large::new(Files, 4, 1);
     let first = source.file(1, Summary(1));
-    assert!(!large.offer(id(1, 1), &with_number(first, 0, u64::from_le_bytes(*b"SLSU\x02\0\0\0"))));
+    assert!(!large.offer(id(1, 1), &with_number(first, 0, u64::from_le_bytes(*b"SLSU\x03\0\0\0"))));
     assert!(!large.offer(id(3, 1), &with_number(&with_number(first, 1, 3), 2, u64::MAX)));
     assert!(large.offer(id(1, 1), &with_number(first, 3, 99)));
     assert!(!large.offer(id(1, 3), source.file(3, Summary(1))));
@@ -186,8 +199,9 @@ fn a_rebuild_that_finds_other_events_ends_the_summaries_of_its_segment() {
     large.events = other.events;
     for first in [2, 3] {
         large.file(first, Index).clear();
-        large.check(&request(first));
     }
+    // No summary knows the domains, so this needs each index.
+    large.check(&Filter::all().domain(9).into());
     large.check(&request(9));
     assert_eq!(large.summarise(2), [(1, 1), (2, 1)]);
 }
@@ -221,13 +235,13 @@ fn the_cache_takes_the_offsets_before_the_filters_that_a_summary_replaces() {
         load.handle_read(&large.read(Index, load.request())).unwrap();
         large.store.journal.add_tier(load);
     }
-    assert_eq!(order, [3, 3, 2, 1, 2, 1, 3, 2, 1]);
+    assert_eq!(order, [3, 3, 3, 2, 1, 2, 1, 2, 1]);
 
     let needed = large.store.view().index_file_bytes();
-    for (bytes_max, visited) in [(needed, vec![]), (needed - 1, vec![1])] {
+    for (bytes_max, summary_reads) in [(needed, 0), (needed - 1, 1)] {
         assert!(large.store.journal.plan_index_memory(bytes_max).is_none());
         large.check(&request(1));
-        assert_eq!((large.summary_reads(), large.visited()), (0, visited));
+        assert_eq!((large.summary_reads(), large.visited()), (summary_reads, vec![]));
     }
 }
 
@@ -236,11 +250,11 @@ fn a_summary_whose_last_block_overflows_is_not_used() {
     let key = u64::from_le_bytes(pairs(2).file(1, Summary(1))[24..32].try_into().unwrap());
     let hasher = siphasher::sip::SipHasher13::new_with_keys(key, 0);
     let names = (0..u64::MAX).map(|number| number.to_string());
-    let mut in_last_home = names.filter(|name| hasher.hash(name.as_bytes()) > u64::MAX / 4 * 3);
-    // Two blocks have room for 144 entries.
-    let tags = [(); 3].map(|()| Vec::from_iter(in_last_home.by_ref().take(75)));
+    let mut in_last_home = names.filter(|name| hasher.hash(name.as_bytes()) > u64::MAX / 64 * 63);
+    // The last home and the 24 spare blocks have room for 775 entries.
+    let tags = [(); 30].map(|()| Vec::from_iter(in_last_home.by_ref().take(50)));
     let event = |seq: u64| OwnedDraft::new("t", "/", "").tagged(&tags[usize::try_from(seq).unwrap() - 1]);
-    let mut large = Large::with(Files, 2, 1, event);
+    let mut large = Large::with(Files, 2, 10, event);
 
     let builder = large.store.journal.summary_builder(2).unwrap();
     let builder = builder.with_indexes(|segment| large.index_of(segment.id())).unwrap();

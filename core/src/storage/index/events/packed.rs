@@ -8,6 +8,7 @@ use crate::storage::index::Fingerprint;
 use crate::storage::index::column::Column;
 use crate::storage::index::numbers::{Numbers, Packed, blocks};
 use crate::storage::index::packed_column::PackedColumn;
+use crate::storage::index::positions::List;
 use crate::storage::index::sections::{Parts, Tier, UndecodedFields};
 use crate::storage::index::summary::Field;
 use crate::{EventFraming, Framing as _, Seq, Timestamp};
@@ -52,14 +53,18 @@ impl EventIndex {
         self.tags.packed(self.offsets.len()).len_in(tier)
     }
 
-    /// Calls `visit` once with each text of a field. The index must be completely in memory.
-    pub(in crate::storage::index) fn for_each_text(&self, field: Field, mut visit: impl FnMut(&[u8])) {
+    /// Calls `visit` once with each text of a field, and its events. The index must be completely in memory.
+    pub(in crate::storage::index) fn for_each_text(
+        &self,
+        field: Field,
+        mut visit: impl FnMut(&[u8], List<'_>),
+    ) {
         let column = match field {
             Field::Tag => &self.tags,
             Field::Source => &self.sources,
             Field::Type => &self.event_types,
         };
-        column.for_each_text(|(text, _)| visit(text));
+        column.for_each_text(|(text, events)| visit(text, events));
     }
 
     /// Whether events can have these offsets in a segment of this length.

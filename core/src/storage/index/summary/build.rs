@@ -1,5 +1,6 @@
 //! Chooses the next summary, and merges the hashes of its parts. The memory for that does not grow with the level.
 
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cell::Cell;
@@ -7,18 +8,18 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::format::{Field, PartSet, SummaryEntry, SummaryHead};
+use super::format::{Location, PartSet, SummaryEntry, SummaryHead};
+use super::postings::{PLACES_MAX, Posting, SegmentPostings};
 use super::{LEVELS, Summary, SummaryId, SummaryRead, digest_of_all};
-use crate::Framing;
 use crate::storage::index::blocks::BLOCK_LEN;
 use crate::storage::index::memory::REBUILDS_MAX;
-use crate::storage::index::numbers::{BLOCK, Packed};
-use crate::storage::index::{EventIndex, Fingerprint, SegmentView, SideFile, StoredIndex, View, large};
+use crate::storage::index::{EventIndex, SegmentView, SideFile, StoredIndex, View};
+use crate::{Framing, SegmentId};
 
 /// The blocks of a lower summary that are read at once.
 const READ_BLOCKS: usize = 128;
-/// Follows the last hash of a part, and exceeds every hash.
-const ENDED: u64 = u64::MAX;
+/// The newest summary of segments is written this many times while it grows to all its parts.
+const GROWTH_STEPS: usize = 4;
 
 /// Makes the file of one summary. It needs no access to the journal.
 #[derive(Debug)]
@@ -35,7 +36,7 @@ pub struct SummaryBuilder {
 /// The ascending hashes of a part.
 #[derive(Debug)]
 enum PartHashes {
-    OfSegment(Packed),
+    OfSegment(SegmentPostings),
     InFile(Arc<Summary>),
 }
 
@@ -52,7 +53,7 @@ impl<F: Framing> View<F> {
             while let Some(events) = self.sealed_events(start..start + count) {
                 if self.segments.get(start)?.gets_no_summary(level) {
                     start += count;
-                } else if self.summaries.is_free(level, &events)
+                } else if self.summaries.has_room(level, &events)
                     && let Some(builder) = self.builder_for(start..start + count, level, parts, seed)
                 {
                     return Some(builder);
@@ -61,7 +62,26 @@ impl<F: Framing> View<F> {
                 }
             }
         }
-        None
+        self.growing_builder(parts, seed)
+    }
+
+    /// Returns the builder of a summary for the newest segments, which are too few for all parts. Without it, a search
+    /// would spend most of its time on them.
+    fn growing_builder(&self, parts: usize, seed: u64) -> Option<SummaryBuilder> {
+        let start = match self.summaries.of_level(1).last() {
+            Some(newest) if newest.head.parts < parts => self.position_of(newest.id().segment)?,
+            Some(newest) => self.position_of(SegmentId(newest.events.end))?,
+            // The next trim would remove it.
+            None if self.first > self.origin() => return None,
+            None => 0,
+        };
+        let sealed = self.segments.len().checked_sub(start + 1)?;
+        let count = sealed - sealed % (parts / GROWTH_STEPS).max(2);
+        let events = self.sealed_events(start..start + count)?;
+        let is_due = (2..parts).contains(&count)
+            && self.summaries.has_room(1, &events)
+            && !self.segments.get(start)?.gets_no_summary(1);
+        is_due.then(|| self.builder_for(start..start + count, 1, count, seed))?
     }
 
     /// Returns `None` unless each part of the segments at these positions has an index or a summary.
@@ -118,30 +138,19 @@ impl SummaryBuilder {
     /// that fails, or if the index has other events than the summary will name.
     pub fn with_indexes(mut self, mut read: impl FnMut(&SegmentView) -> Option<StoredIndex>) -> Option<Self> {
         while let Some(segment) = self.unread.pop() {
-            let expected = segment.fingerprint()?;
-            let hashes = match segment.events() {
-                Some(events) => self.hashes_of(events, expected),
-                None => self.hashes_of(&read(&segment)?.body.events, expected),
+            let postings = match segment.events() {
+                Some(events) => self.postings_of(&segment, events),
+                None => self.postings_of(&segment, &read(&segment)?.body.events),
             };
-            self.parts.push(PartHashes::OfSegment(hashes?));
+            self.parts.push(PartHashes::OfSegment(postings?));
         }
         Some(self)
     }
 
-    fn hashes_of(&self, events: &EventIndex, expected: Fingerprint) -> Option<Packed> {
-        if events.fingerprint(expected.first) != expected {
-            return None;
-        }
-        let mut hashes = Vec::new();
-        for field in Field::ALL {
-            events.for_each_text(field, |text| {
-                large::reserve(&mut hashes, 1);
-                hashes.push(field.hash(self.key, text));
-            });
-        }
-        hashes.sort_unstable();
-        hashes.dedup();
-        Some(Packed::new(hashes.into_iter()))
+    fn postings_of(&self, segment: &SegmentView, events: &EventIndex) -> Option<SegmentPostings> {
+        let is_own = Some(events.fingerprint(segment.first)) == segment.fingerprint();
+        is_own
+            .then(|| SegmentPostings::new(events, segment.first, segment.bytes, self.key, self.id.segment.0))
     }
 
     /// Returns the length of the file, and its blocks. They end early if an entry would be missing, so that no view
@@ -173,29 +182,47 @@ impl SummaryBuilder {
         &'a self,
         read: &'a dyn Fn(SummaryRead) -> Bytes,
     ) -> impl Iterator<Item = SummaryEntry> + 'a {
-        let hashes_of = move |part: &'a PartHashes| {
+        let postings_of = move |part: &'a PartHashes| {
             let chunks = (0..).map_while(move |chunk| match part {
-                PartHashes::OfSegment(hashes) => {
-                    let start = chunk * BLOCK;
-                    (start < hashes.len()).then(|| hashes.part(start..start + BLOCK).collect())
-                }
+                PartHashes::OfSegment(postings) => postings.chunk(chunk),
                 PartHashes::InFile(summary) => self.read_chunk(summary, chunk, read),
             });
             chunks.flatten()
         };
-        let mut later: Vec<_> = self.parts.iter().map(hashes_of).collect();
-        let mut lowest: Vec<_> = later.iter_mut().map(|hashes| hashes.next().unwrap_or(ENDED)).collect();
+        let mut later: Vec<_> = self.parts.iter().map(postings_of).collect();
+        let mut lowest: Vec<_> =
+            later.iter_mut().map(|postings| postings.next().unwrap_or(Posting::ENDED)).collect();
+        // The entries of one hash.
+        let mut due = VecDeque::new();
 
         core::iter::from_fn(move || {
-            let hash = lowest.iter().copied().min().filter(|hash| *hash != ENDED)?;
+            if let Some(entry) = due.pop_front() {
+                return Some(entry);
+            }
+            let hash = lowest.iter().min()?.hash()?;
             let mut parts = 0;
-            for (part, (lowest, later)) in lowest.iter_mut().zip(&mut later).enumerate() {
-                if *lowest == hash {
-                    parts |= 1 << part;
-                    *lowest = later.next().unwrap_or(ENDED);
+            let mut is_listed = true;
+            for (at, ((lowest, later), part)) in
+                lowest.iter_mut().zip(&mut later).zip(&self.parts).enumerate()
+            {
+                while lowest.hash() == Some(hash) {
+                    parts |= 1 << at;
+                    let place = match part {
+                        PartHashes::OfSegment(postings) if is_listed && due.len() < PLACES_MAX => {
+                            postings.place(*lowest)
+                        }
+                        _ => None,
+                    };
+                    is_listed = place.is_some();
+                    due.extend(place.map(|place| SummaryEntry { hash, location: Location::Event(place) }));
+                    *lowest = later.next().unwrap_or(Posting::ENDED);
                 }
             }
-            Some(SummaryEntry { hash, parts })
+            if is_listed {
+                return due.pop_front();
+            }
+            due.clear();
+            Some(SummaryEntry { hash, location: Location::Parts(parts) })
         })
     }
 
@@ -205,7 +232,7 @@ impl SummaryBuilder {
         summary: &Summary,
         chunk: usize,
         read: &dyn Fn(SummaryRead) -> Bytes,
-    ) -> Option<Vec<u64>> {
+    ) -> Option<Vec<Posting>> {
         let start = 1 + chunk * READ_BLOCKS;
         let numbers = start..summary.head.block_count().min(start + READ_BLOCKS);
         if numbers.is_empty() {
@@ -219,7 +246,7 @@ impl SummaryBuilder {
                 self.bad_part.set(Some(summary.id()));
                 return None;
             };
-            hashes.extend(block.entries().map(|entry| entry.hash));
+            hashes.extend(block.entries().map(|entry| Posting::unlisted(entry.hash)));
         }
         Some(hashes)
     }

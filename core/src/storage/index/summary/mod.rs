@@ -4,14 +4,18 @@
 //! part is a segment. On each higher level, it is the segments of one summary of the level below. So an absent text
 //! costs one read for each of the highest summaries, and a present one a further read for each level.
 //!
-//! A summary only rules parts out, and their indexes decide the rest. A search treats a missing or invalid summary like
+//! On level 1, a rare text has the places of its events instead. A selection reads these events without asking any index,
+//! and compares each with its query, because another text can have the same hash.
+//!
+//! Otherwise, a summary only rules parts out, and their indexes decide the rest. A search treats a missing or invalid summary like
 //! one that rules out nothing. A stale one is never in a [`View`], because it names the digest of its events.
 //!
-//! A frequent tag has one entry like a rare one, and a trim only removes files. One index for all segments would need
+//! A frequent tag has only one entry, and a trim only removes files. One index for all segments would need
 //! fewer reads, but it would have to be compacted. Larger segments would make recovery and quick backups slower.
 
 mod build;
 mod format;
+mod postings;
 mod probe;
 
 use alloc::sync::Arc;
@@ -116,6 +120,16 @@ impl Summaries {
         self.find(level, events.start).is_err_and(|gap| events.end <= gap.end)
     }
 
+    /// Works like [`is_free`](Self::is_free), but a summary of only the first of these events may be replaced.
+    fn has_room(&self, level: u8, events: &Range<Seq>) -> bool {
+        match self.find(level, events.start) {
+            Ok(short) if short.events.start == events.start && short.events.end < events.end => {
+                self.is_free(level, &(short.events.end..events.end))
+            }
+            _ => self.is_free(level, events),
+        }
+    }
+
     /// The key of the hashes. All summaries have the same one, so that they can be merged.
     fn key(&self) -> Option<u64> {
         self.levels.iter().flatten().next().map(|summary| summary.head.key)
@@ -199,6 +213,12 @@ impl<F: Framing> View<F> {
         let first = self.segments.get(positions.start)?;
         let successor = self.segments.get(positions.end)?;
         Some(first.first..successor.first)
+    }
+
+    /// Forgets the summary whose file a longer one is about to replace, if there is one.
+    pub(crate) fn outgrow_summary(&mut self, id: SummaryId) {
+        self.summaries.retain(|summary| summary.id() != id);
+        self.sealed = None;
     }
 
     /// Forgets a summary whose file is missing or invalid, so that it is due again. Returns whether the view had it.
