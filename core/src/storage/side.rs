@@ -1,7 +1,7 @@
 //! The side files of segments, from which a large journal opens without reading its events.
 
 pub use super::index::identities::{
-    Identify, Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable,
+    Identify, Identity, IdentityBuilder, IdentityFilter, IdentityGroup, IdentityHead, IdentityTable,
 };
 pub use super::index::{
     EventCache, Fingerprint, IndexComparison, IndexFile, IndexFileId, IndexHome, IndexNeed, IndexedPrefix,

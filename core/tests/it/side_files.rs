@@ -8,7 +8,8 @@ use proptest::test_runner::RngSeed;
 use strandline_core::base::{IoCause, IoFailure, IoOperation, Monotonic, Verify};
 use strandline_core::bus::{BusConfig, DiskUsage, Restore, TrimLimits};
 use strandline_core::storage::side::{
-    Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable, SideFile, StoredIndex,
+    Identity, IdentityBuilder, IdentityFilter, IdentityGroup, IdentityHead, IdentityTable, SideFile,
+    StoredIndex,
 };
 use strandline_core::storage::{EventDraft, Filter, LOST_TYPE, ScanOptions, ScanStep, SegmentView};
 use strandline_core::{Config, Effect, EventFraming, Framing, Journal, Report, Scan, SegmentId, Seq, View};
@@ -325,6 +326,36 @@ fn the_candidates_of_each_filter_are_the_identities_that_it_may_have() {
         let candidates: Vec<_> = IdentityFilter::candidates(filters.into_iter(), &wanted).collect();
         assert!(candidates == expected, "{count} identities");
     }
+}
+
+#[test]
+fn a_group_names_each_member_that_has_an_identity_and_refuses_a_corrupt_file() {
+    let counts = [50, 20_000, 5_000];
+    let tables = counts.map(|count| {
+        let (disk, journal) = written(1 << 24, &ascending(count));
+        identities(&disk, journal.view().segments().next_back().unwrap())
+    });
+    let mut files = tables.each_ref().map(|table| Vec::from_iter(table.encode().unwrap().1.flatten()));
+    let filters = tables.each_ref().map(IdentityTable::filter);
+    let group_of = |files: &[Vec<u8>; 3]| {
+        IdentityGroup::new(&filters, |member, offset, len| {
+            Some(files[member][usize::try_from(offset).unwrap()..][..len].to_vec())
+        })
+    };
+
+    let group = group_of(&files).unwrap();
+    for identity in (0..20_000).map(identity) {
+        for (member, table) in tables.iter().enumerate() {
+            let is_named = group.members_with(&identity) & 1 << member != 0;
+            assert!(is_named || table.find(&identity, Seq::ZERO).is_none());
+        }
+    }
+    let passed = (20_000..120_000).filter(|number| group.members_with(&identity(*number)) != 0).count();
+    assert!((1..2_000).contains(&passed), "{passed} of 100,000 new events pass the filter");
+
+    let middle = files[2].len() / 2;
+    files[2][middle] ^= 1;
+    assert_eq!(group_of(&files).err(), Some(2));
 }
 
 /// A filter that is written and read in the same wrong way would miss the events in the files of earlier

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use strandline::bus::EventBus;
 use strandline::tools::{Identities, NewIdentities, SharedJournal};
-use strandline_core::storage::side::Identity;
+use strandline_core::storage::side::{Identity, IdentityGroup};
 use strandline_core::{ReadError, Seq};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -136,8 +136,23 @@ impl OlderIds {
         let renewed = Arc::new(self.current().renewed(&*self.0.journal));
         self.prepare(&renewed).await?;
         let complete = renewed.complete();
-        *self.0.identities.lock().unwrap_or_else(PoisonError::into_inner) = renewed;
+        self.replace(renewed);
+        self.make_groups().await;
         Ok(complete)
+    }
+
+    fn replace(&self, identities: Arc<Identities>) {
+        *self.0.identities.lock().unwrap_or_else(PoisonError::into_inner) = identities;
+    }
+
+    /// Makes one group at a time, so that the memory of the filters that it replaces is free for the next.
+    async fn make_groups(&self) {
+        loop {
+            let older = self.clone();
+            let next = move || older.current().with_next_group(&*older.0.journal, IdentityGroup::MEMBERS_MAX);
+            let Some(grouped) = blocking(next).await else { return };
+            self.replace(Arc::new(grouped));
+        }
     }
 
     /// Reads one segment at a time, so that the end of the server need not wait for all.

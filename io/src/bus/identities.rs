@@ -1,6 +1,8 @@
 //! Finds the events of a large bus by their identities, without keeping these in memory. The simulator runs
 //! these steps too.
 
+mod groups;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
@@ -12,6 +14,7 @@ use strandline_core::storage::side::{
 };
 use strandline_core::{Cursor, CursorStep, ReadError, ReadUpTo, Seq};
 
+use self::groups::Group;
 use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::directory::open::parallel::for_each_segment;
 use crate::disk::transfer::read_up_to;
@@ -31,6 +34,8 @@ pub struct Identities {
     above: u64,
     /// Oldest first.
     segments: Vec<Arc<SegmentIdentities>>,
+    /// The filters of runs of sealed segments, oldest first.
+    groups: Vec<Group>,
     renewals: u32,
 }
 
@@ -42,6 +47,8 @@ struct SegmentIdentities {
     table: Mutex<Option<IdentityTable>>,
     /// The error of the last event that could not be read.
     skipped: OnceLock<ReadError>,
+    /// Whether its file was unreadable when a group was made. It then keeps its own filter.
+    stays_alone: OnceLock<()>,
 }
 
 /// The identities of some consecutive events.
@@ -54,7 +61,13 @@ pub struct NewIdentities {
 
 impl SegmentIdentities {
     fn new(events: Fingerprint) -> Arc<Self> {
-        Arc::new(Self { events, filter: OnceLock::new(), table: Mutex::new(None), skipped: OnceLock::new() })
+        Arc::new(Self {
+            events,
+            filter: OnceLock::new(),
+            table: Mutex::new(None),
+            skipped: OnceLock::new(),
+            stays_alone: OnceLock::new(),
+        })
     }
 
     fn may_have(&self, identity: &Identity) -> bool {
@@ -105,7 +118,7 @@ impl Identities {
                 .map(SegmentIdentities::new)
                 .collect()
         });
-        Self { identify, above, segments, renewals: 0 }
+        Self { identify, above, segments, groups: Vec::new(), renewals: 0 }
     }
 
     /// The exclusive end of the events that are covered.
@@ -167,7 +180,10 @@ impl Identities {
             };
             Some(all.map(whole).chain(last).collect())
         });
-        Self { segments: segments.unwrap_or_else(|| self.segments.clone()), renewals, ..*self }
+        let segments: Vec<_> = segments.unwrap_or_else(|| self.segments.clone());
+        let first = segments.first().map_or(Seq::ZERO, |oldest| oldest.events.segment().0);
+        let groups = self.groups.iter().filter(|group| group.events().end > first).cloned().collect();
+        Self { segments, groups, renewals, ..*self }
     }
 
     /// Reads the filters of all segments on several threads, so that no lookup waits for them. Builds the files
@@ -232,7 +248,8 @@ impl Identities {
     /// Returns `false` if no covered event has this identity. Never blocks.
     #[must_use]
     pub fn may_have(&self, identity: &Identity) -> bool {
-        self.segments.iter().any(|segment| segment.may_have(identity))
+        self.groups.iter().any(|group| group.may_have(identity))
+            || self.alone().any(|segment| segment.may_have(identity))
     }
 
     /// Returns the first retained event with each identity. Builds a file again if it is missing or corrupt.
@@ -246,9 +263,10 @@ impl Identities {
     ) -> Result<Vec<Option<Seq>>, ReadError> {
         let from = ask(journal, |core| core.view().first());
         let mut found = vec![None; wanted.len()];
-        let retained = self.segments.iter().filter(|segment| segment.events.end() > from);
-        let filters = retained.clone().map(|segment| segment.filter.get());
-        for (segment, mut positions) in retained.zip(IdentityFilter::candidates(filters, wanted)) {
+        for (segment, mut positions) in self.candidates(wanted) {
+            if segment.events.end() <= from {
+                continue;
+            }
             positions.retain(|position| found[*position].is_none());
             if positions.is_empty() {
                 continue;
@@ -379,7 +397,7 @@ impl Identities {
         let is_wanted = ask(journal, |core| core.may_write_identities(segment.events, self.above));
         let Some(in_memory) = table else { return false };
         // The filter in memory must describe the file.
-        if !is_wanted || segment.filter.get() != Some(in_memory.filter()) {
+        if !is_wanted || !segment.filter.get().is_some_and(|own| own.has_same_file(in_memory.filter())) {
             return false;
         }
 

@@ -47,6 +47,9 @@ impl Machine {
         let identities = self.identities.get_or_insert_with(|| Identities::new(&journal, identify, above));
         *identities = identities.renewed(&journal);
         while identities.prepare(&journal).map_err(stopped)? {}
+        while let Some(grouped) = identities.with_next_group(&journal, 2) {
+            *identities = grouped;
+        }
         self.run()
     }
 

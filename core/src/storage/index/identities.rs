@@ -2,12 +2,15 @@
 //!
 //! Only a filter stays in memory. It rules out almost all events that the segment lacks. The others cost the read of one bucket.
 
+mod group;
+
 use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use bytes::{Buf as _, BufMut as _};
 
+pub use self::group::IdentityGroup;
 use super::events::digest_of;
 use super::{Fingerprint, SegmentView};
 use crate::base::IoFailure;
@@ -239,8 +242,20 @@ impl IdentityFilter {
         bytes
     }
 
+    /// Returns a filter that passes all identities, and needs little memory. An [`IdentityGroup`] does its work.
+    #[must_use]
+    pub fn without_lines(&self) -> Self {
+        Self { head: self.head, bucket_ends: self.bucket_ends.clone(), lines: Vec::new() }
+    }
+
+    /// Whether both filters describe the same file.
+    #[must_use]
+    pub fn has_same_file(&self, other: &Self) -> bool {
+        self.head == other.head && self.bucket_ends == other.bucket_ends
+    }
+
     fn line_of(&self, identity: &Identity) -> &Line {
-        // Each identity has a line. Without one, it would have to pass.
+        // Without lines, each identity has to pass.
         const FULL: &Line = &Line([u64::MAX; LINE_LEN / 8]);
         self.lines.get(part(identity, self.lines.len())).unwrap_or(FULL)
     }
