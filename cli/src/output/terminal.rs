@@ -93,13 +93,18 @@ impl Output {
 
 impl<W: Write> Write for Output<W> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        match std::str::from_utf8(data) {
-            // `serde_json` writes whole characters only.
-            Ok(text) if self.is_escaped => {
-                self.out.write_all(escape_for_terminal(text).as_bytes()).map(|()| data.len())
-            }
-            _ => self.out.write(data),
+        self.write_all(data).map(|()| data.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, data: &[u8]) -> io::Result<()> {
+        // `serde_json` writes whole characters only.
+        if self.is_escaped
+            && let Ok(text) = std::str::from_utf8(data)
+        {
+            return self.out.write_all(escape_for_terminal(text).as_bytes());
         }
+        self.out.write_all(data)
     }
 
     fn flush(&mut self) -> io::Result<()> {
