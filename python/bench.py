@@ -23,7 +23,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 from uuid import UUID, uuid4
 
 import psycopg
@@ -461,16 +461,12 @@ def rate_since(start: float, done: int) -> float:
     return done / (time.monotonic() - start)
 
 
-def open_in_strandline(folder: str, verify: Literal["quick"] | None = None) -> float:
+def open_in_strandline(folder: str) -> float:
     start = time.monotonic()
-    with strandline.open(f"{folder}/data", verify=verify) as journal:
+    with strandline.open(f"{folder}/data") as journal:
         journal.append(payment("account:7"))
         assert len(list(journal.select(tags="account:7"))) > 10
     return rate_since(start, 1)
-
-
-def open_quickly_in_strandline(folder: str) -> float:
-    return open_in_strandline(folder, "quick")
 
 
 def open_in_sqlite(folder: str) -> float:
@@ -570,7 +566,6 @@ class Program(NamedTuple):
 
 ON_LARGE_STORE = [
     Program("open 1 GB, append and load", open_in_strandline, open_in_sqlite),
-    Program('open 1 GB with `verify="quick"`, append and load', open_quickly_in_strandline, open_in_sqlite),
     Program("load ten events among three million", load_in_strandline, load_in_sqlite),
 ]
 ON_LONG_ENTITY = [

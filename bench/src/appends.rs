@@ -1,5 +1,7 @@
 //! The workloads of a plain journal.
 
+pub mod child;
+
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
@@ -73,9 +75,13 @@ fn load(store: &dyn Store) -> Result<()> {
     store.finish()
 }
 
-pub fn load_and_exit(name: &str, path: &Path) -> Result<()> {
+fn store_named(name: &str) -> Result<Open> {
     let (_, open) = STORES.iter().find(|(known, _)| *known == name).context("no such store")?;
-    let store = open(path, Mode::Durable)?;
+    Ok(*open)
+}
+
+pub fn load_and_exit(name: &str, path: &Path) -> Result<()> {
+    let store = store_named(name)?(path, Mode::Durable)?;
     (0..BULK_BATCHES).try_for_each(|number| append_batch(&*store, number))?;
     std::process::exit(0)
 }

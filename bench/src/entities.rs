@@ -39,6 +39,8 @@ const WARM_UP_ROUNDS: usize = 8;
 type Fact = (u32, u32);
 /// Measures one round on the store, which has these events.
 type Work = fn(&Filled, &[Fact]) -> Result<Sample>;
+/// A store that several rows use. The first of them fills it.
+type Shared = Rc<(Setup, OnceCell<Filled>)>;
 
 pub fn rows() -> Vec<Row> {
     let works: [(&str, &str, bool, Work); 7] = [
@@ -54,31 +56,41 @@ pub fn rows() -> Vec<Row> {
     let mut rows = Vec::new();
     for (size, events) in [("100k", 100_000), ("10M", 10_000_000)] {
         let facts = Rc::new(std::cell::LazyCell::new(move || facts(events)));
+        let with = |row: Row, contender: &'static str, store: &Shared, work: Work| {
+            let (store, facts) = (Rc::clone(store), Rc::clone(&facts));
+            let warms_up = row.unit == "loads/s" && size == "10M";
+            let uncounted = Cell::new(if warms_up { WARM_UP_ROUNDS } else { 0 });
+            row.with(contender, move |_| {
+                let filled = Filled::once(&store, &facts)?;
+                fill_cache(filled.directory.path())?;
+                for _ in 0..uncounted.take() {
+                    work(filled, &facts)?;
+                }
+                work(filled, &facts)
+            })
+        };
         for by_tag in [false, true] {
             let mut contenders = STORES.to_vec();
             if by_tag {
                 contenders.extend(OTHER_SETTINGS);
             }
-            let stores: Vec<_> = contenders
+            let stores: Vec<Shared> = contenders
                 .iter()
                 .map(|&(_, kind)| Rc::new((Setup { kind, by_tag }, OnceCell::new())))
                 .collect();
+            if by_tag {
+                let of =
+                    |kind: Kind| stores.iter().find(|store| store.0.kind == kind).expect("it is a contender");
+                let row = Row::new(format!("{size} events by tag, default settings: load"), "loads/s");
+                let row = with(row, "Strandline", of(Kind::Quick), load);
+                rows.push(with(row, "SQLite", of(Kind::Sqlite), load));
+            }
             for (name, unit, _, work) in works.into_iter().filter(|(_, _, by_source, _)| by_tag || *by_source)
             {
                 let by = if by_tag { "tag" } else { "source" };
                 let mut row = Row::new(format!("{size} events by {by}: {name}"), unit);
-                for ((contender, _), store) in contenders.iter().zip(&stores) {
-                    let (store, facts) = (Rc::clone(store), Rc::clone(&facts));
-                    let warms_up = unit == "loads/s" && size == "10M";
-                    let uncounted = Cell::new(if warms_up { WARM_UP_ROUNDS } else { 0 });
-                    row = row.with(contender, move |_| {
-                        let filled = Filled::once(&store, &facts)?;
-                        fill_cache(filled.directory.path())?;
-                        for _ in 0..uncounted.take() {
-                            work(filled, &facts)?;
-                        }
-                        work(filled, &facts)
-                    });
+                for (&(contender, _), store) in contenders.iter().zip(&stores) {
+                    row = with(row, contender, store, work);
                 }
                 rows.push(row);
             }

@@ -1,5 +1,6 @@
 //! The costs that must not grow with use, at one and at ten times a size. This reads `/proc`.
 
+use std::cell::{Cell, OnceCell};
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -9,13 +10,26 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use strandline::{EventDraft, EventJournal};
+use tempfile::TempDir;
 
 use crate::network::{event, strandline};
+use crate::rounds::{Row, Sample};
+use crate::served::started;
 
 /// The events of 1 GB.
 const EVENTS: u32 = 5_000_000;
+/// The events that `pub` sends in a round. They fill two segments.
+const ROUND_EVENTS: u32 = 500_000;
 
 type Figures = Vec<(&'static str, String)>;
+
+pub fn rows() -> Vec<Row> {
+    let large = OnceCell::new();
+    let row = Row::new("`pub` to a large bus", "events/s")
+        .with("Strandline", move |path| started(&large, LargeBus::new)?.round(path))
+        .with("an empty bus", |path| Server::start(&path.join("bus"), &[])?.round(path, 0));
+    vec![row]
+}
 
 pub fn print() -> Result<()> {
     let measure = |times: u32| -> Result<Figures> {
@@ -49,16 +63,9 @@ struct Server {
 }
 
 impl Server {
-    fn start(bus: &Path, verify: &str) -> Result<Self> {
+    fn start(bus: &Path, flags: &[&str]) -> Result<Self> {
         let (mut command, before) = (Command::new(strandline()?), Instant::now());
-        command.arg("serve").arg(bus).args([
-            "--listen",
-            "127.0.0.1:0",
-            "--max-size",
-            "none",
-            "--verify",
-            verify,
-        ]);
+        command.arg("serve").arg(bus).args(["--listen", "127.0.0.1:0", "--max-size", "none"]).args(flags);
         let process = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         let (mut server, mut line) =
             (Self { process, url: String::new(), start: Duration::ZERO }, String::new());
@@ -81,6 +88,12 @@ impl Server {
         Ok(before.elapsed())
     }
 
+    /// Publishes the events of one round from a file in `scratch`. Their ids are new if `name` is.
+    fn round(&self, scratch: &Path, name: u32) -> Result<Sample> {
+        let time = self.publish(&scratch.join("input"), name, ROUND_EVENTS)?;
+        Ok(Sample::new(f64::from(ROUND_EVENTS), time, Vec::new()))
+    }
+
     fn with_memory(&self, figure: &str) -> Result<String> {
         Ok(format!("{figure}, {} MiB", status(self.process.id(), "VmHWM:")? / 1024))
     }
@@ -90,6 +103,30 @@ impl Drop for Server {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
+    }
+}
+
+/// A server on a bus of 10 GB.
+struct LargeBus {
+    server: Server,
+    rounds: Cell<u32>,
+    _root: TempDir,
+}
+
+impl LargeBus {
+    fn new() -> Result<Self> {
+        let root = tempfile::tempdir_in(".")?;
+        let bus = root.path().join("bus");
+        record(&bus, EVENTS * 10)?;
+        let server = Server::start(&bus, &[])?;
+        // This round is not counted, because the server may still be preparing the ids of the stored events.
+        server.round(root.path(), 0)?;
+        Ok(Self { server, rounds: Cell::new(0), _root: root })
+    }
+
+    fn round(&self, scratch: &Path) -> Result<Sample> {
+        self.rounds.update(|rounds| rounds + 1);
+        self.server.round(scratch, self.rounds.get())
     }
 }
 
@@ -117,16 +154,20 @@ fn history(root: &Path, times: u32) -> Result<Figures> {
     ensure!(Command::new(strandline()?).arg("verify").arg(&bus).output()?.status.success(), "not sound");
     let mut figures = vec![("`verify` of 1 GB with 5 million events", seconds(before.elapsed()))];
 
-    let server = Server::start(&bus, "all")?;
+    let server = Server::start(&bus, &[])?;
     figures.push(("the first start of `serve`", server.with_memory(&seconds(server.start))?));
     let first = server.publish(&file, 0, 1)?;
     figures.push(("its first publish", server.with_memory(&seconds(first))?));
     drop(server);
-    let server = Server::start(&bus, "all")?;
+    for (name, flag) in [
+        ("a later start with `--verify all`", "--verify=all"),
+        ("a later start with `--verify tail`", "--verify=tail"),
+    ] {
+        let server = Server::start(&bus, &[flag])?;
+        figures.push((name, server.with_memory(&seconds(server.start))?));
+    }
+    let server = Server::start(&bus, &[])?;
     figures.push(("a later start", server.with_memory(&seconds(server.start))?));
-    drop(server);
-    let server = Server::start(&bus, "tail")?;
-    figures.push(("a later start with `--verify tail`", server.with_memory(&seconds(server.start))?));
     let first = server.publish(&file, 1, 1)?;
     figures.push(("its first publish", server.with_memory(&seconds(first))?));
 
@@ -135,7 +176,7 @@ fn history(root: &Path, times: u32) -> Result<Figures> {
         server.with_memory(&format!("{:.0}k events/s", f64::from(100 * times) / time.as_secs_f64()))
     };
     figures.push(("`pub` of 100,000 events to that server", rate(&server)?));
-    figures.push(("the same to an empty one", rate(&Server::start(&root.join("empty"), "all")?)?));
+    figures.push(("the same to an empty one", rate(&Server::start(&root.join("empty"), &[])?)?));
     Ok(figures)
 }
 

@@ -4,8 +4,8 @@
 //! whose names contain the word, or one of several with `|` between them, in the current directory.
 //! It needs a C compiler, `openssl`, `redis-server`,
 //! Debian's `postgresql` and `nats-server`.
-//! `--growth`, `--starts MILLIONS`, `--writes MILLIONS`, `--sharing`, `--small-tasks`, `--erasure`, `--index-memory` and
-//! `--opening-memory` measure instead how costs grow with use.
+//! `--growth`, `--starts MILLIONS`, `--writes MILLIONS`, `--sharing`, `--small-tasks [GB]`, `--erasure`,
+//! `--index-memory` and `--opening-memory` measure instead how costs grow with use.
 
 mod accounts;
 mod appends;
@@ -23,6 +23,7 @@ mod stores;
 
 use anyhow::{Result, bail, ensure};
 
+use appends::child;
 use entities::{opening, small_tasks};
 use served::ages;
 
@@ -30,12 +31,14 @@ fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let (chart, word) = match &arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         &[appends::CRASH_FLAG, store, path] => return appends::load_and_exit(store, path.as_ref()),
+        &[child::FLAG, store, count, path] => return child::print(store, count.parse()?, path.as_ref()),
         &[floor::FLAG, path, address] => return floor::serve(path, address),
         &["--growth"] => return growth::print(),
         &["--starts", millions] => return ages::print_starts(millions.parse()?),
         &["--writes", millions] => return ages::print_writes(millions.parse()?),
         &["--sharing"] => return ages::print_sharing(),
-        &["--small-tasks"] => return small_tasks::print(),
+        &["--small-tasks"] => return small_tasks::print(&[1, 10]),
+        &["--small-tasks", gigabytes] => return small_tasks::print(&[gigabytes.parse()?]),
         &["--erasure"] => return entities::erasure::print(),
         &["--index-memory"] => return small_tasks::print_memory(),
         &[small_tasks::DECIDER_FLAG, path, cache] => return small_tasks::decide(path, cache),
@@ -47,11 +50,12 @@ fn main() -> Result<()> {
         [] => (None, ""),
         _ => bail!(
             "the arguments are [--chart FILE] [WORD], --growth, --starts MILLIONS, --writes MILLIONS, --sharing, \
-             --small-tasks, --erasure, --index-memory or --opening-memory"
+             --small-tasks [GB], --erasure, --index-memory or --opening-memory"
         ),
     };
     let mut rows = [
         appends::rows(),
+        child::rows(),
         accounts::rows(),
         busy::rows(),
         feeds::rows(),
@@ -60,6 +64,7 @@ fn main() -> Result<()> {
         network::rows(),
         served::rows(),
         ages::rows(),
+        growth::rows(),
     ]
     .into_iter()
     .flatten()
@@ -73,9 +78,9 @@ fn main() -> Result<()> {
         let samples = row.run(|samples| report::Summary::new(&row, samples).is_consistent())?;
         let result = report::Summary::new(&row, &samples);
         println!("{result}");
-        // The entities and decisions have too many rows for the chart.
-        let is_left_out =
-            row.name.contains("events by") || row.name.contains("backlog") || row.unit == "decisions/s";
+        // The entities and decisions have too many rows for the chart, and the others have no other store.
+        let words = ["events by", "backlog", "baseline", "large bus"];
+        let is_left_out = words.iter().any(|word| row.name.contains(word)) || row.unit == "decisions/s";
         results.extend((!is_left_out).then_some(result));
     }
     chart.map_or(Ok(()), |file| Ok(std::fs::write(file, report::chart(&results))?))

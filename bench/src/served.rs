@@ -61,7 +61,7 @@ pub fn rows() -> Vec<Row> {
 }
 
 /// Returns the value of a cell. The servers of a row start in its first round, and end with it.
-fn started<T>(cell: &OnceCell<T>, start: impl FnOnce() -> Result<T>) -> Result<&T> {
+pub fn started<T>(cell: &OnceCell<T>, start: impl FnOnce() -> Result<T>) -> Result<&T> {
     match cell.get() {
         Some(value) => Ok(value),
         None => start().map(|value| cell.get_or_init(|| value)),

@@ -23,9 +23,10 @@ const ROUNDS: usize = 5;
 /// The entities of the store with request tags.
 const ENTITIES: u32 = 1_000_000;
 
-pub fn print() -> Result<()> {
+/// Measures a store of each size, in GB.
+pub fn print(sizes: &[usize]) -> Result<()> {
     println!("| Size | Task | Time | Read |\n|---|---|--:|--:|");
-    for gigabytes in [1, 10] {
+    for &gigabytes in sizes {
         let facts = facts(gigabytes * EVENTS);
         for (name, kind) in [("Strandline", Kind::Quick), ("SQLite", Kind::Sqlite), ("Tephra", Kind::Tephra)]
         {
@@ -34,7 +35,7 @@ pub fn print() -> Result<()> {
             setup.open(root.path())?.fill_all(&facts)?;
             let cost = median(|| measure(|| small_task(setup, root.path(), any(&facts))))?;
             println!("| {gigabytes} GB | {name}: open, append, load and close | {cost} |");
-            if let Kind::Quick = kind {
+            if kind == Kind::Quick {
                 print_commands(gigabytes, setup, root.path())?;
             }
         }
@@ -51,26 +52,34 @@ fn small_task(setup: Setup, path: &Path, fact: Fact) -> Result<()> {
 
 fn print_commands(gigabytes: usize, setup: Setup, path: &Path) -> Result<()> {
     let program = strandline()?;
-    let quick = |command: &str, flags: &[&str]| {
-        let output =
-            Command::new(program).arg(command).arg(path).args(flags).arg("--verify=quick").output()?;
+    let run = |command: &str, flags: &[&str]| {
+        let output = Command::new(program).arg(command).arg(path).args(flags).output()?;
         ensure!(output.status.success() && !output.stdout.is_empty(), "{output:?}");
         Ok(())
     };
-    let cost = median(|| measure(|| quick("cat", &["--tag", "account:7"])))?;
+    let cost = median(|| measure(|| run("stat", &[])))?;
+    println!("| {gigabytes} GB | `stat` | {cost} |");
+    let cost = median(|| measure(|| run("cat", &["--tag", "account:7"])))?;
     println!("| {gigabytes} GB | `cat --tag` | {cost} |");
 
+    let input = tempfile::NamedTempFile::new_in(".")?;
+    fs::write(input.path(), "{\"n\":0}\n")?;
+    let cost = median(|| measure(|| run("record", &[&input.path().to_string_lossy()])))?;
+    println!("| {gigabytes} GB | `record` of one line | {cost} |");
+
     let copy = tempfile::tempdir_in(".")?;
-    let backup = || quick("backup", &["--to", &copy.path().to_string_lossy()]);
+    let backup = || run("backup", &["--verify=quick", "--to", &copy.path().to_string_lossy()]);
     backup()?;
     let cost = median(|| measure(backup))?;
-    println!("| {gigabytes} GB | `backup` without a change | {cost} |");
+    println!("| {gigabytes} GB | `backup --verify quick` without a change | {cost} |");
     let cost = median(|| {
         small_task(setup, path, (7, 0))?;
         measure(backup)
     })?;
     let newest = newest_segment_bytes(path)? / 1_000_000;
-    println!("| {gigabytes} GB | `backup` of one new event in a segment of {newest} MB | {cost} |");
+    println!(
+        "| {gigabytes} GB | `backup --verify quick` of one new event in a segment of {newest} MB | {cost} |"
+    );
     Ok(())
 }
 
@@ -139,8 +148,10 @@ fn posting(account: &str, request: &str) -> OwnedDraft {
 
 /// Loads and decides, and prints a row. `cache` is a number of MiB, `default`, or `tail` for an index in memory.
 pub fn decide(path: &str, cache: &str) -> Result<()> {
-    let verify = if cache == "tail" { Verify::Tail } else { Verify::Quick };
-    let config = Config { verify, index_events: true, ..Config::default() };
+    let config = match cache {
+        "tail" => Config { verify: Verify::Tail, index_events: true, ..Config::default() },
+        _ => Config::default(),
+    };
     let store = EventStore::open_with(&Directory::open(path)?, config)?;
     if let Ok(mebibytes) = cache.parse::<usize>() {
         store.journal().context("no journal")?.set_index_cache_bytes(mebibytes << 20);

@@ -26,7 +26,7 @@ pub trait Store: Sync {
     fn decide(&self, fact: Fact) -> Result<usize>;
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// Strandline as `EventStore::open` opens it.
     Quick,

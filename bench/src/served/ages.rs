@@ -9,9 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use strandline::{
-    Config, Directory, EventJournal, EventStore, OwnedDraft, Query, States, SyncPolicy, Verify,
-};
+use strandline::{Config, Directory, EventJournal, EventStore, OwnedDraft, Query, States, SyncPolicy};
 use strandline_testkit::Servers as Nats;
 use tempfile::TempDir;
 
@@ -35,13 +33,7 @@ fn debit(account: u64) -> OwnedDraft {
 
 /// Writes events as remote calls leave them: each has the tag of its account, and a unique one of its call.
 fn fill(path: &Path, calls: u64, segment_bytes: u64) -> Result<()> {
-    let config = Config {
-        segment_bytes,
-        verify: Verify::Quick,
-        sync: SyncPolicy::Never,
-        preallocate_bytes: 0,
-        ..Config::default()
-    };
+    let config = Config { segment_bytes, sync: SyncPolicy::Never, preallocate_bytes: 0, ..Config::default() };
     let (journal, _) = EventJournal::open_with(&Directory::open(path)?, "event-journal", config)?;
     let call = |_| {
         let account = fastrand::u64(..calls / CALLS_OF_AN_ACCOUNT);
@@ -93,7 +85,7 @@ impl Aged {
         let (store, server) = match place {
             Place::Directory => (EventStore::open(directory.path())?, None),
             Place::Server => {
-                let server = Server::start(directory.path(), "quick", None)?;
+                let server = Server::start(directory.path(), &[], None)?;
                 (server.connect()?, Some(server))
             }
         };
@@ -125,19 +117,19 @@ pub fn print_starts(millions: u64) -> Result<()> {
     let calls = millions * 1_000_000;
     fill(&path, calls, Config::default().segment_bytes)?;
     // The first start writes the files of ids.
-    Server::start(&path, "quick", None)?.stop()?;
+    Server::start(&path, &[], None)?.stop()?;
 
     println!("| Start | Time | Read | Memory | After loads | Peak |\n|---|--:|--:|--:|--:|--:|");
-    print_start(&path, calls, "all", None)?;
-    print_start(&path, calls, "quick", None)?;
+    print_start(&path, calls, &["--verify", "all"], None)?;
+    print_start(&path, calls, &[], None)?;
     let nats = start_nats()?;
-    Server::start(&path, "quick", Some(&nats))?.stop()?;
-    print_start(&path, calls, "quick", Some(&nats))
+    Server::start(&path, &[], Some(&nats))?.stop()?;
+    print_start(&path, calls, &[], Some(&nats))
 }
 
-fn print_start(path: &Path, calls: u64, verify: &str, nats: Option<&Nats>) -> Result<()> {
+fn print_start(path: &Path, calls: u64, flags: &[&str], nats: Option<&Nats>) -> Result<()> {
     let before = Instant::now();
-    let server = Server::start(path, verify, nats)?;
+    let server = Server::start(path, flags, nats)?;
     let seconds = before.elapsed().as_secs_f64();
     let store = server.connect()?;
     store.append(&[debit(0)])?;
@@ -155,16 +147,16 @@ fn print_start(path: &Path, calls: u64, verify: &str, nats: Option<&Nats>) -> Re
     let later = megabytes("VmRSS:")?;
     let peak = megabytes("VmHWM:")?;
     let name = if nats.is_some() { "node" } else { "server" };
-    println!(
-        "| {name}, `--verify {verify}` | {seconds:.2} s | {read} MB | {memory} MB | {later} MB | {peak} MB |"
-    );
+    let settings =
+        if flags.is_empty() { "default settings".into() } else { format!("`{}`", flags.join(" ")) };
+    println!("| {name}, {settings} | {seconds:.2} s | {read} MB | {memory} MB | {later} MB | {peak} MB |");
     server.stop()
 }
 
 /// Prints the peak memory of a server that stores the events of this many millions of calls.
 pub fn print_writes(millions: u64) -> Result<()> {
     let root = tempfile::tempdir_in(".")?;
-    let server = Server::start(&root.path().join("a"), "quick", None)?;
+    let server = Server::start(&root.path().join("a"), &[], None)?;
     let store = server.connect()?;
     let calls = millions * 1_000_000;
     let call = |_| {
@@ -188,7 +180,7 @@ pub fn print_writes(millions: u64) -> Result<()> {
 pub fn print_sharing() -> Result<()> {
     let root = tempfile::tempdir_in(".")?;
     let nats = start_nats()?;
-    let start = |name: &str| Server::start(&root.path().join(name), "quick", Some(&nats));
+    let start = |name: &str| Server::start(&root.path().join(name), &[], Some(&nats));
     let first = start("a")?;
     start("b")?.stop()?;
     let writer = first.connect()?;

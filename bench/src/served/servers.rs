@@ -40,7 +40,7 @@ impl Servers {
         let mut running = Vec::new();
         let mut addresses = Vec::new();
         for name in names {
-            let server = Server::start(&directory.path().join(name), "all", nats.as_ref())?;
+            let server = Server::start(&directory.path().join(name), &[], nats.as_ref())?;
             let address = if setup == Setup::Distant { relay_to(server.address)? } else { server.address };
             addresses.push(format!("http://{address}"));
             running.push(server);
@@ -62,7 +62,7 @@ impl Servers {
         authority.issue("server", "IP:127.0.0.1");
         std::fs::write(folder.join("access"), format!("bench write {TOKEN}\n"))?;
 
-        let mut command = Server::command(&folder.join("a"), "all")?;
+        let mut command = Server::command(&folder.join("a"), &[])?;
         command.arg("--https-cert").arg(folder.join("server.pem"));
         command.arg("--https-key").arg(folder.join("server.key"));
         command.arg("--access-file").arg(folder.join("access"));
@@ -94,8 +94,8 @@ pub(super) struct Server {
 
 impl Server {
     /// Returns when the server accepts requests. A node has the name of its directory.
-    pub(super) fn start(directory: &Path, verify: &str, nats: Option<&Nats>) -> Result<Self> {
-        let mut command = Self::command(directory, verify)?;
+    pub(super) fn start(directory: &Path, flags: &[&str], nats: Option<&Nats>) -> Result<Self> {
+        let mut command = Self::command(directory, flags)?;
         if let Some(nats) = nats {
             command.arg("--node").args(directory.file_name());
             command.args(["--servers", &nats.addresses(), "--monitors", &nats.monitors().join(",")]);
@@ -103,10 +103,10 @@ impl Server {
         Self::run(command)
     }
 
-    fn command(directory: &Path, verify: &str) -> Result<Command> {
+    fn command(directory: &Path, flags: &[&str]) -> Result<Command> {
         let mut command = Command::new(strandline()?);
         command.arg("serve").arg(directory);
-        command.args(["--listen", "127.0.0.1:0", "--max-size", "none", "--verify", verify]);
+        command.args(["--listen", "127.0.0.1:0", "--max-size", "none"]).args(flags);
         Ok(command)
     }
 

@@ -11,7 +11,8 @@ use strandline::core::bus::{BusConfig, Delivery, Restore, SubscribeRequest};
 use strandline::core::storage::Filter;
 use strandline::maintenance::{Inspection, View};
 use strandline::{
-    Config, Directory, EventDraft, EventFraming, Journal, JournalName, ScanOptions, Seq, Timestamp, inspect,
+    Config, Directory, EventDraft, EventFraming, Journal, JournalName, ScanOptions, Seq, Timestamp, Verify,
+    inspect,
 };
 
 use crate::workloads::{NAME, Sizes, done, megabytes, per_second};
@@ -67,7 +68,7 @@ fn opens(path: &Path, mut ready: impl FnMut(&Path) -> PathBuf) -> Figures {
         let (bytes, elapsed) = done(raw::read_files(&path));
         (raw, read) = (raw + elapsed, read + bytes);
         let start = Instant::now();
-        let journal = done(open(&path, event_config()));
+        let journal = done(open(&path, Config { verify: Verify::All, ..event_config() }));
         ours += start.elapsed();
         assert_eq!(journal.next_seq(), Seq::new(EVENTS as u64 + 1), "the journal contains every event");
         done(journal.close());

@@ -58,7 +58,7 @@ const WORKLOADS: &[Workload] = &[
         run: workloads::read_back,
     },
     Workload {
-        name: "B1 open 50 MiB of events after a clean close, indexed; raw: read()",
+        name: "B1 open 50 MiB of events after a clean close, all verified and indexed; raw: read()",
         unit: "MB/s",
         aim: Aim::Figure(1_500.0),
         run: events::open_after_close,
