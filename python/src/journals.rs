@@ -18,6 +18,8 @@ pub struct Journals {
     /// The directory and its open journals. `None` after closing.
     all: Mutex<Option<(Directory, BTreeMap<String, JournalEntry>)>>,
     settings: Settings,
+    /// The journals in which corruption was found, until the owner logs them.
+    corrupt: Mutex<Vec<String>>,
 }
 
 /// The settings of an owner, which apply to all its journals.
@@ -39,6 +41,7 @@ struct JournalEntry {
     open: Arc<Open>,
     processes: BTreeSet<u64>,
     used: Instant,
+    is_reported: bool,
 }
 
 pub enum Lookup {
@@ -90,12 +93,27 @@ pub fn descriptors_max() -> usize {
 
 impl Journals {
     pub fn new(directory: Directory, settings: Settings) -> Self {
-        Self { all: Mutex::new(Some((directory, BTreeMap::new()))), settings }
+        Self { all: Mutex::new(Some((directory, BTreeMap::new()))), settings, corrupt: Mutex::default() }
+    }
+
+    /// Returns each journal once after corruption was found in it.
+    pub fn take_corrupt(&self) -> Vec<String> {
+        std::mem::take(&mut locked(&self.corrupt))
+    }
+
+    fn note_corruption(&self, name: &str, entry: &mut JournalEntry) {
+        if !entry.is_reported && entry.open.journal.has_found_corruption() {
+            entry.is_reported = true;
+            locked(&self.corrupt).push(name.into());
+        }
     }
 
     /// Finishes the accepted appends, and refuses all later calls. The result has the directory's lock.
     pub fn close(&self) -> Option<Directory> {
-        let (directory, _journals) = locked(&self.all).take()?;
+        let (directory, mut journals) = locked(&self.all).take()?;
+        for (name, entry) in &mut journals {
+            self.note_corruption(name, entry);
+        }
         Some(directory)
     }
 
@@ -104,6 +122,7 @@ impl Journals {
         if let Some((_, journals)) = &mut *locked(&self.all) {
             if let Some(entry) = journals.get_mut(name) {
                 entry.processes.remove(&process);
+                self.note_corruption(name, entry);
             }
             // This includes journals that were in a call when they were released.
             journals.retain(|_, entry| !entry.processes.is_empty() || !entry.is_idle());
@@ -120,6 +139,7 @@ impl Journals {
             let remembered = if entry.processes.len() < PROCESSES_MAX { process } else { 0 };
             entry.processes.insert(remembered);
             entry.used = Instant::now();
+            self.note_corruption(name, entry);
             return Ok(Lookup::Open(Arc::clone(&entry.open)));
         }
 
@@ -140,8 +160,12 @@ impl Journals {
         }
         let erasure = journal.view().erasure_id().unwrap_or(NEVER_ERASED);
         let open = Arc::new(Open { journal, id: strandline::random_seed(), erasure });
-        let entry =
-            JournalEntry { open: Arc::clone(&open), processes: [process].into(), used: Instant::now() };
+        let entry = JournalEntry {
+            open: Arc::clone(&open),
+            processes: [process].into(),
+            used: Instant::now(),
+            is_reported: false,
+        };
         journals.insert(name.into(), entry);
         Ok(Lookup::Open(open))
     }

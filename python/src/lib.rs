@@ -100,6 +100,7 @@ mod _native {
     #[pyclass(frozen)]
     struct Owner {
         calls: Arc<Calls>,
+        path: PathBuf,
         #[cfg(unix)]
         server: std::sync::Mutex<Option<crate::server::Server>>,
     }
@@ -114,9 +115,10 @@ mod _native {
             index_cache_bytes: Option<usize>,
         ) -> Result<Self, Failure> {
             let settings = Settings { verify: verify_of(verify), index_cache_bytes };
-            let directory = py.detach(|| Directory::open(path))?;
+            let directory = py.detach(|| Directory::open(&path))?;
             Ok(Self {
                 calls: Arc::new(Calls::new(directory, settings)),
+                path,
                 #[cfg(unix)]
                 server: Default::default(),
             })
@@ -130,12 +132,13 @@ mod _native {
             Ok(())
         }
 
-        fn call(&self, py: Python<'_>, request: &Request) -> Result<OwnerAnswer, Failure> {
-            py.detach(|| self.calls.call(request, |_| {}))
+        fn call(&self, py: Python<'_>, request: &Request) -> PyResult<OwnerAnswer> {
+            self.log_corruption(py)?;
+            Ok(py.detach(|| self.calls.call(request, |_| {}))?)
         }
 
         /// Answers the calls that have begun, and releases the lock.
-        fn close(&self, py: Python<'_>) {
+        fn close(&self, py: Python<'_>) -> PyResult<()> {
             py.detach(|| {
                 // The socket must be gone before the next owner can create its own.
                 let _lock = self.calls.close();
@@ -144,6 +147,20 @@ mod _native {
                     server.stop();
                 }
             });
+            self.log_corruption(py)
+        }
+    }
+
+    impl Owner {
+        /// Only a thread of Python can log, so a finding of the scrubber waits for the next call.
+        fn log_corruption(&self, py: Python<'_>) -> PyResult<()> {
+            for journal in self.calls.journals.take_corrupt() {
+                let message = "%s: the journal %s is corrupt; run `strandline doctor` on this directory";
+                let arguments = (message, self.path.display().to_string(), journal);
+                let logger = py.import("logging")?.call_method1("getLogger", ("strandline",))?;
+                logger.call_method1("error", arguments)?;
+            }
+            Ok(())
         }
     }
 }

@@ -71,9 +71,10 @@ def open(
     and no file is created.
 
     `verify` chooses the events that opening a directory verifies: "all", those of the newest segment with "tail", or as
-    few as possible with "quick". The default is "tail", or "quick" with `read_only`. With "quick", the owner keeps up
-    to `index_cache_bytes` of each journal's index and events in memory. The first handle of the owner sets both for
-    all other writers.
+    few as possible with "quick", the default. A writer that stays open verifies all events in the background,
+    and logs an error if they are corrupt. With
+    "quick", the owner keeps up to `index_cache_bytes` of each journal's index and events in memory. The first handle of
+    the owner sets both for all other writers.
     """
     if not isinstance(path, (str, os.PathLike)):
         raise check.wrong("path", "a Path, or a str with a path or with addresses and commas", path)
@@ -88,7 +89,7 @@ def open(
     ca_file = None if ca_file is None else check.file("ca_file", ca_file)
     read_only = check.instance("read_only", read_only, bool)
     if verify is None:
-        verify = "quick" if read_only else "tail"
+        verify = "quick"
     cache_bytes = None if index_cache_bytes is None else check.number("index_cache_bytes", index_cache_bytes)
     settings = Settings(check.verify(verify), cache_bytes)
 

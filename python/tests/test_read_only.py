@@ -230,7 +230,7 @@ def test_a_bad_index_is_rebuilt_in_memory(large, reader, path, command):
     index.write_bytes(index.read_bytes()[:8192].ljust(index.stat().st_size, b"\0"))
     before = files(path)
     assert [event.seq for event in reader.select(tags="n:7777")] == [7777]
-    assert command("cat", path, "--tag", "n:7777", "--verify", "quick").count(b"\n") == 1
+    assert command("cat", path, "--tag", "n:7777").count(b"\n") == 1
     assert files(path) == before
 
 
@@ -250,22 +250,26 @@ def test_a_forked_child_keeps_reading(reader, path):
 @pytest.mark.parametrize("shared", [True, False])
 def test_a_quick_opening_reads_little_after_a_close_or_an_exit(spawn, path, shared, end):
     assert spawn(f"journal.append({MANY}); {end}", f"shared={shared}").wait() == 0
-    for options in {"read_only": True}, {"verify": "quick", "index_cache_bytes": 0}:
+    for options in {"read_only": True}, {"index_cache_bytes": 0}:
         before = bytes_read()
         with strandline.open(path, **options) as journal:
             assert len(journal.select(tags="n:77")) == 1
         assert bytes_read() - before < LITTLE
 
 
+@pytest.mark.parametrize("later_calls", [0, 4])
 @pytest.mark.parametrize("read_only", [True, False])
-def test_corruption_fails_the_opening_or_else_the_read(large, path, read_only):
+def test_corruption_fails_the_opening_or_else_the_read(large, path, read_only, later_calls, caplog):
     (segment,) = segments(path)
     segment.write_bytes(segment.read_bytes().replace(b"payload-500 ", b"############"))
-    with strandline.open(path, verify="quick", read_only=read_only) as journal:
+    with strandline.open(path, read_only=read_only) as journal:
         assert len(journal.select(tags="n:77")) == 1
         with pytest.raises(strandline.Corrupt):
             journal.select(tags="n:500")
-    for verify in "all", "tail" if read_only else None:
+        for _ in range(later_calls):
+            assert len(journal.select(tags="n:77")) == 1
+    assert caplog.text.count("is corrupt; run `strandline doctor`") == (0 if read_only else 1)
+    for verify in "all", "tail":
         with pytest.raises(strandline.Corrupt):
             strandline.open(path, verify=verify, read_only=read_only)
 

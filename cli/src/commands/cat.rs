@@ -34,8 +34,8 @@ use crate::output::verdict::report_verdict;
 /// If dropped events may have matched a filter, the command warns. With --tag, the exit code is then 1. To
 /// search only the retained events, pass the last dropped one to --after.
 ///
-/// With --verify quick or tail, a filter finds its events in the index files, and corruption in other events
-/// can go unnoticed. A journal with a known problem or loss is still read in full.
+/// A filter finds its events in the index files, so corruption in other events can go unnoticed, unless you pass
+/// --verify all. A journal with a known problem or loss is still read in full.
 #[derive(Args)]
 pub(crate) struct Flags {
     #[command(flatten)]
@@ -43,7 +43,7 @@ pub(crate) struct Flags {
     #[command(flatten)]
     range: RangeFlags,
     /// Which events to verify besides the printed ones
-    #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::All)]
+    #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::Quick)]
     verify: Verified,
 }
 

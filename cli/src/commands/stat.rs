@@ -9,11 +9,13 @@ use serde::Serialize;
 use strandline::maintenance::Inspection;
 use strandline::tools::store_id_of;
 use strandline::{IoCause, ReadError, ReadStep};
-use strandline_core::base::RecoveryPolicy;
-use strandline_core::storage::FramingKind;
+use strandline_core::base::Verify;
+use strandline_core::storage::side::ScannedSegment;
+use strandline_core::storage::{FramingKind, ScanOptions};
 use strandline_core::{EventFraming, JournalName, ReadUpTo, RecordFraming, Report, Seq, Timestamp};
 
 use crate::input::source::Source;
+use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome};
 use crate::output::extent::Extent;
 use crate::output::records::{Printable, rfc3339};
@@ -22,7 +24,8 @@ use crate::output::verdict::Finding;
 
 /// Show the size, the records and the state of each journal in a directory.
 ///
-/// The command also verifies every journal. Exit code 0 if all are sound, 1 if one is not.
+/// The command finds missing files and torn writes, but reads only the ends of large segments. To find corruption
+/// between them, run `verify`, or pass --verify all. Exit code 1 if it has found a problem, and otherwise 0.
 #[derive(Args)]
 pub(crate) struct Flags {
     /// Directory of journals, a segment file, or a file of events such as event-journal.bin
@@ -31,6 +34,9 @@ pub(crate) struct Flags {
     /// Only the journal of this name
     #[arg(long, value_name = "NAME")]
     journal: Option<String>,
+    /// Which records to verify
+    #[arg(long, value_name = "RECORDS", value_enum, default_value_t = Verified::Quick)]
+    verify: Verified,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -66,7 +72,8 @@ struct Description {
     /// The times of the first and the last record, if the framing stores them.
     first_time: Option<String>,
     last_time: Option<String>,
-    marks: u64,
+    /// `None` unless all records were verified.
+    marks: Option<u64>,
     /// The number of records that are not proven durable.
     unproven: u64,
     verdict: Finding,
@@ -75,7 +82,8 @@ struct Description {
 /// Prints the descriptions.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let (sources, outcome) = Source::judged(&flags.path, flags.journal.as_deref())?;
-    let journals: Vec<_> = sources.iter().map(describe_any).collect::<Result<_, _>>()?;
+    let journals: Vec<_> =
+        sources.iter().map(|source| describe_any(source, flags.verify.into())).collect::<Result<_, _>>()?;
     let is_sound = journals.iter().all(|journal| journal.verdict.outcome() == Outcome::Sound);
     let outcome = if is_sound { outcome } else { Outcome::Problem };
     let document = StatDocument { journals };
@@ -92,18 +100,19 @@ fn print_text(journals: &[Description], out: &mut impl Write) -> io::Result<()> 
     Ok(())
 }
 
-fn describe_any(source: &Source) -> Result<Description, Failure> {
+fn describe_any(source: &Source, verify: Verify) -> Result<Description, Failure> {
     match source.kind() {
-        FramingKind::Record => describe::<RecordFraming>(source),
-        FramingKind::Event => describe::<EventFraming>(source),
+        FramingKind::Record => describe::<RecordFraming>(source, verify),
+        FramingKind::Event => describe::<EventFraming>(source, verify),
     }
 }
 
-fn describe<F: Printable>(source: &Source) -> Result<Description, Failure> {
+fn describe<F: Printable>(source: &Source, verify: Verify) -> Result<Description, Failure> {
     let files = source.files()?;
     let side_bytes: u64 = source.side_files().iter().map(|(_, _, len)| len).sum();
     let other_bytes = files.other_bytes + files.torn_bytes + side_bytes;
-    let inspection = source.inspect::<F>(RecoveryPolicy::Standard)?;
+    let inspection = source.inspect_with::<F>(ScanOptions { verify, ..ScanOptions::default() })?;
+    let has_read_all = inspection.view.segments().all(|segment| ScannedSegment::of(segment).is_some());
     let Report { segments, first, end, .. } = &inspection.report;
     let records = Extent::of(*first..*end);
     let (first_time, last_time) = match records.count {
@@ -123,7 +132,7 @@ fn describe<F: Printable>(source: &Source) -> Result<Description, Failure> {
         next: end.get(),
         first_time: first_time.and_then(rfc3339),
         last_time: last_time.and_then(rfc3339),
-        marks: segments.iter().map(|segment| segment.marks).sum(),
+        marks: has_read_all.then(|| segments.iter().map(|segment| segment.marks).sum()),
         unproven: inspection.report.unproven(),
         verdict: Finding::new(source, &inspection),
     })
@@ -135,7 +144,7 @@ fn store_id(source: &Source) -> Option<String> {
 }
 
 fn time_of<F: Printable>(inspection: &Inspection<F>, seq: Seq) -> Result<Option<Timestamp>, Failure> {
-    match inspection.reader(seq, ReadUpTo::Written).next_batch() {
+    match inspection.reader(seq, ReadUpTo::Written).next_batch_before(seq.next()) {
         Ok(ReadStep::Records(batch)) => Ok(batch.records().next().and_then(F::timestamp)),
         // The scan has read this segment, so a writer has trimmed it since.
         Err(ReadError::Failed { failure, .. }) if failure.cause == IoCause::NotFound => Ok(None),
@@ -166,7 +175,13 @@ impl Description {
         if let (Some(first), Some(last)) = (&self.first_time, &self.last_time) {
             rows.push(["time".to_string(), format!("{first} to {last}")]);
         }
-        rows.push(["marks".to_string(), self.marks.to_string()]);
+        rows.push(match self.marks {
+            Some(marks) => ["marks".to_string(), marks.to_string()],
+            None => [
+                "verified".to_string(),
+                "only the ends of segments; `strandline verify` reads all".to_string(),
+            ],
+        });
         rows.push(["unproven".to_string(), self.unproven.to_string()]);
         let message = self.verdict.message.as_ref().map(|message| format!(": {message}"));
         rows.push(["verdict".to_string(), format!("{}{}", self.verdict.state, message.unwrap_or_default())]);

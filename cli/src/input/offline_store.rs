@@ -84,7 +84,8 @@ pub(crate) struct OpenStore {
 
 /// Opens a journal of events that belongs to no bus. Opening it as a bus would create the journal of subscriptions.
 pub(crate) fn open_only_events(directory: &Directory) -> Result<EventJournal, Failure> {
-    let config = Config { preallocate_bytes: 0, ..Config::default() };
+    // A quick opening would write the missing side files, whose space a trim may need.
+    let config = Config { preallocate_bytes: 0, verify: Verify::All, ..Config::default() };
     let (journal, _) = EventJournal::open_as_stored(directory, EVENT_JOURNAL, config, Accepts::Lasting)?;
     Ok(journal)
 }

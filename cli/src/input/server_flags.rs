@@ -1,6 +1,5 @@
 //! The server that `pub` and `sub` connect to, and the file with its token.
 
-use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -9,7 +8,7 @@ use tokio::runtime::Runtime;
 
 use crate::input::secret_file::TokenSource;
 use crate::outcome::Failure;
-use crate::output::log::escaped_fields;
+use crate::output::log::log_problems_of;
 use crate::platform::HAS_UNIX_SOCKETS;
 
 /// The server that `pub` and `sub` connect to.
@@ -78,11 +77,7 @@ pub(crate) fn check_unix_sockets(remedy: &str) -> Result<(), Failure> {
 
 /// Logs connection failures on standard error, so that standard output carries only data.
 pub(crate) fn log_connection_failures() {
-    let log = tracing_subscriber::fmt()
-        .fmt_fields(escaped_fields())
-        .with_writer(io::stderr)
-        .with_max_level(tracing_subscriber::filter::LevelFilter::WARN);
-    let _ = log.without_time().with_target(false).with_ansi(false).log_internal_errors(false).try_init();
+    log_problems_of("");
 }
 
 /// Creates a runtime with one thread, which is enough for one connection.

@@ -275,9 +275,10 @@ impl Source {
         self.inspect_with(ScanOptions { policy, ..ScanOptions::default() })
     }
 
-    /// Reads and verifies the whole journal, and builds an index of its events.
+    /// Returns a view with the whole index in memory. It reads the newest segment, and those without an index file.
     pub(crate) fn inspect_indexed<F: Framing>(&self) -> Result<Inspection<F>, Failure> {
         self.inspect_with(ScanOptions {
+            verify: Verify::Tail,
             index_events: Some(strandline::random_seed()),
             ..ScanOptions::default()
         })
@@ -301,7 +302,7 @@ impl Source {
         is_sound.then_some(indexed)
     }
 
-    fn inspect_with<F: Framing>(&self, options: ScanOptions) -> Result<Inspection<F>, Failure> {
+    pub(crate) fn inspect_with<F: Framing>(&self, options: ScanOptions) -> Result<Inspection<F>, Failure> {
         self.disk.begin(self.files()?.listing.bytes());
         let inspected = inspect_on::<F>(self.disk.clone(), self.target.clone(), options);
         self.disk.end();

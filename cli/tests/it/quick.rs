@@ -102,22 +102,24 @@ fn cat_reports_the_same_corrupt_match_and_the_same_salvage() {
 }
 
 #[test]
-fn only_the_default_reads_the_events_that_a_command_does_not_need() {
+fn a_command_reads_the_events_that_it_does_not_need_only_on_request() {
     let place = filled();
     corrupt(&place, 45);
-    assert_eq!(place.run("cat", &["--tag", "t1"]).code, 1);
+    assert_eq!(place.run("cat", &["--tag", "t1", "--verify", "all"]).code, 1);
+    assert_eq!(place.run("stat", &["--verify", "all"]).code, 1);
+    assert_eq!(place.run("verify", &[]).code, 1);
     for command in ["record", "import"] {
-        assert_eq!(place.feed(command, &[], b"1\n").code, 1);
-        for verify in ["tail", "quick"] {
-            place.feed(command, &["--verify", verify], b"1\n").succeeds();
-            assert_eq!(place.run("cat", &["--tag", "t1", "--verify", verify]).succeeds().lines().len(), 60);
+        assert_eq!(place.feed(command, &["--verify", "all"], b"1\n").code, 1);
+        for flags in [&["--verify", "tail"][..], &[]] {
+            place.feed(command, flags, b"1\n").succeeds();
+            assert_eq!(place.run("cat", &[&["--tag", "t1"], flags].concat()).succeeds().lines().len(), 60);
         }
     }
 }
 
 /// Returns the bytes that a quick `cat` reads. The counter of a shell includes its children that have ended.
 fn bytes_read_by_cat(place: &Place, tag: &str) -> usize {
-    let script = r#""$0" cat "$1" --tag "$2" --verify quick; grep rchar /proc/$$/io"#;
+    let script = r#""$0" cat "$1" --tag "$2"; grep rchar /proc/$$/io"#;
     let mut shell = Command::new("sh");
     shell.args(["-c", script, env!("CARGO_BIN_EXE_strandline")]).arg(&place.journal).arg(tag);
     let ran = feed(&mut shell, b"");
@@ -144,4 +146,21 @@ fn cat_does_not_read_a_large_newest_commit_to_learn_of_a_trim() {
     assert_reads_little("untrimmed");
     place.run("compact", &["--through", "200"]).succeeds();
     assert_reads_little("trimmed");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "counts the bytes in /proc of Linux")]
+fn stat_and_record_read_little_of_a_store_that_begins_with_a_large_batch() {
+    let place = Place::new();
+    let store = EventStore::open(&place.journal).unwrap();
+    store.append(&vec![OwnedDraft::new("t", "/s", "1".repeat(4_000)); 1_000]).unwrap();
+    store.close().unwrap();
+    for command in ["stat", "record"] {
+        let script = r#"echo 1 | "$0" "$1" "$2" && grep rchar /proc/$$/io"#;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script, env!("CARGO_BIN_EXE_strandline"), command]).arg(&place.journal);
+        let ran = feed(&mut shell, b"");
+        let bytes: usize = ran.text().split_once("rchar:").unwrap().1.trim().parse().unwrap();
+        assert!(bytes < 500_000, "{command} has read {bytes} bytes");
+    }
 }

@@ -50,8 +50,8 @@ const FAULTS: &[(&str, &[&str])] = &[
     ("If a manifest is corrupt", &["echo other bytes > orders/event-journal.manifest", ":"]),
     (
         "If an index is wrong",
-        &["cp -a orders other && load 1 orders && load 3 orders --verify quick \
-           && load 2 other && load 3 other && cp -a other/. orders"],
+        &["cp -a orders other && load 1 orders && load 3 orders \
+           && load 2 other && load 3 other && rm other/*.index && cp -a other/. orders"],
     ),
     ("If a check reports a torn write", &["printf 'half a record' >> $oldest", ":"]),
     ("If the disk is full", &["grow && ulimit -S -f 4000", "ulimit -S -f hard"]),

@@ -45,12 +45,12 @@ pub enum RecoveryPolicy {
     Strict,
 }
 
-/// Which records are verified when a journal is opened. A reader always verifies what it reads.
+/// Which records are verified when a journal is opened. A reader always verifies what it reads, and a writer that stays
+/// open verifies all its records in the background.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verify {
     /// All records. Opening takes longer with each segment.
-    #[default]
     All,
     /// All records of the newest segment. In each older segment, only the beginning and the last record. The
     /// number of this last record must directly precede the first number of the next segment. With this
@@ -61,12 +61,13 @@ pub enum Verify {
     Tail,
     /// Only the events that no side file has indexed yet, and the last indexed event of each segment. After a clean
     /// close, that is at most 1 MiB, and a few kilobytes for each segment. Corruption among the other events fails
-    /// the reads that reach it.
+    /// the reads that reach it. If a segment or its index was replaced or copied, the opening compares the two.
     ///
     /// The journal keeps its index in side files, and searches them without loading them. A session and a journal of
     /// opaque records treat this value like [`Tail`](Self::Tail). For a bus, it chooses only what is verified.
     ///
     /// The searches of a [`View`](crate::View) cannot read files. Use selections instead, or `Tail` with `index_events`.
+    #[default]
     Quick,
 }
 
@@ -94,7 +95,7 @@ pub struct Config {
     pub sync: SyncPolicy,
     /// How recovery treats invalid bytes at the end of the journal. Default [`RecoveryPolicy::Standard`].
     pub recovery: RecoveryPolicy,
-    /// Which records are verified when the journal is opened. Default [`Verify::All`].
+    /// Which records are verified when the journal is opened. Default [`Verify::Quick`].
     pub verify: Verify,
     /// The maximum size of a segment in bytes. A larger record gets its own segment. Default 64 MiB.
     pub segment_bytes: u64,
@@ -128,9 +129,8 @@ pub struct Config {
     /// directory stores the setting, so once it is `true`, it applies to every later opening.
     pub keeps_old: bool,
     /// Whether to index the events when the journal opens, and to keep the index of each full segment in a side
-    /// file. With [`Verify::Tail`], the journal then opens without reading old events. Default `false`: the journal
-    /// gets no such files. If it has tags and verifies all events, it is still indexed while it opens. Otherwise, the
-    /// first selection or condition builds the index.
+    /// file. [`Verify::Quick`] always does that. With [`Verify::Tail`], the journal then opens without reading old
+    /// events. Default `false`: with `Tail` or `All`, the first selection or condition builds the index.
     pub index_events: bool,
     /// The maximum size of all segment files in bytes, including preallocated zeros. At the limit, the
     /// journal refuses records as on a full disk until old segments are removed. If a mark does not fit, the
@@ -158,12 +158,13 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
-        Self::new(0, Timestamp::from_millis(0))
+        Self { verify: Verify::Quick, ..Self::new(0, Timestamp::from_millis(0)) }
     }
 }
 
 impl Config {
-    /// Creates the default settings with a seed for salts and the current time.
+    /// Creates the default settings with a seed for salts and the current time, but with [`Verify::All`]. A program
+    /// that drives this crate itself has neither side files nor a check in the background, unless it adds them.
     #[must_use]
     pub const fn new(salt_seed: u64, opened_at: Timestamp) -> Self {
         Self {

@@ -6,6 +6,7 @@
 //! | `files`, `manifest` | the only parser of file names, and the facts that the segments cannot show |
 //! | `journal` | batches, conditions, commits, rotation, rollback and trims |
 //! | `recovery` | the scan, repairs and salvage; `scan/verdict.rs` tells a torn write from corruption |
+//! | `scrub` | verifying the segments of a running journal |
 //! | `index`, `side` | where records are, and which events match a query |
 //! | `cursor`, `selection` | reading all records, or the matches of a query |
 //! | `filter`, `query`, `condition` | what a reader selects, and what an append requires |
@@ -81,6 +82,7 @@ pub(crate) mod published;
 pub(crate) mod query;
 pub mod receipt;
 pub(crate) mod recovery;
+pub mod scrub;
 pub(crate) mod selection;
 pub mod side;
 

@@ -52,6 +52,7 @@ mod round_trip;
 mod salvage;
 mod scan_costs;
 mod scanning;
+mod scrubbing;
 mod searching;
 mod selecting;
 mod server;

@@ -259,8 +259,8 @@ fn appends_that_wait_for_the_index_leave_workers_for_other_calls() {
     let disk = TestDisk::new();
     open_with(&disk, BusSettings::keep_all()).publish_all([draft(b"old"); 3]).unwrap();
     let directory = Directory::on(disk.clone());
-    let (journal, _) =
-        Journal::<EventFraming>::open_with(&directory, EVENT_JOURNAL, Config::default()).unwrap();
+    let unindexed = Config { verify: crate::Verify::All, ..Config::default() };
+    let (journal, _) = Journal::<EventFraming>::open_with(&directory, EVENT_JOURNAL, unindexed).unwrap();
     let (events, unchanged) =
         ([OwnedDraft::from(draft(b"new"))], Condition::unchanged(Filter::all().source("other"), Seq::ZERO));
     let held = hold_read(&disk);

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use super::{DiskFile, DiskSpace, Entry, Named};
 
@@ -124,6 +125,22 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns the file system's error.
     fn undeleted(&self) -> io::Result<Vec<String>> {
         Ok(Vec::new())
+    }
+
+    /// Returns the time at which a file was last changed, if that is known. Without it, each opening reads all events to
+    /// learn whether the index files belong to them.
+    fn modified(&self, name: &str) -> Option<SystemTime> {
+        let _ = name;
+        None
+    }
+
+    /// Sets the time that [`modified`](Self::modified) returns until the file changes. It need not be durable.
+    ///
+    /// # Errors
+    /// Returns the file system's error.
+    fn set_modified(&self, name: &str, time: SystemTime) -> io::Result<()> {
+        let _ = (name, time);
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Measures the file system of the directory. Returns `None` if that is not possible.

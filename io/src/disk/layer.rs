@@ -4,6 +4,7 @@
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use crate::disk::{Access, Disk, DiskFile, DiskSpace, Entry, Named};
 
@@ -104,6 +105,14 @@ pub trait DiskLayer: Send + Sync + 'static {
         self.below().sweep();
     }
 
+    fn modified(&self, name: &str) -> Option<SystemTime> {
+        self.below().modified(name)
+    }
+
+    fn set_modified(&self, name: &str, time: SystemTime) -> io::Result<()> {
+        self.below().set_modified(name, time)
+    }
+
     fn disk_space(&self) -> Option<DiskSpace> {
         self.below().disk_space()
     }
@@ -182,6 +191,14 @@ impl<L: DiskLayer> Disk for L {
 
     fn undeleted(&self) -> io::Result<Vec<String>> {
         self.below().undeleted()
+    }
+
+    fn modified(&self, name: &str) -> Option<SystemTime> {
+        DiskLayer::modified(self, name)
+    }
+
+    fn set_modified(&self, name: &str, time: SystemTime) -> io::Result<()> {
+        DiskLayer::set_modified(self, name, time)
     }
 
     fn disk_space(&self) -> Option<DiskSpace> {

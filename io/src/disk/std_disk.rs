@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
+use std::time::SystemTime;
 
 use strandline_core::storage::names::is_removed_name;
 
@@ -189,6 +190,14 @@ impl Disk for StdDisk {
 
     fn undeleted(&self) -> io::Result<Vec<String>> {
         Ok(self.folder.names()?.into_iter().filter(|name| is_removed_name(name)).collect())
+    }
+
+    fn modified(&self, name: &str) -> Option<SystemTime> {
+        self.folder.modified(name)
+    }
+
+    fn set_modified(&self, name: &str, time: SystemTime) -> io::Result<()> {
+        self.folder.open_existing(name, Access::ReadWrite)?.set_modified(time)
     }
 
     fn disk_space(&self) -> Option<DiskSpace> {

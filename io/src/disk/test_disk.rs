@@ -249,6 +249,14 @@ impl Disk for TestDisk {
         self.shared.inner.sync_directory()
     }
 
+    fn modified(&self, name: &str) -> Option<std::time::SystemTime> {
+        self.shared.inner.modified(name)
+    }
+
+    fn set_modified(&self, name: &str, time: std::time::SystemTime) -> io::Result<()> {
+        self.shared.inner.set_modified(name, time)
+    }
+
     fn sweep(&self) {
         self.shared.inner.sweep();
     }

@@ -93,13 +93,12 @@ impl EventStore {
     /// # Errors
     /// Fails if the directory is [locked](StoreError::Locked), corrupt or unusable. No event is changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
-        let directory = Directory::open(path).map_err(|error| StoreError::of_opening(&error.into()))?;
-        let journal = EventJournal::open_in(&directory, strandline_core::base::Verify::Quick);
+        let journal = EventJournal::open(path);
         Self::unless_node(journal.map_err(|error| StoreError::of_opening(&error))?)
     }
 
     /// Works like [`open`](Self::open) with other settings, or on another disk, such as
-    /// [`Directory::in_memory`]. The default settings verify all events, so set [`Config::verify`] for a large store.
+    /// [`Directory::in_memory`].
     ///
     /// # Errors
     /// Returns the errors of `open`.

@@ -43,7 +43,7 @@ pub(crate) struct Housekeeping<F: Framing> {
     pub(crate) is_retired: bool,
     /// The journal's own thread, once it runs.
     thread: Option<ThreadId>,
-    shifts: Shifts,
+    pub(super) shifts: Shifts,
     /// The segment that was active when the thread last looked for indexes to pack.
     packed_before: Option<SegmentId>,
     /// Whether it has ever found one.
@@ -261,6 +261,8 @@ impl<F: Framing> Shared<F> {
         let has_packed = state.housekeeping.has_packed;
         drop(state);
 
+        // Another writer may open the journal next, so a running step of the scrubber has to end.
+        drop(self.scrubber.locked());
         if closed.is_some() && has_packed {
             self.tend_indexes();
         }

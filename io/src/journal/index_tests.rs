@@ -1,5 +1,7 @@
 //! A store that searches its index in files.
 
+mod bound;
+mod scrubbed;
 mod served;
 mod summaries;
 
@@ -219,7 +221,8 @@ fn corruption_among_indexed_events_fails_their_read_and_a_verifying_opening() {
     bytes[at] ^= 1;
     fs::write(newest, bytes).unwrap();
     assert!(bank.open_verifying(Verify::Tail).is_err());
-    assert!(EventJournal::open(bank.root.path()).is_err());
+    assert!(bank.open_verifying(Verify::All).is_err());
+    EventJournal::open(bank.root.path()).unwrap().close().unwrap();
     let store = EventStore::open(bank.root.path()).unwrap();
     assert!(store.select(account()).load().unwrap_err().to_string().contains("4507"));
     assert_eq!(load(&store, Query::tagged("account:8")).len(), 10);

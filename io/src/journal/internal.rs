@@ -19,7 +19,6 @@ use crate::journal::append::batch_range;
 use crate::journal::commit::CommitCounts;
 use crate::journal::error::AppendError;
 use crate::journal::index::Searched;
-use crate::journal::open::TagQueries;
 use crate::journal::shared::Shared;
 use crate::journal::side_files::RunningJournal as _;
 use crate::journal::ticket::{Pending, Ticket};
@@ -45,14 +44,14 @@ impl<F: Framing> Drop for NodeGuard<F> {
 
 #[doc(hidden)]
 impl<F: Framing> Journal<F> {
-    /// Works like [`open_with`](Self::open_with) for a tool, which builds no index unless `config` asks for one.
+    /// Works like [`open_with`](Self::open_with) for a tool, which may accept some faults.
     pub fn open_as_stored(
         directory: &Directory,
         name: &str,
         config: Config,
         accepts: Accepts,
     ) -> Result<(Self, Report), OpenError> {
-        Self::open_for(directory, name, config, Intent::new(accepts), TagQueries::Unlikely)
+        Self::open_for(directory, name, config, Intent::new(accepts))
     }
 
     /// Whether the journal belongs to a backup, and can only be read.
@@ -155,6 +154,12 @@ impl EventJournal {
     #[must_use]
     pub fn corrupt_event(&self) -> Option<Seq> {
         self.shared().corrupt_event()
+    }
+
+    /// Whether a read or the scrubber has found corruption since the opening. This takes no lock.
+    #[must_use]
+    pub fn has_found_corruption(&self) -> bool {
+        self.shared().newest_corrupt.load(std::sync::atomic::Ordering::Relaxed) > 0
     }
 
     /// Works like [`append_tagged`](Self::append_tagged) without waiting for the commit. The ticket has the number

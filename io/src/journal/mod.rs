@@ -21,6 +21,7 @@ mod gather;
 pub(crate) mod housekeeping;
 pub(crate) mod index;
 pub(crate) mod internal;
+pub(crate) mod scrub;
 pub(crate) mod shared;
 pub(crate) mod side_files;
 mod size_limit;

@@ -5,74 +5,23 @@ use std::sync::Arc;
 
 use strandline_core::base::Verify;
 use strandline_core::directory::Intent;
-use strandline_core::storage::Layout;
+use strandline_core::storage::scrub::Scrubber;
 use strandline_core::{Config, Framing, JournalName, Report};
 
 use crate::clock::seeded;
 use crate::directory::files::directory::{Directory, Lease};
-use crate::directory::files::listing::files_of;
 use crate::directory::open::error::OpenError;
 use crate::directory::open::scan_files::IndexPolicy;
 use crate::directory::open::{Examined, Opened};
-use crate::disk::whole_file::read_whole;
 use crate::journal::housekeeping::Housekeeping;
 use crate::journal::shared::Shared;
 use crate::journal::side_files::{STORED_ABOVE, adopt_side_files};
 use crate::journal::{EVENT_JOURNAL, EventJournal, Handle, Journal, RecordJournal};
 use crate::threads::standby::{FOR_JOURNALS, Standby};
 
-/// Whether the opener is likely to query a journal that has tags.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum TagQueries {
-    Expected,
-    /// The opener is a session, or a tool that only appends or trims.
-    Unlikely,
-}
-
-/// When a journal gets its index of events, and whether it stores that.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Indexing {
-    /// The first query builds the index, in memory.
-    OnFirstUse,
-    /// The opening builds the index in memory, because the first query would have to read all events again.
-    WhileOpening,
-    /// The opening builds the index or finds it in side files, and the journal writes such files. With
-    /// [`Verify::Quick`], it searches them without loading them.
-    Stored,
-}
-
-impl Indexing {
-    fn of<F: Framing>(
-        directory: &Directory,
-        name: &JournalName,
-        config: &Config,
-        queries: TagQueries,
-    ) -> Self {
-        let has_events = F::layout(F::VERSION_MAX).has_tags();
-        match config.verify {
-            _ if config.index_events => Self::Stored,
-            Verify::Quick if has_events => Self::Stored,
-            // With `Verify::Tail`, the index would make the opening read segments that it otherwise skips.
-            Verify::All
-                if has_events && queries == TagQueries::Expected && has_tags::<F>(directory, name) =>
-            {
-                Self::WhileOpening
-            }
-            _ => Self::OnFirstUse,
-        }
-    }
-}
-
-/// Whether the newest segment has the format for tags. Errors are left to the opening.
-fn has_tags<F: Framing>(directory: &Directory, name: &JournalName) -> bool {
-    let newest_layout = || {
-        let newest = *files_of(&**directory.disk(), name).ok()?.listing.files().last()?;
-        let file = name.segment_file(newest.id);
-        let head = read_whole(&**directory.disk(), &file, F::MARK_LEN as u64).ok()??;
-        let version = u8::try_from(F::stated_version(&head)?).ok()?;
-        Some(F::layout(version))
-    };
-    newest_layout().is_some_and(Layout::has_tags)
+/// Returns what a journal without index files verifies.
+fn without_index(verify: Verify) -> Verify {
+    if verify == Verify::Quick { Verify::Tail } else { verify }
 }
 
 impl EventJournal {
@@ -84,12 +33,7 @@ impl EventJournal {
     /// Returns an [`OpenError`] if the directory or the journal cannot be opened. A corrupt journal is not
     /// changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, OpenError> {
-        Self::open_in(&Directory::open(path)?, Verify::All)
-    }
-
-    pub(crate) fn open_in(directory: &Directory, verify: Verify) -> Result<Self, OpenError> {
-        let config = Config { verify, ..Config::default() };
-        let (journal, _report) = Self::open_with(directory, EVENT_JOURNAL, config)?;
+        let (journal, _report) = Self::open_with(&Directory::open(path)?, EVENT_JOURNAL, Config::default())?;
         Ok(journal)
     }
 }
@@ -110,7 +54,7 @@ impl RecordJournal {
 
 impl<F: Framing> Journal<F> {
     /// Opens the journal `name` for writing, or creates it. A directory can hold several journals. The call
-    /// verifies the records that [`Config::verify`] selects, by default all of them, and truncates an
+    /// verifies the records that [`Config::verify`] selects, and truncates an
     /// incomplete record that a crash left at the end. The [`Report`] contains the verdict and the repairs.
     ///
     /// A journal in a backup opens only for reading, and refuses appends with
@@ -127,18 +71,17 @@ impl<F: Framing> Journal<F> {
     /// Panics if `config` asks for a format version other than 1 to 3, or for a first sequence number that no
     /// record can have.
     pub fn open_with(directory: &Directory, name: &str, config: Config) -> Result<(Self, Report), OpenError> {
-        Self::open_for(directory, name, config, Intent::default(), TagQueries::Expected)
+        Self::open_for(directory, name, config, Intent::default())
     }
 
-    /// Opens a journal of a session. It cannot leave its index in files, so at least its tail is verified.
+    /// Opens a journal of a session, which cannot leave its index in files.
     pub(crate) fn open_in_session(
         directory: &Directory,
         name: &str,
         config: Config,
     ) -> Result<(Self, Report), OpenError> {
-        let verify = if config.verify == Verify::Quick { Verify::Tail } else { config.verify };
-        let config = Config { verify, ..config };
-        Self::open_for(directory, name, config, Intent::of_session(), TagQueries::Unlikely)
+        let config = Config { verify: without_index(config.verify), ..config };
+        Self::open_for(directory, name, config, Intent::of_session())
     }
 
     pub(super) fn open_for(
@@ -146,7 +89,6 @@ impl<F: Framing> Journal<F> {
         name: &str,
         config: Config,
         intent: Intent,
-        queries: TagQueries,
     ) -> Result<(Self, Report), OpenError> {
         let name = JournalName::parse(name)?;
         let mut config = seeded(config);
@@ -156,9 +98,13 @@ impl<F: Framing> Journal<F> {
         }
 
         let lease = directory.lease(&name)?;
-        let indexing = Indexing::of::<F>(directory, &name, &config, queries);
-        config.index_events = indexing != Indexing::OnFirstUse;
-        let above = if indexing == Indexing::Stored { STORED_ABOVE } else { u64::MAX };
+        if !F::layout(F::VERSION_MAX).has_tags() {
+            config.verify = without_index(config.verify);
+        }
+        // Otherwise, the first query builds the index in memory.
+        let stores_index = config.index_events || config.verify == Verify::Quick;
+        config.index_events = stores_index;
+        let above = if stores_index { STORED_ABOVE } else { u64::MAX };
         let mut policy = IndexPolicy { above, ..IndexPolicy::without_writes(&config) };
 
         let mut opened =
@@ -166,7 +112,7 @@ impl<F: Framing> Journal<F> {
         if opened.core.is_backup() {
             policy.above = u64::MAX;
         }
-        if indexing == Indexing::Stored {
+        if stores_index {
             adopt_side_files(&mut opened, policy.above);
         }
         Self::start(opened, lease, &config, policy)
@@ -190,6 +136,7 @@ impl<F: Framing> Journal<F> {
             let housekeeping = Housekeeping::new(shared.clone(), standby);
             Shared::new(core, performer, history, lease, config, index_files, housekeeping)
         });
+        shared.scrub_after(Scrubber::<F>::START_MS);
         shared.wake_housekeeping(&mut shared.lock());
         let journal = Self { handle: Arc::new(Handle { shared, name }) };
         // Each node writes the setup of its session itself, as record 0.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use strandline_core::base::{CommitId, EffectId, Monotonic};
 use strandline_core::storage::History;
 use strandline_core::storage::decide::Turns;
+use strandline_core::storage::scrub::Scrubber;
 use strandline_core::store::KnownCursors;
 use strandline_core::store::feed::Feeds;
 use strandline_core::{Config, Effect, Framing, Journal as Core, Output, Seq, View};
@@ -66,6 +67,8 @@ pub(crate) struct Shared<F: Framing> {
     pub(crate) tending: Mutex<()>,
     /// Held by the thread that writes summaries.
     pub(crate) summarising: Mutex<()>,
+    /// Held by the thread that performs its steps. `None` before the first one.
+    pub(crate) scrubber: Mutex<Option<Scrubber<F>>>,
     pub(crate) cursors: Mutex<KnownCursors>,
     /// Distinguishes this journal from all others that the process has opened.
     pub(crate) id: u64,
@@ -273,6 +276,7 @@ impl<F: Framing> Shared<F> {
             index_memory: IndexMemory::of(index_files.home),
             tending: Mutex::new(()),
             summarising: Mutex::new(()),
+            scrubber: Mutex::new(None),
             cursors: Mutex::default(),
             id: next_journal_id(),
             node_refusal: Mutex::new(None),

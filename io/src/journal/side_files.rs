@@ -7,7 +7,7 @@ use strandline_core::storage::SegmentView;
 use strandline_core::storage::side::{
     IdentityHead, IndexFile, IndexFileId, IndexNeed, SideFile, StoredIndex, SummaryId,
 };
-use strandline_core::{EventFraming, Framing, Journal as Core, ReadError, SegmentFile, SegmentId};
+use strandline_core::{EventFraming, Framing, Journal as Core, ReadError, SegmentFile, SegmentId, Seq};
 
 use crate::directory::files::perform::Performer;
 use crate::directory::files::side_files::side_files;
@@ -210,6 +210,14 @@ pub fn load_tier<F: Framing>(journal: &dyn RunningJournal<F>, bytes_max: usize) 
     Ok(true)
 }
 
+/// Lets readers begin near `seq`. After a failure, they begin at the start of its segment.
+pub(crate) fn prepare_seek<F: Framing>(journal: &dyn RunningJournal<F>, seq: Seq) {
+    let Some(mut load) = ask(journal, |core| core.view().plan_seek(seq)) else { return };
+    if load.handle_read(&journal.performer().read_index_blocks(load.request())).is_ok() {
+        hand_over(journal, load, Core::add_seek_points);
+    }
+}
+
 /// Passes a value to the state machine, unless that must no longer be used.
 fn hand_over<F: Framing, T>(journal: &dyn RunningJournal<F>, value: T, take: fn(&mut Core<F>, T)) {
     let mut value = Some(value);
@@ -254,6 +262,8 @@ pub fn adopt_side_files<F: Framing>(opened: &mut Opened<F>, above: u64) {
                 load_index(&Unshared::new(performer, core), id);
             }
             performer.remove_side_file(id, kind);
+        } else if kind == SideFile::Index {
+            performer.adopt_index(id);
         }
     }
 

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use strandline_core::base::Verify;
 use strandline_core::session::{
     ExecutionError, Handover, OpenRefusal, OpenRequest, Opened, Opening, Origin, Position, Recomputation,
     Resaved, Restorer, Setup, Snapshot, StoredState, setup_for,
@@ -248,7 +249,7 @@ pub(super) fn open_state<J: BlockingJournal, X>(
     // Preallocating would write the space twice, because a snapshot fills it at once. The journal `state`
     // shares only `segment_bytes` with the journal `input`, not its limits.
     let segment_bytes = settings.input.segment_bytes;
-    let config = Config { preallocate_bytes: 0, segment_bytes, ..Config::default() };
+    let config = Config { preallocate_bytes: 0, segment_bytes, verify: Verify::All, ..Config::default() };
     let (journal, _) = J::open_in(directory, STATE, session_config(&config, Seq::ZERO))?;
     for record in journal.read_range(journal.retained()) {
         let (record, payload) = record?;

@@ -1,6 +1,6 @@
 //! The settings and limits of a session.
 
-use strandline_core::base::SyncPolicy;
+use strandline_core::base::{SyncPolicy, Verify};
 use strandline_core::{Config, Seq};
 
 /// The maximum length of [`Engine::ID`](strandline_core::Engine::ID), in bytes.
@@ -34,8 +34,8 @@ pub struct SessionSettings {
 impl Default for SessionSettings {
     fn default() -> Self {
         Self {
-            input: Config::default(),
-            events: Config::default(),
+            input: Config { verify: Verify::All, ..Config::default() },
+            events: Config { verify: Verify::All, ..Config::default() },
             unanswered_max: 4_096,
             rebuild_events: false,
             snapshot_every: None,

@@ -4,8 +4,8 @@
 //! |---|---|---|---|
 //! | the journal's | commits and removals that no caller waits for | while it has work | [`shifts`] |
 //! | `bus` | retention, and recording subscriptions | while it has work | [`shifts`], `bus/open.rs` |
-//! | `standby` | starts those two, or does their work | one for all journals, one for all buses | [`standby`] |
-//! | `worker` | waits for the disk on behalf of async tasks, and writes side files | while it has work | [`workers`] |
+//! | `standby` | starts those two, or does their work; keeps the timers of the scrubbers | one for all journals, one for all buses | [`standby`] |
+//! | `worker` | waits for the disk on behalf of async tasks, writes side files, and scrubs | while it has work | [`workers`] |
 //! | `verify` | verifies segments, or reads their ids | while a large journal or its server starts | `directory/open/parallel.rs` |
 //! | `engine` | executes commands | while a session is open | `session/open.rs` |
 //! | `snapshots` | makes snapshots | while a session is open | `session/open.rs` |

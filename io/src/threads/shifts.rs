@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{Condvar, Locked, Mutex};
-use crate::threads::standby::{Standby, TaskStep};
+use crate::threads::standby::{Standby, TaskStep, TimerId};
 
 /// How long a thread waits for more work before it retires.
 pub(crate) const IDLE: Duration = Duration::from_millis(200);
@@ -31,6 +31,7 @@ pub(crate) struct Shifts {
     standby: Option<Arc<Standby>>,
     standby_thread: ThreadId,
     running: Arc<LiveShifts>,
+    timer: Option<TimerId>,
 }
 
 /// Counts the shifts that are not dropped yet. A shift can start before the retired one is gone.
@@ -50,7 +51,7 @@ struct Counted(Arc<LiveShifts>);
 
 impl Shifts {
     pub(crate) fn new(standby: Arc<Standby>) -> Self {
-        Self { standby_thread: standby.thread, standby: Some(standby), running: Arc::default() }
+        Self { standby_thread: standby.thread, standby: Some(standby), running: Arc::default(), timer: None }
     }
 
     /// Starts a shift. The standby thread starts its thread, which would otherwise inherit the priority and the
@@ -66,8 +67,22 @@ impl Shifts {
         });
     }
 
+    /// Lets the standby thread call `ring` after a time, unless the duty has ended. The last timer must have rung.
+    pub(crate) fn set_timer(&mut self, owner: u64, after: Duration, ring: impl FnOnce() + Send + 'static) {
+        self.timer = self.standby.as_ref().and_then(|standby| standby.set_timer(owner, after, ring));
+    }
+
+    /// Returns whether a timer was waiting.
+    pub(crate) fn cancel_timer(&mut self) -> bool {
+        self.standby
+            .as_ref()
+            .zip(self.timer.take())
+            .is_some_and(|(standby, timer)| standby.cancel_timer(timer))
+    }
+
     /// Releases the standby thread. No shift starts after this.
     pub(crate) fn end(&mut self) {
+        self.cancel_timer();
         self.standby = None;
     }
 

@@ -1,14 +1,17 @@
 //! A standby thread starts the threads of journals, and does their work if the system refuses one. All open
 //! journals of a process share it, and it ends with the last of them. Normally it only sleeps. The buses share
 //! a second, because their work waits for that of journals.
+//!
+//! It also keeps the timers of the scrubbers, so that an idle journal needs no thread.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex as StdMutex, PoisonError, Weak};
 use std::time::Duration;
 
 use crate::sync::thread::{self, ThreadId};
-use crate::sync::{Condvar, Locked, Mutex};
+use crate::sync::{Condvar, Instant, Locked, Mutex, MutexGuard};
 
 /// How long the thread sleeps when all its tasks wait.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -43,6 +46,9 @@ pub(crate) enum TaskStep {
 
 type Task = Box<dyn FnMut() -> TaskStep + Send>;
 
+/// The time of a timer, and its owner.
+pub(crate) type TimerId = (Instant, u64);
+
 /// Keeps the standby thread running.
 pub(crate) struct Standby {
     inbox: Arc<Inbox>,
@@ -58,7 +64,14 @@ struct Inbox {
 #[derive(Default)]
 struct Mail {
     tasks: Vec<Task>,
+    timers: BTreeMap<TimerId, Box<dyn FnOnce() + Send>>,
     is_last: bool,
+}
+
+impl Mail {
+    fn next_timer(&self) -> Option<Instant> {
+        self.timers.keys().next().map(|(due, _)| *due)
+    }
 }
 
 impl Standby {
@@ -100,6 +113,23 @@ impl Standby {
         self.inbox.mail.locked().tasks.push(Box::new(task));
         self.inbox.changed.notify_one();
     }
+
+    /// Calls `ring` after a time. It must not block.
+    pub(crate) fn set_timer(
+        &self,
+        owner: u64,
+        after: Duration,
+        ring: impl FnOnce() + Send + 'static,
+    ) -> Option<TimerId> {
+        let timer = (Instant::now().checked_add(after)?, owner);
+        self.inbox.mail.locked().timers.insert(timer, Box::new(ring));
+        self.inbox.changed.notify_one();
+        Some(timer)
+    }
+
+    pub(crate) fn cancel_timer(&self, timer: TimerId) -> bool {
+        self.inbox.mail.locked().timers.remove(&timer).is_some()
+    }
 }
 
 impl Drop for Standby {
@@ -123,8 +153,7 @@ impl Inbox {
 
             let mut mail = self.mail.locked();
             if tasks.is_empty() {
-                let waited = self.changed.wait_while(mail, |mail| mail.tasks.is_empty() && !mail.is_last);
-                mail = waited.unwrap_or_else(PoisonError::into_inner);
+                mail = self.sleep(mail);
             } else if !has_worked {
                 let waited = self.changed.wait_timeout_while(mail, PAUSE, |mail| mail.tasks.is_empty());
                 (mail, _) = waited.unwrap_or_else(PoisonError::into_inner);
@@ -134,6 +163,30 @@ impl Inbox {
             if tasks.is_empty() && mail.is_last {
                 return;
             }
+
+            let due = mail.timers.first_entry().filter(|timer| timer.key().0 <= Instant::now());
+            let ring = due.map(|timer| timer.remove());
+            drop(mail);
+            if let Some(ring) = ring {
+                _ = catch_unwind(AssertUnwindSafe(ring));
+            }
         }
+    }
+
+    /// Sleeps until there is new mail, or until the next timer is due.
+    fn sleep<'a>(&self, mail: MutexGuard<'a, Mail>) -> MutexGuard<'a, Mail> {
+        let next = mail.next_timer();
+        let is_unchanged =
+            |mail: &mut Mail| mail.tasks.is_empty() && !mail.is_last && mail.next_timer() == next;
+        let Some(due) = next else {
+            return self.changed.wait_while(mail, is_unchanged).unwrap_or_else(PoisonError::into_inner);
+        };
+        let waited = self.changed.wait_timeout_while(
+            mail,
+            due.saturating_duration_since(Instant::now()),
+            is_unchanged,
+        );
+        let (mail, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        mail
     }
 }

@@ -45,7 +45,7 @@ class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFacto
         self._shared = self._setting("STRANDLINE_SHARED", strtobool, True)
         self._timeout = self._setting("STRANDLINE_TIMEOUT", lambda text: check.seconds("it", float(text)), TIMEOUT)
         self._settings = Settings(
-            self._setting("STRANDLINE_VERIFY", check.verify, "tail"),
+            self._setting("STRANDLINE_VERIFY", check.verify, "quick"),
             self._setting("STRANDLINE_INDEX_CACHE_BYTES", lambda text: check.number("it", int(text)), None),
         )
         self._creates = bool(self._setting("CREATE_TABLE", strtobool, True))

@@ -14,6 +14,7 @@
 //! | F7 | a journal that opens with index files has the start, the end and the batches that a full scan finds |
 //! | F8 | every search ends, a close stores an index, and no sound index file or summary is rebuilt |
 //! | F9 | a position covers exactly what its reader has taken, and fits a copy of the files only if that has its event |
+//! | F10 | a pass of the scrubber reports a corrupt byte at any place of a segment, and nothing else, despite restarts |
 
 mod answers;
 mod callers;

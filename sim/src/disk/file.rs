@@ -36,6 +36,9 @@ pub(crate) struct FileState {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Derived {
     digest: OnceLock<u64>,
+    /// The modification time in nanoseconds. Unless it is set, it is a hash of the bytes, so two copies that were
+    /// continued differently have different times. It does not count as a difference between two states.
+    pub(super) modified: OnceLock<u64>,
     /// The synced file after a power loss, if it differs.
     survivor: OnceLock<Option<Arc<FileState>>>,
 }
@@ -269,6 +272,15 @@ impl FileState {
     /// Returns whether a write into the sector at `offset` needs new space.
     pub(crate) fn needs_space(&self, offset: u64) -> bool {
         !self.allocated.is_taken(position(offset) / self.sector_bytes)
+    }
+
+    pub(crate) fn modified(&self) -> u64 {
+        *self.derived.modified.get_or_init(|| {
+            let mut hasher = DefaultHasher::new();
+            self.cache.hash(&mut hasher);
+            // Every system can represent such a time, and Windows counts in steps of 100 ns.
+            (1 << 53 | hasher.finish() >> 11) * 100
+        })
     }
 
     /// Hashes everything that can affect later reads: the cache, the unsynced changes, and the platter if it

@@ -57,6 +57,7 @@ mod tests;
 use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
 
 use strandline::core::storage::names::is_removed_name;
 use strandline::disk::{DiskFile, Entry, Named};
@@ -379,6 +380,24 @@ impl Disk for SimDisk {
     fn remove(&self, name: &str) -> io::Result<()> {
         let is_like_windows = self.inner().state.is_like_windows();
         if is_like_windows { remove_aside(&Once(self), name) } else { Once(self).delete_once(name) }
+    }
+
+    /// Neither this call nor the next is a step, because no promise depends on a time that is lost.
+    fn modified(&self, name: &str) -> Option<SystemTime> {
+        let inner = self.inner();
+        let nanos = inner.state.file_state(inner.state.inode(name)?).modified();
+        Some(SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos))
+    }
+
+    fn set_modified(&self, name: &str, time: SystemTime) -> io::Result<()> {
+        let mut inner = self.inner();
+        if inner.crashed {
+            return Err(io::Error::other(Crashed));
+        }
+        let inode = inner.state.inode(name).ok_or(io::ErrorKind::NotFound)?;
+        let nanos = time.duration_since(SystemTime::UNIX_EPOCH).map_err(io::Error::other)?.as_nanos();
+        inner.state.set_modified(inode, u64::try_from(nanos).map_err(io::Error::other)?);
+        Ok(())
     }
 
     fn sweep(&self) {

@@ -323,6 +323,10 @@ impl DiskState {
         self.file_mut(inode).write_through(sectors, stamp);
     }
 
+    pub(super) fn set_modified(&mut self, inode: Inode, nanos: u64) {
+        self.file_mut(inode).derived.modified = nanos.into();
+    }
+
     pub(super) fn set_len(&mut self, inode: Inode, len: u64) {
         let stamp = self.stamp();
         self.listing_version += 1;

@@ -144,7 +144,7 @@ impl Limits {
             segment_bytes,
             preallocate_bytes: if self.preallocates { segment_bytes } else { 0 },
             keeps_old: self.keeps_old,
-            ..Config::default()
+            ..Config::new(0, strandline_core::Timestamp::from_millis(0))
         });
         SessionSettings {
             input,

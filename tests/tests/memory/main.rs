@@ -211,7 +211,8 @@ fn an_event_with_a_unique_source_takes_little_more_memory_than_the_source() {
     bus.close().unwrap();
     drop(bus);
     let open = |index_events| {
-        let config = Config { index_events, preallocate_bytes: 0, ..quiet() };
+        let config =
+            Config { index_events, verify: strandline::Verify::All, preallocate_bytes: 0, ..quiet() };
         let before = HeapStats::get().curr_bytes;
         let journal = EventJournal::open_with(&directory, EVENT_JOURNAL, config).unwrap().0;
         let taken = HeapStats::get().curr_bytes - before;

@@ -9,7 +9,7 @@ use clap::Args;
 use serde::Serialize;
 use strandline::bus::{BusSettings, EventBusError, Retention, TrimLimits};
 use strandline::tools::split_at;
-use strandline::{Config, Directory, OpenError, random_seed, timestamp};
+use strandline::{Config, Directory, OpenError, Verify, random_seed, timestamp};
 use strandline_core::bus::DiskUsage;
 use strandline_core::storage::RecoveryError;
 use strandline_core::{EventFraming, Seq, View};
@@ -226,7 +226,7 @@ fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
     let followers = StoppedFollowers::renew(&directory, &flags.directory, has_subscriptions, &events, first)?;
 
     let segment_bytes = if flags.max_size.is_some() { flags.occupied()?.segment } else { PIECE_BYTES };
-    let config = Config { segment_bytes, ..Config::new(random_seed(), timestamp()) };
+    let config = Config { segment_bytes, verify: Verify::Tail, ..Config::new(random_seed(), timestamp()) };
     let split = || match split_at(directory.disk(), &config, first) {
         Err(OpenError::Recovery { source: RecoveryError::Failed { failure, .. }, .. }) => Ok(Some(failure)),
         other => other.map(|()| None),

@@ -28,6 +28,7 @@ use crate::input::values::place::InputPlace;
 use crate::input::values::{Input, InputFlags, Step};
 use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
+use crate::output::log::log_scrubber;
 use crate::signals;
 use batches::{OpenBatch, Refused};
 use imported::Imported;
@@ -110,13 +111,14 @@ pub(crate) struct Flags {
     #[arg(long)]
     dry_run: bool,
     /// Which stored events to verify before the first append
-    #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::All)]
+    #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::Quick)]
     verify: Verified,
     #[command(flatten)]
     lock: LockFlags,
 }
 
 pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> {
+    log_scrubber();
     let journal = JournalName::parse(&flags.journal).map_err(Failure::cannot_run)?;
     let Flags { domain, event_type, source, type_field: type_member, time_field: time_member, .. } = flags;
     let has_default_type = given.value_source("event_type") == Some(ValueSource::CommandLine);

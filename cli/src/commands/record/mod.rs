@@ -31,6 +31,7 @@ use crate::input::values::place::may_be_missing;
 use crate::input::values::{Input, InputFlags};
 use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
+use crate::output::log::log_scrubber;
 use crate::signals;
 
 /// The maximum number of appended lines whose commits the main thread has not checked yet. The journal itself
@@ -81,7 +82,7 @@ pub(crate) struct Flags {
     #[arg(long)]
     skip_bad: bool,
     /// Which stored events to verify before the first append
-    #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::All)]
+    #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::Quick)]
     verify: Verified,
     #[command(flatten)]
     lock: LockFlags,
@@ -101,6 +102,7 @@ fn parse_sync(text: &str) -> Result<SyncPolicy, String> {
 
 /// Records lines until the input ends or a failure occurs.
 pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
+    log_scrubber();
     let name = JournalName::parse(&flags.journal).map_err(Failure::cannot_run)?;
     if flags.segment_size < SEGMENT_BYTES_MIN {
         return Err(Failure::cannot_run(anyhow::anyhow!(

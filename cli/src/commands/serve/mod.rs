@@ -77,8 +77,8 @@ pub(crate) struct Flags {
     /// with a size limit, and `none` without one
     #[arg(long, value_name = "N", value_parser = parse_replay_limit)]
     replay_limit: Option<u64>,
-    /// Which events to verify at the start. Readers always verify what they read
-    #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::All)]
+    /// Which events to verify at the start. The server verifies all of them in the background
+    #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::Quick)]
     verify: Verified,
     /// Memory for parts of the index files, and for loaded events if those files are smaller [default: 24MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]

@@ -40,6 +40,8 @@ pub enum FileName<'a> {
     Torn(JournalName, TornCopy),
     /// The manifest of a journal.
     Manifest(JournalName),
+    /// The place of the [scrubber](crate::storage::scrub) of a journal.
+    ScrubPlace(JournalName),
     /// The single file that a journal consisted of before there were segments.
     Unnumbered(JournalName),
     /// A file of zeros for the next segment. It only ever has a temporary name.
@@ -80,6 +82,7 @@ impl<'a> FileName<'a> {
                 Some(Self::Side(journal, id, SideFile::Summary(level.parse().ok()?)))
             }
             ("manifest", "") => of_journal(Self::Manifest),
+            ("scrub", "") => of_journal(Self::ScrubPlace),
             ("bin", "") => of_journal(Self::Unnumbered),
             ("spare", "") => of_journal(Self::Spare),
             ("copying", "") => Some(Self::Staged(stem)),
@@ -134,6 +137,7 @@ impl fmt::Display for FileName<'_> {
                 if *k > 0 { write!(f, ".{k}") } else { Ok(()) }
             }
             Self::Manifest(journal) => write!(f, "{journal}.manifest"),
+            Self::ScrubPlace(journal) => write!(f, "{journal}.scrub"),
             Self::Unnumbered(journal) => write!(f, "{journal}.bin"),
             Self::Spare(journal) => write!(f, "{journal}.spare"),
             Self::Temporary(name, n) => write!(f, "{name}.new-{n}"),

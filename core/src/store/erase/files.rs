@@ -83,7 +83,9 @@ impl Contents {
                 other => other,
             },
             FileName::Removed(_) => Self::Remnant,
-            FileName::Side(..) | FileName::Manifest(_) | FileName::Spare(_) => Self::Nothing,
+            FileName::Side(..) | FileName::Manifest(_) | FileName::ScrubPlace(_) | FileName::Spare(_) => {
+                Self::Nothing
+            }
             file if file.is_copied() => Self::Nothing,
             FileName::Plain(
                 names::LOCK | names::SERVER | names::SERVER_SECRET | "python.sock" | "lost+found",

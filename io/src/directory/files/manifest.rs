@@ -89,6 +89,9 @@ impl Performer {
 
     /// Stores the start and the end of a journal that was closed.
     pub fn note_closed<F: Framing>(&self, view: &View<F>) -> Result<(), IoFailure> {
+        if let Some(last) = view.segments().next_back() {
+            self.bind_after_close(last.id());
+        }
         unless_short(self.note(|state| {
             state.note_trim(view.trimmed());
             state.note_end(view.durable_end());

@@ -29,6 +29,8 @@ const SYNC_BYTES: u64 = 32 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct SideFiles {
     present: BTreeSet<(SegmentId, SideFile)>,
+    /// The segments whose index file is known to be right.
+    pub(super) bound: BTreeSet<SegmentId>,
     /// The segment whose removal has begun last.
     removed: Option<SegmentId>,
     is_closed: bool,
@@ -111,7 +113,11 @@ impl Performer {
         for (at, file) in files.iter().enumerate() {
             let is_skipped =
                 options.verify == Verify::Quick || (options.verify == Verify::Tail && at + 1 < files.len());
-            if is_skipped && let Some(prefix) = self.open_index_at(home, *file) {
+            if is_skipped
+                && !scan.is_unneeded(file.id)
+                && let Some(prefix) = self.open_index_at(home, *file)
+                && self.can_trust(&prefix)
+            {
                 scan.add_stored(prefix);
             }
         }
@@ -141,6 +147,9 @@ impl Performer {
         }
 
         known.present.insert((segment, kind));
+        if kind == SideFile::Index {
+            known.bound.insert(segment);
+        }
         let name = kind.name(&self.journal, segment);
         let created = self.unshared(segment, || create_anew(&*self.disk, &name));
         if let SideFile::Summary(_) = kind {
@@ -153,6 +162,8 @@ impl Performer {
                 "{name}: {failure}; the journal works without this file, and tries again when it next opens"
             );
             self.discard(&name);
+        } else if kind == SideFile::Index {
+            self.bind_index(segment);
         }
         written.is_ok()
     }
@@ -211,6 +222,7 @@ impl Performer {
     pub(crate) fn remove_side_files(&self, segment: SegmentId) {
         let mut known = self.side_files.locked();
         known.removed = Some(segment);
+        known.bound.remove(&segment);
         for kind in SideFile::ALL {
             let was_present = known.present.remove(&(segment, kind));
             if was_present {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use strandline_core::base::{IoFailure, IoOperation};
 use strandline_core::directory::copy::Switch;
@@ -130,6 +131,14 @@ impl DiskLayer for Staging {
         self.0.look_up(&staged(name), file)
     }
 
+    fn modified(&self, name: &str) -> Option<SystemTime> {
+        self.0.modified(&staged(name))
+    }
+
+    fn set_modified(&self, name: &str, time: SystemTime) -> io::Result<()> {
+        self.0.set_modified(&staged(name), time)
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.0.rename(&staged(from), &staged(to))
     }
@@ -181,6 +190,11 @@ impl DiskLayer for Switched {
             return Ok(file);
         }
         self.disk.open(name, access)
+    }
+
+    fn modified(&self, name: &str) -> Option<SystemTime> {
+        let before = self.before.get(name).and_then(|before| self.disk.modified(before));
+        before.or_else(|| self.disk.modified(name))
     }
 }
 

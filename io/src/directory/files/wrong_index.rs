@@ -1,18 +1,20 @@
-//! Removes the index files that contradict the events of a scan, because a quick opening would trust them.
+//! Keeps an opening from trusting an index file of other events, and removes such files after a scan.
 
 use std::fmt;
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use strandline_core::base::{IoFailure, IoOperation};
-use strandline_core::storage::SegmentView;
-use strandline_core::storage::side::{ScannedSegment, SideFile};
-use strandline_core::{EventFraming, Framing, SegmentFile, View};
+use strandline_core::storage::side::{IndexedPrefix, ScannedSegment, SideFile};
+use strandline_core::storage::{Ahead, SegmentView};
+use strandline_core::{EventFraming, Framing, SegmentFile, SegmentId, View};
 
 use crate::directory::files::perform::Performer;
 use crate::directory::inspect::Inspection;
 use crate::directory::inspect::segment_reader::{SegmentReader, Target};
 use crate::disk::failure::io_failure;
+use crate::sync::Locked;
 
 /// An index file that was made from other events than its segment has.
 #[derive(Debug)]
@@ -48,6 +50,54 @@ pub fn remove_wrong_indexes<F: Framing>(inspection: &Inspection<F>, seed: u64) -
 }
 
 impl Performer {
+    /// Whether a scan may skip the events of an index. Unless that is [bound](IndexedPrefix::bound_time), this reads them.
+    pub(super) fn can_trust(&self, index: &IndexedPrefix) -> bool {
+        let segment = index.segment();
+        let modified = self.disk.modified(&SideFile::Index.name(&self.journal, segment));
+        if modified.is_some() && modified == self.bound_time(segment) {
+            self.side_files.locked().bound.insert(segment);
+            return true;
+        }
+
+        let mut check = Ahead::<EventFraming>::of_index(index);
+        let mut files = SegmentReader::of(self);
+        while let Some(request) = check.next_read() {
+            // The scan reads such a segment again, and reports the failure if it lasts.
+            let Ok(bytes) = files.peek(request) else { return false };
+            check.handle_read(bytes);
+        }
+        !check.contradicts(index)
+    }
+
+    /// Binds an index file that is known to be right. A failure only makes the next opening read the segment.
+    pub(super) fn bind_index(&self, segment: SegmentId) {
+        if let Some(time) = self.bound_time(segment) {
+            _ = self.disk.set_modified(&SideFile::Index.name(&self.journal, segment), time);
+        }
+    }
+
+    /// Works like [`bind_index`](Self::bind_index), unless the opening has found the file bound.
+    pub(crate) fn adopt_index(&self, segment: SegmentId) {
+        let was_unbound = self.side_files.locked().bound.insert(segment);
+        if was_unbound {
+            self.bind_index(segment);
+        }
+    }
+
+    /// Binds the index of the last segment again, because this writer has changed that segment.
+    pub(super) fn bind_after_close(&self, last: SegmentId) {
+        let was_bound = self.side_files.locked().bound.contains(&last);
+        if was_bound {
+            self.bind_index(last);
+        }
+    }
+
+    fn bound_time(&self, segment: SegmentId) -> Option<SystemTime> {
+        let modified = self.disk.modified(&self.journal.segment_file(segment))?;
+        let since_epoch = modified.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+        SystemTime::UNIX_EPOCH.checked_add(IndexedPrefix::bound_time(since_epoch)?)
+    }
+
     /// Works like [`remove_wrong_indexes`] for a journal that was just recovered, and logs the files.
     pub(crate) fn remove_wrong_indexes<F: Framing>(&self, view: &View<F>, seed: u64) {
         for segment in view.segments().filter(|segment| self.knows_index(segment.id())) {

@@ -33,7 +33,7 @@ use strandline_core::base::{IoCause, IoFailure, IoOperation, Verify};
 use strandline_core::directory::Survey;
 use strandline_core::storage::manifest::ManifestError;
 use strandline_core::storage::names::FileName;
-use strandline_core::storage::side::IndexHome;
+use strandline_core::storage::side::{IndexHome, SideFile};
 use strandline_core::storage::{FramingKind, ScanOptions, ScanStep, Verdict};
 use strandline_core::{Framing, JournalName, Listing, ReadRequest, Report, Scan, SegmentFile, View};
 
@@ -46,7 +46,7 @@ use crate::directory::inspect::segment_reader::{SegmentReader, Target};
 use crate::disk::address::{NEXT_STEP, address_in};
 use crate::disk::failure::{failed, io_failure};
 use crate::disk::std_disk::StdDisk;
-use crate::disk::{Disk, Entry};
+use crate::disk::{Access, Disk, Entry};
 
 /// The maximum number of scans. A torn tail consists of invalid bytes at the end of the journal. If it
 /// changes between two scans, it is the unfinished commit of an active writer.
@@ -330,19 +330,29 @@ impl Scanner {
 
     fn scan<F: Framing>(&mut self) -> Result<ScanResult<F>, InspectError> {
         let ScanInput { listing, warnings, mut survey } = ScanInput::now(&*self.disk, &self.target)?;
-        let mut step = Scan::<F>::start(listing, self.options);
-        let mut verify = self.options.verify;
+        let mut options = self.options;
+        // Without an index of its own, a quick scan still uses that of the last segment, to skip its events.
+        let needs_only_ends = options.verify == Verify::Quick
+            && options.index_events.is_none()
+            && survey.as_ref().is_some_and(|survey| self.has_last_index(survey));
+        if needs_only_ends {
+            options.index_events = Some(crate::clock::random_seed());
+        }
+
+        let mut step = Scan::<F>::start(listing, options);
+        let mut verify = options.verify;
         if let ScanStep::Read(request, scan) = &mut step
             && let Some(survey) = &survey
         {
-            let performer = Performer::new(Arc::clone(&self.disk), survey.name.clone());
-            performer.offer_indexes(scan, &survey.files, self.options, IndexHome::of_journal(verify));
-            for file in &survey.files {
-                if self.skipped.contains(&survey.name.segment_file(file.id)) {
+            for (at, file) in survey.files.iter().enumerate() {
+                let is_sealed = at + 1 < survey.files.len();
+                if needs_only_ends && is_sealed || self.skipped.contains(&survey.name.segment_file(file.id)) {
                     scan.skip(file.id);
                     verify = Verify::Tail;
                 }
             }
+            let performer = Performer::new(Arc::clone(&self.disk), survey.name.clone());
+            performer.offer_indexes(scan, &survey.files, options, IndexHome::of_journal(options.verify));
             *request = scan.request();
         }
 
@@ -352,6 +362,11 @@ impl Scanner {
             survey.add_scan(&mut view, &mut report, verify);
         }
         Ok(ScanResult { view, report, warnings, survey })
+    }
+
+    fn has_last_index(&self, survey: &Survey) -> bool {
+        let Some(last) = survey.files.last() else { return false };
+        self.disk.open(&SideFile::Index.name(&survey.name, last.id), Access::Read).is_ok()
     }
 }
 

@@ -63,8 +63,16 @@ impl<F: Framing> OfflineReader<F> {
     /// # Errors
     /// Returns a [`ReadError`] if a file was changed or removed since the inspection.
     pub fn next_batch(&mut self) -> Result<ReadStep<F>, ReadError> {
+        self.next_batch_before(Seq::new(u64::MAX))
+    }
+
+    /// Works like [`next_batch`](Self::next_batch), but stops before the record `end`, even inside an atomic batch.
+    ///
+    /// # Errors
+    /// Returns the errors of `next_batch`.
+    pub fn next_batch_before(&mut self, end: Seq) -> Result<ReadStep<F>, ReadError> {
         loop {
-            match self.cursor.poll(&self.view) {
+            match self.cursor.poll_before(&self.view, end) {
                 CursorStep::Read(request) => self.cursor.handle_read(self.files.read(request))?,
                 CursorStep::Records(batch) => return Ok(ReadStep::Records(batch)),
                 CursorStep::Trimmed { first } => return Ok(ReadStep::Trimmed { first }),

@@ -223,13 +223,13 @@ pub(crate) fn manifests(
     })
 }
 
-/// Judges a directory as a whole. It reads only the ends of older segments. While a writer runs, the journals
+/// Judges a directory as a whole. It reads only the ends of segments. While a writer runs, the journals
 /// are read at different times, so a fault counts only if it is found twice.
 ///
 /// # Errors
 /// Returns an [`InspectError`] if the directory cannot be read.
 pub fn faults_of(disk: &Arc<dyn Disk>) -> Result<Vec<Fault>, InspectError> {
-    let options = ScanOptions { verify: Verify::Tail, ..ScanOptions::default() };
+    let options = ScanOptions { verify: Verify::Quick, ..ScanOptions::default() };
     let find = || {
         let mut names = known_journals(&**disk)?;
         // The caller reports a journal whose files are unclear.

@@ -147,8 +147,13 @@ fn a_feed_returns_the_events_before_a_loss_and_never_passes_it() {
 #[test]
 fn a_feed_reads_little_more_than_its_events() {
     let (directory, take_reads) = counting(&TestDisk::new());
-    let config =
-        Config { index_events: true, tail_bytes_max: 0, segment_bytes: 1 << 20, ..Config::default() };
+    let config = Config {
+        index_events: true,
+        verify: crate::Verify::Tail,
+        tail_bytes_max: 0,
+        segment_bytes: 1 << 20,
+        ..Config::default()
+    };
     let (journal, _) = EventJournal::open_with(&directory, "a", config).unwrap();
     (0..20).for_each(|_| add(&journal, &format!("a{}", "b".repeat(999)), 256));
     take_reads();

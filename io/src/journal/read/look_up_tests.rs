@@ -53,7 +53,9 @@ fn long_lookups_leave_workers_for_short_ones_and_end_with_their_callers() {
     let root = tempfile::tempdir().unwrap();
     let gate = Arc::<Gate>::default();
     let directory = Directory::open_through(root.path(), |disk| Gated(disk, Arc::clone(&gate))).unwrap();
-    let config = Config { index_events: true, tail_bytes_max: 0, ..Config::default() };
+    // With a cache of events, a lookup would become long only later.
+    let config =
+        Config { index_events: true, verify: crate::Verify::Tail, tail_bytes_max: 0, ..Config::default() };
     let (journal, _) = EventJournal::open_with(&directory, "events", config).unwrap();
     let event = |n: usize| OwnedDraft::new("t", "/", vec![1; n % 2 * 1_000]).tag(&(n % 2).to_string());
     journal.append_tagged(None, &Vec::from_iter((0..EVENTS).map(event))).unwrap();

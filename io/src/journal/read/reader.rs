@@ -16,6 +16,7 @@ use crate::directory::inspect::step::ReadStep;
 use crate::journal::Journal;
 use crate::journal::read::background_read::BackgroundRead;
 use crate::journal::shared::{JournalState, Shared};
+use crate::journal::side_files::prepare_seek;
 use crate::sync::{Instant, MutexGuard};
 
 /// Reads the records of an open journal, and can wait for new ones.
@@ -44,6 +45,7 @@ pub struct Reader<F: Framing> {
     cursor: Cursor<F>,
     files: SegmentReader,
     background: BackgroundRead,
+    has_begun: bool,
 }
 
 impl<F: Framing> Journal<F> {
@@ -58,7 +60,13 @@ impl<F: Framing> Journal<F> {
 impl<F: Framing> Reader<F> {
     pub(crate) fn new(shared: Arc<Shared<F>>, from: Seq, until: ReadUpTo) -> Self {
         let files = SegmentReader::of(&shared.performer);
-        Self { shared, cursor: Cursor::new(from, until), files, background: BackgroundRead::default() }
+        Self {
+            shared,
+            cursor: Cursor::new(from, until),
+            files,
+            background: BackgroundRead::default(),
+            has_begun: false,
+        }
     }
 
     /// Returns the next available records. If there are none, blocks until there are new ones or `timeout`
@@ -69,6 +77,10 @@ impl<F: Framing> Reader<F> {
     pub fn next_batch(&mut self, timeout: Option<Duration>) -> Result<ReadStep<F>, ReadError> {
         self.check_process()?;
         self.background.discard();
+        if !self.has_begun {
+            self.has_begun = true;
+            prepare_seek(&*self.shared, self.next_seq());
+        }
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let shared = Arc::clone(&self.shared);
         let mut state = shared.lock();

@@ -14,6 +14,7 @@ use strandline_core::{
 
 use crate::journal::Journal;
 use crate::journal::read::open_journal::OpenJournalFiles;
+use crate::journal::side_files::prepare_seek;
 
 /// An event that does not borrow from the journal. Its bytes are reference-counted, so a clone is cheap.
 ///
@@ -247,6 +248,7 @@ impl<F: Framing> RecordIter<F> {
     fn read_frame(&mut self) -> Result<Option<Bytes>, ReadError> {
         if let Some(range) = self.unchecked.take() {
             self.files.with_view(|view| view.check_files(range, Trims::Skipped))??;
+            prepare_seek(&*self.files.shared, self.cursor.next_seq());
         }
         loop {
             if let Some(frame) = self.batch.as_mut().and_then(Batch::pop_frame) {

@@ -160,9 +160,10 @@ fn the_first_selection_builds_the_index_while_a_writer_appends() {
 #[test]
 fn threads_share_one_build_and_a_failed_build_is_continued() {
     let disk = TestDisk::new();
-    open(&disk, config()).append_all(drafts(10_000, 100)).unwrap();
+    let unindexed = Config { verify: Verify::All, ..config() };
+    open(&disk, unindexed.clone()).append_all(drafts(10_000, 100)).unwrap();
     let (directory, reads) = counting(&disk);
-    let (journal, _) = EventJournal::open_with(&directory, "a", config()).unwrap();
+    let (journal, _) = EventJournal::open_with(&directory, "a", unindexed).unwrap();
     reads();
     disk.inject("open a-00000000000000000001", Fault::Error(EMFILE), 1);
     let failures = AtomicUsize::new(0);
@@ -270,18 +271,17 @@ fn a_trimmed_event_0_counts_as_unknown() {
 }
 
 #[test]
-fn a_journal_with_tags_is_indexed_by_the_read_that_opens_it() {
+fn only_a_quick_opening_builds_an_index_without_being_asked() {
     let disk = TestDisk::new();
-    open(&disk, config()).append_all(drafts(10_000, 10)).unwrap();
+    for verify in [Verify::All, Verify::Tail] {
+        let journal = open(&disk, Config { verify, ..config() });
+        journal.append_all(drafts(10_000, 10)).unwrap();
+        assert!(!journal.view().is_indexed());
+    }
+    let has_index_files = || disk.names().iter().any(|name| name.ends_with(".index"));
+    assert!(!has_index_files());
     let journal = open(&disk, config());
-    assert!(!journal.view().is_indexed(), "a journal without tags may never need an index");
-    journal.append_tagged(None, &[OwnedDraft::new("t", "c", "").tag("x")]).unwrap();
-    drop(journal);
-    let ((directory, take_reads), files) = (counting(&disk), disk.names());
-    let (journal, _) = EventJournal::open_with(&directory, "a", config()).unwrap();
-    assert_eq!(journal.matching(crate::Query::tagged("x")).count(), 1);
-    assert!(take_reads().1 < 11_000 * EVENT_BYTES);
-    drop(journal);
-    assert_eq!(disk.names(), files, "the journal gets no side files");
-    assert!(!open(&disk, Config { verify: Verify::Tail, ..config() }).view().is_indexed());
+    assert!(journal.view().is_indexed());
+    journal.close().unwrap();
+    assert!(has_index_files());
 }

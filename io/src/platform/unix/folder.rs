@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use rustix::fs::{
     AtFlags, Dir, FileType, Mode, OFlags, Stat, StatVfs, StatVfsMountFlags, fstatvfs, openat, renameat,
@@ -100,6 +101,18 @@ impl Folder {
             Err(Errno::NOENT) if self.directory.metadata()?.nlink() > 0 => Ok(None),
             Err(error) => Err(self.explain(error)),
         }
+    }
+
+    #[allow(
+        clippy::useless_conversion,
+        clippy::unnecessary_fallible_conversions,
+        reason = "the types differ between systems"
+    )]
+    pub(crate) fn modified(&self, name: &str) -> Option<SystemTime> {
+        let found = statat(&self.directory, name, AtFlags::empty()).ok()?;
+        let seconds = Duration::from_secs(found.st_mtime.try_into().ok()?);
+        let fraction = Duration::from_nanos(found.st_mtime_nsec.try_into().ok()?);
+        SystemTime::UNIX_EPOCH.checked_add(seconds)?.checked_add(fraction)
     }
 
     /// Distinguishes a missing file from a deleted directory.

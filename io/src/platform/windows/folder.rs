@@ -82,6 +82,10 @@ impl Folder {
         Ok(Some(Entry { name: name.into(), len, is_file }))
     }
 
+    pub(crate) fn modified(&self, name: &str) -> Option<std::time::SystemTime> {
+        fs::metadata(self.path_of(name)).ok()?.modified().ok()
+    }
+
     pub(crate) fn create(&self, name: &str) -> io::Result<File> {
         let created = self.open_with(name, File::options().read(true).write(true).create_new(true));
         created.map_err(|error| match error.kind() {

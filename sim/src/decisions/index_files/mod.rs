@@ -1,7 +1,8 @@
-//! Runs a journal that searches its index in files through several lives, and checks F6 to F8.
+//! Runs a journal that searches its index in files through several lives, and checks F6 to F8 and F10.
 
 mod corruption;
 mod scan;
+mod scrubbing;
 mod searches;
 mod writer;
 
@@ -9,6 +10,7 @@ use std::collections::HashSet;
 
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use strandline::Disk as _;
 use strandline_core::base::Verify;
 use strandline_core::storage::side::SideFile;
 use strandline_core::{Config, Timestamp};
@@ -71,6 +73,7 @@ pub(super) fn explore(seed: u64, options: Options, trace: &mut Trace) -> Result<
         run.live(trace);
         run.crash(&mut statistics)?;
     }
+    scrubbing::check(&run.disk, &run.config, &mut run.random, options.detail);
     Ok(statistics)
 }
 
@@ -112,7 +115,7 @@ impl Run {
     /// Indexes some events, takes them out of the segments again, and appends others with the same lengths.
     fn truncate_and_continue(&mut self) {
         let seed = self.random.random();
-        // An index knows its segment by the last event. If even that is equal, the writer must have removed the index.
+        // If even the last events are equal, only the times of the files tell that the index is not theirs.
         let has_equal_end = self.random.random_ratio(1, 3);
         let write = |disk: &SimDisk, contents: u64| {
             let mut writer = Writer::open(disk, &self.config, seed, self.corrupter.clone());
@@ -129,8 +132,11 @@ impl Run {
             .expect("F8: a close has stored no index");
         replace(&self.disk, &name, &stale).expect("the disk works");
         drop(write(&self.disk, self.random.random()));
-        if !has_equal_end {
-            replace(&self.disk, &name, &stale).expect("the disk works");
+        replace(&self.disk, &name, &stale).expect("the disk works");
+        if self.random.random() {
+            // The copy keeps the time, as with `cp -a`.
+            let time = earlier.modified(&name).expect("the file exists");
+            self.disk.set_modified(&name, time).expect("the disk works");
         }
     }
 

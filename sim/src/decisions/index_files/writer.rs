@@ -82,7 +82,7 @@ impl Writer {
         self.scan.get_or_insert_with(|| FullScan::of(&self.disk, &self.config))
     }
 
-    const fn unshared(&mut self) -> Unshared<'_> {
+    pub(super) const fn unshared(&mut self) -> Unshared<'_> {
         Unshared::new(&self.opened.performer, &mut self.opened.core)
     }
 

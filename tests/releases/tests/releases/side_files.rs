@@ -102,11 +102,14 @@ fn an_index_of_version_1_or_2_is_not_trusted() {
 #[test]
 fn a_server_recognises_every_event_and_writes_no_side_file_again() {
     let long_ago = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
-    for verify in ["all", "tail"] {
+    for verify in ["all", "tail", "quick"] {
         for place in with_usable_indexes() {
             let files = || ["index", "ids"].map(|suffix| side_file(&place, suffix));
-            files().iter().for_each(|file| file.set_modified(long_ago).unwrap());
+            let [index, ids] = files();
+            ids.set_modified(long_ago).unwrap();
             assert_eq!(publish_again(&place, verify), Vec::from_iter(1..=EVENTS + 1));
+            // The server sets the time of an index. This handle would not reach a file that it has written again.
+            index.set_modified(long_ago).unwrap();
             assert_eq!(
                 files().map(|file| file.metadata().unwrap().modified().unwrap()),
                 [long_ago; 2],

@@ -7,6 +7,7 @@ mod summaries;
 use std::sync::{Arc, LazyLock};
 
 use strandline::core::directory::Intent;
+use strandline::core::storage::scrub::Scrubber;
 use strandline::core::storage::side::{
     Identity, IdentityFilter, IdentityHead, IndexFile, IndexHome, SideFile, StoredIndex,
 };
@@ -129,6 +130,7 @@ pub(super) fn run(input: &[u8]) {
             check_index(segment, &current, input);
         }
     }
+    drop(Scrubber::<EventFraming>::new(Some(input), 0));
     identities(input);
     summaries::run(input);
 }

@@ -1,6 +1,7 @@
-//! Verifies segments before the scan reaches them, so that several threads can share the work.
+//! Verifies one segment apart from a scan. Several threads can thus share the work of a scan, and a running journal can
+//! [scrub](crate::storage::scrub) its files.
 //!
-//! Such a check only finds the valid frames with which a file begins. The scan continues after them, and judges
+//! Such a check only finds the valid frames with which a file begins. A scan continues after them, and judges
 //! everything else as always.
 
 use alloc::boxed::Box;
@@ -10,8 +11,8 @@ use super::Scan;
 use super::carry::Carry;
 use super::segment::{MarkTimes, SegmentHead, SegmentWalk, Walked, head_len, read_head};
 use crate::storage::files::Naming;
-use crate::storage::index::StoredIndex;
-use crate::{Framing, ReadRequest, SegmentFile};
+use crate::storage::index::{IndexedPrefix, StoredIndex};
+use crate::{Framing, ReadRequest, SegmentFile, Seq};
 
 /// The check of one segment. It needs no access to its scan.
 #[derive(Debug)]
@@ -25,7 +26,48 @@ pub struct Ahead<F: Framing> {
     framing: PhantomData<fn() -> F>,
 }
 
+/// The valid frames that a check has found.
+#[derive(Clone, Copy)]
+pub(crate) struct ValidStart {
+    /// The offset after them.
+    pub(crate) bytes: u64,
+    /// The exclusive end of their records.
+    pub(crate) end: Seq,
+    pub(crate) digest: u64,
+}
+
 impl<F: Framing> Ahead<F> {
+    /// Returns a check of the first bytes of a segment, which builds no index.
+    pub(crate) fn of(file: SegmentFile) -> Self {
+        Self {
+            file,
+            index_seed: None,
+            has_successor: false,
+            carry: Some(Carry::default()),
+            walk: None,
+            framing: PhantomData,
+        }
+    }
+
+    /// Returns a check of the events that an index describes, for [`contradicts`](Self::contradicts).
+    #[must_use]
+    pub fn of_index(index: &IndexedPrefix) -> Self {
+        Self::of(SegmentFile { id: index.segment(), len: index.bytes() })
+    }
+
+    /// Whether the check has read other events than the index was made from. Corrupt events contradict no index, so
+    /// that they fail only the reads that need them.
+    #[must_use]
+    pub fn contradicts(&self, index: &IndexedPrefix) -> bool {
+        let valid = self.valid_start();
+        valid.end >= index.end() && valid.digest != index.digest()
+    }
+
+    pub(crate) fn valid_start(&self) -> ValidStart {
+        let Some(walk) = &self.walk else { return ValidStart { bytes: 0, end: self.file.id.0, digest: 0 } };
+        ValidStart { bytes: walk.position(), end: walk.expected(), digest: walk.digest().unwrap_or(0) }
+    }
+
     /// The length of the file in bytes.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
@@ -51,7 +93,7 @@ impl<F: Framing> Ahead<F> {
         };
 
         if self.walk.is_none()
-            && let Some(held) = bytes.get(..head_len::<F>())
+            && let Some(held) = bytes.get(..head_len::<F>().min(request.len))
             && let Ok(SegmentHead::Valid(head)) = read_head::<F>(held, self.file.id, Naming::Numbered, None)
         {
             let walk = SegmentWalk::new(self.file, head, self.index_seed, MarkTimes::default());
@@ -90,12 +132,9 @@ impl<F: Framing> Scan<F> {
         let is_plain = self.naming == Naming::Numbered && self.start.is_none();
         let files = self.files.iter().enumerate().filter(move |(at, _)| is_plain && !self.is_skipped(*at));
         files.map(|(at, file)| Ahead {
-            file: *file,
             index_seed: self.index_seed_of(file.id),
             has_successor: at + 1 < self.files.len(),
-            carry: Some(Carry::default()),
-            walk: None,
-            framing: PhantomData,
+            ..Ahead::of(*file)
         })
     }
 

@@ -45,6 +45,12 @@ impl<F: Framing> Scan<F> {
         }
     }
 
+    /// Whether the caller has [skipped](Self::skip) this segment.
+    #[must_use]
+    pub fn is_unneeded(&self, segment: SegmentId) -> bool {
+        self.unneeded.contains(&segment)
+    }
+
     /// Builds no index for this segment, because the caller will [add its file](crate::View::add_verified_file). Call
     /// this before the first read.
     pub fn leave_unindexed(&mut self, segment: SegmentId) {

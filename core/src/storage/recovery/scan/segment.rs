@@ -158,6 +158,7 @@ impl SegmentWalk {
         self.digest = None;
         self.view.set_layout(end.layout);
         self.view.note_record(self.expected, self.position);
+        self.view.note_record(end.next.previous(), end.last_offset);
         if let Some(events) = self.view.take_prefix(prefix) {
             self.events = Some(events);
         }
@@ -190,6 +191,11 @@ impl SegmentWalk {
     /// Sequence number of the next record.
     pub(super) const fn expected(&self) -> Seq {
         self.expected
+    }
+
+    /// The digest of the events so far. `None` if some were skipped.
+    pub(super) const fn digest(&self) -> Option<u64> {
+        self.digest
     }
 
     /// The start of the journal according to the newest mark.
