@@ -78,9 +78,10 @@ impl<F: Framing> View<F> {
         let sealed = self.segments.len().checked_sub(start + 1)?;
         let count = sealed - sealed % (parts / GROWTH_STEPS).max(2);
         let events = self.sealed_events(start..start + count)?;
-        let is_due = (2..parts).contains(&count)
-            && self.summaries.has_room(1, &events)
-            && !self.segments.get(start)?.gets_no_summary(1);
+        let oldest = self.segments.get(start)?;
+        // An index that is only in memory is faster than any summary.
+        let is_useful = oldest.file.is_some() && (2..parts).contains(&count);
+        let is_due = is_useful && self.summaries.has_room(1, &events) && !oldest.gets_no_summary(1);
         is_due.then(|| self.builder_for(start..start + count, 1, count, seed))?
     }
 
