@@ -4,7 +4,6 @@ use strandline_core::base::{IoCause, IoFailure, IoOperation};
 use strandline_core::storage::scrub::{ScrubStep, Scrubber};
 use strandline_core::{Config, EventFraming, ReadError, SegmentId, Seq};
 
-use crate::disk::idle;
 use crate::store::{EVENT_BYTES, Store, uncached};
 
 type Scrub = Scrubber<EventFraming>;
@@ -74,9 +73,7 @@ fn a_pass_reads_each_segment_at_a_limited_rate_and_then_rests() {
 
 #[test]
 fn each_corrupt_byte_is_reported_with_its_segment() {
-    let mut store = store("a bb");
-    // The segment now ends with a mark.
-    idle(&mut store.journal, &mut store.disk);
+    let mut store = store("a bb c");
     for offset in 0..store.disk.files[&segment(2)].len() {
         store.disk.files.get_mut(&segment(2)).unwrap()[offset] ^= 0x10;
         let steps = pass(&mut fresh(), &store).steps;
