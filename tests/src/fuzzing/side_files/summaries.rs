@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use strandline::core::storage::side::SideFile;
-use strandline::tools::{adopt_side_files, store_summary};
+use strandline::tools::{adopt_side_files, store_index, store_summary};
 use strandline::{Disk as _, Seq, Timestamp, Verify};
 use strandline_sim::disk::{DiskState, SimDisk};
 
@@ -25,7 +25,7 @@ static SOUND: LazyLock<DiskState> = LazyLock::new(|| {
             journal.drain().expect("the disk works");
         }
     }
-    adopt_side_files(&mut journal, 0);
+    while store_index(&unshared(&mut journal), 0) {}
     assert!(store_summary(&unshared(&mut journal), 2));
     journal.close().expect("the disk works");
     disk.state()
