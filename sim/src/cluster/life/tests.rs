@@ -263,6 +263,31 @@ fn all_members_die_before_they_store_the_seat_of_a_newcomer() {
 }
 
 #[test]
+fn a_node_that_has_missed_a_newcomer_learns_its_seat_from_an_answer() {
+    assert_no_fork(|world| {
+        world.stop_in_step()?;
+        world.sells = false;
+        world.heal()?;
+        world.kill(0);
+        let old = world.directories[2].clone();
+        world.give_copy(2, 1);
+        world.start(2, 0);
+        world.run_until_ready(&[1, 2])?;
+        world.kill(1);
+
+        // Only the newcomer has these events.
+        world.sells = true;
+        world.run_for(5_000)?;
+        world.blackout();
+        world.directories[2] = old;
+        world.has_lost_seat = true;
+        ALL.into_iter().for_each(|node| world.start(node, 0));
+        world.run_for(10_000)?;
+        world.heal()
+    });
+}
+
+#[test]
 fn no_episode_forks_or_blocks_the_cluster() {
     for seed in 0..10 {
         assert_eq!(run_life(seed, &mut Trace::silent()), Ok(()), "seed {seed}");
