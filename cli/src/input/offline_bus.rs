@@ -8,11 +8,11 @@ use strandline::OpenError;
 use strandline::bus::{BusConfig, BusOpenError, BusSettings, SubscriptionStatus};
 use strandline::maintenance::Inspection;
 use strandline::tools::{LimitsFrom, faults_of, open_to_read, read_subscriptions, reread};
-use strandline_core::base::{Monotonic, RecoveryPolicy};
+use strandline_core::base::{Monotonic, RecoveryPolicy, Verify};
 use strandline_core::bus::{EventBus, Restore};
 use strandline_core::directory::{EVENT_JOURNAL, Fault, FaultKind, SUBSCRIPTIONS};
-use strandline_core::storage::Verdict;
 use strandline_core::storage::manifest::BusLimits;
+use strandline_core::storage::{ScanOptions, Verdict};
 use strandline_core::{EventFraming, Framing, ReadUpTo, RecordFraming, Seq, View};
 
 use crate::input::source::Source;
@@ -48,6 +48,27 @@ fn refusal(Fault { journal, kind, .. }: &Fault) -> Failure {
     Failure::problem(anyhow::anyhow!(
         "journal `{journal}`: {kind}; the command is refused, because it would hide this; run `strandline doctor`, then restore the files or run `strandline accept-loss`"
     ))
+}
+
+/// Returns the size of all files of both journals.
+fn bytes_of(events: &Source, records: Option<&Source>) -> Result<u64, Failure> {
+    let mut bytes = events.side_files().iter().map(|(_, _, len)| len).sum();
+    for source in [Some(events), records].into_iter().flatten() {
+        let files = source.files()?;
+        bytes += files.listing.bytes()
+            + files.other_bytes
+            + files.torn_bytes
+            + source.manifest().map_or(0, |manifest| manifest.encode_file().len() as u64);
+    }
+    Ok(bytes)
+}
+
+/// What a bus retains.
+pub(crate) struct Retained {
+    /// The oldest event.
+    pub(crate) first: Seq,
+    /// The size of all files.
+    pub(crate) bytes: u64,
 }
 
 /// The contents of both journals.
@@ -112,6 +133,14 @@ impl OfflineBus {
         Self { outcome: self.outcome.and(of_faults), of_faults, ..self }
     }
 
+    /// Returns what the bus of a directory retains, without building its index.
+    pub(crate) fn measure(directory: &Path) -> Result<Retained, Failure> {
+        let (events, records) = Self::sources(directory)?;
+        let options = ScanOptions { verify: Verify::Quick, ..ScanOptions::default() };
+        let first = events.inspect_with::<EventFraming>(options)?.view.as_recovered().first();
+        Ok(Retained { first, bytes: bytes_of(&events, records.as_ref())? })
+    }
+
     /// Reads the bus of a directory, without looking for lost files.
     pub(crate) fn read_unjudged(directory: &Path) -> Result<Self, Failure> {
         let (events, records) = Self::sources(directory)?;
@@ -134,19 +163,13 @@ impl OfflineBus {
         events: &Source,
         records: Option<&Source>,
     ) -> Result<Self, Failure> {
-        let mut bytes = 0;
+        let bytes = bytes_of(events, records)?;
         let mut limits = BusLimits::default();
         for source in [Some(events), records].into_iter().flatten() {
-            let files = source.files()?;
             limits = limits.or(source.manifest().map(|manifest| manifest.limits).unwrap_or_default());
-            bytes += files.listing.bytes()
-                + files.other_bytes
-                + files.torn_bytes
-                + source.manifest().map_or(0, |manifest| manifest.encode_file().len() as u64);
         }
         for (segment, kind, len) in events.side_files() {
             view.note_side_file(segment, kind, len);
-            bytes += len;
         }
 
         if let Some(manifest) = events.manifest() {

@@ -11,6 +11,7 @@ use strandline::bus::{BusSettings, EventBusError, Retention, TrimLimits};
 use strandline::tools::split_at;
 use strandline::{Config, Directory, OpenError, Verify, random_seed, timestamp};
 use strandline_core::bus::DiskUsage;
+use strandline_core::directory::copy::Split;
 use strandline_core::storage::RecoveryError;
 use strandline_core::{EventFraming, Seq, View};
 use strandline_http::tools::FollowerEffect;
@@ -232,7 +233,9 @@ fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
         other => other.map(|()| None),
     };
     // A split needs free space. If it fails, events are dropped only if that frees a whole file.
-    let split_failure = split()?;
+    let needs_space =
+        first == events.written_end() || !Split::plan_at(&events, segment_bytes, first).is_empty();
+    let split_failure = if needs_space { split()? } else { None };
     if let Some(failure) = split_failure {
         let checked = TrimLimits::default().check_frees_file(first, timestamp(), &events);
         checked.map_err(|refusal| Failure::problem(anyhow::anyhow!("{failure}; {refusal}")))?;
@@ -249,11 +252,11 @@ fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
     document.followers =
         followers.map(|followers| followers.finish(&directory, &flags.directory)).transpose()?;
 
-    let after = OfflineBus::read_unjudged(&flags.directory)?;
-    if after.events.first() < first {
+    let after = OfflineBus::measure(&flags.directory)?;
+    if after.first < first {
         return Err(Failure::problem(anyhow::anyhow!(
             "the disk is too full to record which events are dropped, so the oldest retained event is {}; free a few kilobytes, and repeat the command",
-            after.events.first()
+            after.first
         )));
     }
     document.bytes.after = Some(after.bytes);

@@ -39,6 +39,14 @@ impl Split {
         splits.filter(|split| split.pieces.len() > 1).collect()
     }
 
+    /// Plans only the split that ends a piece directly before `first`, if one is due.
+    #[must_use]
+    pub fn plan_at(view: &View<EventFraming>, segment_bytes: u64, first: Seq) -> Vec<Self> {
+        let mut splits = Self::plan(view, segment_bytes, first);
+        splits.retain(|split| split.pieces.iter().any(|piece| piece.end == first));
+        splits
+    }
+
     /// Plans the splits with which a bus opens. A bus without a size limit needs none.
     #[must_use]
     pub fn for_bus(view: &View<EventFraming>, budget: &Budget) -> Vec<Self> {

@@ -54,19 +54,21 @@ pub(crate) fn split_segments(
 /// Returns an [`OpenError`] if the journal is refused or the disk fails. It then still has all its events.
 pub fn split_at(disk: &Arc<dyn Disk>, config: &Config, first: Seq) -> Result<(), OpenError> {
     let name = JournalName::own(EVENT_JOURNAL);
-    let config = Config { index_events: true, preallocate_bytes: 0, ..config.clone() };
-    let open = || open_journal::<EventFraming>(disk, &name, config.clone(), Intent::new(Accepts::Lasting));
-    let mut journal = open()?;
+    let open = |index_events| {
+        let config = Config { index_events, preallocate_bytes: 0, ..config.clone() };
+        open_journal::<EventFraming>(disk, &name, config, Intent::new(Accepts::Lasting))
+    };
+    let mut journal = open(true)?;
 
-    let mut splits = Split::plan(journal.core.view(), config.segment_bytes, first);
     // A journal that keeps its trimmed segments frees no space, and its archive has them whole.
     let frees = journal.performer.stored_manifest().is_none_or(|manifest| !manifest.keeps_old);
-    splits.retain(|split| frees && split.pieces.iter().any(|piece| piece.end == first));
+    let splits =
+        if frees { Split::plan_at(journal.core.view(), config.segment_bytes, first) } else { Vec::new() };
 
     let not_split = step_failed(&name, "split", SegmentId(first));
     if !splits.is_empty() {
         split_segments(&journal, &splits, config.salt_seed).map_err(not_split)?;
-        journal = open()?;
+        journal = open(false)?;
     } else if first == journal.core.view().written_end() {
         // A trim can remove the newest segment only after it has created another. Check that there is space.
         let staging = Staging(Arc::clone(disk));
