@@ -110,16 +110,14 @@ impl Performer {
         if options.index_events.is_none() {
             return;
         }
-        for (at, file) in files.iter().enumerate() {
-            let is_skipped =
-                options.verify == Verify::Quick || (options.verify == Verify::Tail && at + 1 < files.len());
-            if is_skipped
-                && !scan.is_unneeded(file.id)
-                && let Some(prefix) = self.open_index_at(home, *file)
-                && self.can_trust(&prefix)
-            {
-                scan.add_stored(prefix);
-            }
+        let is_sealed = |at| at + 1 < files.len();
+        let is_skipped =
+            |at| options.verify == Verify::Quick || (options.verify == Verify::Tail && is_sealed(at));
+        let skipped =
+            files.iter().enumerate().filter(|(at, file)| is_skipped(*at) && !scan.is_unneeded(file.id));
+        let indexes = skipped.filter_map(|(_, file)| self.open_index_at(home, *file)).collect();
+        for index in self.trusted(indexes) {
+            scan.add_stored(index);
         }
     }
 

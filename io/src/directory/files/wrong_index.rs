@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io::ErrorKind;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use strandline_core::base::{IoFailure, IoOperation};
@@ -13,6 +13,7 @@ use strandline_core::{EventFraming, Framing, SegmentFile, SegmentId, View};
 use crate::directory::files::perform::Performer;
 use crate::directory::inspect::Inspection;
 use crate::directory::inspect::segment_reader::{SegmentReader, Target};
+use crate::directory::open::parallel::{SHARED_BYTES_MIN, for_each_segment};
 use crate::disk::failure::io_failure;
 use crate::sync::Locked;
 
@@ -50,15 +51,32 @@ pub fn remove_wrong_indexes<F: Framing>(inspection: &Inspection<F>, seed: u64) -
 }
 
 impl Performer {
-    /// Whether a scan may skip the events of an index. Unless that is [bound](IndexedPrefix::bound_time), this reads them.
-    pub(super) fn can_trust(&self, index: &IndexedPrefix) -> bool {
-        let segment = index.segment();
-        let modified = self.disk.modified(&SideFile::Index.name(&self.journal, segment));
-        if modified.is_some() && modified == self.bound_time(segment) {
-            self.side_files.locked().bound.insert(segment);
-            return true;
+    /// Returns the indexes whose events a scan may skip. Unless an index is [bound](IndexedPrefix::bound_time), this reads them.
+    pub(super) fn trusted(&self, indexes: Vec<IndexedPrefix>) -> Vec<IndexedPrefix> {
+        let (bound, unbound): (Vec<_>, Vec<_>) =
+            indexes.into_iter().partition(|index| self.is_bound(index.segment()));
+        self.side_files.locked().bound.extend(bound.iter().map(IndexedPrefix::segment));
+        let trusted = Mutex::new(bound);
+        let compare = |index| {
+            if self.agrees_with_events(&index) {
+                trusted.locked().push(index);
+            }
+            true
+        };
+        if unbound.iter().map(IndexedPrefix::bytes).fold(0, u64::saturating_add) >= SHARED_BYTES_MIN {
+            for_each_segment(&format!("{}: comparing the indexes", self.journal), unbound, compare);
+        } else {
+            unbound.into_iter().all(compare);
         }
+        std::mem::take(&mut trusted.locked())
+    }
 
+    fn is_bound(&self, segment: SegmentId) -> bool {
+        let modified = self.disk.modified(&SideFile::Index.name(&self.journal, segment));
+        modified.is_some() && modified == self.bound_time(segment)
+    }
+
+    fn agrees_with_events(&self, index: &IndexedPrefix) -> bool {
         let mut check = Ahead::<EventFraming>::of_index(index);
         let mut files = SegmentReader::of(self);
         while let Some(request) = check.next_read() {

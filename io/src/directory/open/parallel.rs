@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use crate::sync::Locked;
 
+/// A smaller journal is verified in less time than it takes to start threads.
+pub(crate) const SHARED_BYTES_MIN: u64 = 4 << 20;
 /// Each thread holds the unpacked index, or the identities, of one segment.
 const THREADS_MAX: usize = 4;
 /// The time before the first line of the log, and between two lines.

@@ -5,20 +5,17 @@ use std::sync::Mutex;
 use strandline_core::storage::Ahead;
 use strandline_core::{Framing, Scan};
 
-use super::parallel::for_each_segment;
+use super::parallel::{SHARED_BYTES_MIN, for_each_segment};
 use super::scan_files::ScanFiles;
 use crate::directory::files::perform::Performer;
 use crate::directory::inspect::segment_reader::SegmentReader;
 use crate::sync::Locked;
 
-/// A smaller journal is verified in less time than it takes to start threads.
-const BYTES_MIN: u64 = 4 << 20;
-
 /// Returns the checks for a scan that has not read anything yet. `None` if they would save no time.
 pub(super) fn checks_for<F: Framing>(scan: &Scan<F>) -> Option<Vec<Ahead<F>>> {
     let waiting: Vec<_> = scan.ahead().collect();
     let bytes = waiting.iter().map(Ahead::bytes).fold(0, u64::saturating_add);
-    (waiting.len() >= 2 && bytes >= BYTES_MIN).then_some(waiting)
+    (waiting.len() >= 2 && bytes >= SHARED_BYTES_MIN).then_some(waiting)
 }
 
 /// Passes the valid frames of the segments to the scan. Failures are ignored, because the scan reads again where a
