@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use strandline_core::directory::Missing;
 use strandline_core::storage::manifest::Manifest;
-use strandline_core::storage::{Event, LOST_TYPE, OpaqueRecord, Query};
+use strandline_core::storage::{Event, Filter, LOST_TYPE, OpaqueRecord, Query};
 use strandline_core::{EventFraming, Framing, RecordFraming, Seq, Timestamp};
 use strandline_http::cloud_event::{Attributes, CloudEvent};
 
@@ -169,14 +169,23 @@ pub(crate) struct Selector<'a> {
     /// the one before it, but may be as late as the next one.
     early: Option<Seq>,
     outcome: Outcome,
+    /// Whether the flags leave out no record.
+    selects_all: bool,
 }
 
 impl<'a> Selector<'a> {
     pub(crate) fn new(query: &'a Query, times: Times, manifest: Option<Manifest>) -> Self {
-        Self { query, times, manifest: manifest.unwrap_or_default(), early: None, outcome: Outcome::Sound }
+        let selects_all = query.as_filter() == Some(&Filter::all()) && times.since.or(times.until).is_none();
+        let manifest = manifest.unwrap_or_default();
+        Self { query, times, manifest, early: None, outcome: Outcome::Sound, selects_all }
     }
 
+    #[inline]
     pub(crate) fn selects<F: Printable>(&mut self, record: F::Record<'_>) -> bool {
+        self.selects_all || self.compare::<F>(record)
+    }
+
+    fn compare<F: Printable>(&mut self, record: F::Record<'_>) -> bool {
         let time = F::timestamp(record);
         let is_match = is_match::<F>(record, self.query);
         let is_early = time.zip(self.times.since).is_some_and(|(time, since)| time < since);
