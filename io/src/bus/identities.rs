@@ -49,6 +49,8 @@ struct SegmentIdentities {
     skipped: OnceLock<ReadError>,
     /// Whether its file was unreadable when a group was made. It then keeps its own filter.
     stays_alone: OnceLock<()>,
+    /// Whether the filter of a group has these identities.
+    is_in_group: bool,
 }
 
 /// The identities of some consecutive events.
@@ -61,13 +63,18 @@ pub struct NewIdentities {
 
 impl SegmentIdentities {
     fn new(events: Fingerprint) -> Arc<Self> {
-        Arc::new(Self {
+        Arc::new(Self::unread(events))
+    }
+
+    fn unread(events: Fingerprint) -> Self {
+        Self {
             events,
             filter: OnceLock::new(),
             table: Mutex::new(None),
             skipped: OnceLock::new(),
             stays_alone: OnceLock::new(),
-        })
+            is_in_group: false,
+        }
     }
 
     fn may_have(&self, identity: &Identity) -> bool {

@@ -44,7 +44,7 @@ impl Identities {
     #[must_use]
     pub fn with_next_group(&self, journal: &dyn RunningJournal, members: usize) -> Option<Self> {
         let start = self.segments.windows(members).position(|run| {
-            run.iter().all(|segment| !self.is_in_group(segment) && segment.filter_of_file().is_some())
+            run.iter().all(|segment| !segment.is_in_group && segment.filter_of_file().is_some())
         })?;
         let run = self.segments.get(start..start + members)?;
         let filters: Vec<_> = run.iter().map(|segment| segment.filter.get()).collect::<Option<_>>()?;
@@ -65,23 +65,21 @@ impl Identities {
 
         for (segment, filter) in grouped.segments.iter_mut().skip(start).zip(filters) {
             performer.close_side_file(segment.events.segment(), SideFile::Identities);
-            *segment = SegmentIdentities::new(segment.events);
-            _ = segment.filter.set(filter.without_lines());
+            let filter = filter.without_lines().into();
+            *segment = Arc::new(SegmentIdentities {
+                filter,
+                is_in_group: true,
+                ..SegmentIdentities::unread(segment.events)
+            });
         }
         grouped.groups.push(Group { members: run.iter().map(|segment| segment.events).collect(), filter });
         grouped.groups.sort_by_key(|group| group.events().start);
         Some(grouped)
     }
 
-    /// Whether a group was made from exactly the events of this segment.
-    fn is_in_group(&self, segment: &SegmentIdentities) -> bool {
-        let at = self.groups.partition_point(|group| group.events().end <= segment.events.segment().0);
-        self.groups.get(at).is_some_and(|group| group.members.contains(&segment.events))
-    }
-
     /// Iterates over the segments that are in no group.
     pub(super) fn alone(&self) -> impl Iterator<Item = &SegmentIdentities> + Clone {
-        self.segments.iter().map(|segment| &**segment).filter(|segment| !self.is_in_group(segment))
+        self.segments.iter().map(|segment| &**segment).filter(|segment| !segment.is_in_group)
     }
 
     /// Returns the segments that may have some of these identities, oldest first, and the positions of those.
