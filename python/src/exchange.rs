@@ -175,7 +175,7 @@ fn answer_in(status: u16, body: &[u8]) -> Result<StoreAnswer, Refusal> {
     if status != 200 {
         return Err(wire::refusal::parse(status, body, |detail| describe(status, detail)));
     }
-    wire::answer::parse(body).map_err(|why| {
+    wire::answer::parse(bytes::Bytes::copy_from_slice(body)).map_err(|why| {
         let message = format!("the answer is not that of a store ({why}); check the address");
         Refusal { cause: Cause::Foreign, message, may_take_effect: true }
     })

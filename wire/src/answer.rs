@@ -2,6 +2,7 @@
 //!
 //! A position is sent in version 1, which every client can parse. Its digest is a separate member.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
 use strandline_core::storage::Position;
@@ -9,7 +10,11 @@ use strandline_core::store::erase::erased_id;
 use strandline_core::store::{EventPositions, Page, StoreAnswer};
 use strandline_core::{EventFraming, Framing as _, Seq};
 
-use super::{Form, ReceivedEvent, SentEvent};
+use super::{Form, ReceivedEvent, SentEvent, frames};
+
+/// The header `Accept` of a client that uses [`parse`]. It states the newest version of frames that the client knows.
+pub const ACCEPT: &str = "application/vnd.strandline.frames; version=6, */*";
+const _: () = assert!(EventFraming::VERSION_MAX == 6, "`ACCEPT` states the newest version");
 
 /// The JSON of an event or a page is at most this much longer than twice its frames.
 const MEMBERS_BYTES: usize = 128;
@@ -73,7 +78,7 @@ fn sent_digest(position: Position) -> Option<String> {
     position.digest().map(|digest| digest.to_string())
 }
 
-/// Returns the most memory that an answer and its JSON need together, in bytes.
+/// Returns the most memory that an answer and its body need together, in bytes. JSON is the longer form.
 pub fn memory_of(answer: &StoreAnswer) -> usize {
     let frames = answer.pages.iter().flat_map(|page| &page.frames);
     let events: usize = frames.map(|frame| 3 * frame.len() + MEMBERS_BYTES).sum();
@@ -81,7 +86,7 @@ pub fn memory_of(answer: &StoreAnswer) -> usize {
     events + (3 * positions + 2 * answer.pages.len() + 2) * MEMBERS_BYTES
 }
 
-/// Returns the body of an answer.
+/// Returns the body of an answer in JSON.
 pub fn encode(answer: &StoreAnswer) -> Vec<u8> {
     let pages = answer.pages.iter().map(|page| SentPage {
         events: page,
@@ -158,8 +163,12 @@ struct StoredEvent<'a> {
     batch_end_digest: Option<Cow<'a, str>>,
 }
 
-/// Parses the body of an answer.
-pub fn parse(json: &[u8]) -> Result<StoreAnswer, String> {
+/// Parses the body of an answer, in JSON or with [`frames`].
+pub fn parse(body: Bytes) -> Result<StoreAnswer, String> {
+    if body.starts_with(frames::MAGIC) { frames::parse(body) } else { parse_json(&body) }
+}
+
+pub(crate) fn parse_json(json: &[u8]) -> Result<StoreAnswer, String> {
     let received: ReceivedAnswer<'_> = serde_json::from_slice(json).map_err(|error| error.to_string())?;
     Ok(StoreAnswer {
         pages: received.reads.into_iter().map(parse_page).collect::<Result<_, _>>()?,

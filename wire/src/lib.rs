@@ -1,4 +1,5 @@
-//! The JSON of `POST /v1/store`, for the server and its clients in Rust and Python. `docs/store-protocol.md` describes it.
+//! The messages of `POST /v1/store`, for the server and its clients in Rust and Python. `docs/store-protocol.md` describes
+//! them.
 //!
 //! This crate is not a part of the stable API. It is separate, because the Python module must not compile a server, and
 //! `serde_json` in the core would break the type inference of programs that compare numbers.
@@ -6,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod answer;
+pub mod frames;
 pub mod refusal;
 pub mod request;
 

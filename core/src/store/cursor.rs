@@ -53,6 +53,19 @@ pub fn is_cursor(position: Position) -> bool {
     position.digest().is_none() && position.history().0 & !HASH_BITS == MARK
 }
 
+/// Returns the number, the history and the digest of a position. A missing digest is 0.
+#[must_use]
+pub fn position_to_words(position: Position) -> [u64; 3] {
+    [position.seq().get(), position.history().0, position.digest().map_or(0, |digest| digest.0)]
+}
+
+/// Reverses [`position_to_words`]. Returns `None` if no event can have the number.
+#[must_use]
+pub fn position_from_words([seq, history, digest]: [u64; 3]) -> Option<Position> {
+    let position = Position::new(Seq::new(seq), Some(HistoryId(history)));
+    (position.seq() <= Seq::LAST).then(|| position.with_digest(Some(HistoryId(digest))))
+}
+
 impl Position {
     /// Adds the digest of the event at this position.
     #[must_use]

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use strandline_core::remote::{Expectation, Reply, STORE_HEADER, Statement};
@@ -138,7 +138,7 @@ async fn try_exchange<S: Backend>(
     let response = match answer {
         Ok(answer) => {
             drop(request);
-            respond(answer, room)?
+            respond(answer, room, headers)?
         }
         // Each restart causes this refusal, so a proxy must not take it for a fault of the server.
         Err(failure) if is_unexpected => {
@@ -236,7 +236,7 @@ fn parse(
     Ok((Arc::new(request), room))
 }
 
-fn respond(mut answer: StoreAnswer, mut room: Room) -> Result<Response, Problem> {
+fn respond(mut answer: StoreAnswer, mut room: Room, headers: &HeaderMap) -> Result<Response, Problem> {
     if let Err(busy) = room.resize(wire::answer::memory_of(&answer)) {
         if answer.stored.is_none() {
             return Err(busy);
@@ -245,8 +245,14 @@ fn respond(mut answer: StoreAnswer, mut room: Room) -> Result<Response, Problem>
         answer.pages.clear();
     }
 
-    let body = room.keep(wire::answer::encode(&answer));
-    let mut response = Response::new(body.into());
-    response.headers_mut().insert(CONTENT_TYPE, const { HeaderValue::from_static("application/json") });
+    // No cache reuses the answer to a `POST`, so the answer needs no `Vary`.
+    let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let frames = if accepted.any(wire::frames::is_accepted) { wire::frames::encode(&answer) } else { None };
+    let (body, media_type) = match frames {
+        Some(body) => (body, const { HeaderValue::from_static(wire::frames::MEDIA_TYPE) }),
+        None => (wire::answer::encode(&answer), const { HeaderValue::from_static("application/json") }),
+    };
+    let mut response = Response::new(room.keep(body).into());
+    response.headers_mut().insert(CONTENT_TYPE, media_type);
     Ok(response)
 }

@@ -1,6 +1,7 @@
 //! `POST /v1/store` as another language sees it. `cluster/tests` has the suite for `EventStore`.
 
 mod client;
+mod forms;
 mod measuring;
 mod wire_tap;
 

@@ -5,6 +5,7 @@
 
 mod access;
 mod agreement;
+mod answer_frames;
 mod checkpoints;
 mod content;
 mod exchange_messages;
@@ -47,8 +48,9 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 17] = [
+pub const TARGETS: [Target; 18] = [
     Target { name: "access", run: access::run },
+    Target { name: "answer_frames", run: answer_frames::run },
     Target { name: "checkpoints", run: checkpoints::run },
     Target { name: "content", run: content::run },
     Target { name: "exchange_messages", run: exchange_messages::run },

@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use bytes::Bytes;
 use strandline::core::remote::{Expectation, Statement};
 use strandline::core::store::{LookedUp, Page, Place, Read, Request, StoreAnswer};
 use strandline::raw::Framing as _;
@@ -9,6 +10,8 @@ use strandline::{
     Config, Directory, EventFraming, EventStore, Filter, OwnedDraft, OwnedEvent, Seq, Timestamp,
 };
 use strandline_wire as wire;
+
+use super::answer_frames::check_both_forms;
 
 /// A store with batches of two events, of which the first batch is trimmed, and its retained events.
 static STORE: LazyLock<(EventStore, Vec<OwnedEvent>)> = LazyLock::new(|| {
@@ -26,7 +29,7 @@ static STORE: LazyLock<(EventStore, Vec<OwnedEvent>)> = LazyLock::new(|| {
 pub(super) fn run(bytes: &[u8]) {
     wire::refusal::parse(500, bytes, |detail| detail.unwrap_or_default().into());
     check_header(&String::from_utf8_lossy(bytes));
-    if let Ok(answer) = wire::answer::parse(bytes) {
+    if let Ok(answer) = wire::answer::parse(Bytes::copy_from_slice(bytes)) {
         check_round_trip(&answer);
     }
     let Ok(Ok(request)) = str::from_utf8(bytes).map(wire::request::parse) else { return };
@@ -51,7 +54,7 @@ fn check_header(text: &str) {
 /// An answer loses only the tags of requests when it is sent again.
 fn check_round_trip(answer: &StoreAnswer) {
     let json = wire::answer::encode(answer);
-    let again = wire::answer::parse(&json).expect("the client parses each answer of a server");
+    let again = wire::answer::parse(json.clone().into()).expect("the client parses each answer of a server");
     let has_call_tag = json.windows(16).any(|part| part == b"strandline.call:");
     assert!(has_call_tag || wire::answer::encode(&again) == json);
 }
@@ -81,6 +84,7 @@ fn check_lookup(request: &Request) {
     assert!(answer.fits(request));
     assert_eq!(answer.conflict.is_some(), request.append.is_some());
     check_round_trip(&answer);
+    check_both_forms(&answer);
     for (read, page) in request.reads.iter().zip(&answer.pages) {
         let mut expected: Vec<_> = matches_of(read).iter().map(|event| event.seq()).collect();
         if read.is_backwards {

@@ -41,7 +41,8 @@ macro_rules! targets {
 }
 
 targets! {
-    access checkpoints content exchange_messages forms frames http import journal_bytes journal_pieces lines
+    access answer_frames checkpoints content exchange_messages forms frames http import journal_bytes
+    journal_pieces lines
     #[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
     operations
     records salvage side_files store words

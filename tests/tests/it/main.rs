@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod answer_forms;
 mod corpus;
 mod deciding;
 mod disk_conformance;

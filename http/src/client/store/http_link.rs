@@ -3,8 +3,8 @@
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use axum::http::header::CONTENT_TYPE;
-use axum::http::{Method, Response, StatusCode};
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use axum::http::{HeaderValue, Method, Response, StatusCode};
 use bytes::Bytes;
 use strandline::tools::{Attempt, Attempted, Boxed, Link, ProbeReport, Timer};
 use strandline_core::base::Monotonic;
@@ -96,6 +96,7 @@ impl HttpLink {
     ) -> Result<Response<Bytes>, ClientError> {
         let mut head = self.client.request(address, Method::POST, "/v1/store");
         head = head.header(CONTENT_TYPE, "application/json");
+        head = head.header(ACCEPT, const { HeaderValue::from_static(wire::answer::ACCEPT) });
         if let Some(expectation) = expectation {
             head = head.header(IDENTITY, expectation.to_string());
         }
@@ -115,7 +116,7 @@ fn answer_in(response: &Response<Bytes>) -> Result<StoreAnswer, Failure> {
     if !response.status().is_success() {
         return Err(failure_of_refusal(response));
     }
-    wire::answer::parse(response.body()).map_err(|why| Failure {
+    wire::answer::parse(response.body().clone()).map_err(|why| Failure {
         may_take_effect: true,
         ..Failure::new(Cause::Foreign, ClientError::Answer(why))
     })
