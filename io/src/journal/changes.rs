@@ -6,10 +6,10 @@ use strandline_core::base::Monotonic;
 use strandline_core::{Framing, Seq, View};
 
 use crate::journal::Journal;
-use crate::journal::shared::{JournalState, Resume, Shared};
+use crate::journal::shared::{JournalState, Shared};
 use crate::poisoned::Poisoned;
 use crate::sync::{Instant, Locked};
-use crate::threads::shifts::IDLE;
+use crate::threads::shifts::{IDLE, Shifts};
 use crate::threads::standby::TaskStep;
 
 /// The state of a journal that a thread has seen. The thread passes it to [`Journal::wait_for_change`], which
@@ -18,6 +18,43 @@ use crate::threads::standby::TaskStep;
 pub(crate) struct Observed {
     durable_end: Seq,
     notifications: u64,
+}
+
+/// The reasons to wake the retention thread of a bus, which drops old events. Journals outside of a bus have
+/// no such thread.
+#[derive(Default)]
+pub(crate) struct RetentionWork {
+    /// Whether a segment was created since the thread was last woken.
+    pub(crate) segment_created: bool,
+    /// Whether the thread has work, for example because a segment was created, or because an append waits
+    /// until old events are dropped to make room.
+    pub(crate) requested: bool,
+    /// The end of the durable records that the thread has seen. `None` if the thread does not wait for more.
+    pub(crate) saw: Option<Seq>,
+    /// Starts the thread again. `None` unless it has retired.
+    pub(crate) resume: Option<Resume>,
+    /// `None` until the bus is open.
+    pub(crate) shifts: Option<Shifts>,
+}
+
+/// Starts a shift of the retention thread.
+pub(crate) type Resume = Box<dyn FnOnce(&Shifts) + Send>;
+
+impl RetentionWork {
+    /// Notes that the thread has work, and starts it if it has retired.
+    pub(crate) fn request(&mut self) {
+        self.requested = true;
+        if let (Some(resume), Some(shifts)) = (self.resume.take(), &self.shifts) {
+            resume(shifts);
+        }
+    }
+
+    /// Returns whether to wake the thread because of a new segment or new records before `end`. Each of them
+    /// wakes it only once.
+    pub(crate) fn take_due(&mut self, end: Seq) -> bool {
+        let has_new_records = self.saw.take_if(|saw| *saw < end).is_some();
+        std::mem::take(&mut self.segment_created) || has_new_records
+    }
 }
 
 /// The reasons for which the retention thread wants to wake up, besides a request.
@@ -74,7 +111,7 @@ impl<F: Framing> Journal<F> {
         let mut state = self.shared().lock();
         let has_changed = state.observed() != seen || state.is_over();
         if !has_changed {
-            state.register_reader(waker);
+            state.reader_wakers.register(waker);
         }
         has_changed
     }

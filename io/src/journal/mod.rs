@@ -7,6 +7,7 @@ pub(crate) mod open;
 pub(crate) mod append;
 pub(crate) mod decide;
 pub(crate) mod read;
+mod reader_wakers;
 
 mod maintain;
 pub(crate) mod membership;

@@ -22,17 +22,18 @@ use crate::directory::files::perform::Performer;
 use crate::directory::open::scan_files::IndexPolicy;
 use crate::journal::alarms::Alarms;
 use crate::journal::cache::IndexMemory;
+use crate::journal::changes::RetentionWork;
 use crate::journal::commit::{CommitCounter, Commits, Outcome, SharedOutcome};
 use crate::journal::decide::running::Deciders;
 use crate::journal::error::AppendError;
 use crate::journal::gather::Gathering;
 use crate::journal::housekeeping::{Housekeeping, SparePlan};
+use crate::journal::reader_wakers::ReaderWakers;
 use crate::poisoned::Poisoned;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{Condvar, Locked, Mutex, MutexGuard};
 use crate::threads::fork::{LastEnds, Process};
-use crate::threads::shifts::Shifts;
 use crate::threads::workers::Workers;
 
 /// The shared state of an open journal.
@@ -124,7 +125,7 @@ pub(crate) struct JournalState<F: Framing> {
     pub(crate) closing: bool,
     pub(crate) closed: bool,
     pub(crate) waiting_readers: usize,
-    pub(crate) reader_wakers: Vec<Waker>,
+    pub(crate) reader_wakers: ReaderWakers,
     pub(crate) spare: SparePlan,
     /// Counts how often readers were woken for a change that is not in this journal, such as an
     /// acknowledgement in its bus.
@@ -135,43 +136,6 @@ pub(crate) struct JournalState<F: Framing> {
     pub(crate) deciders: Deciders,
     feeds: Feeds<Waker>,
     pub(crate) alarms: Alarms,
-}
-
-/// The reasons to wake the retention thread of a bus, which drops old events. Journals outside of a bus have
-/// no such thread.
-#[derive(Default)]
-pub(crate) struct RetentionWork {
-    /// Whether a segment was created since the thread was last woken.
-    pub(crate) segment_created: bool,
-    /// Whether the thread has work, for example because a segment was created, or because an append waits
-    /// until old events are dropped to make room.
-    pub(crate) requested: bool,
-    /// The end of the durable records that the thread has seen. `None` if the thread does not wait for more.
-    pub(crate) saw: Option<Seq>,
-    /// Starts the thread again. `None` unless it has retired.
-    pub(crate) resume: Option<Resume>,
-    /// `None` until the bus is open.
-    pub(crate) shifts: Option<Shifts>,
-}
-
-/// Starts a shift of the retention thread.
-pub(crate) type Resume = Box<dyn FnOnce(&Shifts) + Send>;
-
-impl RetentionWork {
-    /// Notes that the thread has work, and starts it if it has retired.
-    pub(crate) fn request(&mut self) {
-        self.requested = true;
-        if let (Some(resume), Some(shifts)) = (self.resume.take(), &self.shifts) {
-            resume(shifts);
-        }
-    }
-
-    /// Returns whether to wake the thread because of a new segment or new records before `end`. Each of them
-    /// wakes it only once.
-    fn take_due(&mut self, end: Seq) -> bool {
-        let has_new_records = self.saw.take_if(|saw| *saw < end).is_some();
-        std::mem::take(&mut self.segment_created) || has_new_records
-    }
 }
 
 /// A condition for which a thread waits, other than the acknowledgement of a commit.
@@ -248,7 +212,7 @@ impl<F: Framing> Shared<F> {
             closing: false,
             closed: false,
             waiting_readers: 0,
-            reader_wakers: Vec::new(),
+            reader_wakers: ReaderWakers::default(),
             spare: SparePlan::new(config),
             notifications: 0,
             rollbacks: 0,
@@ -488,13 +452,6 @@ impl<F: Framing> JournalState<F> {
         self.closed || self.poisoned().is_some()
     }
 
-    /// Registers a reader's task to be woken at the next change.
-    pub(crate) fn register_reader(&mut self, waker: &Waker) {
-        if !self.reader_wakers.iter().any(|known| known.will_wake(waker)) {
-            self.reader_wakers.push(waker.clone());
-        }
-    }
-
     /// Applies an output of the core. Returns an effect only if the leader must perform it.
     pub(crate) fn apply_output(&mut self, output: Output, wakes: &mut Wakes) -> Option<(EffectId, Effect)> {
         match output {
@@ -604,6 +561,6 @@ impl<F: Framing> JournalState<F> {
 
     pub(crate) fn wake_readers(&mut self, wakes: &mut Wakes) {
         wakes.readers |= self.waiting_readers > 0;
-        wakes.wakers.append(&mut self.reader_wakers);
+        self.reader_wakers.move_to(&mut wakes.wakers);
     }
 }

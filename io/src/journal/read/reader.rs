@@ -143,7 +143,7 @@ impl<F: Framing> Reader<F> {
                 }
                 CursorStep::CaughtUp if state.is_over() => ReadStep::Closed,
                 CursorStep::CaughtUp => {
-                    state.register_reader(context.waker());
+                    state.reader_wakers.register(context.waker());
                     return Poll::Pending;
                 }
                 CursorStep::Records(batch) => ReadStep::Records(batch),
