@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
@@ -22,7 +23,7 @@ use crate::access::{Access, AccessError, Tokens};
 use crate::backend::Backend;
 use crate::body::Bodies;
 use crate::compact;
-use crate::connections::Shutdown;
+use crate::connections::{Shutdown, Streamed};
 use crate::guard::{self, Gate, Guard};
 use crate::observe::{self, DiskMeasures, FAILURE_STATUSES, Metrics, RecentShortage};
 use crate::origin::{self, Origin};
@@ -30,7 +31,7 @@ use crate::page;
 use crate::problem::Problem;
 use crate::publish::{self, Published};
 use crate::store::{self, service::StoreService};
-use crate::stream::{self, MessageCache, Pace, Streams, subscriptions};
+use crate::stream::{self, MessageCache, Streams, subscriptions};
 use crate::transport::BoxFuture;
 
 /// The settings of a [`Server`].
@@ -97,11 +98,27 @@ pub(crate) struct Routes {
     router: TowerToHyperService<Router>,
     /// Saves the busiest routes the cost of the router. `None` if the router may have layers for them.
     direct: Option<Direct>,
+    /// Whether the last request of the connection has got a stream as its answer.
+    pub(crate) is_streaming: Arc<AtomicBool>,
+}
+
+impl Routes {
+    pub(crate) fn for_new_connection(&self) -> Self {
+        Self { is_streaming: Arc::default(), ..self.clone() }
+    }
+
+    fn route(&self, request: Request<Incoming>) -> BoxFuture<'static, Response> {
+        let is_streaming = Arc::clone(&self.is_streaming);
+        Box::pin(self.router.call(request).map(move |Ok(response)| {
+            is_streaming.store(response.extensions().get::<Streamed>().is_some(), Ordering::Relaxed);
+            response
+        }))
+    }
 }
 
 impl From<Router> for Routes {
     fn from(router: Router) -> Self {
-        Self { router: TowerToHyperService::new(router), direct: None }
+        Self { router: TowerToHyperService::new(router), direct: None, is_streaming: Arc::default() }
     }
 }
 
@@ -111,13 +128,14 @@ impl Service<Request<Incoming>> for Routes {
     type Future = NeverError<BoxFuture<'static, Response>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
+        self.is_streaming.store(false, Ordering::Relaxed);
         let response = match &self.direct {
             Some(direct)
                 if request.method() == Method::POST && matches!(request.uri().path(), EVENTS | STORE) =>
             {
                 direct(request.map(Body::new))
             }
-            _ => Box::pin(self.router.call(request).map(|Ok(response)| response)),
+            _ => self.route(request),
         };
         response.never_error()
     }
@@ -142,15 +160,12 @@ const MESSAGES_BYTES_MIN: usize = 32 << 20;
 impl<S: Backend> ServerState<S> {
     pub(crate) async fn new(backend: S, settings: ServerSettings) -> Result<Arc<Self>, ReadError> {
         let published = Published::read_back(&backend).await?;
-        let threads =
-            tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
         let streams = Streams {
             messages: MessageCache::new(
                 settings.messages_bytes_max.max(MESSAGES_BYTES_MIN),
                 store::event_ids(&backend),
             ),
             metrics: Arc::new(Metrics::new(&settings)),
-            pace: Arc::new(Pace::new(threads, tokio::time::Instant::now())),
             shutdown: Arc::new(Shutdown::default()),
         };
         let bodies = Bodies::new(&settings);

@@ -5,6 +5,7 @@
 
 mod connection_io;
 mod listener;
+mod stream_thread;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -19,6 +20,7 @@ use axum::http::StatusCode;
 use connection_io::{ConnectionIo, LingerLimits, linger};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use stream_thread::StreamThread;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
@@ -31,6 +33,7 @@ use crate::stream::Streams;
 use crate::transport::Stream;
 
 pub use listener::{Listener, OwnSocket};
+pub(crate) use stream_thread::Streamed;
 
 /// The maximum number of refused connections that stay open until the client has read the answer. Further
 /// refused connections are closed at once, without an answer. The journal may need their file descriptors.
@@ -50,6 +53,7 @@ pub(crate) struct Connections {
     open: mpsc::Sender<Infallible>,
     closed: mpsc::Receiver<Infallible>,
     metrics: Arc<Metrics>,
+    stream_thread: StreamThread,
 }
 
 impl Connections {
@@ -71,6 +75,7 @@ impl Connections {
             open,
             closed,
             metrics,
+            stream_thread: StreamThread::start(),
         }
     }
 
@@ -86,17 +91,18 @@ impl Connections {
             .header_read_timeout(self.limits.head_timeout)
             .max_buf_size(self.limits.head_bytes_max.max(8 << 10));
         let (io, rest) = ConnectionIo::new(connection, self.limits.write_timeout);
-        let served = builder.serve_connection(TokioIo::new(io), self.routes.clone());
+        let routes = self.routes.for_new_connection();
+        let is_streaming = Arc::clone(&routes.is_streaming);
+        let served = builder.serve_connection(TokioIo::new(io), routes);
+        let served = Box::pin(serve_until_closed(served, Arc::clone(&self.shutdown)));
+        let served = self.stream_thread.share(served, is_streaming);
 
         let metrics = Arc::clone(&self.metrics);
-        let shutdown = Arc::clone(&self.shutdown);
         let open = self.open.clone();
         let linger = self.linger;
         metrics.connections.inc();
         tokio::spawn(async move {
-            if let Err(error) = serve_until_closed(served, &shutdown).await {
-                tracing::debug!(%error, "a connection ended early");
-            }
+            served.await;
             // Drop the sender first. Otherwise, a server that ends would wait until `linger` has discarded
             // the remaining input of this client.
             drop(open);
@@ -131,16 +137,19 @@ impl Connections {
 /// Serves a connection until it closes. When the server ends, the connection closes after its current answer.
 async fn serve_until_closed(
     served: http1::Connection<TokioIo<ConnectionIo>, Routes>,
-    shutdown: &Shutdown,
-) -> hyper::Result<()> {
+    shutdown: Arc<Shutdown>,
+) {
     let mut served = std::pin::pin!(served);
-    tokio::select! {
+    let closed = tokio::select! {
         biased;
         result = &mut served => result,
         () = shutdown.begun() => {
             served.as_mut().graceful_shutdown();
             served.await
         }
+    };
+    if let Err(error) = closed {
+        tracing::debug!(%error, "a connection ended early");
     }
 }
 
@@ -204,6 +213,8 @@ pub struct BusStopped {
 
 impl Server {
     /// Serves connections until `end` completes. Then it ends all streams and closes the connections.
+    ///
+    /// On a multi-threaded runtime, one more thread writes to all streams. It ends with this future.
     ///
     /// # Errors
     /// Returns [`BusStopped`] if a journal of the bus failed. The server has then logged the failure and

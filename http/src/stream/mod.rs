@@ -2,7 +2,6 @@
 
 pub(crate) mod message;
 mod message_cache;
-mod pace;
 pub(crate) mod subscriptions;
 
 use std::convert::Infallible;
@@ -29,7 +28,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::access::{Caller, Role};
 use crate::backend::{Backend, Subscriber};
-use crate::connections::Shutdown;
+use crate::connections::{Shutdown, Streamed};
 use crate::observe::Metrics;
 use crate::parameters::{Parameters, header, sequence};
 use crate::problem::Problem;
@@ -40,7 +39,6 @@ pub use message::Gap;
 pub(crate) use message::message_type;
 pub use message::to_json;
 pub(crate) use message_cache::MessageCache;
-pub(crate) use pace::Pace;
 pub use subscriptions::{FilterDescription, SubscriptionDescription, SubscriptionDocument};
 
 const PARAMETERS: &[&str] = &[
@@ -173,7 +171,6 @@ const REPORT_RETRY_MS: u32 = 50;
 pub(crate) struct Streams {
     pub(crate) messages: Arc<MessageCache>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) pace: Arc<Pace>,
     pub(crate) shutdown: Arc<Shutdown>,
 }
 
@@ -280,7 +277,7 @@ async fn answer<S: Backend>(
     });
     // The client sees a broken connection, and gets the refusal when it reconnects.
     let pieces = pieces.take_until(async move { caller.loses(role).await });
-    let mut response = (STREAM_HEADERS, Body::from_stream(pieces)).into_response();
+    let mut response = (STREAM_HEADERS, Extension(Streamed), Body::from_stream(pieces)).into_response();
     history::write(response.headers_mut(), backend.history());
     Ok(response)
 }
@@ -311,11 +308,10 @@ impl<S: Backend> EventStream<S> {
             // New events wake this task, even if they do not match.
             let is_trimmed = || skips_events && self.backend.first() > self.first;
             let trimmed = poll_fn(|_| if is_trimmed() { Poll::Ready(()) } else { Poll::Pending });
-            let next = self.streams.pace.recv(&mut self.subscriber, self.backend.last());
             let received = tokio::select! {
                 biased;
                 () = shutdown.begun() => return self.shut_down(),
-                received = timeout_at(wake_at, next) => received.ok(),
+                received = timeout_at(wake_at, self.subscriber.recv()) => received.ok(),
                 () = trimmed => None,
             };
 

@@ -20,5 +20,6 @@ mod restoring; // Subscribers of a bus that was restored from a backup.
 mod revoking; // Tokens that change while the server runs.
 mod server; // Helpers: a server for each test, and a plain client.
 mod store; // The route of a store, and its client.
+mod stream_thread; // The thread that writes to streams.
 mod tags; // Tags and queries.
 mod wrapping; // Backends of other programs.

@@ -10,8 +10,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use strandline::tools::{Attempt, Attempted, Boxed, Link, ProbeReport, Timer};
 use strandline_core::base::Monotonic;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Handle};
 use tokio::task::unconstrained;
+
+use crate::detached::Detached;
 
 /// Each lane needs a few file descriptors. Further blocking callers use the thread.
 const LANES_MAX: usize = 8;
@@ -29,35 +31,11 @@ struct Lanes {
     count: usize,
 }
 
-/// A runtime that can be dropped anywhere, also inside a task.
-struct Detached {
-    handle: Handle,
-    runtime: Option<Runtime>,
-}
-
-impl Detached {
-    fn new(runtime: Runtime) -> Self {
-        Self { handle: runtime.handle().clone(), runtime: Some(runtime) }
-    }
-
-    fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
-        self.runtime.as_ref().expect("only a drop takes the runtime").block_on(future)
-    }
-}
-
-impl Drop for Detached {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
-    }
-}
-
 impl<L> OwnRuntime<L> {
     pub(super) fn new(link: impl FnOnce() -> L) -> io::Result<Self> {
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(1).thread_name("strandline-client").enable_io().enable_time();
-        let runtime = Detached::new(builder.build()?);
+        let runtime = Detached::build(&mut builder)?;
         let link = {
             let _inside = runtime.handle.enter();
             link()
@@ -72,8 +50,8 @@ impl<L> OwnRuntime<L> {
         }
         let mut lanes = self.lanes();
         if lanes.idle.is_empty() && lanes.count < LANES_MAX {
-            let lane = Builder::new_current_thread().enable_io().enable_time().build().ok()?;
-            lanes.idle.push(Detached::new(lane));
+            let lane = Detached::build(Builder::new_current_thread().enable_io().enable_time()).ok()?;
+            lanes.idle.push(lane);
             lanes.count += 1;
         }
         lanes.idle.pop()
