@@ -1,5 +1,6 @@
 //! `sub`: prints the events of a server.
 
+mod lines;
 mod printer;
 mod tagged;
 
@@ -35,8 +36,8 @@ const FIRST_MESSAGE_WAIT: Duration = Duration::from_secs(3);
 ///
 /// In `sub --durable NAME | worker`, the pipe holds one line at a time, and an event is acknowledged only after
 /// the worker has read its line. So the next run begins with the first line that the worker has not read. A file
-/// or a socket does not show that, so there a line counts as read once it is written. To acknowledge an event
-/// only after you have processed it, use a client or HTTP.
+/// or a socket does not show that, so there a line counts as read once it is written. That is faster, because
+/// many lines share a write. To acknowledge an event only after you have processed it, use a client or HTTP.
 #[derive(Args)]
 pub(crate) struct Flags {
     #[command(flatten)]
@@ -103,16 +104,17 @@ async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Resu
     let mut left = flags.limit.unwrap_or(u64::MAX);
     let mut outcome = Outcome::Sound;
 
-    while left > 0 {
+    while left > 0 && signals::received().is_none() {
         let delivered = tokio::select! {
             biased;
             () = watched.gone() => break,
-            () = signals::until_received() => break,
             delivered = printer.subscriber.recv() => delivered,
+            // This comes last, so that an event which has already arrived needs no timer.
+            () = signals::until_received() => break,
         };
         match delivered.map_err(|error| flags.server.failure(error))? {
             Received::Event { sequence, data, .. } => {
-                match printer.print(sequence, data).await {
+                match printer.print(sequence, &data).await {
                     Ok(Line::Taken) => {}
                     Ok(Line::Unread) => break,
                     Err(failure) => {
@@ -135,7 +137,7 @@ async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Resu
             Received::AwaitingAck { sequence } => printer.acknowledge(sequence).await?,
         }
     }
-    printer.end_batch().await?;
+    printer.finish().await?;
     if left > 0 {
         printer.leave().await;
         return Ok(outcome);
@@ -181,16 +183,6 @@ impl Fetched<'_> {
             ));
         }
     }
-}
-
-/// Prints the line of an event, whose `data` is a CloudEvent in JSON.
-fn print_event(sequence: u64, data: &str) -> Result<(), Failure> {
-    // JSON allows line breaks only between tokens, where a space means the same.
-    let data = data.replace(['\n', '\r'], " ");
-    let event = serde_json::from_str(&data).map_err(|error| {
-        Failure::problem(anyhow::anyhow!("event {sequence}: the data is not valid JSON: {error}"))
-    })?;
-    Ok(print_json(&DeliveryLine::Event { sequence, event })?)
 }
 
 fn print_gap(gap: &Gap) -> Result<(), Failure> {

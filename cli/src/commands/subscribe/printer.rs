@@ -2,9 +2,11 @@
 //!
 //! A batch ends whenever `sub` would have to wait for the server or for its output. So only a kill repeats events.
 //!
-//! An event counts as printed when it has left the pipe. The next line is written only then, because a reader with a
-//! buffer would take all lines at once, and lose them if it ends.
+//! The events that have already arrived share a write, except in the pipe of a durable subscription. There an event counts
+//! as printed when it has left the pipe. The next line is written only then, because a reader with a buffer would take all
+//! lines at once, and lose them if it ends.
 
+use std::future::ready;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -12,7 +14,8 @@ use strandline_http::client::Subscriber;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{Flags, print_event};
+use super::Flags;
+use super::lines::Lines;
 use crate::outcome::{Failure, warn};
 use crate::platform::ReaderWatch;
 use crate::signals;
@@ -32,13 +35,15 @@ pub(super) struct Printer<'a> {
     pub(super) subscriber: Subscriber,
     flags: &'a Flags,
     reader: &'a ReaderWatch,
-    /// If there is a batch, the subscriber already has the next event.
+    /// If there are unwritten lines or a batch, the subscriber already has the next event.
+    unwritten: Lines,
     batch: Option<Batch>,
 }
 
 /// The fate of a printed line.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Line {
+    /// The line is printed, or waits for the next ones to share their write.
     Taken,
     /// The line is still in the pipe, and its reader has ended or a signal has arrived.
     Unread,
@@ -53,31 +58,37 @@ struct Batch {
 }
 
 impl<'a> Printer<'a> {
-    pub(super) const fn new(subscriber: Subscriber, flags: &'a Flags, reader: &'a ReaderWatch) -> Self {
-        Self { subscriber, flags, reader, batch: None }
+    pub(super) fn new(subscriber: Subscriber, flags: &'a Flags, reader: &'a ReaderWatch) -> Self {
+        Self { subscriber, flags, reader, unwritten: Lines::default(), batch: None }
     }
 
     /// Prints an event. Acknowledges it when it is taken, unless the next event follows at once.
-    pub(super) async fn print(&mut self, sequence: u64, data: String) -> Result<Line, Failure> {
-        if let Err(failure) = self.write(sequence, data).await {
-            self.end_batch().await?;
+    pub(super) async fn print(&mut self, sequence: u64, data: &str) -> Result<Line, Failure> {
+        if let Err(failure) = self.unwritten.push(sequence, data) {
+            self.finish().await?;
             return Err(failure);
         }
-        let line = self.wait_for_reader().await?;
-        if self.flags.durable.is_none() || line == Line::Unread {
-            return Ok(line);
+        if self.can_gather() && self.has_next_event().await {
+            return Ok(Line::Taken);
+        }
+        if self.flush().await? == Line::Unread {
+            return Ok(Line::Unread);
         }
 
+        let Some(batch) = self.batch else { return Ok(Line::Taken) };
         let now = Instant::now();
-        let batch = self.batch.get_or_insert(Batch { last: sequence, events: 0, due: now + BATCH_TIME_MAX });
-        batch.last = sequence;
-        batch.events += 1;
         let has_room = batch.events < BATCH_EVENTS_MAX && now < batch.due;
         if has_room && self.subscriber.has_event_by(now + NEXT_EVENT_WAIT).await {
             return Ok(Line::Taken);
         }
         self.end_batch().await?;
         Ok(Line::Taken)
+    }
+
+    /// Prints the unwritten lines, and acknowledges all printed events.
+    pub(super) async fn finish(&mut self) -> Result<(), Failure> {
+        self.flush().await?;
+        self.end_batch().await
     }
 
     /// Waits until the last line has left the pipe, if it will be acknowledged. A slow reader must not hold back the
@@ -97,7 +108,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Acknowledges the printed events.
-    pub(super) async fn end_batch(&mut self) -> Result<(), Failure> {
+    async fn end_batch(&mut self) -> Result<(), Failure> {
         let Some(batch) = self.batch.take() else { return Ok(()) };
         self.acknowledge(batch.last).await
     }
@@ -115,10 +126,48 @@ impl<'a> Printer<'a> {
         self.subscriber.acknowledge(sequence).await.map_err(|error| self.flags.server.failure(error))
     }
 
-    /// Writes the line of an event. A full pipe can block for ever, and must not hold back the earlier events.
-    async fn write(&mut self, sequence: u64, data: String) -> Result<(), Failure> {
-        let Some(Batch { due, .. }) = self.batch else { return print_event(sequence, &data) };
-        let mut writing = spawn_blocking(move || print_event(sequence, &data));
+    /// Whether another line may share the next write.
+    fn can_gather(&self) -> bool {
+        let waits_for_reader = self.flags.durable.is_some() && self.reader.is_pipe();
+        let unacknowledged = self.unwritten.events + self.batch.map_or(0, |batch| batch.events);
+        !waits_for_reader && !self.unwritten.is_full() && unacknowledged < BATCH_EVENTS_MAX
+    }
+
+    /// Returns without waiting whether the next event has arrived.
+    async fn has_next_event(&mut self) -> bool {
+        tokio::select! {
+            biased;
+            has_event = self.subscriber.has_event_by(Instant::now() + NEXT_EVENT_WAIT) => has_event,
+            () = ready(()) => false,
+        }
+    }
+
+    /// Prints the unwritten lines, and adds them to the batch when they are taken.
+    async fn flush(&mut self) -> Result<Line, Failure> {
+        let lines = std::mem::take(&mut self.unwritten);
+        let Lines { events, last: Some(last), .. } = lines else { return Ok(Line::Taken) };
+        if let Err(failure) = self.write(lines).await {
+            self.end_batch().await?;
+            return Err(failure);
+        }
+        let line = self.wait_for_reader().await?;
+        if self.flags.durable.is_some() && line == Line::Taken {
+            let due = Instant::now() + BATCH_TIME_MAX;
+            let batch = self.batch.get_or_insert(Batch { last, events: 0, due });
+            batch.last = last;
+            batch.events += events;
+        }
+        Ok(line)
+    }
+
+    /// Writes lines. A full output can block for ever, and must not hold back the earlier events.
+    async fn write(&mut self, lines: Lines) -> Result<(), Failure> {
+        let Some(Batch { due, .. }) = self.batch else { return lines.print() };
+        // The reader has emptied the pipe.
+        if self.reader.is_pipe() && lines.fits_empty_pipe() {
+            return lines.print();
+        }
+        let mut writing = spawn_blocking(move || lines.print());
         if let Ok(written) = timeout_at(due, &mut writing).await {
             return written.map_err(Failure::problem)?;
         }

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use strandline::{EventStore, StoreError};
+use strandline::{EventStore, OwnedEvent, StoreError};
 use strandline_core::Seq;
 use strandline_core::storage::{Filter, Position};
+use strandline_core::store::EventIds;
 use strandline_http::client::Client;
 use strandline_http::tools::to_json;
 use strandline_http::{Gap, connect_with};
 
-use super::{Flags, print_event, print_gap};
+use super::lines::Lines;
+use super::{Flags, print_gap};
 use crate::input::server_flags::{log_connection_failures, runtime};
 use crate::outcome::{Failure, Outcome, warn};
 use crate::platform::ReaderWatch;
@@ -101,17 +103,24 @@ impl TagFollower<'_> {
         let ids = ids.map_err(|error| Interruption::Other(self.flags.server.failure(error)))?;
         let mut feed = self.store.follow(self.flags.query.query().after(start));
         while let Some(batch) = feed.next_batch_async().await? {
-            for event in &batch {
-                let data = to_json(&event.as_event(), ids);
-                print_event(event.seq().get(), &data).map_err(Interruption::Other)?;
-                self.left -= 1;
-                if self.left == 0 {
-                    return Ok(());
-                }
+            self.print_batch(&batch, ids).map_err(Interruption::Other)?;
+            if self.left == 0 {
+                return Ok(());
             }
             self.after = Some(batch.position().seq());
         }
         Ok(())
+    }
+
+    /// Prints events up to the limit.
+    fn print_batch(&mut self, events: &[OwnedEvent], ids: EventIds) -> Result<(), Failure> {
+        let mut lines = Lines::default();
+        let wanted = usize::try_from(self.left).unwrap_or(usize::MAX);
+        for event in events.iter().take(wanted).map(OwnedEvent::as_event) {
+            lines.push(event.seq.get(), &to_json(&event, ids))?;
+            self.left -= 1;
+        }
+        lines.print()
     }
 
     /// Returns the position of the newest event.

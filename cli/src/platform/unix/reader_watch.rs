@@ -19,7 +19,10 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Watches the pipe at standard output. So `sub ... | head -1` ends as soon as `head` ends, and not only when
 /// the next event arrives.
-pub(crate) struct ReaderWatch(Option<Sender>);
+pub(crate) struct ReaderWatch {
+    output: Option<Sender>,
+    is_pipe: bool,
+}
 
 impl ReaderWatch {
     /// Watches standard output. If it is a file, [`Self::gone`] never returns.
@@ -29,16 +32,22 @@ impl ReaderWatch {
     }
 
     fn of(output: io::Result<OwnedFd>) -> Self {
+        let status = output.as_ref().ok().and_then(|output| fstat(output).ok());
+        let is_pipe = status.is_some_and(|status| FileType::from_raw_mode(status.st_mode) == FileType::Fifo);
         // `from_owned_fd` would set non-blocking mode, which also affects other processes that share the
         // pipe. This type only polls the pipe, so it does not need that mode.
-        Self(output.and_then(Sender::from_owned_fd_unchecked).ok())
+        Self { output: output.and_then(Sender::from_owned_fd_unchecked).ok(), is_pipe }
+    }
+
+    pub(crate) const fn is_pipe(&self) -> bool {
+        self.is_pipe
     }
 
     /// Waits until the pipe is empty. Returns false if its reader has closed it before. Any other output has no reader
     /// to wait for.
     pub(crate) async fn has_read_all(&self) -> bool {
         let began = Instant::now();
-        while self.has_unread_bytes() {
+        while self.is_pipe && self.has_unread_bytes() {
             let waited = began.elapsed();
             let pause = (waited / 4).min(PAUSE_MAX);
             if waited < YIELDING {
@@ -53,18 +62,17 @@ impl ReaderWatch {
     }
 
     fn has_unread_bytes(&self) -> bool {
-        let Some(output) = &self.0 else { return false };
-        let Ok(status) = fstat(output) else { return false };
+        let Some(output) = &self.output else { return false };
         // At the end for writing, macOS states the unread bytes as the size, and Linux through the other call.
-        FileType::from_raw_mode(status.st_mode) == FileType::Fifo
-            && (status.st_size > 0 || ioctl_fionread(output).is_ok_and(|bytes| bytes > 0))
+        let has_size = !cfg!(target_os = "linux") && fstat(output).is_ok_and(|status| status.st_size > 0);
+        has_size || ioctl_fionread(output).is_ok_and(|bytes| bytes > 0)
     }
 
     /// Waits until the reader has closed the pipe.
     pub(crate) async fn gone(&self) {
         // Linux reports a closed pipe as an error, and macOS as the end of writing.
         let interest = if cfg!(target_os = "linux") { Interest::ERROR } else { Interest::WRITABLE };
-        while let Some(output) = &self.0
+        while let Some(output) = &self.output
             && let Ok(ready) = output.ready(interest).await
         {
             if ready.is_error() || ready.is_write_closed() {
@@ -96,7 +104,7 @@ mod tests {
             drop(reads);
             gone.await;
             let file = ReaderWatch::of(Ok(tempfile::tempfile().unwrap().into()));
-            assert!(file.0.is_none() || !cfg!(target_os = "linux"));
+            assert!(file.output.is_none() || !cfg!(target_os = "linux"));
             assert!(std::pin::pin!(file.gone()).poll(&mut Context::from_waker(Waker::noop())).is_pending());
         });
     }

@@ -92,19 +92,26 @@ impl Pipe {
 
 /// Does not watch standard output, so a command ends only with its next line. On Windows, only a write shows
 /// that a pipe is closed, and the reader would take an empty write for the end.
-pub(crate) struct ReaderWatch;
+pub(crate) struct ReaderWatch {
+    is_pipe: bool,
+}
 
 impl ReaderWatch {
-    pub(crate) const fn of_stdout() -> Self {
-        Self
+    pub(crate) fn of_stdout() -> Self {
+        let output = io::stdout().as_handle().try_clone_to_owned().map(File::from);
+        Self { is_pipe: output.and_then(|output| file::typ(&output)).is_ok_and(|kind| kind.is_pipe()) }
+    }
+
+    pub(crate) const fn is_pipe(&self) -> bool {
+        self.is_pipe
     }
 
     /// Waits until the pipe at standard output is empty. Returns false if its reader has closed it before.
     pub(crate) async fn has_read_all(&self) -> bool {
-        let Ok(output) = io::stdout().as_handle().try_clone_to_owned().map(File::from) else { return true };
-        if !file::typ(&output).is_ok_and(|kind| kind.is_pipe()) {
+        if !self.is_pipe {
             return true;
         }
+        let Ok(output) = io::stdout().as_handle().try_clone_to_owned().map(File::from) else { return true };
         // Flushing a pipe blocks until its reader has all bytes.
         let flushed = tokio::task::spawn_blocking(move || output.sync_all()).await;
         !matches!(flushed, Ok(Err(error)) if is_closed_pipe(&error))
