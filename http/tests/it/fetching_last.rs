@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use strandline::EventDraft;
+use strandline::{EventDraft, OwnedDraft};
 use strandline_core::Seq;
 
 use crate::fetching::{BATCH, numbers, page};
@@ -44,6 +44,23 @@ fn the_pages_of_last_equal_a_plain_list_from_its_end() {
             let all: Vec<u64> = (after + 1..before.min(3_001)).filter(is_wanted).collect();
             let expected: Vec<&[u64]> = if all.is_empty() { vec![&[]] } else { all.rchunks(last).collect() };
             assert_eq!(backwards(&running, &query).await, expected, "{query}");
+        }
+    });
+}
+
+#[test]
+fn the_pages_of_a_tag_equal_a_plain_list_and_end_with_the_trimmed_events() {
+    with_server(|running| async move {
+        let has_tag = |seq: &u64| *seq < 100 || seq.is_multiple_of(301);
+        let draft = |seq| OwnedDraft::new("t", "s", "{}").tag(if has_tag(&seq) { "a" } else { "b" });
+        let drafts: Vec<_> = (1..=2_000).map(draft).collect();
+        running.bus.publish_all(drafts.iter().map(OwnedDraft::as_draft)).unwrap();
+        running.bus.trim_to(Seq::new(50)).unwrap();
+        // The gap has the number 49.
+        let all: Vec<u64> = (49..=2_000).filter(has_tag).collect();
+        for last in [1, 4, 40, 1_000] {
+            let expected: Vec<_> = all.rchunks(last).collect();
+            assert_eq!(backwards(&running, &format!("?tag=a&last={last}")).await, expected, "{last}");
         }
     });
 }
