@@ -1,5 +1,7 @@
 //! Parses a stream of server-sent events that arrives in pieces of any length.
 
+use memchr::memchr2;
+
 /// One message of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Message {
@@ -37,23 +39,26 @@ pub(crate) struct Parser {
 
 impl Parser {
     /// Parses the next bytes. Returns the messages that are complete.
-    pub(crate) fn feed(&mut self, bytes: &[u8]) -> Result<Vec<Message>, SseError> {
+    pub(crate) fn feed(&mut self, mut bytes: &[u8]) -> Result<Vec<Message>, SseError> {
         let mut messages = Vec::new();
-        for &byte in bytes {
-            let is_after_cr = std::mem::take(&mut self.after_cr);
-            match byte {
-                b'\n' if is_after_cr => {}
-                b'\n' | b'\r' => {
-                    self.after_cr = byte == b'\r';
-                    let line = std::mem::take(&mut self.line);
-                    self.parse_line(&line, &mut messages)?;
-                    // Reuse the buffer for the next line.
-                    self.line = line;
-                    self.line.clear();
-                }
-                _ if self.line.len() == LENGTH_MAX => return Err(SseError::TooLong),
-                _ => self.line.push(byte),
+        while let Some(&first) = bytes.first() {
+            if std::mem::take(&mut self.after_cr) && first == b'\n' {
+                bytes = &bytes[1..];
             }
+            let (text, rest) = bytes.split_at(memchr2(b'\n', b'\r', bytes).unwrap_or(bytes.len()));
+            if self.line.len() + text.len() > LENGTH_MAX {
+                return Err(SseError::TooLong);
+            }
+            self.line.extend_from_slice(text);
+            let Some((&line_end, later)) = rest.split_first() else { break };
+
+            self.after_cr = line_end == b'\r';
+            let line = std::mem::take(&mut self.line);
+            self.parse_line(&line, &mut messages)?;
+            // Reuse the buffer for the next line.
+            self.line = line;
+            self.line.clear();
+            bytes = later;
         }
         Ok(messages)
     }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use bytes::Bytes;
+use memchr::memchr2;
 use serde::{Deserialize, Serialize};
 use strandline::bus::SubscriptionGap;
 use strandline_core::Seq;
@@ -28,10 +29,13 @@ fn encode(id: Option<Seq>, kind: &str, data: &str) -> Bytes {
     if let Some(id) = id {
         write_id(&mut out, id);
     }
-    let kind: String = kind.chars().filter(|c| !c.is_control()).collect();
-    let _ = writeln!(out, "event: {kind}");
-    out.push_str("data: ");
-    out.extend(data.chars().map(|c| if matches!(c, '\r' | '\n') { ' ' } else { c }));
+    out.push_str("event: ");
+    out.extend(kind.chars().filter(|c| !c.is_control()));
+    out.push_str("\ndata: ");
+    match memchr2(b'\r', b'\n', data.as_bytes()) {
+        Some(_) => out.push_str(&data.replace(['\r', '\n'], " ")),
+        None => out.push_str(data),
+    }
     out.push_str("\n\n");
     out.into()
 }
@@ -53,14 +57,13 @@ pub(crate) fn message_type(event_type: &str) -> &str {
 #[must_use]
 pub fn to_json<'a>(event: &Event<'a>, ids: EventIds) -> Cow<'a, str> {
     let text = std::str::from_utf8(event.payload).ok();
+    let tags = tags::join(event.tags.iter());
     let json = match text.and_then(|text| Some((text, CloudEvent::read(text)?))) {
         Some((_, read)) if read.member(ERASED).is_some() => {
             let cleaned = read.without(ERASED);
             return to_json(&Event { payload: cleaned.as_bytes(), ..*event }, ids).into_owned().into();
         }
-        Some((text, read)) if read.tags().is_ok_and(|named| named.iter().eq(event.tags)) => {
-            return text.into();
-        }
+        Some((text, read)) if read.joined_tags().is_some_and(|named| named == tags) => return text.into(),
         Some((text, read)) if read.member(TAGS).is_none() => Cow::from(text),
         Some((_, read)) => read.without(TAGS).into(),
         None => wrapped(event, ids).into(),
@@ -68,7 +71,7 @@ pub fn to_json<'a>(event: &Event<'a>, ids: EventIds) -> Cow<'a, str> {
     if event.tags.is_empty() {
         return json;
     }
-    let attribute = serde_json::Value::from(tags::join(event.tags.iter())).to_string();
+    let attribute = serde_json::Value::from(tags).to_string();
     with_member(&json, TAGS, &attribute).into()
 }
 
