@@ -20,6 +20,7 @@ mod report;
 mod rounds;
 mod served;
 mod stores;
+mod subscribers;
 
 use anyhow::{Result, bail, ensure};
 
@@ -62,6 +63,7 @@ fn main() -> Result<()> {
         backlog::rows(),
         entities::rows(),
         network::rows(),
+        subscribers::rows(),
         served::rows(),
         ages::rows(),
         growth::rows(),
@@ -79,7 +81,7 @@ fn main() -> Result<()> {
         let result = report::Summary::new(&row, &samples);
         println!("{result}");
         // The entities and decisions have too many rows for the chart, and the others have no other store.
-        let words = ["events by", "backlog", "baseline", "large bus"];
+        let words = ["events by", "backlog", "baseline", "large bus", "subscribers"];
         let is_left_out = words.iter().any(|word| row.name.contains(word)) || row.unit == "decisions/s";
         results.extend((!is_left_out).then_some(result));
     }

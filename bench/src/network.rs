@@ -17,7 +17,7 @@ use crate::stores::RECORD_BYTES;
 const FILE_EVENTS: u32 = 100_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+pub enum Kind {
     Strandline,
     Redis,
     Floor,
@@ -53,13 +53,14 @@ pub fn strandline() -> Result<&'static Path> {
 }
 
 /// A server, which is killed when this is dropped.
-struct Server {
+pub struct Server {
     process: Child,
-    address: SocketAddr,
+    pub address: SocketAddr,
 }
 
 impl Server {
-    fn start(kind: Kind, path: &Path) -> Result<Self> {
+    /// Starts a server. Only Strandline gets the `flags`.
+    pub fn start(kind: Kind, path: &Path, flags: &[&str]) -> Result<Self> {
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
         let mut command = Command::new(match kind {
             Kind::Strandline => strandline()?.into(),
@@ -68,9 +69,11 @@ impl Server {
         });
         match kind {
             Kind::Floor => command.arg(crate::floor::FLAG).arg(path.join("journal")).arg(address.to_string()),
-            Kind::Strandline => {
-                command.arg("serve").arg(path.join("bus")).args(["--listen", &address.to_string()])
-            }
+            Kind::Strandline => command
+                .arg("serve")
+                .arg(path.join("bus"))
+                .args(["--listen", &address.to_string()])
+                .args(flags),
             Kind::Redis => command
                 .current_dir(path)
                 .args(["--bind", "127.0.0.1", "--port", &address.port().to_string(), "--save", ""])
@@ -112,7 +115,7 @@ pub fn event(connection: u32, number: u32) -> String {
     head.clone() + &"x".repeat(RECORD_BYTES - 2 - head.len()) + "\"}"
 }
 
-fn request(kind: Kind, event: &str) -> String {
+pub fn request(kind: Kind, event: &str) -> String {
     match kind {
         Kind::Strandline | Kind::Floor => format!(
             "POST /v1/events HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/cloudevents+json\r\nContent-Length: {RECORD_BYTES}\r\n\r\n{event}"
@@ -124,7 +127,7 @@ fn request(kind: Kind, event: &str) -> String {
 }
 
 /// Reads an answer, and checks that it reports a new event.
-async fn read_answer(kind: Kind, stream: &mut BufReader<TcpStream>, line: &mut String) -> Result<()> {
+pub async fn read_answer(kind: Kind, stream: &mut BufReader<TcpStream>, line: &mut String) -> Result<()> {
     line.clear();
     stream.read_line(line).await?;
     ensure!(
@@ -144,7 +147,7 @@ async fn read_answer(kind: Kind, stream: &mut BufReader<TcpStream>, line: &mut S
 }
 
 fn publish(kind: Kind, connections: u32, path: &Path) -> Result<Sample> {
-    let server = Server::start(kind, path)?;
+    let server = Server::start(kind, path, &[])?;
     tokio::runtime::Builder::new_current_thread().enable_io().build()?.block_on(async {
         let mut streams = Vec::new();
         for _ in 0..connections {
@@ -174,7 +177,7 @@ fn publish(kind: Kind, connections: u32, path: &Path) -> Result<Sample> {
 }
 
 fn send_file(kind: Kind, path: &Path) -> Result<Sample> {
-    let (server, file) = (Server::start(kind, path)?, path.join("input"));
+    let (server, file) = (Server::start(kind, path, &[])?, path.join("input"));
     let line = |event: String| if kind == Kind::Redis { request(kind, &event) } else { event + "\n" };
     std::fs::write(&file, (0..FILE_EVENTS).map(|number| line(event(0, number))).collect::<String>())?;
     let mut command = Command::new(if kind == Kind::Redis { "redis-cli".as_ref() } else { strandline()? });
