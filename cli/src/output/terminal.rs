@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::ffi::OsStr;
 use std::io::{self, BufWriter, IsTerminal as _, StdoutLock, Write};
+use std::sync::LazyLock;
 
 use serde::Serialize;
 use strandline::tools::{controls_terminal, shell_quoted};
@@ -50,8 +51,9 @@ pub(crate) fn shell_word(path: &(impl AsRef<OsStr> + ?Sized)) -> String {
 
 /// Returns standard output for a report or a JSON document. Each complete line is written at once.
 pub(crate) fn stdout() -> Output<StdoutLock<'static>> {
-    let out = io::stdout().lock();
-    Output { is_escaped: out.is_terminal(), out }
+    // Asking costs a system call, and `sub` can call this for each line.
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+    Output { is_escaped: *IS_TERMINAL, out: io::stdout().lock() }
 }
 
 /// Prints a value as one line of JSON on standard output.
