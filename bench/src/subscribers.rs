@@ -1,5 +1,5 @@
-//! Reading from a server: the delay of many subscribers beside Redis, `sub --durable` beside `sub`, and a backlog beside
-//! a directory.
+//! Reading from a server: the delay of many subscribers compared with Redis, `sub --durable` with `sub`, and a backlog
+//! with a directory.
 
 use std::fs::File;
 use std::io;
@@ -21,7 +21,7 @@ const SUBSCRIBERS: usize = 1_000;
 /// The publishers take turns, so that a slow answer does not delay the next event.
 const PUBLISHERS: u32 = 8;
 const LIVE_EVENTS: u32 = 400;
-/// The first events are not counted, because subscribers may still be connecting.
+/// The first events are not counted, because the publishers are still connecting.
 const WARM_UP_EVENTS: u32 = 80;
 const INTERVAL: Duration = Duration::from_millis(5);
 const BACKLOG_EVENTS: u32 = 100_000;
@@ -65,7 +65,7 @@ fn deliver(kind: Kind, path: &Path) -> Result<Sample> {
     let mut delays = Builder::new_current_thread().enable_all().build()?.block_on(async {
         let mut streams = Vec::new();
         for _ in 0..SUBSCRIBERS {
-            streams.push(connect(server.address).await?);
+            streams.push(subscribe(kind, server.address).await?);
         }
         let start = Instant::now();
         let subscribers: Vec<_> =
@@ -90,6 +90,18 @@ async fn connect(address: SocketAddr) -> Result<BufReader<TcpStream>> {
     Ok(BufReader::new(stream))
 }
 
+/// Waits for a first answer, because a full queue of new connections would delay some of them by a second.
+async fn subscribe(kind: Kind, address: SocketAddr) -> Result<BufReader<TcpStream>> {
+    let request = match kind {
+        Kind::Redis => "PING\r\n",
+        Kind::Strandline | Kind::Floor => "GET /v1/events HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n",
+    };
+    let mut stream = connect(address).await?;
+    stream.write_all(request.as_bytes()).await?;
+    skip_lines(1, &mut stream, &mut String::new()).await?;
+    Ok(stream)
+}
+
 fn publish_all(kind: Kind, address: SocketAddr, start: Instant) -> Result<()> {
     let publish = move |first: u32| async move {
         let mut stream = connect(address).await?;
@@ -111,9 +123,6 @@ fn publish_all(kind: Kind, address: SocketAddr, start: Instant) -> Result<()> {
 
 /// Receives all events, and returns their delays. Redis needs a request after each answer.
 async fn receive(kind: Kind, mut stream: BufReader<TcpStream>, start: Instant) -> Result<Vec<Duration>> {
-    if kind == Kind::Strandline {
-        stream.write_all(b"GET /v1/events?last_sequence=0 HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n").await?;
-    }
     let mut line = String::new();
     let mut last_id = "0".to_string();
     let mut left_in_answer = 0;
