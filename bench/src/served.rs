@@ -1,7 +1,7 @@
 //! Durable decisions over the network: `strandline_http::connect` compared with PostgreSQL.
 //!
 //! Each client is a thread with its own connection and its own cache, like a separate process. It debits either one
-//! account that all clients share, or accounts of its own.
+//! account that all clients share, or accounts of its own. In the rows with one handle, the threads share both.
 
 pub mod ages;
 mod latency;
@@ -31,6 +31,15 @@ struct Load {
     clients: u64,
     is_busy: bool,
     setup: Setup,
+    handles: Handles,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Handles {
+    Separate,
+    Shared,
+    /// They are shared, and every fifth rule refuses.
+    SharedWithRefusals,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,12 +59,15 @@ pub fn rows() -> Vec<Row> {
         for (clients, is_busy) in [(1, false), (16, false), (1, true), (16, true)] {
             // With one client, a busy account differs from quiet ones only for PostgreSQL.
             if setup == Setup::Server || clients > 1 || !is_busy {
-                rows.push(Load { clients, is_busy, setup }.row());
+                rows.push(Load { clients, is_busy, setup, handles: Handles::Separate }.row());
             }
+        }
+        for handles in [Handles::Shared, Handles::SharedWithRefusals] {
+            rows.push(Load { clients: 16, is_busy: true, setup, handles }.row());
         }
     }
     for is_busy in [false, true] {
-        rows.push(Load { clients: 16, is_busy, setup: Setup::Encrypted }.row());
+        rows.push(Load { clients: 16, is_busy, setup: Setup::Encrypted, handles: Handles::Separate }.row());
     }
     rows
 }
@@ -77,7 +89,12 @@ impl Load {
             Setup::Cluster => "served by a cluster",
         };
         let accounts = if self.is_busy { "busy account" } else { "quiet accounts" };
-        let row = Row::new(format!("{place}, {accounts}, clients: {}", self.clients), "decisions/s");
+        let callers = match self.handles {
+            Handles::Separate => "clients",
+            Handles::Shared => "threads on one handle",
+            Handles::SharedWithRefusals => "a fifth refused, threads on one handle",
+        };
+        let row = Row::new(format!("{place}, {accounts}, {callers}: {}", self.clients), "decisions/s");
         let row = row.with("Strandline", self.on(self.setup));
         if self.setup == Setup::Encrypted {
             return row.with("Strandline without TLS", self.on(Setup::Server));
@@ -107,6 +124,12 @@ impl Load {
         (own_first..own_first + OWN_ACCOUNTS).collect()
     }
 
+    /// Returns the amount of a client's call with this number. No account has more than its opening balance.
+    fn amount(self, call: u64) -> i64 {
+        let is_refused = self.handles == Handles::SharedWithRefusals && call.is_multiple_of(5);
+        if is_refused { OPENING_BALANCE + 1 } else { 1 }
+    }
+
     /// Runs a round on accounts that no earlier round has used.
     fn decide(self, servers: &Servers) -> Result<Sample> {
         let first = new_accounts();
@@ -118,25 +141,29 @@ impl Load {
             )
         };
         let before = last_seq()?;
+        let shared = (self.handles != Handles::Separate).then(|| (checker.clone(), balances()));
         let sample = in_threads(self.clients, |client| {
-            let store = servers.connect()?;
-            let balances = States::new(1_000, OPENING_BALANCE, |balance, _debit| {
-                *balance -= 1;
-                Ok(())
-            });
+            let (store, balances) = match &shared {
+                Some(shared) => shared.clone(),
+                None => (servers.connect()?, balances()),
+            };
             let tags: Vec<_> =
                 self.accounts(first, client).iter().map(|id| format!("account:{id}")).collect();
             for tag in &tags {
                 store.read_state(balances.of(Query::tagged(tag)))?;
             }
             let mut tags = tags.into_iter().cycle();
+            let mut call = client;
             Ok(move || {
                 let tag = tags.next().expect("a client has an account");
-                store.decide_on(balances.of(Query::tagged(&tag)), |balance| {
-                    ensure!(*balance >= 1, "{tag} is empty");
-                    Ok(vec![OwnedDraft::new("debited", "/bank", record()).tag(&tag)])
+                call += 1;
+                let amount = self.amount(call);
+                let numbers = store.decide_on(balances.of(Query::tagged(&tag)), |balance| {
+                    let debit = || OwnedDraft::new("debited", "/bank", record()).tag(&tag);
+                    anyhow::Ok(Vec::from_iter((*balance >= amount).then(debit)))
                 })?;
-                calls.fetch_add(1, Ordering::Relaxed);
+                ensure!(numbers.is_empty() == (amount > 1), "{tag} has a wrong balance");
+                calls.fetch_add(i64::from(!numbers.is_empty()), Ordering::Relaxed);
                 Ok(())
             })
         })?;
@@ -145,6 +172,13 @@ impl Load {
         ensure!(stored == calls, "{calls} calls have stored {stored} events");
         Ok(sample)
     }
+}
+
+fn balances() -> States<i64> {
+    States::new(1_000, OPENING_BALANCE, |balance, _debit| {
+        *balance -= 1;
+        Ok(())
+    })
 }
 
 /// Returns the first of enough unused accounts for a round.

@@ -103,7 +103,8 @@ impl OwnedEvent {
     /// # Errors
     /// Returns a [`DecodeError`] if `E` has no such variant, or if the event does not fit it.
     pub fn decode<E: DeserializeOwned>(&self) -> Result<E, DecodeError> {
-        self.as_event().decode()
+        // Only an error has the number of the event.
+        self.fields().decode().inspect_err(|_| self.reveal())
     }
 }
 

@@ -31,7 +31,7 @@ const LOCK: &str = "SELECT balance FROM balances WHERE account = $1 FOR UPDATE";
 const UPDATE: &str = "UPDATE balances SET balance = $2 WHERE account = $1";
 const INSERT: &str = "INSERT INTO events (account, payload) VALUES ($1, $2)";
 const DEBIT: &str = "
-    WITH debited AS (UPDATE balances SET balance = balance - 1 WHERE account = $1 AND balance >= 1 RETURNING account)
+    WITH debited AS (UPDATE balances SET balance = balance - $3 WHERE account = $1 AND balance >= $3 RETURNING account)
     INSERT INTO events (account, payload) SELECT account, $2 FROM debited";
 
 /// How a client makes a decision.
@@ -122,9 +122,14 @@ impl Postgres {
                 connection.client.execute(open, &[account, &OPENING_BALANCE])?;
             }
             let mut accounts = accounts.into_iter().cycle();
+            let mut call = client;
             Ok(move || {
-                connection.debit(accounts.next().expect("a client has an account"), way)?;
-                calls.fetch_add(1, Ordering::Relaxed);
+                let account = accounts.next().expect("a client has an account");
+                call += 1;
+                let amount = load.amount(call);
+                let is_debited = connection.debit(account, amount, way)?;
+                ensure!(is_debited == (amount == 1), "account {account} has a wrong balance");
+                calls.fetch_add(i64::from(is_debited), Ordering::Relaxed);
                 Ok(())
             })
         })?;
@@ -176,22 +181,22 @@ impl Connection {
         Ok(Self { client, lock, update, insert, debit })
     }
 
-    fn debit(&mut self, account: i64, way: Way) -> Result<()> {
+    /// Returns whether the balance has sufficed.
+    fn debit(&mut self, account: i64, amount: i64, way: Way) -> Result<bool> {
         let payload: &[u8] = record();
         match way {
-            Way::Statement => {
-                let inserted = self.client.execute(&self.debit, &[&account, &payload])?;
-                ensure!(inserted == 1, "account {account} is empty");
-            }
+            Way::Statement => Ok(self.client.execute(&self.debit, &[&account, &payload, &amount])? == 1),
             Way::Transaction => {
                 let mut transaction = self.client.transaction()?;
                 let balance: i64 = transaction.query_one(&self.lock, &[&account])?.get(0);
-                ensure!(balance >= 1, "account {account} is empty");
-                transaction.execute(&self.update, &[&account, &(balance - 1)])?;
+                if balance < amount {
+                    return Ok(false);
+                }
+                transaction.execute(&self.update, &[&account, &(balance - amount)])?;
                 transaction.execute(&self.insert, &[&account, &payload])?;
                 transaction.commit()?;
+                Ok(true)
             }
         }
-        Ok(())
     }
 }

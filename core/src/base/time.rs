@@ -52,7 +52,8 @@ impl Monotonic {
     }
 
     /// Returns the milliseconds since another time, or 0 if that one is later.
-    pub(crate) const fn since(self, earlier: Self) -> u64 {
+    #[must_use]
+    pub const fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }

@@ -7,6 +7,8 @@ use crate::store::{After, Cause, Page, Read, StoreAnswer};
 
 /// On a cluster, turns do not protect a decision from the other nodes. So it may lose this many times as often.
 const NODE_PATIENCE: u32 = 32;
+/// After this many defeats, a call decides alone, so that the states of other calls cannot defeat it.
+const GROUPED_DEFEATS_MAX: u32 = 8;
 
 impl Seen {
     /// Whether this is an initial value, which no server has checked.
@@ -76,6 +78,11 @@ impl DecisionProgress {
         core::mem::replace(&mut self.has_turn, false)
     }
 
+    /// Takes over the turn that the server keeps after the conflict of a group.
+    pub const fn keep_turn(&mut self) {
+        self.has_turn = true;
+    }
+
     /// Notes an answer to a request of this call.
     pub const fn note(&mut self, answer: &StoreAnswer) {
         if answer.conflict.is_some() {
@@ -113,6 +120,12 @@ impl DecisionProgress {
     #[must_use]
     pub const fn defeats(&self) -> u32 {
         self.defeats / NODE_PATIENCE
+    }
+
+    /// Whether the decision may still join a [`Group`](super::Group).
+    #[must_use]
+    pub const fn may_share(&self) -> bool {
+        self.defeats() < GROUPED_DEFEATS_MAX
     }
 
     /// Whether the decision has lost too often.

@@ -66,6 +66,12 @@ pub fn position_from_words([seq, history, digest]: [u64; 3]) -> Option<Position>
     (position.seq() <= Seq::LAST).then(|| position.with_digest(Some(HistoryId(digest))))
 }
 
+/// Returns the position of an event in the history of another position. It has no digest.
+#[must_use]
+pub const fn position_beside(other: Position, seq: Seq) -> Position {
+    Position::new(seq, Some(other.history()))
+}
+
 impl Position {
     /// Adds the digest of the event at this position.
     #[must_use]

@@ -282,10 +282,20 @@ impl Append {
     /// # Errors
     /// Fails if no server can store the events.
     pub fn new(id: CallId, mut events: Vec<OwnedDraft>) -> Result<Self, InvalidRequest> {
+        let marked = Self::check(&events)?;
+        events.get_mut(marked).ok_or(InvalidRequest::NoRoomForTag)?.push_tag(&id.tag());
+        Ok(Self { id, after: None, events, marked })
+    }
+
+    /// Checks the events, and returns the index of the first one that has room for the tag of an id.
+    ///
+    /// # Errors
+    /// Fails if no server can store the events.
+    pub fn check(events: &[OwnedDraft]) -> Result<usize, InvalidRequest> {
         if events.is_empty() {
             return Err(DraftError::EmptyBatch.into());
         }
-        for event in &events {
+        for event in events {
             event.check()?;
             check_no_notice(event.as_draft())?;
             // A request has no member for the mark of an erasure.
@@ -293,13 +303,10 @@ impl Append {
                 return Err(DraftError::CopyOfErased.into());
             }
         }
-        check_own_tags(&events)?;
+        check_own_tags(events)?;
 
-        let mut numbered = events.iter_mut().enumerate();
-        let with_room = numbered.find(|(_, event)| event.tags().iter().count() < TAGS_MAX);
-        let (marked, event) = with_room.ok_or(InvalidRequest::NoRoomForTag)?;
-        event.push_tag(&id.tag());
-        Ok(Self { id, after: None, events, marked })
+        let with_room = events.iter().position(|event| event.tags().iter().count() < TAGS_MAX);
+        with_room.ok_or(InvalidRequest::NoRoomForTag)
     }
 
     /// Lets the server search an earlier attempt only among the events after this one.

@@ -57,7 +57,7 @@ mod message;
 pub mod named;
 mod source;
 
-pub use cursor::{KnownCursors, is_cursor, position_from_words, position_to_words};
+pub use cursor::{KnownCursors, is_cursor, position_beside, position_from_words, position_to_words};
 pub use failure::{Cause, Failure, Sender};
 pub use forgery::check_unforged;
 pub use id::{EventIds, StoreId};

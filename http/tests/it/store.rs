@@ -2,6 +2,7 @@
 
 mod client;
 mod forms;
+mod groups;
 mod measuring;
 mod wire_tap;
 

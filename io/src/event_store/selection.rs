@@ -142,7 +142,7 @@ impl StoreSelection {
         let Page { frames, position, cursor, has_more, .. } = page;
         self.is_over = !has_more;
         self.read.limit = self.read.limit.map(|limit| limit.saturating_sub(frames.len()));
-        self.events.extend(frames.into_iter().map(|frame| OwnedEvent { frame }));
+        self.events.extend(frames.into_iter().map(OwnedEvent::new));
         if !self.read.is_backwards {
             self.read.after = After::Position(cursor);
             self.position = Some(position);

@@ -22,6 +22,7 @@ fn calls_take_effect_once_in_each_place_and_equal_seeds_give_equal_traces() {
     let lines = run("4..8");
     // The run proves little without these.
     for name in [
+        "shared appends",
         "refusals",
         "stale positions",
         "long selections",

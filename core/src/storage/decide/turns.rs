@@ -165,6 +165,12 @@ impl Caller {
         1 + self.entities.len() + self.prefixes.len() + self.changed.len()
     }
 
+    /// Returns the hashes of the entities.
+    #[must_use]
+    pub fn entities(&self) -> &[u64] {
+        &self.entities
+    }
+
     /// Whether the caller still has to [leave](Turns::leave).
     #[must_use]
     pub const fn has_asked(&self) -> bool {

@@ -16,13 +16,13 @@ use super::*;
 use crate::server::{until, with_threads};
 
 /// No test lets so much time pass.
-const FOREVER: Duration = Duration::from_secs(1 << 40);
+pub(super) const FOREVER: Duration = Duration::from_secs(1 << 40);
 
-fn ticket() -> OwnedDraft {
+pub(super) fn ticket() -> OwnedDraft {
     OwnedDraft::new("sold", "/shop", "").tag("concert")
 }
 
-fn sales() -> States<u32> {
+pub(super) fn sales() -> States<u32> {
     States::new(10, 0, |sold, _| {
         *sold += 1;
         Ok(())
@@ -30,7 +30,11 @@ fn sales() -> States<u32> {
 }
 
 /// Sells a ticket unless `seats` are sold. Returns the number of attempts, and whether it has sold one.
-async fn sell(store: &EventStore, sales: &States<u32>, seats: u32) -> Result<(u32, bool), StoreError> {
+pub(super) async fn sell(
+    store: &EventStore,
+    sales: &States<u32>,
+    seats: u32,
+) -> Result<(u32, bool), StoreError> {
     let mut attempts = 0;
     let stored = store.decide_on_async(sales.of(Query::tagged("concert")), |sold| {
         attempts += 1;
@@ -40,7 +44,7 @@ async fn sell(store: &EventStore, sales: &States<u32>, seats: u32) -> Result<(u3
     Ok((attempts, !stored.is_empty()))
 }
 
-fn stored(server: &Running) -> u64 {
+pub(super) fn stored(server: &Running) -> u64 {
     server.bus.events().durable_end().previous().get()
 }
 
@@ -58,9 +62,9 @@ fn a_quiet_decision_on_a_cached_state_is_one_request() {
         assert_eq!(sell(&store, &sales, 0).await.unwrap(), (1, false));
         assert_eq!(tap.take_requests(), 3);
 
-        // The callers of one process continue each other's state, and share their reads.
+        // The first caller is alone. The others arrive during its request, and share the next one.
         try_join_all((0..16).map(|_| sell(&store, &sales, 99))).await.unwrap();
-        assert_eq!(tap.take_requests(), 16);
+        assert_eq!(tap.take_requests(), 2);
         try_join_all((0..16).map(|_| sell(&store, &sales, 0))).await.unwrap();
         assert_eq!(tap.take_requests(), 2);
     });

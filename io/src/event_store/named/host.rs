@@ -165,7 +165,7 @@ impl<H: FnMut(OwnedEvent) -> F, F: Future<Output: Into<Outcome>>> Handler for Fo
         let mut count = 0;
         for frame in &matches.frames[indexes] {
             count += 1;
-            let Outcome(last) = (self.handler)(OwnedEvent { frame: frame.clone() }).await.into();
+            let Outcome(last) = (self.handler)(OwnedEvent::new(frame.clone())).await.into();
             if !matches!(&last, Last::Returned(events) if events.is_empty()) {
                 return Handled { count, last };
             }

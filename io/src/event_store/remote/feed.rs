@@ -86,7 +86,7 @@ impl RemoteFeed {
             self.cursor = page.cursor;
             self.is_over = is_after_close && !page.has_more;
             if has_news || has_timed_out {
-                let events = page.frames.into_iter().map(|frame| OwnedEvent { frame }).collect();
+                let events = page.frames.into_iter().map(OwnedEvent::new).collect();
                 return Ok(Some(Loaded { events, position: page.position }));
             }
         }

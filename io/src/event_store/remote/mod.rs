@@ -2,8 +2,11 @@
 
 mod decision;
 pub(super) mod feed;
+mod gathering;
+mod lines;
 pub(crate) mod link;
 mod sending;
+mod shared_request;
 pub(crate) mod turns;
 
 use std::collections::BTreeMap;
@@ -24,6 +27,7 @@ use crate::journal::decide::running::Waits;
 use crate::journal::shared::next_journal_id;
 use crate::sync::{Locked as _, Mutex};
 use crate::threads::fork::Process;
+use lines::Lines;
 pub(super) use link::block_on;
 use link::{Link, Timer};
 use turns::SharedTurns;
@@ -42,6 +46,8 @@ pub(super) struct Remote {
     next_number: AtomicU64,
     /// Callers of this process take turns, so that each one starts from the state that the last one has cached.
     turns: SharedTurns,
+    /// The decisions in progress, and their groups.
+    lines: Lines,
     /// The end of the store in the last answer.
     cursor: Mutex<Option<Position>>,
     /// Probes share this, because they can outlive a call.
@@ -86,6 +92,7 @@ pub fn store_on(link: impl Link, timeout: Duration, first_id: u128) -> EventStor
         first_id,
         next_number: AtomicU64::new(0),
         turns: SharedTurns::default(),
+        lines: Lines::default(),
         cursor: Mutex::new(None),
         client_state: Arc::new(Mutex::new(client_state)),
         is_closed: AtomicBool::new(false),

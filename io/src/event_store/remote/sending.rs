@@ -67,6 +67,11 @@ impl Remote {
         self.step(|client, now| client.is_failing() || client.check_timeout(call_timeout, now).is_err())
     }
 
+    /// Whether a part of a call's wait belongs to an outage, and so counts towards its timeout.
+    pub(super) fn has_lost_time(&self, waited_ms: u64) -> bool {
+        self.step(|client, now| client.is_failing() || client.outage.part_of(waited_ms, now) > 0)
+    }
+
     fn hear(&self, exchange: &mut Exchange, request: &Request, attempted: Attempted) -> Option<StoreAnswer> {
         let answer = self.step(|client, now| {
             if let Some(asked) = attempted.pause {

@@ -6,8 +6,8 @@ use std::task::{Context, Poll, Waker};
 
 use strandline_core::base::Monotonic;
 use strandline_core::remote::KeptTurns;
-use strandline_core::storage::CallId;
 use strandline_core::storage::decide::{Caller, CallerId, Turns};
+use strandline_core::storage::{CallId, Query};
 use strandline_core::store::Request;
 
 use super::link::{Boxed, Timer};
@@ -122,6 +122,18 @@ impl SharedTurn<'_> {
         }
     }
 
+    /// Lets the turn include the entities of a query, from the next time that it is taken.
+    pub(super) fn add(&mut self, query: &Query) {
+        self.caller.add(query);
+    }
+
+    /// Lets the next caller in. If this one takes the turn again, it comes after all others.
+    pub(super) fn pass(&mut self) {
+        if self.caller.has_asked() {
+            self.turns.change(self.timer, |state, now| state.turns.leave(&mut self.caller, now));
+        }
+    }
+
     /// Keeps the turn for the next request with this id.
     pub fn keep(mut self, id: CallId) {
         let caller = std::mem::take(&mut self.caller);
@@ -131,8 +143,6 @@ impl SharedTurn<'_> {
 
 impl Drop for SharedTurn<'_> {
     fn drop(&mut self) {
-        if self.caller.has_asked() {
-            self.turns.change(self.timer, |state, now| state.turns.leave(&mut self.caller, now));
-        }
+        self.pass();
     }
 }

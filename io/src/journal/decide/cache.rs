@@ -5,7 +5,7 @@
 //! folded from its start.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 
 use strandline_core::storage::decide::Seen;
@@ -81,6 +81,8 @@ pub(super) struct Slot<S> {
     pub(super) own_start: OnceLock<Position>,
     /// Whether a load from the files has begun and not ended. Later callers then wait for that load.
     pub(super) is_loading: AtomicBool,
+    /// The time of a client, in milliseconds, before which a guess of this state is not worth its clone.
+    pub(super) guesses_from_ms: AtomicU64,
     /// No code of the user runs under this lock, not even a `Drop`.
     newest: Mutex<NewestValue<S>>,
 }
@@ -109,7 +111,14 @@ impl<S> Drop for ResetOnDrop<'_, S> {
 impl<S> Slot<S> {
     pub(super) fn new(key: Arc<Key>, start: Arc<Start<S>>) -> Arc<Self> {
         let newest = Mutex::new(NewestValue { value: None, seen: start.seen() });
-        Arc::new(Self { key, start, own_start: OnceLock::new(), is_loading: AtomicBool::new(false), newest })
+        Arc::new(Self {
+            key,
+            start,
+            own_start: OnceLock::new(),
+            is_loading: AtomicBool::new(false),
+            guesses_from_ms: AtomicU64::new(0),
+            newest,
+        })
     }
 
     pub(super) fn seen(&self) -> Seen {

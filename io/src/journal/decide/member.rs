@@ -6,7 +6,7 @@
 
 use std::any::Any;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use strandline_core::storage::decide::Seen;
@@ -55,6 +55,11 @@ impl Member {
         let is_shared = kind.capacity > 0;
         let state = Box::new(TypedState { slot, kind, value: None });
         Self { state, seen, unseen: Vec::new(), is_behind: false, is_shared }
+    }
+
+    /// Returns the same state without a value.
+    pub(crate) fn unfetched(&self) -> Self {
+        Self { state: self.state.unfetched(), unseen: Vec::new(), ..*self }
     }
 
     /// Notes whether the cached value is behind, without fetching it.
@@ -151,6 +156,21 @@ pub(crate) trait AnyState: Send + Sync {
         progress: &mut dyn FnMut(usize),
     ) -> Result<(), DecideError>;
 
+    /// Applies events that are not stored yet to the fetched value, which the cache must then never get. Returns whether
+    /// the stored events would give the same result: the fold has neither read an estimate, nor kept an event, nor failed.
+    fn guess(&mut self, frames: Vec<Bytes>) -> bool;
+
+    /// Whether a change of the fetched value needs a clone.
+    fn is_value_shared(&self) -> bool;
+
+    /// Returns [`Slot::guesses_from_ms`].
+    fn guesses_from_ms(&self) -> &AtomicU64;
+
+    /// Distinguishes the slot from all others that exist now.
+    fn slot_address(&self) -> usize;
+
+    fn unfetched(&self) -> Box<dyn AnyState>;
+
     fn value(&self) -> Option<&dyn Any>;
 
     /// Drops the fetched value. While it exists, the next fold of another caller needs a clone.
@@ -208,7 +228,7 @@ impl<S: Clone + Send + Sync + 'static> AnyState for TypedState<S> {
         if !frames.is_empty() {
             self.slot.change(value, |value| {
                 for (count, frame) in (1..).zip(frames) {
-                    (self.kind.fold)(value, OwnedEvent { frame })?;
+                    (self.kind.fold)(value, OwnedEvent::new(frame))?;
                     progress(count);
                 }
                 Ok::<_, DecideError>(())
@@ -216,6 +236,31 @@ impl<S: Clone + Send + Sync + 'static> AnyState for TypedState<S> {
         }
         self.slot.store(value, seen);
         Ok(())
+    }
+
+    fn guess(&mut self, frames: Vec<Bytes>) -> bool {
+        let value = Arc::make_mut(self.value.as_mut().expect("a state is fetched before it is folded"));
+        let is_revealed = Arc::new(AtomicBool::new(false));
+        let is_folded = |frame| (self.kind.fold)(value, OwnedEvent::estimated(frame, &is_revealed)).is_ok();
+        let are_folded = frames.into_iter().all(is_folded);
+        // The flag is still shared if the fold has kept an event.
+        are_folded && Arc::into_inner(is_revealed).is_some_and(|is_revealed| !is_revealed.into_inner())
+    }
+
+    fn is_value_shared(&self) -> bool {
+        self.value.as_ref().is_some_and(|value| Arc::strong_count(value) > 1)
+    }
+
+    fn guesses_from_ms(&self) -> &AtomicU64 {
+        &self.slot.guesses_from_ms
+    }
+
+    fn slot_address(&self) -> usize {
+        Arc::as_ptr(&self.slot).addr()
+    }
+
+    fn unfetched(&self) -> Box<dyn AnyState> {
+        Box::new(Self { slot: Arc::clone(&self.slot), kind: Arc::clone(&self.kind), value: None })
     }
 
     fn value(&self) -> Option<&dyn Any> {

@@ -38,6 +38,9 @@ impl<S: Clone + Send + Sync + 'static> States<S> {
     /// The fold must have no side effects, and must not change data that clones of a state share. It can see an
     /// event several times, and it can see events that are not durable yet. It runs in the thread or task of a
     /// caller, who gets its error as [`StoreError::Fold`](crate::StoreError::Fold).
+    ///
+    /// On a server, the decisions of one handle on one entity share a request, unless the fold keeps an event or calls
+    /// its `seq`, `timestamp`, `continues_batch` or `as_event`. Those are final only after the append.
     pub fn new(
         capacity: usize,
         initial: S,

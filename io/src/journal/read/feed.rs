@@ -262,7 +262,7 @@ impl Feed {
     fn batch(&self, id: FeedId, state: &mut JournalState<EventFraming>, frames: Vec<Bytes>) -> Loaded {
         let (feeds, view) = state.feeds();
         let position = feeds.report(id, (view, &self.shared.history), self.shared.clock.monotonic());
-        Loaded { events: frames.into_iter().map(|frame| OwnedEvent { frame }).collect(), position }
+        Loaded { events: frames.into_iter().map(OwnedEvent::new).collect(), position }
     }
 }
 

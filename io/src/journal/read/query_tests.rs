@@ -131,7 +131,7 @@ fn a_selection_reads_a_file_that_has_replaced_a_corrupt_one() {
 
 /// Returns the numbers of some frames, or the cause of the first error.
 fn outcome<E: Into<Failure>>(frames: impl IntoIterator<Item = Result<Bytes, E>>) -> Result<Vec<Seq>, Cause> {
-    let number = |frame| OwnedEvent { frame }.seq();
+    let number = |frame| OwnedEvent::new(frame).seq();
     frames.into_iter().map(|frame| frame.map(number).map_err(|error| error.into().cause)).collect()
 }
 

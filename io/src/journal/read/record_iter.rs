@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
@@ -23,12 +24,36 @@ use crate::journal::side_files::prepare_seek;
 #[derive(Clone)]
 pub struct OwnedEvent {
     pub(crate) frame: Bytes,
+    /// Only an event that is not stored yet has this. It is set when a program reads a field that is an estimate.
+    is_revealed: Option<Arc<AtomicBool>>,
 }
 
 impl OwnedEvent {
+    pub(crate) const fn new(frame: Bytes) -> Self {
+        Self { frame, is_revealed: None }
+    }
+
+    /// Returns an event whose number, time and batch are estimates.
+    pub(crate) fn estimated(frame: Bytes, is_revealed: &Arc<AtomicBool>) -> Self {
+        Self { frame, is_revealed: Some(Arc::clone(is_revealed)) }
+    }
+
+    /// Notes that a program may depend on the estimates.
+    pub(crate) fn reveal(&self) {
+        if let Some(is_revealed) = &self.is_revealed {
+            is_revealed.store(true, Ordering::SeqCst);
+        }
+    }
+
     /// Returns all fields of the event, borrowed.
     #[must_use]
     pub fn as_event(&self) -> Event<'_> {
+        self.reveal();
+        self.fields()
+    }
+
+    /// Works like [`as_event`](Self::as_event) for a caller that passes on no estimate.
+    pub(crate) fn fields(&self) -> Event<'_> {
         let none = Event {
             seq: Seq::ZERO,
             timestamp: Timestamp::from_millis(0),
@@ -57,26 +82,26 @@ impl OwnedEvent {
     /// Returns the domain of the event.
     #[must_use]
     pub fn domain(&self) -> u8 {
-        self.as_event().domain
+        self.fields().domain
     }
 
     /// Returns the type of the event.
     #[must_use]
     pub fn event_type(&self) -> &str {
-        self.as_event().event_type
+        self.fields().event_type
     }
 
     /// Returns the source of the event.
     #[must_use]
     pub fn source(&self) -> &str {
-        self.as_event().source
+        self.fields().source
     }
 
     /// Returns the tags of the event. This leaves out a last tag `strandline.call:ID`, by which a server
     /// recognises a repeated request.
     #[must_use]
     pub fn tags(&self) -> Tags<'_> {
-        self.as_event().tags
+        self.fields().tags
     }
 
     /// Returns the data of the event, whether it was appended with the library or published over HTTP. A fold
@@ -106,14 +131,14 @@ impl OwnedEvent {
     /// ```
     #[must_use]
     pub fn content(&self) -> Cow<'_, [u8]> {
-        self.as_event().content()
+        self.fields().content()
     }
 
     /// Returns the payload, exactly as it was appended. For an event that was published as a CloudEvent, that is
     /// the whole CloudEvent; [`content`](Self::content) returns its data.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
-        self.as_event().payload
+        self.fields().payload
     }
 
     /// Returns whether `strandline erase` has removed the payload. The payload and the content are then empty, and all other
@@ -127,6 +152,7 @@ impl OwnedEvent {
     /// match the filter that selected this one.
     #[must_use]
     pub fn continues_batch(&self) -> bool {
+        self.reveal();
         EventFraming::continues(&self.frame)
     }
 }
@@ -297,7 +323,7 @@ impl Iterator for RecordIter<EventFraming> {
     type Item = Result<OwnedEvent, ReadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        Some(self.next_frame()?.map(|frame| OwnedEvent { frame }))
+        Some(self.next_frame()?.map(OwnedEvent::new))
     }
 }
 

@@ -230,7 +230,7 @@ impl Selection {
 
         let mut journal = OpenJournal::new(&self.shared, Effort::OF_CALLER, &mut self.file);
         let frame = journal.next_frame(&mut self.cursor, end).map_err(refusal)?;
-        Ok(frame.map(|frame| OwnedEvent { frame }))
+        Ok(frame.map(OwnedEvent::new))
     }
 }
 

@@ -62,7 +62,7 @@ impl Ledger {
         self.deny(number);
         let seen = &self.calls[number].seen;
         let explains = |era: &Era, least| {
-            (least..=era.last()).any(|last| era.has_ended_at(last) && era.explains(seen, last))
+            (least..=era.last()).any(|last| era.ends_call_at(last) && era.explains(seen, last))
         };
         if self.eras_of(number, explains).is_empty() {
             self.report_violation(format!("R3: call {number} has refused on a state that was not current"));

@@ -11,13 +11,13 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline::{EventStore, OwnedEvent, Position, Scope, State, States, StoreError};
 use strandline_http::client::Client;
-use tokio::task::spawn_local;
+use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use super::balancer::Balancer;
 use super::calls::Selection;
 use super::ledger::SharedLedger;
-use super::model::{ENTITIES, Fold, Mark, Match, Topic};
+use super::model::{ENTITIES, Fold, Mark, Topic, id_in};
 use super::node::founder_history;
 use super::relay::{Relay, Risk};
 use super::scenario::{Restores, Scenario, topic};
@@ -136,7 +136,7 @@ impl Program {
 
 fn states(capacity: usize) -> States<Fold> {
     States::new(capacity, Fold::default(), |value: &mut Fold, event: &OwnedEvent| {
-        *value = value.with(Match::new(event.seq().get(), event.payload()));
+        *value = value.with(id_in(event.payload()), || event.seq().get());
         Ok(())
     })
 }
@@ -194,7 +194,11 @@ impl Task {
                 self.append(&events, 20).await;
             }
             15..25 => _ = self.append_if().await,
-            25..75 => self.decide().await,
+            25..65 => {
+                let topic = self.topic();
+                self.decide(topic).await;
+            }
+            65..75 => self.decide_in_crowd().await,
             75..88 => {
                 let topic = self.topic();
                 self.read_state(topic).await;
@@ -290,10 +294,32 @@ impl Task {
         Some(())
     }
 
-    /// Decides on up to three states. The rule chooses its answer anew in each run.
-    async fn decide(&mut self) {
+    /// Lets several tasks decide on one topic, twice each. More of them than usual are cancelled.
+    async fn decide_in_crowd(&mut self) {
+        let topic = self.topic();
+        let round_trip_ms = 4 * self.program.scenario.latency_ms + 10;
+        let mut crowd = JoinSet::new();
+        for _ in 0..self.choice.random_range(2..6) {
+            let choice = ChaCha8Rng::seed_from_u64(self.choice.random());
+            let program = Rc::clone(&self.program);
+            let mut task = Self { program, store: self.store.clone(), cached: self.cached.clone(), choice };
+            crowd.spawn_local(async move {
+                for _ in 0..2 {
+                    let short = Duration::from_millis(task.choice.random_range(1..2 * round_trip_ms));
+                    let patience =
+                        if task.choice.random_bool(0.2) { short } else { patience(&mut task.choice) };
+                    _ = timeout(patience, task.decide(topic)).await;
+                }
+            });
+        }
+        crowd.join_all().await;
+    }
+
+    /// Decides on a topic, and on up to two more. The rule chooses its answer anew in each run.
+    async fn decide(&mut self, topic: Topic) {
         let count = if self.choice.random_bool(0.3) { self.choice.random_range(2..4) } else { 1 };
-        let topics: Vec<_> = (0..count).map(|_| self.topic()).collect();
+        let mut topics = vec![topic];
+        topics.extend((1..count).map(|_| self.topic()));
         let call = self.begin(format_args!("decide on {topics:?}"));
         let states: Vec<_> = topics.iter().map(|topic| self.state(call, *topic)).collect();
         let ledger = self.program.ledger.clone();

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use strandline::{OwnedDraft, Seq, Timestamp};
+use strandline_core::storage::CallId;
 use tokio::time::sleep;
 
 use super::StoreStatistics;
@@ -74,6 +75,13 @@ struct Recorded {
     event: Match,
     time: Timestamp,
     draft: OwnedDraft,
+}
+
+impl Recorded {
+    /// Only the first event of a request has its id.
+    fn begins_batch(&self) -> bool {
+        self.draft.tags().iter().any(|tag| CallId::of_tag(tag).is_some())
+    }
 }
 
 /// Returns the durable events after a number, or none if the disk has crashed.
@@ -269,22 +277,27 @@ impl Ledger {
     }
 
     fn add_durable(&mut self, events: Vec<Recorded>) {
-        for Recorded { event: Match { seq, id }, time, draft } in events {
-            let Offered { call, entities, is_first, continues } = self.offered[id];
+        let mut events = events.into_iter().peekable();
+        while let Some(recorded) = events.next() {
+            let begins_batch = recorded.begins_batch();
+            let continues = events.peek().is_some_and(|next| !next.begins_batch());
+            let Recorded { event: Match { seq, id }, time, draft } = recorded;
+            let Offered { call, entities, is_first, continues: continues_call } = self.offered[id];
             self.note(format_args!("event {seq} of call {call} is durable"));
             self.statistics.events += 1;
-            let unfinished = self.eras.current().events.last().filter(|before| before.continues);
+            self.statistics.shared += u64::from(is_first && !begins_batch);
+            let unfinished = self.eras.current().events.last().filter(|before| before.continues_call);
             if unfinished.map(|before| before.id + 1) != (!is_first).then_some(id) {
                 self.report_violation(format!("R1: event {seq} is not next to the others of its batch"));
             }
             if is_first {
                 self.check_batch(call, Match { seq, id });
             }
-            self.eras.push(Stored { id, entities, continues, time, draft });
+            self.eras.push(Stored { id, entities, continues_call, continues, time, draft });
         }
     }
 
-    /// Checks a batch that becomes durable.
+    /// Checks the events of a call when they become durable.
     fn check_batch(&mut self, number: usize, Match { seq, id }: Match) {
         let call = &self.calls[number];
         if let Some(before) = self.stored_now(number) {

@@ -3,6 +3,8 @@
 //! shared log. Meanwhile, links fail, answers are lost, requests arrive after their repetition, calls are cancelled,
 //! machines crash, and the disk fills up. A single server is also restored from a backup, or gets older files.
 //!
+//! Some decisions come in crowds, and share their appends. Their folds read the numbers of a few events.
+//!
 //! Clients have a list of the nodes, or one address with a [balancer]. A node can be frozen, not ready or full, and only
 //! the first one knows the history of the cluster's founder. So one node can refuse a request that another one stores.
 //! A proxy can answer 404 for a while.
@@ -74,6 +76,8 @@ pub(crate) fn run_store(seed: u64, smoke: bool, trace: &mut Trace) -> Result<Sto
 pub(crate) struct StoreStatistics {
     calls: u64,
     events: u64,
+    /// The decisions that were stored in the append of an earlier one.
+    shared: u64,
     /// The decisions and conditions that have stored nothing.
     refusals: u64,
     /// The calls that have ended with `Unconfirmed` or `Unavailable`.
@@ -104,6 +108,7 @@ impl StoreStatistics {
     pub(crate) fn add(&mut self, other: &Self) {
         self.calls += other.calls;
         self.events += other.events;
+        self.shared += other.shared;
         self.refusals += other.refusals;
         self.timeouts += other.timeouts;
         self.stale += other.stale;
@@ -125,6 +130,7 @@ impl fmt::Display for StoreStatistics {
         let Self {
             calls,
             events,
+            shared,
             refusals,
             timeouts,
             stale,
@@ -139,7 +145,8 @@ impl fmt::Display for StoreStatistics {
             replacements,
             faults,
         } = self;
-        write!(f, "{calls} calls, {events} events, {refusals} refusals, {timeouts} timeouts, ")?;
+        write!(f, "{calls} calls, {events} events, {shared} shared appends, ")?;
+        write!(f, "{refusals} refusals, {timeouts} timeouts, ")?;
         write!(f, "{stale} stale positions, {long_selections} long selections, ")?;
         write!(f, "{probes} probes, {moves} changes of node, {unrouted} requests without a route, ")?;
         write!(f, "{node_refusals} appends at an unfit node, {kept_doubts} doubts after a refusal, ")?;

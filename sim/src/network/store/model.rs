@@ -50,9 +50,14 @@ pub(super) struct Match {
 
 impl Match {
     pub(super) fn new(seq: u64, payload: &[u8]) -> Self {
-        let digits = payload.iter().take_while(|byte| byte.is_ascii_digit());
-        Self { seq, id: digits.fold(0, |id, digit| 10 * id + usize::from(digit - b'0')) }
+        Self { seq, id: id_in(payload) }
     }
+}
+
+/// Returns the id of an event.
+pub(super) fn id_in(payload: &[u8]) -> usize {
+    let digits = payload.iter().take_while(|byte| byte.is_ascii_digit());
+    digits.fold(0, |id, digit| 10 * id + usize::from(digit - b'0'))
 }
 
 /// The value of a state. It depends on each event, and on their order.
@@ -63,8 +68,10 @@ pub(super) struct Fold {
 }
 
 impl Fold {
-    pub(super) const fn with(self, event: Match) -> Self {
-        let mixed = self.hash.rotate_left(23) ^ (event.seq << 32) ^ event.id as u64;
+    /// Reads the numbers of only some events, because a fold that reads one ends a group of decisions.
+    pub(super) fn with(self, id: usize, seq: impl FnOnce() -> u64) -> Self {
+        let seq = if id.is_multiple_of(8) { seq() } else { 0 };
+        let mixed = self.hash.rotate_left(23) ^ (seq << 32) ^ id as u64;
         Self { count: self.count + 1, hash: mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15) }
     }
 }
@@ -77,7 +84,9 @@ pub(super) type Seen = Vec<(Topic, Fold)>;
 pub(super) struct Stored {
     pub(super) id: usize,
     pub(super) entities: [u8; 2],
-    /// Whether the next event belongs to the same batch.
+    /// Whether the next event belongs to the same call.
+    pub(super) continues_call: bool,
+    /// Whether the next event belongs to the same batch, which can have the events of several calls.
     pub(super) continues: bool,
     pub(super) time: Timestamp,
     /// The event with all its stored tags, for the nodes of a cluster.
@@ -116,8 +125,14 @@ impl Era {
 
     /// Whether these values are the folds of the events up to `last`.
     pub(super) fn explains(&self, seen: &[(Topic, Fold)], last: u64) -> bool {
-        let fold = |topic| self.matches(topic, 0, last).fold(Fold::default(), Fold::with);
+        let apply = |value: Fold, event: Match| value.with(event.id, || event.seq);
+        let fold = |topic| self.matches(topic, 0, last).fold(Fold::default(), apply);
         seen.iter().all(|(topic, value)| fold(*topic) == *value)
+    }
+
+    /// Whether a rule may have seen the events up to this one.
+    pub(super) fn ends_call_at(&self, seq: u64) -> bool {
+        seq == 0 || self.get(seq).is_some_and(|event| !event.continues_call)
     }
 
     /// Whether the store has ever ended with this event.

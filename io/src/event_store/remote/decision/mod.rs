@@ -1,17 +1,23 @@
-//! The steps of a decision on a server. A fold sees only stored events, because a client cannot know their numbers.
+//! The steps of a decision on a server.
 //!
-//! A caller keeps the turns of this process until its call ends. The next caller then finds its events in the cache,
-//! and can often use its fresh answer instead of sending a request.
+//! A caller keeps the turns of this process during its requests. The next caller then finds its events in the cache,
+//! and can often use its fresh answer instead of sending a request. If other calls are waiting, the caller
+//! [shares](sharing) its request with them.
+
+mod sharing;
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use strandline_core::Seq;
-use strandline_core::remote::DecisionProgress;
+use strandline_core::base::Monotonic;
+use strandline_core::remote::{DecisionProgress, GroupEnd, MemberOutcome};
 use strandline_core::storage::decide::{Caller, Seen};
 use strandline_core::storage::{CallId, OwnedDraft, Position};
 use strandline_core::store::{Append, Request, StoreAnswer};
 
+use super::lines::{News, Place};
 use super::turns::SharedTurn;
 use super::{Remote, numbers};
 use crate::event_store::error::StoreError;
@@ -21,10 +27,11 @@ use crate::journal::decide::sets::StateSet;
 use crate::journal::decide::states::State;
 use crate::journal::decide::steps::{Offer, Steps, run};
 use crate::journal::error::DecideError;
+use sharing::Basis;
 
 impl Remote {
     pub(in crate::event_store) async fn decide_on<T: StateSet, E: From<StoreError>>(
-        &self,
+        self: &Arc<Self>,
         states: T,
         rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
         waits: Waits,
@@ -32,20 +39,20 @@ impl Remote {
         self.check_open()?;
         let mut members = Vec::new();
         let shape = states.flatten(self.id, &mut members);
-        let takes_turns = !is_in_rule();
-        let mut decision = RemoteDecision::begin(self, members, takes_turns, waits).await;
+        let role = if is_in_rule() { Role::Unordered } else { Role::Decider };
+        let mut decision = RemoteDecision::begin(self, members, role, waits).await;
         run::<T, _, E>(&mut decision, shape, rule).await
     }
 
     pub(in crate::event_store) async fn read_state<S: Clone + Send + Sync + 'static>(
-        &self,
+        self: &Arc<Self>,
         state: State<S>,
         waits: Waits,
     ) -> Result<(S, Position), StoreError> {
         self.check_open()?;
         let member = Member::new(state, self.id);
-        let takes_turns = member.is_shared && !is_in_rule();
-        let mut decision = RemoteDecision::begin(self, vec![member], takes_turns, waits).await;
+        let role = if member.is_shared && !is_in_rule() { Role::Reader } else { Role::Unordered };
+        let mut decision = RemoteDecision::begin(self, vec![member], role, waits).await;
         if !decision.progress.are_fresh(decision.states()) {
             decision.catch_up(Freshness::Needed).await?;
         }
@@ -61,17 +68,34 @@ enum Freshness {
     Optional,
 }
 
+/// How a call gets along with the others of its handle.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// It takes turns, and can join a group.
+    Decider,
+    /// It only takes turns.
+    Reader,
+    Unordered,
+}
+
 struct RemoteDecision<'a> {
-    remote: &'a Remote,
+    remote: &'a Arc<Remote>,
     /// Declared before the turn, so that the next caller can fold without a clone.
     members: Vec<Member>,
+    /// The group on whose guesses the rule runs.
+    basis: Option<Basis>,
     turn: SharedTurn<'a>,
+    /// `None` if the call neither joins a group, nor waits for one.
+    place: Option<Place<'a>>,
     /// The name of the turn on the server. `None` if the caller takes no turns.
     turn_id: Option<CallId>,
     progress: DecisionProgress,
     waits: Waits,
-    /// How long the caller has waited for its turn, until its first request.
-    waited_ms: u64,
+    arrived_at: Monotonic,
+    /// Whether the call joins no group, and reads for no other call.
+    is_alone: bool,
+    /// Whether the call has left its turn and its values to a group.
+    has_passed: bool,
     /// Whether the last answer has ended early, or was a refusal.
     is_behind: bool,
     /// Whether the states could not be loaded. That error needs no confirmation.
@@ -80,33 +104,51 @@ struct RemoteDecision<'a> {
 
 impl<'a> RemoteDecision<'a> {
     /// Waits for the turns of this process, and fetches the cached states.
-    async fn begin(remote: &'a Remote, members: Vec<Member>, takes_turns: bool, waits: Waits) -> Self {
+    async fn begin(remote: &'a Arc<Remote>, members: Vec<Member>, role: Role, waits: Waits) -> Self {
         let progress = DecisionProgress::new(remote.next_number.load(Ordering::SeqCst));
+        let takes_turns = role != Role::Unordered;
         let mut caller = Caller::default();
         if takes_turns {
             for member in &members {
                 caller.add(member.state.query());
             }
         }
-        let mut turn = remote.turns.of_caller(&*remote.link, caller);
-        let arrived_ms = remote.link.now().as_millis();
-        let waited_ms = || remote.link.now().as_millis().saturating_sub(arrived_ms);
-        turn.take(|| remote.is_waiting_in_vain(waited_ms())).await;
+        let enter = || remote.lines.enter(remote.new_number(), caller.entities(), &members);
+        let place = (role == Role::Decider).then(enter);
 
-        let turn_id = takes_turns.then(|| remote.new_id());
         let mut decision = Self {
             remote,
             members,
-            turn,
-            turn_id,
+            basis: None,
+            turn: remote.turns.of_caller(&*remote.link, caller),
+            place,
+            turn_id: takes_turns.then(|| remote.new_id()),
             progress,
             waits,
-            waited_ms: waited_ms(),
+            arrived_at: remote.link.now(),
+            is_alone: false,
+            has_passed: false,
             is_behind: false,
             has_failed: false,
         };
-        decision.fetch(|_| true);
+        decision.take_turn().await;
         decision
+    }
+
+    /// Waits for the turns of this process, and fetches the cached states.
+    async fn take_turn(&mut self) {
+        let remote = self.remote;
+        let waited_ms = || remote.link.now().since(self.arrived_at);
+        self.turn.take(|| remote.is_waiting_in_vain(waited_ms())).await;
+        self.check_lost_time();
+        self.has_passed = false;
+        self.fetch(|_| true);
+    }
+
+    /// Leaves the lines during an outage, because the request of a group would outlast the rest of this call's timeout.
+    fn check_lost_time(&mut self) {
+        let waited_ms = self.remote.link.now().since(self.arrived_at);
+        self.place.take_if(|_| self.remote.has_lost_time(waited_ms));
     }
 
     /// Takes each cached value that is acceptable, and otherwise the initial one.
@@ -141,27 +183,47 @@ impl<'a> RemoteDecision<'a> {
         }
     }
 
-    /// Sends one request for all states, and folds its answer. Returns `None` if the server has refused the cached
-    /// states, so that they start again from their initial values.
+    /// Sends one request for all states, and folds its answer. Returns `None` after a refusal that another request
+    /// can avoid: with the initial values in the place of the cached states, or without the reads of other calls.
     async fn ask(
         &mut self,
         append: Option<Append>,
         freshness: Freshness,
     ) -> Result<Option<Asked>, StoreError> {
-        let reads = self.members.iter().map(|member| member.seen.next_read(member.state.query().clone()));
+        let own = self.members.iter().map(|member| member.seen.next_read(member.state.query().clone()));
+        let mut reads: Vec<_> = own.collect();
         let is_fresh = freshness == Freshness::Needed;
+        let is_load = append.is_none() && !is_fresh;
+        if is_load && let Some(place) = self.sharing_place() {
+            place.add_reads_of_others(&mut reads);
+        }
+        let reads_of_others = reads[self.members.len()..].to_vec();
+
         // A fresh read means that the rule has nothing to append, so it ends the turn. Other reads leave it alone.
         let ends_turn = is_fresh && self.progress.end_turn();
         let turn = if append.is_some() || ends_turn { self.turn_id } else { None };
-        let request = Request { append, turn, is_fresh, ..Request::reading(reads.collect()) };
+        let request = Request { append, turn, is_fresh, ..Request::reading(reads) };
 
         self.turn.prolong();
         let number = self.remote.new_number();
-        let waited_ms = std::mem::take(&mut self.waited_ms);
+        let waited_ms = self.remote.link.now().since(self.arrived_at);
         let unanswered = match self.remote.send_after(waited_ms, request, self.waits).await {
-            Ok(answer) => return self.fold(answer, number).map(Some),
+            Ok(mut answer) => {
+                if let Some(place) = self.place.as_ref().filter(|_| !reads_of_others.is_empty()) {
+                    let pages = answer.pages.split_off(self.members.len());
+                    let pages = reads_of_others.into_iter().zip(pages).collect();
+                    place.share(&Arc::new(News { pages, is_fresh: answer.is_fresh, number }));
+                }
+                return self.fold(answer, number).map(Some);
+            }
             Err(unanswered) => unanswered,
         };
+        let is_refused = GroupEnd::of_failure(unanswered.certain_cause()) == GroupEnd::Refused;
+        if is_refused && !reads_of_others.is_empty() {
+            self.is_alone = true;
+            self.is_behind = true;
+            return Ok(None);
+        }
 
         let are_cold = self.states().all(|seen| seen.is_cold());
         let starts_again = match unanswered.certain_cause() {
@@ -221,8 +283,12 @@ impl Steps for RemoteDecision<'_> {
     }
 
     async fn prepare(&mut self) -> Result<(), StoreError> {
+        self.basis = self.find_group().await;
         let needs_read = self.is_behind || !DecisionProgress::are_aligned(self.states());
-        if needs_read && let Err(error) = self.catch_up(Freshness::Optional).await {
+        if self.basis.is_none()
+            && needs_read
+            && let Err(error) = self.catch_up(Freshness::Optional).await
+        {
             self.has_failed = true;
             return Err(error);
         }
@@ -238,6 +304,17 @@ impl Steps for RemoteDecision<'_> {
         if self.members.is_empty() {
             return self.remote.append_unchecked(&drafts, self.waits).await.map(Offer::Stored);
         }
+        if let Some(basis) = self.basis.take().or_else(|| self.begin_group()) {
+            if let Err(error) = Append::check(&drafts) {
+                self.basis = Some(basis);
+                return Ok(Offer::Refused(StoreError::invalid(error)));
+            }
+            return match self.share(basis, drafts).await? {
+                MemberOutcome::Stored(numbers) => Ok(Offer::Stored(numbers)),
+                _ => Ok(Offer::Outdated),
+            };
+        }
+
         let count = drafts.len();
         let append = match Append::new(self.remote.new_id(), drafts) {
             Ok(append) => append,
@@ -255,14 +332,20 @@ impl Steps for RemoteDecision<'_> {
         if self.has_failed {
             return Ok(Some(self.position()));
         }
-        if self.progress.are_fresh(self.states()) {
-            if self.progress.end_turn() {
-                self.end_turn().await;
-            }
-            return Ok(Some(self.position()));
+        let is_fresh = self.progress.are_fresh(self.states());
+        let basis = self.basis.take().or_else(|| if is_fresh { None } else { self.begin_group() });
+        let is_confirmed = match basis {
+            Some(basis) => self.share(basis, Vec::new()).await? == MemberOutcome::Confirmed,
+            None => is_fresh || !self.catch_up(Freshness::Needed).await?,
+        };
+        if !is_confirmed {
+            return Ok(None);
         }
-        let has_changed = self.catch_up(Freshness::Needed).await?;
-        Ok(if has_changed { None } else { Some(self.position()) })
+
+        if self.progress.end_turn() {
+            self.end_turn().await;
+        }
+        Ok(Some(self.position()))
     }
 
     async fn note_defeat(&mut self) -> Result<(), StoreError> {

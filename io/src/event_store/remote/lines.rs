@@ -1,0 +1,160 @@
+//! The decisions in progress on each entity of a handle. No result depends on a line. It only lets a caller find a
+//! group, and tells that group when no further member can be expected.
+//!
+//! A group waits only for calls that have begun. The members of the last group count among these until they return, so
+//! callers that decide in a loop stay together. A lone caller never waits.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+
+use strandline_core::remote::Group;
+use strandline_core::store::{Page, Read};
+
+use super::gathering::Gathering;
+use crate::journal::decide::member::Member;
+use crate::sync::{Locked as _, Mutex};
+
+/// The lines, by the hashes of their entities. No code of the user runs under this lock, not even a `Drop`.
+#[derive(Default)]
+pub(super) struct Lines(Mutex<BTreeMap<u64, Line>>);
+
+#[derive(Default)]
+struct Line {
+    /// The states of each call, by its number.
+    calls: BTreeMap<u64, Arc<[Member]>>,
+    /// The last group with a member on this entity.
+    group: Option<Arc<Gathering>>,
+    news: Option<Arc<News>>,
+}
+
+/// The pages of an answer, which each caller folds into its own states when it has the turn.
+pub(super) struct News {
+    pub(super) pages: Vec<(Read, Page)>,
+    pub(super) is_fresh: bool,
+    /// The number of the request.
+    pub(super) number: u64,
+}
+
+/// The place of a call in the lines of all its entities.
+pub(super) struct Place<'a> {
+    lines: &'a Lines,
+    pub(super) number: u64,
+    entities: Vec<u64>,
+    /// Keeps the states, so that the line does not drop them under its lock.
+    _states: Arc<[Member]>,
+}
+
+impl Lines {
+    pub(super) fn enter(&self, number: u64, entities: &[u64], members: &[Member]) -> Place<'_> {
+        let states: Arc<[Member]> = members.iter().map(Member::unfetched).collect();
+        let mut lines = self.0.locked();
+        for entity in entities {
+            lines.entry(*entity).or_default().calls.insert(number, Arc::clone(&states));
+        }
+        Place { lines: self, number, entities: entities.to_vec(), _states: states }
+    }
+
+    /// Whether a group should be sent, because all calls of its line are members.
+    pub(super) fn is_complete(&self, gathering: &Gathering) -> bool {
+        self.0.locked().get(&gathering.entity).is_none_or(|line| line.is_complete(gathering))
+    }
+}
+
+impl Line {
+    fn is_complete(&self, gathering: &Gathering) -> bool {
+        self.calls.len() <= gathering.waiting()
+    }
+
+    /// Returns the group, if it is not sent, and not all its members are cancelled.
+    fn unsent_group(&self) -> Option<&Arc<Gathering>> {
+        self.group.as_ref().filter(|group| !group.is_sent() && group.waiting() > 0)
+    }
+}
+
+impl Place<'_> {
+    /// Returns the groups that this call would defeat with an append of its own.
+    pub(super) fn unsent_groups(&self) -> Vec<Arc<Gathering>> {
+        let lines = self.lines.0.locked();
+        let mut groups = Vec::new();
+        for group in self.entities.iter().filter_map(|entity| lines.get(entity)?.unsent_group()) {
+            if !groups.iter().any(|known| Arc::ptr_eq(known, group)) {
+                groups.push(Arc::clone(group));
+            }
+        }
+        groups
+    }
+
+    pub(super) fn news(&self) -> Option<Arc<News>> {
+        self.in_busiest(|_, line| line.news.clone())
+    }
+
+    /// Leaves an answer for the other calls.
+    pub(super) fn share(&self, news: &Arc<News>) {
+        self.in_busiest(|_, line| line.news.replace(Arc::clone(news)));
+    }
+
+    /// Returns the entity for a new group, if it has other calls.
+    pub(super) fn busy_entity(&self) -> Option<u64> {
+        self.in_busiest(|entity, _| Some(entity))
+    }
+
+    /// Lets the next callers on any entity of this call find its group. So no two groups wait for each other's members.
+    pub(super) fn announce(&self, gathering: &Arc<Gathering>) {
+        // Declared before the lock, so that the values of a group are dropped without it.
+        let mut replaced = Vec::new();
+        let mut lines = self.lines.0.locked();
+        for entity in &self.entities {
+            if let Some(line) = lines.get_mut(entity) {
+                replaced.extend(line.group.replace(Arc::clone(gathering)));
+            }
+        }
+    }
+
+    /// Adds the reads that bring the states of the other calls to the same moment, so that they can form a group.
+    pub(super) fn add_reads_of_others(&self, reads: &mut Vec<Read>) {
+        self.in_busiest(|_, line| {
+            let others = line.calls.iter().filter(|(number, _)| **number != self.number);
+            let states = others.flat_map(|(_, members)| members.iter());
+            for member in states.take(2 * Group::MEMBERS_MAX) {
+                let read = member.state.cached().next_read(member.state.query().clone());
+                if !reads.contains(&read) {
+                    reads.push(read);
+                }
+            }
+            Some(())
+        });
+    }
+
+    /// Runs a step on the line with the most calls, unless this call is alone in all its lines.
+    fn in_busiest<R>(&self, step: impl FnOnce(u64, &mut Line) -> Option<R>) -> Option<R> {
+        let mut lines = self.lines.0.locked();
+        let calls_of = |entity: &u64| lines.get(entity).map_or(0, |line| line.calls.len());
+        let entity = self.entities.iter().copied().max_by_key(calls_of)?;
+        let line = lines.get_mut(&entity).filter(|line| line.calls.len() > 1)?;
+        step(entity, line)
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        // Declared before the lock, so that the values of a group are dropped without it.
+        let mut ended = Vec::new();
+        let mut complete = Vec::new();
+        let mut lines = self.lines.0.locked();
+        for entity in &self.entities {
+            let Entry::Occupied(mut entry) = lines.entry(*entity) else { continue };
+            let line = entry.get_mut();
+            line.calls.remove(&self.number);
+            if line.calls.is_empty() {
+                ended.extend(entry.remove().group);
+            } else {
+                complete.extend(line.unsent_group().filter(|group| line.is_complete(group)).cloned());
+            }
+        }
+        drop(lines);
+        for gathering in complete {
+            gathering.wake_sender();
+        }
+    }
+}
