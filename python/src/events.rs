@@ -1,33 +1,14 @@
-//! The parts of an event that a program sees.
+//! The core's rules for the payloads of events.
 
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use pyo3::types::PyBytes;
-use strandline::core::base::content::content_of;
-use strandline::core::storage::{CallId, DraftError, EventDraft};
+use strandline::core::storage::{DraftError, EventDraft};
 use strandline::core::store::{self, InvalidRequest, erase};
-
-/// Returns the data of a CloudEvent, or any other payload without copying it.
-#[pyfunction]
-pub fn content(payload: Bound<'_, PyBytes>) -> Bound<'_, PyBytes> {
-    let content = content_of(payload.as_bytes());
-    // The data of a CloudEvent is always shorter than the CloudEvent.
-    if content.len() == payload.as_bytes().len() {
-        return payload.clone();
-    }
-    PyBytes::new(payload.py(), &content)
-}
 
 /// Returns the numbers in JSON that a float changes, each after that float.
 #[pyfunction]
 pub fn rounded_numbers(json: &[u8]) -> Vec<(f64, &str)> {
     strandline::core::base::content::rounded_numbers(json)
-}
-
-/// Returns whether a tag has the form by which a server recognises a repeated request.
-#[pyfunction]
-pub fn is_call_tag(tag: &str) -> bool {
-    CallId::of_tag(tag).is_some()
 }
 
 /// Refuses a new event that only a follower or an erasure may write.

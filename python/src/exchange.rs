@@ -15,7 +15,7 @@ use strandline_wire as wire;
 
 use crate::client_state::{ClientState, call_timeout_of};
 use crate::failure::{Failure, Kind};
-use crate::pages::{batch_ends_of, linked_in, parse_position, positions_in};
+use crate::pages::parse_position;
 use crate::progress::{Seen, number_request};
 use crate::request::{Draft, Item, checked, query_of};
 use crate::rows::Rows;
@@ -38,18 +38,7 @@ pub struct RequestFields(Vec<ReadFields>, Option<Vec<Draft>>, Option<Start>, Opt
 
 /// The fields of `Page` in `strandline/_store.py`.
 #[derive(IntoPyObject)]
-pub struct PageFields(
-    Rows,
-    bool,
-    u64,
-    String,
-    Vec<u64>,
-    Vec<u64>,
-    BTreeMap<u64, String>,
-    Vec<String>,
-    String,
-    Seen,
-);
+pub struct PageFields(Rows, bool, u64, String, BTreeMap<u64, String>, String, Seen);
 
 /// The fields of `Answer` in `strandline/_server/client.py`.
 #[derive(IntoPyObject)]
@@ -241,14 +230,11 @@ fn fields_of(answer: StoreAnswer, request: u64) -> AnswerFields {
 }
 
 fn page_fields(page: &Page, seen: Seen) -> PageFields {
-    let rows = Rows::Frames(page.frames.clone());
-    let linked = linked_in(page);
-    let ends = batch_ends_of(page);
     let end = page.position.seq().get();
     let position = page.position.to_string();
     let others = positions_of_batches(page);
     let cursor = page.cursor.to_string();
-    PageFields(rows, page.has_more, end, position, linked, ends, others, positions_in(page), cursor, seen)
+    PageFields(Rows::of_page(page), page.has_more, end, position, others, cursor, seen)
 }
 
 /// Returns the positions of the atomic batches that continue after an event.

@@ -1,12 +1,15 @@
 //! `strandline._native`, the private half of the Python package. `strandline/_native.pyi` has its types.
 
+mod answer;
 mod binding;
 mod calls;
+mod checks;
 mod client_state;
 mod envelope;
 mod events;
 mod exchange;
 mod failure;
+mod group;
 mod journals;
 mod matcher;
 mod named;
@@ -20,6 +23,7 @@ mod response;
 mod rows;
 #[cfg(unix)]
 mod server;
+mod stored;
 
 #[pyo3::pymodule]
 mod _native {
@@ -31,18 +35,25 @@ mod _native {
     use strandline::core::remote;
     use strandline::disk::StdDisk;
 
+    use crate::answer::OwnerAnswer;
+    #[pymodule_export]
+    use crate::answer::decode;
     #[pymodule_export]
     use crate::binding::check_store_id;
     use crate::calls::Calls;
+    #[pymodule_export]
+    use crate::checks::{check_size, drafts_of, event_size, fill_event, text, texts};
     #[pymodule_export]
     use crate::client_state::{ClientState, Outage, parse_addresses};
     #[pymodule_export]
     use crate::envelope::{pack, unpack};
     #[pymodule_export]
-    use crate::events::{Copies, check_unforged, content, is_call_tag, rounded_numbers};
+    use crate::events::{Copies, check_unforged, rounded_numbers};
     #[pymodule_export]
     use crate::exchange::Exchange;
     use crate::failure::Failure;
+    #[pymodule_export]
+    use crate::group::GroupRules;
     use crate::journals::{Settings, verify_of};
     #[pymodule_export]
     use crate::matcher::{Interests, Matcher};
@@ -54,14 +65,19 @@ mod _native {
     use crate::reader::Reader;
     #[pymodule_export]
     use crate::receipts::{clock_offset, is_stored};
-    use crate::request::OwnerAnswer;
     #[pymodule_export]
-    use crate::request::{Request, decode};
+    use crate::request::Request;
     #[pymodule_export]
     use crate::response::usual_response;
+    #[pymodule_export]
+    use crate::rows::Rows;
+    #[pymodule_export]
+    use crate::stored::{Field, content, content_in};
 
     #[pymodule_export]
     const BOOKKEEPING_TYPES: [&str; 2] = strandline::core::store::named::BOOKKEEPING_TYPES;
+    #[pymodule_export]
+    const BYTES_MAX: usize = crate::checks::BYTES_MAX;
     #[pymodule_export]
     const CLOSING_MS: u64 = strandline::core::store::named::CLOSING_MS;
     #[pymodule_export]

@@ -64,6 +64,11 @@ impl DecisionProgress {
     }
 
     #[getter]
+    fn may_share(&self) -> bool {
+        self.0.may_share()
+    }
+
+    #[getter]
     fn is_defeated(&self) -> bool {
         self.0.is_defeated()
     }

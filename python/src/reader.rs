@@ -10,10 +10,11 @@ use strandline::core::store::{self, After, Cause, LookedUp};
 use strandline::tools::{IndexedInspection, faults_after, faults_of, open_to_read, others_if_absent};
 use strandline::{Disk, InspectError, JournalName, OpenError, Position, ReadError, Seq, Verify, random_seed};
 
+use crate::answer::OwnerAnswer;
 use crate::failure::{Failure, Kind};
 use crate::journals::{check_first, locked, verify_of};
 use crate::pages::{read, read_absent, without_events};
-use crate::request::{Call, NEVER_ERASED, OwnerAnswer, Request};
+use crate::request::{Call, NEVER_ERASED, Request};
 
 #[pyclass(frozen)]
 pub struct Reader {

@@ -16,10 +16,11 @@ use rustix::fs::{Mode, chmod, fchmod};
 use socket2::{Domain, SockAddr, Socket, Type};
 use strandline::core::storage::receipt::Receipt;
 
+use crate::answer::encode;
 use crate::calls::Calls;
 use crate::failure::Kind;
 use crate::journals::descriptors_max;
-use crate::request::{Request, encode, frame};
+use crate::request::{Request, frame};
 
 /// How long a stopped guest can delay the end of its connection. Only a page fills a socket, and it can be read again.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);

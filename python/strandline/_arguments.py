@@ -5,34 +5,21 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from . import _native
+from ._native import BYTES_MAX
+from ._native import text as text  # noqa: PLC0414
 
 T = TypeVar("T")
 
 NUMBER_MAX = 2**63 - 1
 # More than thirty years, and still a valid timeout of a socket.
 SECONDS_MAX = 1e9
-# Anything above this is refused before it is copied. The journal checks the exact limit of a batch, which is lower.
-BYTES_MAX = 17 << 20
 
 
 def wrong(name: str, expected: str, value: object) -> TypeError:
     return TypeError(f"{name} must be {expected}, not {type(value).__name__}")
-
-
-def too_large(name: str) -> ValueError:
-    return ValueError(f"{name}: an atomic batch may have at most 16 MiB; append fewer or smaller events at once")
-
-
-def event_size(type: str, source: str, data: Any, tags: Iterable[str]) -> int:
-    """Returns a lower limit for the stored size of an event."""
-    size = 34 + len(type) + len(source)
-    size += data.nbytes if data.__class__ is memoryview else len(data)
-    for tag in tags:
-        size += len(tag) or 1
-    return size
 
 
 def instance(name: str, value: object, kind: type[T]) -> T:
@@ -46,35 +33,23 @@ def function(name: str, value: object) -> None:
         raise wrong(name, "a function", value)
 
 
-def text(name: str, value: object) -> str:
-    if type(value) is str and value.isascii() and len(value) <= BYTES_MAX:
-        return value
-    checked = instance(name, value, str)
-    if len(checked) > BYTES_MAX:
-        raise ValueError(f"{name} has {len(checked)} characters, which no event can hold; shorten it")
-    try:
-        checked.encode()
-    except UnicodeEncodeError as error:
-        raise ValueError(f"{name} must be valid Unicode: {error}") from None
-    return checked
-
-
 def texts(name: str, value: object) -> tuple[str, ...]:
     """A single text counts as one, and not as its characters."""
-    if isinstance(value, str):
-        if value.isascii() and len(value) <= BYTES_MAX:
-            return (value,)
-        return (text(name, value),)
-    if not isinstance(value, Iterable) or isinstance(value, (bytes, dict)):
-        raise wrong(name, "str or a list of str", value)
+    return _native.texts(name, value if type(value) is str else drained(value))
+
+
+def drained(value: object) -> object:
+    """Turns an iterable of texts into a list. Stops at the first item that the check refuses, because it may be endless."""
+    if type(value) in (tuple, list) or isinstance(value, (str, bytes, dict)) or not isinstance(value, Iterable):
+        return value
     found = []
     size = 0
-    for index, item in enumerate(value):
-        found.append(text(f"{name}[{index}]", item))
-        size += len(item) + 1
+    for item in value:
+        found.append(item)
+        size += len(item) + 1 if isinstance(item, str) else BYTES_MAX + 1
         if size > BYTES_MAX:
-            raise ValueError(f"{name} has more than 16 MiB of text; pass fewer or shorter values")
-    return tuple(found)
+            break
+    return found
 
 
 def is_address(path: str) -> bool:

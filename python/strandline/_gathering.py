@@ -27,13 +27,12 @@ from typing import Any, Generic, TypeVar
 
 from ._errors import Unavailable
 from ._group import Answer, Call, Group
+from ._native import GroupRules
 from ._notices import start_thread
 from ._places import group_of
 
 W = TypeVar("W", bound="_Waiter")
 
-# The most calls in one group.
-CALLS_MAX = 256
 # The seconds for which a worker thread waits for a rule, before it continues without that call.
 RULE_PATIENCE = 0.05
 # The seconds for which a caller waits for the worker thread to reach its call, before it decides alone.
@@ -109,7 +108,7 @@ class _Line(Generic[W]):
         self._waiting: deque[W] = deque()
         # The waiters of the last group. They stay announced until the next, so their callers find this line again.
         self._served: list[W] = []
-        self._group_size = CALLS_MAX
+        self._group_size = GroupRules.MEMBERS_MAX
 
     def is_active(self) -> bool:
         """Whether new calls may join this line."""
@@ -162,7 +161,7 @@ class _Line(Generic[W]):
         if unasked:
             self._group_size = max(len(self._served), 1)
         else:
-            self._group_size = min(2 * self._group_size, CALLS_MAX)
+            self._group_size = min(2 * self._group_size, GroupRules.MEMBERS_MAX)
 
         for waiter in self._served:
             waiter.release()
@@ -310,7 +309,8 @@ class ThreadLine(_Line[_ThreadWaiter]):
     def decide_on(cls, call: Call) -> range:
         # Signal handlers run in the main thread. In a shared group, the exception of one would count as a refusal
         # of the rule, and a conflict would discard it.
-        call.is_alone = threading.current_thread() is threading.main_thread()
+        if threading.current_thread() is threading.main_thread():
+            return _decide_alone(call)
         previous = None
         while call.outcome is None:
             waiter = _ThreadWaiter(call)
@@ -338,10 +338,7 @@ class ThreadLine(_Line[_ThreadWaiter]):
         with self._first_caller:
             try:
                 waiter.announce(self)
-                group.turn.take(group.load)
-                if group.can_answer(call):
-                    answer = group.answer(call)
-                    group.accept(call, answer)
+                group.answer_first()
                 self._is_first_committing = True
                 group.turn.take(group.commit)
                 self._keep_turn(group)
@@ -428,6 +425,21 @@ class ThreadLine(_Line[_ThreadWaiter]):
             group.abort(error)
         self._keep_turn(group)
         self._release_served(waiters)
+
+
+def _decide_alone(call: Call) -> range:
+    """Decides in the thread of the caller, in groups of one and without a line."""
+    kept_turn = None
+    while call.outcome is None:
+        call.store.check_open()
+        group = group_of([call], caught=(), kept_turn=kept_turn)
+        try:
+            group.answer_first()
+            group.turn.take(group.commit)
+        finally:
+            group.turn.leave(call.store)
+        kept_turn = group.kept_turn
+    return call.result()
 
 
 class _TaskWaiter(_Waiter):

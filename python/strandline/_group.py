@@ -1,6 +1,7 @@
 """Serves several `decide_on` calls with one load and one append, so that they share a sync.
 
-A `Group` is one attempt for its calls. `_gathering.py` chooses these calls, and takes the group through three steps:
+A `Group` is one attempt for its calls. The core decides who may join it, and what its end means for each call
+(`core/src/remote/group.rs`). `_gathering.py` chooses the calls, and takes the group through three steps:
 
 1. `load` brings the states of all calls up to date, or *guesses* that the cached ones are, as is usual on a server.
    Calls on the same state share one `Slot`, which holds its value for this attempt. The cache has an `Entry` instead.
@@ -8,10 +9,7 @@ A `Group` is one attempt for its calls. `_gathering.py` chooses these calls, and
    that result to the group, so the next rule sees these events, although they are not stored yet.
 3. `commit` appends all events as one atomic batch, under the condition that no other writer has changed a state.
 
-For example, two calls want the last seat. The first rule returns an event. The second rule sees it, and refuses. If the
-append then fails, the seat may still be free. So an answer, even a refusal, becomes the `outcome` of its call only when
-all events that its rule saw are stored, and its states are known to have been current. A call that ends without an
-outcome needs another attempt, in a new group.
+A call that ends without an `outcome` needs another attempt, in a new group.
 
 Step 2 has two methods because `answer` runs the code of a caller, which can be slow or interrupted. Its folds can
 change the values of slots in place, but only `accept` adds events to the batch. So the group can commit the earlier
@@ -24,27 +22,21 @@ cached, and the group runs no further rule. It still commits the answers that it
 from __future__ import annotations
 
 import time
-import weakref
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 from typing import Any, Generic, TypeVar, cast
 
 from . import _arguments as check
-from ._errors import Closed, Conflict, Error, unconfirmed
+from ._errors import Closed, Conflict, Error, kind_of, unconfirmed
 from ._loading import Caught, Slot
-from ._native import DecisionProgress, Matcher
+from ._native import DecisionProgress, GroupRules, Matcher, Rows
 from ._states import Entry, Folded, State
 from ._store import Draft, Moment, Store
 from ._turns import Turn
-from ._values import Event, drafts_of, is_revealed, listed, provisional
+from ._values import drafts_in
 
 S = TypeVar("S", bound=Store)
-
-# After this many conflicts, a call decides alone, so that the states of other calls cannot defeat it.
-GROUPED_ATTEMPTS_MAX = 8
-# The limit for the events of a group. Only a single call can exceed it, so an oversized batch fails no other call.
-BYTES_MAX = 1 << 20
 
 _since_of: Callable[[Call], float] = attrgetter("since")
 
@@ -92,13 +84,13 @@ class Call:
 class Answer:
     """The result of one run of a rule, and the effect of its events on the states."""
 
+    # The number of the group's events that the rule has seen.
+    basis = 0
     # The events to append, and an upper limit for their bytes.
     drafts: Sequence[Draft] = ()
     size = 0
     # The exception of the rule, or of checking and folding its events. There are no drafts then.
     refusal: Exception | None = None
-    # Whether the events do not fit into this group. There are no drafts then either.
-    is_too_large = False
 
     # Each changed slot, its new value, and whether that value is immutable.
     values: tuple[tuple[Slot, Any, bool], ...] = ()
@@ -120,11 +112,11 @@ class Group(ABC, Generic[S]):
         # The end of the journal up to which the states are loaded. `None` until a load succeeds.
         self._moment: Moment | None = None
 
+        self._rules = GroupRules(len(calls) > 1)
         # The events of all accepted answers.
         self._drafts: list[Draft] = []
-        self._bytes = 0
-        # The answers that wait for the append: the indexes of a call's events among the drafts, or its exception.
-        self._pending: dict[Call, range | Exception] = {}
+        # The answers that wait for the end of the group: their index among its members, and their exception.
+        self._pending: dict[Call, tuple[int, Exception | None]] = {}
         self._is_stored = False
 
         # The slots whose values include accepted events.
@@ -181,12 +173,12 @@ class Group(ABC, Generic[S]):
         """Whether the states of a call have all events that were acknowledged before it began."""
 
     def _end_without_events(self) -> None:
-        """Ends the turn. A group that can confirm that the rules saw current states also calls `_release_answers`."""
+        """Ends the turn. A group that can confirm that the rules saw current states also calls `_end`."""
         self.turn.leave(self._handle())
 
     @abstractmethod
     def _append(self, moment: Moment) -> bool | None:
-        """Appends the events, and calls `_release_answers` or `_count_conflict`. Returns the result of `commit`."""
+        """Appends the events, and calls `_end` or `_count_conflict`. Returns the result of `commit`."""
 
     def load(self) -> bool | None:
         """Loads the states of all calls, and returns whether that worked. An error becomes the outcome of its calls.
@@ -208,9 +200,7 @@ class Group(ABC, Generic[S]):
 
     def can_answer(self, call: Call) -> bool:
         """Whether the rule of a call can run now. A call without an outcome otherwise needs the next attempt."""
-        if not self._moment or call.outcome is not None:
-            return False
-        if self._spoiled or self._bytes > BYTES_MAX:
+        if not self._moment or call.outcome is not None or not self._rules.is_open():
             return False
         for slot in self._slots_of[call]:
             if slot.has_failed:
@@ -219,21 +209,17 @@ class Group(ABC, Generic[S]):
 
     def answer(self, call: Call) -> Answer:
         """Runs the rule of a call, and tries its events on the states. The next rule must wait for `accept`."""
+        assert self._moment
         answer = Answer()
+        answer.basis = len(self._drafts)
         try:
             call.store.check_open()
-            arguments = [slot.copy() for slot in self._slots_of[call]]
-            returned = call.rule(*arguments)
-            # The copies can be large, and the folds may make further ones.
-            del arguments
-            events = listed("the result of rule", returned)
-
-            drafts = drafts_of(events)
-            matches, size = self._matcher.of_new(drafts)
-            if self._drafts and self._bytes + size > BYTES_MAX:
-                answer.is_too_large = True
-                return answer
-            self._try_events(call, events, matches, answer)
+            # The copies can be large, and the folds may make further ones. So they end with this statement.
+            returned = call.rule(*[slot.copy() for slot in self._slots_of[call]])
+            drafts = drafts_in("the result of rule", returned)
+            changes, size = self._matcher.estimate(drafts, self._moment.end + answer.basis + 1, self._moment.position)
+            if self._rules.has_room(size):
+                self._try_events(call, changes, answer)
         except Exception as error:  # noqa: BLE001 (its caller gets it)
             answer.refusal = error
             return answer
@@ -242,51 +228,33 @@ class Group(ABC, Generic[S]):
         answer.size = size
         return answer
 
-    def _try_events(self, call: Call, events: list[Event], matches: list[list[int]], answer: Answer) -> None:
-        """Folds new events into the states of all calls. For each event, `matches` has the indexes of its slots."""
-        changes: dict[Slot, list[int]] = {}
-        for index, slot_indexes in enumerate(matches):
-            for slot_index in slot_indexes:
-                changes.setdefault(self._slots[slot_index], []).append(index)
-
-        try:
-            for slot, indexes in changes.items():
-                if slot.has_failed:
-                    continue
-                try:
-                    self._try_on(slot, events, indexes, answer)
-                except Exception:
-                    # Once stored, such an event would fail every later decision on this state.
-                    if slot in self._slots_of[call]:
-                        raise
-                    # The fold of another call must not refuse this one.
+    def _try_events(self, call: Call, changes: list[tuple[int, Rows]], answer: Answer) -> None:
+        """Folds new events into the states of all calls. `changes` has the index of each slot, and its events."""
+        for index, rows in changes:
+            slot = self._slots[index]
+            if slot.has_failed:
+                continue
+            try:
+                self._try_on(slot, rows, answer)
+            except Exception:
+                # The fold of another call must not refuse this one.
+                if slot not in self._slots_of[call]:
                     answer.spoiled |= {slot}
-        except Exception:
-            # The events are discarded, but their folds may have changed mutable values in place.
-            answer.values = ()
-            answer.spoiled = frozenset(slot for slot in changes if not slot.is_immutable)
-            raise
+                    continue
+                # Once stored, such an event would fail every later decision on this state. The events are discarded,
+                # but their folds may have changed mutable values in place.
+                changed = (self._slots[index] for index, _ in changes)
+                answer.values = ()
+                answer.spoiled = frozenset(slot for slot in changed if not slot.is_immutable)
+                raise
 
-    def _try_on(self, slot: Slot, events: list[Event], indexes: list[int], answer: Answer) -> None:
-        """Folds the events with these indexes into one state, and notes the result in the answer.
+    def _try_on(self, slot: Slot, rows: Rows, answer: Answer) -> None:
+        """Folds new events into one state, and notes the result in the answer.
 
         Their numbers and times are only estimates. So a fold that reads these, or keeps an event, spoils the slot.
         """
-        assert self._moment
-        first_seq = self._moment.end + len(self._drafts) + 1
-        value = slot.value
-        uses_estimates = False
-        for index in indexes:
-            continues_batch = index != indexes[-1]
-            event = provisional(events[index], first_seq + index, self._moment.position, continues_batch)
-            value = slot.fold(value, (event,), is_stored=False)
-            uses_estimates |= is_revealed(event)
-            # The event survives `del` only if the fold has kept it.
-            kept = weakref.ref(event)
-            del event
-            uses_estimates |= kept() is not None
-
-        if uses_estimates:
+        value = slot.fold(slot.value, rows.events(), is_stored=False)
+        if rows.are_estimates_used():
             answer.spoiled |= {slot}
         else:
             is_immutable = slot.is_immutable and slot.copied(value) is value
@@ -294,30 +262,28 @@ class Group(ABC, Generic[S]):
 
     def accept(self, call: Call, answer: Answer) -> None:
         """Adds the answer of a call to the group, so that the next rule sees its events."""
-        if answer.is_too_large:
-            call.is_alone = True
+        is_fresh = not answer.drafts and self._is_fresh_for(call)
+        joined = self._rules.join(answer.basis, len(answer.drafts), answer.size, is_fresh)
+        if answer.spoiled:
+            self._spoil(answer.spoiled)
+        if not isinstance(joined, int):
+            self._settle(call, joined, answer.refusal)
             return
 
-        if answer.spoiled:
-            self._spoiled |= answer.spoiled
         for slot, value, is_immutable in answer.values:
             slot.advance(value, is_immutable=is_immutable)
             self._changed.add(slot)
-
-        first = len(self._drafts)
         self._drafts += answer.drafts
-        self._bytes += answer.size
+        self._pending[call] = joined, answer.refusal
 
-        result = range(first, len(self._drafts)) if answer.refusal is None else answer.refusal
-        if self._is_final_without_append(call):
-            call.outcome = result
-        else:
-            self._pending[call] = result
+    def _spoil(self, slots: Iterable[Slot]) -> None:
+        self._spoiled.update(slots)
+        self._rules.close()
 
     def leave_behind(self, call: Call) -> None:
         """Continues without a call whose `answer` was interrupted or is still running, and so may change any value."""
         call.is_alone = True
-        self._spoiled.update(self._slots)
+        self._spoil(self._slots)
 
     def accept_late(self, call: Call, answer: Answer) -> None:
         """Passes on the exception of a rule that was left behind, if all events that it saw are stored.
@@ -326,13 +292,16 @@ class Group(ABC, Generic[S]):
         """
         if call.outcome is not None:
             return
-        if self._is_stored or self._is_final_without_append(call):
+        if self._is_stored or self._rules.is_final(self._is_fresh_for(call)):
             # Without an exception, the outcome stays `None`. The late events are discarded, and the rule runs again.
             call.outcome = answer.refusal
 
-    def _is_final_without_append(self, call: Call) -> bool:
-        """Whether the answer of a call depends neither on unstored events nor on states that may be outdated."""
-        return not self._drafts and self._is_fresh_for(call)
+    def answer_first(self) -> None:
+        """Loads the states of a group of one call, and accepts the answer of its rule."""
+        (call,) = self.calls
+        self.turn.take(self.load)
+        if self.can_answer(call):
+            self.accept(call, self.answer(call))
 
     def commit(self) -> bool | None:
         """Appends the events, and gives each call its outcome, unless it needs another attempt.
@@ -347,7 +316,7 @@ class Group(ABC, Generic[S]):
         try:
             is_stored = self._append(self._moment)
         except (Error, ValueError) as error:
-            self._fail_appending_calls(error)
+            self._fail(error)
             is_stored = False
         if is_stored is False:
             self._cache_unchanged()
@@ -365,20 +334,32 @@ class Group(ABC, Generic[S]):
             f"the thread or task that appended for this call was interrupted by {type(error).__name__}"
         )
         failure.__cause__ = error
-        self._fail_appending_calls(failure)
+        self._fail(failure)
         for call in self.calls:
             if call.outcome is None:
                 call.outcome = error
 
-    def _release_answers(self, numbers: range) -> None:
-        """Makes each pending answer the outcome of its call. The states were current, and the events got `numbers`."""
-        self._is_stored = True
-        for call, result in self._pending.items():
-            if isinstance(result, range):
-                own_numbers = numbers[result.start : result.stop]
-                call.outcome = own_numbers or range(0)
-            else:
-                call.outcome = result
+    def _end(self, end: int | str, error: Exception | None = None) -> None:
+        """Gives each member its outcome. `end` is the number of the first stored event, or a word for the core."""
+        self._is_stored = error is None
+        for call, (member, refusal) in self._pending.items():
+            if call.outcome is None:
+                self._settle(call, self._rules.outcome(member, end), refusal, error)
+
+    def _settle(
+        self, call: Call, outcome: range | str, refusal: Exception | None, error: Exception | None = None
+    ) -> None:
+        if isinstance(outcome, range):
+            call.outcome = outcome if refusal is None else refusal
+        elif outcome == "alone":
+            call.is_alone = True
+        elif outcome == "failed":
+            assert error is not None
+            self._fail_call(call, error)
+
+    def _fail(self, error: Exception) -> None:
+        """Ends the group with the error of its request."""
+        self._end(kind_of(error), error)
 
     def _cache_unchanged(self) -> None:
         """Caches the mutable values that no new event has touched, which saves the next decision a copy."""
@@ -391,13 +372,6 @@ class Group(ABC, Generic[S]):
             if slot.moment and not slot.is_immutable:
                 slot.keep(slot.moment)
 
-    def _fail_appending_calls(self, error: Exception) -> None:
-        """Fails only the calls that have events in the append."""
-        for call, result in self._pending.items():
-            has_events = isinstance(result, range) and bool(result)
-            if call.outcome is None and has_events:
-                self._fail_call(call, error)
-
     def _fail_call(self, call: Call, error: BaseException) -> None:
         # The group may have used the handle of another call. If only that one is closed, this call tries again.
         is_from_closed_handle = isinstance(error, Closed) and any(other.store.is_closed for other in self.calls)
@@ -409,7 +383,7 @@ class Group(ABC, Generic[S]):
         for call in self._pending:
             progress = call.progress
             progress.note_conflict(is_fresh)
-            if progress.defeats >= GROUPED_ATTEMPTS_MAX:
+            if not progress.may_share:
                 call.is_alone = True
             if progress.is_defeated:
                 call.outcome = cause or Conflict(

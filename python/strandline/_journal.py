@@ -25,9 +25,9 @@ from ._reading import Feed, Selection
 from ._server import addresses
 from ._server.store import ServerStore
 from ._states import State
-from ._store import Cursor, Scope, Store
+from ._store import Cursor, Draft, Scope, Store
 from ._turns import Turn
-from ._values import ANY_TAGS, Condition, Event, Query, Texts, drafts_of, listed
+from ._values import ANY_TAGS, Condition, Event, Query, Texts, drafts_in
 
 S = TypeVar("S")
 
@@ -128,12 +128,7 @@ class Journal:
         Raises `Conflict` if the condition does not hold. After `Unconfirmed` or Ctrl-C, the events may be stored.
         """
         self._store.check_writable()
-        drafts = drafts_of(listed("events", events))
-        if condition is None:
-            return self._store.append(drafts, None)
-        check.instance("condition", condition, Condition)
-        scope = Scope(condition.query._items, *check.start(condition.after))
-        return self._store.append(drafts, scope)
+        return self._append(drafts_in("events", events), condition)
 
     def select(
         self,
@@ -167,9 +162,9 @@ class Journal:
         history = self._load(query, rule, after)
         turn = turn_of(self._store)
         try:
-            while events := listed("the result of rule", rule(history)):
+            while drafts := drafts_in("the result of rule", rule(history)):
                 with contextlib.suppress(Conflict):
-                    return turn.take(partial(self._append_decided, turn, events, history))
+                    return turn.take(partial(self._append_decided, turn, drafts, history))
                 history = turn.take(partial(self._reload, turn, history))
             return range(0)
         finally:
@@ -247,7 +242,8 @@ class Journal:
 
     async def append_async(self, events: Events, condition: Condition | None = None) -> range:
         """Works like `append` without blocking the loop. If the task is cancelled, the events may still be stored."""
-        return await self._store.in_thread(partial(self.append, listed("events", events), condition))
+        self._store.check_writable()
+        return await self._store.in_thread(partial(self._append, drafts_in("events", events), condition))
 
     async def decide_async(
         self, query: Query, rule: Callable[[Selection], Events | Awaitable[Events]], *, after: int | str = 0
@@ -260,11 +256,11 @@ class Journal:
                 result = rule(history)
                 if inspect.isawaitable(result):
                     result = await result
-                events = listed("the result of rule", result)
-                if not events:
+                drafts = drafts_in("the result of rule", result)
+                if not drafts:
                     return range(0)
                 with contextlib.suppress(Conflict):
-                    return await turn.take_async(partial(self._append_decided, turn, events, history))
+                    return await turn.take_async(partial(self._append_decided, turn, drafts, history))
                 history = await turn.take_async(partial(self._reload, turn, history))
         finally:
             await turn.leave_async(self._store)
@@ -294,6 +290,13 @@ class Journal:
     def __repr__(self) -> str:
         return f"<strandline.Journal {self._store}>"
 
+    def _append(self, drafts: list[Draft], condition: Condition | None) -> range:
+        if condition is None:
+            return self._store.append(drafts, None)
+        check.instance("condition", condition, Condition)
+        scope = Scope(condition.query._items, *check.start(condition.after))
+        return self._store.append(drafts, scope)
+
     def _load(self, query: Query, rule: object, after: int | str) -> Selection:
         """Reads all events, so that a rule that stops early cannot miss a loss."""
         check.instance("query", query, Query)
@@ -309,8 +312,7 @@ class Journal:
             return None
         return history._extended()
 
-    def _append_decided(self, turn: Turn[Any], events: list[Event], history: Selection) -> range | None:
-        drafts = drafts_of(events)
+    def _append_decided(self, turn: Turn[Any], drafts: list[Draft], history: Selection) -> range | None:
         condition = Scope(history._query._items, *check.start(history._end))
         return turn.append(self._store, drafts, condition)
 

@@ -19,7 +19,7 @@ from ._connection import check_cancellation
 from ._copies import copied, is_immutable
 from ._states import Entry, Folded, Shelf, State
 from ._store import PAGE, Moment, Page
-from ._values import StoredEvent, stored_events
+from ._values import StoredEvent
 
 # The exceptions that fail only the calls that need one state. A caller that works alone catches none.
 Caught = tuple[type[BaseException], ...]
@@ -137,7 +137,7 @@ class Catchup:
         # If the fold fails or is interrupted, a mutable value is lost.
         if page.rows and not is_immutable(self.value):
             self.moment = None
-        value = self.slot.fold(self.value, stored_events(page))
+        value = self.slot.fold(self.value, page.rows.events())
         self.moment = None
         self.value = value
         self.moment = moment

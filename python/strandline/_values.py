@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import logging
-import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
+from functools import partial
 from operator import attrgetter
 from types import UnionType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from . import _arguments as check
 from . import _decoding, _native
-from ._store import Draft, Item, Page, position_of
+from ._store import Draft, Item
 
 if TYPE_CHECKING:
     import builtins
@@ -43,44 +43,42 @@ class Event:
     def __init__(
         self, type: str, source: str, data: bytes | bytearray | memoryview | str = b"", tags: Texts = ()
     ) -> None:
-        fields = self.__dict__
-        fields["type"] = check.text("type", type)
-        fields["source"] = check.text("source", source)
-        fields["data"] = data if data.__class__ is bytes else _payload(data)
-        fields["tags"] = check.texts("tags", tags)
+        _native.fill_event(self.__dict__, type, source, data, tags if tags.__class__ is str else check.drained(tags))
 
 
-def _payload(data: object) -> object:
-    if not isinstance(data, (bytes, bytearray, memoryview, str)):
-        raise check.wrong("data", "bytes or str, such as the result of json.dumps", data)
-    size = data.nbytes if isinstance(data, memoryview) else len(data)
-    if size > check.BYTES_MAX:
-        # Each append refuses this event, so a copy would only waste memory.
-        return data
-    if isinstance(data, str):
-        return check.text("data", data).encode()
-    return bytes(data)
-
-
-# Returns the attributes of an event as they are, also for a provisional one.
-_fields: Callable[[Event], dict[str, Any]] = vars(Event)["__dict__"].__get__
-_set_fields: Callable[[Event, dict[str, Any]], None] = vars(Event)["__dict__"].__set__
+# Returns the dictionary of an event, without decoding any field.
+_dictionary: Callable[[Event], dict[str, Any]] = vars(Event)["__dict__"].__get__
 
 
 @dataclass(frozen=True, init=False)
 class StoredEvent(Event):
     """An event of a journal. To continue after it, save its `position`, because a restore reuses the number `seq`."""
 
+    __slots__ = ("_stored",)
+
     seq: int
     position: str
 
-    @property
-    def content(self) -> bytes:
-        """The data of the event, whether it was appended or published over HTTP. A fold should read this.
+    if TYPE_CHECKING:
+        _time: int
+        _continues: bool
 
-        If `data` is a CloudEvent, this is the data inside it. Otherwise, it is `data`.
-        """
-        return _native.content(self.data)
+        @property
+        def content(self) -> bytes:
+            """The data of the event, whether it was appended or published over HTTP. A fold should read this."""
+
+    else:
+        # `src/stored.rs` decodes each of these on its first use.
+        type = _native.Field("type")
+        source = _native.Field("source")
+        data = _native.Field("data")
+        tags = _native.Field("tags")
+        seq = _native.Field("seq")
+        position = _native.Field("position")
+        _time = _native.Field("_time")
+        _continues = _native.Field("_continues")
+        _is_erased = _native.Field("_is_erased")
+        content = property(_native.content_in, doc="The data inside a CloudEvent, and otherwise `data` itself.")
 
     @overload
     def decode(self, classes: builtins.type[Typed]) -> Typed | None: ...
@@ -97,7 +95,7 @@ class StoredEvent(Event):
     @property
     def time(self) -> datetime:
         """The time of the event, in UTC. Raises `OverflowError` if it is outside the years 1 to 9999."""
-        milliseconds = self.__dict__["_time"]
+        milliseconds = self._time
         try:
             return datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=milliseconds)
         except OverflowError:
@@ -109,13 +107,12 @@ class StoredEvent(Event):
     @property
     def continues_batch(self) -> bool:
         """Whether a later event of the same atomic batch also matches the query. If not, a read model can commit."""
-        return bool(self.__dict__.get("_continues"))
+        return getattr(self, "_continues", False)
 
     @property
     def is_erased(self) -> bool:
         """Whether `strandline erase` has removed the data. `data` and `content` are then empty."""
-        # This is not an estimate, so it does not reveal a provisional event.
-        return "_is_erased" in _fields(self)
+        return getattr(self, "_is_erased", False)
 
     # As a field of the dataclass, `is_erased` would change the results of `astuple` and `asdict`.
     def __eq__(self, other: object) -> bool:
@@ -130,103 +127,54 @@ class StoredEvent(Event):
 
     @property
     def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
-        """Reveals the fields that a `provisional` event hides. Every access to them uses this property."""
-        fields = _fields(self)
-        if "_hidden" in fields:
-            seq, position, continues = fields.pop("_hidden")
-            now = time.time_ns() // 1_000_000
-            fields.update(seq=seq, position=position_of(seq, position), _time=now, _continues=continues)
+        """Decodes all fields, for `vars`, a copy or a pickle."""
+        fields = _dictionary(self)
+        if "seq" not in fields and (stored := getattr(self, "_stored", None)):
+            fields.update(stored.attributes())
         return fields
 
     def __getstate__(self) -> dict[str, Any]:
         return self.__dict__
 
-    if not TYPE_CHECKING:
-        # Unlike a property, this also keeps libraries such as msgspec from reading the dictionary directly.
-        def __getattr__(self, name):
-            if name in ("seq", "position", "_time", "_continues") and name in self.__dict__:
-                return self.__dict__[name]
-            raise AttributeError(f"'StoredEvent' object has no attribute {name!r}", name=name, obj=self)
-
 
 _FIELD_NAMES = tuple(StoredEvent.__dataclass_fields__)
 _compared: Callable[[object], object] = attrgetter(*_FIELD_NAMES, "is_erased")
+# `src/stored.rs` creates events with these.
+new_stored_event = partial(object.__new__, StoredEvent)
+set_stored = vars(StoredEvent)["_stored"].__set__
 
 
-def provisional(new: Event, seq: int, position: str, continues: bool) -> StoredEvent:
-    """Returns an ordinary `StoredEvent` with a likely number and time, on which a fold can try a new event.
-
-    If the fold neither reads these fields nor keeps the event, it would have done the same with the stored event.
-    """
-    event = object.__new__(StoredEvent)
-    # A stored event has plain text in place of a subclass, such as an enum.
-    plain = str.__str__
-    tags = (*map(plain, new.tags),)
-    if tags and _native.is_call_tag(tags[-1]):
-        # No reader gets this tag.
-        tags = tags[:-1]
-    fields = {
-        "type": plain(new.type),
-        "source": plain(new.source),
-        "data": new.data,
-        "tags": tags,
-        "_hidden": (seq, position, continues),
-    }
-    _set_fields(event, fields)
-    return event
-
-
-def is_revealed(event: StoredEvent) -> bool:
-    """Whether the estimated fields of a `provisional` event may have been read."""
-    return "_hidden" not in _fields(event)
-
-
-class _Unfrozen:
-    """A `StoredEvent` while it gets its attributes. Plain assignments are faster than building its dictionary."""
-
-
-def stored_events(page: Page) -> Iterator[StoredEvent]:
-    """Creates each event only when it is needed. A whole page of live events would trigger the garbage collector."""
-    linked = page.links()
-    for (seq, type, source, data, tags, milliseconds, is_erased), position in zip(page.rows, page.positions_of_rows()):
-        event: Any = _Unfrozen()
-        event.type = type
-        event.source = source
-        event.data = data
-        event.tags = tuple(tags)
-        event.seq = seq
-        event.position = position
-        event._time = milliseconds
-        event._continues = seq in linked
-        if is_erased:
-            event._is_erased = True
-        event.__class__ = StoredEvent
-        yield event
-
-
-def listed(name: str, events: Any) -> list[Event]:
-    """Checks new events. Stops at the first one that makes the batch too large, because they may be endless."""
-    if isinstance(events, Event) or (type(events) is not list and _decoding.is_typed(events)):
+def drafts_in(name: str, events: Any) -> list[Draft]:
+    """Checks new events."""
+    if isinstance(events, Event):
         events = [events]
-    elif not isinstance(events, (list, Iterable)):
+    elif type(events) is not list:
+        events = _drained(name, events)
+    drafts, may_have_copies = _native.drafts_of(name, events)
+    if may_have_copies:
+        _renumber(events, drafts)
+    return drafts
+
+
+def _drained(name: str, events: object) -> list[object]:
+    """Stops at the first event that the check refuses, because they may be endless."""
+    if _decoding.is_typed(events):
+        return [events]
+    if not isinstance(events, Iterable):
         raise check.wrong(name, "an Event or a list of them", events)
-    found: list[Event] = []
+    found = []
     size = 0
-    may_have_copies = False
     for event in events:
-        if event.__class__ is not Event or event.type in NUMBERED_TYPES:
-            if not isinstance(event, Event):
-                expected = "the Event that encode() returns" if _decoding.is_typed(event) else "Event"
-                raise check.wrong(f"{name}[{len(found)}]", expected, event)
-            may_have_copies = True
-        size += check.event_size(event.type, event.source, event.data, event.tags)
-        if size > check.BYTES_MAX:
-            raise check.too_large(name)
         found.append(event)
-    return _renumbered(found) if may_have_copies else found
+        if not isinstance(event, Event):
+            break
+        size += _native.event_size(event.type, event.source, event.data, event.tags)
+        if size > _native.BYTES_MAX:
+            break
+    return found
 
 
-def _renumbered(events: list[Event]) -> list[Event]:
+def _renumber(events: list[Event], drafts: list[Draft]) -> None:
     """Applies the core's rules for copies, and for forged events."""
     copies = _native.Copies()
     for index, event in enumerate(events):
@@ -237,14 +185,9 @@ def _renumbered(events: list[Event]) -> list[Event]:
         if not isinstance(event, StoredEvent):
             _native.check_unforged(event.type, event.source, event.data)
         elif changed := copies.of_copy(event.type, event.source, event.data):
-            events[index] = Event(event.type, event.source, changed, event.tags)
+            drafts[index] = event.type, event.source, changed.encode(), event.tags, 1
     for warning in copies.take_warnings():
         logging.getLogger("strandline").warning("%s", warning)
-    return events
-
-
-def drafts_of(events: list[Event]) -> list[Draft]:
-    return [(event.type, event.source, event.data, event.tags, 1) for event in events]
 
 
 class _AnyTags(tuple[str, ...]):

@@ -6,35 +6,19 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use bytes::BytesMut;
 use pyo3::prelude::*;
-use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
-use strandline::core::Timestamp;
-use strandline::core::storage::EventDraft;
+use strandline::Seq;
 use strandline::core::store::named::{self, Deadline, Handled, Last, LockId, Matches, Settings};
 use strandline::core::store::{self, After};
-use strandline::raw::Framing as _;
-use strandline::{EventFraming, Seq};
 
 use crate::failure::{Failure, Kind};
 use crate::journals::locked;
 use crate::pages::parse_position;
 use crate::request::{Draft, Scope, query_of};
+use crate::rows::Rows;
 use host::{Mailbox, MailboxHost, Reply, Step};
 
 type Work = Pin<Box<dyn Future<Output = Result<bool, store::Failure>> + Send>>;
-
-/// A [`Row`](crate::request::Row) that stays in Python. Only the handler needs the tags, and whether it is erased.
-#[derive(FromPyObject)]
-struct BorrowedRow<'py>(
-    u64,
-    PyBackedStr,
-    PyBackedStr,
-    PyBackedBytes,
-    #[allow(dead_code)] Bound<'py, PyAny>,
-    i64,
-    #[allow(dead_code)] Bound<'py, PyAny>,
-);
 
 /// The checked arguments of a named follower.
 #[pyclass(frozen)]
@@ -128,25 +112,10 @@ impl FollowerTask {
         std::mem::take(&mut locked(&self.mailbox).log)
     }
 
-    /// Replies to a search. The core reads only the payloads of checkpoints, so other pages need no copy of theirs.
-    fn note_page(
-        &self,
-        rows: Vec<BorrowedRow<'_>>,
-        batch_ends: Vec<u64>,
-        has_more: bool,
-        end: &str,
-        needs_payloads: bool,
-    ) -> Result<(), Failure> {
-        let layout = EventFraming::layout(EventFraming::VERSION_MAX);
-        let mut buffer = BytesMut::new();
-        let mut frames = Vec::with_capacity(rows.len());
-        for BorrowedRow(seq, name, source, payload, _, ms, _) in &rows {
-            let payload: &[u8] = if needs_payloads { payload } else { &[] };
-            let draft = EventDraft::new(name, source, payload);
-            EventFraming::encode(layout, Seq::new(*seq), Timestamp::from_millis(*ms), draft, &mut buffer);
-            frames.push(buffer.split().freeze());
-        }
-        let batch_ends = batch_ends.into_iter().map(Seq::new).collect();
+    /// Replies to a search.
+    fn note_page(&self, rows: &Rows, has_more: bool, end: &str) -> Result<(), Failure> {
+        let frames = rows.events.iter().map(|placed| placed.frame.clone()).collect();
+        let batch_ends = rows.events.iter().map(|placed| placed.batch_end).collect();
         self.reply(Reply::Page(Matches { frames, batch_ends, has_more, end: parse_position(end)? }));
         Ok(())
     }

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import pairwise
 
 from .._errors import Corrupt, ErasedMeanwhile, MissingEvents, StalePosition
 from .._loading import Catchup, Caught, Loader, Slot
 from .._native import Matcher
-from .._store import NOTHING, SEQ, Moment, Page, Scope
+from .._store import NOTHING, Moment, Scope
 from .store import LocalStore
 
 
@@ -96,29 +95,11 @@ class _DirectoryLoader(Loader):
             page = self._store.batches(scope, self.moment.end + 1, erasure=self.moment.erasure)
             reached = self.moment
             if page.has_more:
-                last = page.rows[-1][SEQ]
+                last = page.rows.seq(-1)
                 reached = reached._replace(end=last, position=page.position_of(last))
-            parts = _divide(page, matcher, len(together)) if matcher else [page]
+            parts = [page._replace(rows=rows) for rows in matcher.divide(page.rows)] if matcher else [page]
             for catchup, part in zip(together, parts):
                 self._fold(catchup, part, reached)
             if not page.has_more:
                 return
             scope = Scope(scope.query, reached.end, reached.position)
-
-
-def _divide(page: Page, matcher: Matcher, count: int) -> list[Page]:
-    """Returns the page that each query would have got alone."""
-    indexes: list[list[int]] = [[] for _ in range(count)]
-    for index, (_, type, source, _, tags, _, _) in enumerate(page.rows):
-        for query in matcher.of_stored(type, source, tags):
-            indexes[query].append(index)
-
-    ends = page.batch_ends()
-    positions = page.positions_of_rows()
-    parts = []
-    for own in indexes:
-        rows = [page.rows[index] for index in own]
-        linked = [page.rows[index][SEQ] for index, later in pairwise(own) if page.rows[later][SEQ] <= ends[index]]
-        own_positions = [positions[index] for index in own]
-        parts.append(Page(rows, page.has_more, page.end, page.position, linked, positions=own_positions))
-    return parts

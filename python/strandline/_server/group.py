@@ -17,7 +17,7 @@ from .._loading import Caught, Slot
 from .._native import DecisionProgress
 from .._notices import SLICE
 from .._states import Folded, News
-from .._store import IS_ERASED, PAYLOAD, SEQ, Draft, Moment, Page
+from .._store import Draft, Moment
 from .client import Answer
 from .loading import STALE, ServerLoader, moment_of, read_after, seen_of
 from .store import ServerStore, ServerTurn, end_own_turn
@@ -47,8 +47,8 @@ class ServerGroup(Group[ServerStore]):
         else:
             super().give_up(error)
 
-    def _fail_appending_calls(self, error: Exception) -> None:
-        super()._fail_appending_calls(error)
+    def _fail(self, error: Exception) -> None:
+        super()._fail(error)
         if isinstance(error, (Unavailable, Unconfirmed)):
             self._fail_overdue_calls(self._store.client.timed_out())
 
@@ -76,8 +76,11 @@ class ServerGroup(Group[ServerStore]):
         try:
             loader.load()
         except ValueError:
-            if not self._split():
+            if len(self.calls) == 1:
                 raise
+            # The limits of a request must fail no small call.
+            for call in self.calls:
+                call.is_alone = True
             return True
         self._moment = next(iter(self._loaded().values()), None)
         return True
@@ -107,7 +110,10 @@ class ServerGroup(Group[ServerStore]):
             call.has_refused = True
         try:
             answer = self._send(drafts=None)
-        except (Error, ValueError) as error:
+        except ValueError as error:
+            self._fail(error)
+            return
+        except Error as error:
             self.give_up(error)
             return
         if not answer:
@@ -115,7 +121,7 @@ class ServerGroup(Group[ServerStore]):
         self._leave_news(answer)
         has_news = any(page.rows or page.has_more for page in answer.pages)
         if not has_news:
-            self._release_answers(range(0))
+            self._end("current")
 
     def _append(self, moment: Moment) -> bool:
         answer = self._send(self._drafts)
@@ -131,7 +137,7 @@ class ServerGroup(Group[ServerStore]):
             return False
 
         numbers = range(answer.stored, answer.stored + len(self._drafts))
-        self._release_answers(numbers)
+        self._end(answer.stored)
         for slot, news in self._news_in(answer):
             self._cache(slot, news, numbers)
         return True
@@ -146,23 +152,20 @@ class ServerGroup(Group[ServerStore]):
             # The next attempt reads first, to find out which cached state the server has rejected.
             for call in self.calls:
                 call.must_read = True
-        except ValueError:
-            if not self._split():
-                raise
         return None
 
     def _cache(self, slot: Slot, news: News, numbers: range) -> None:
         """Lets the next decision on a state begin without a request."""
         rows = news.page.rows
         # Another writer may have appended before the server read this page.
-        has_later_events = news.page.has_more or (rows and rows[-1][SEQ] > numbers[-1])
+        has_later_events = news.page.has_more or (rows and rows.seq(-1) > numbers[-1])
         # An erasure can come between an append and its retry. The value then has data that the events have lost.
-        has_erased_events = any(row[IS_ERASED] for row in rows)
+        has_erased_events = rows.has_erased()
         if not has_later_events and not has_erased_events and slot not in self._spoiled:
             slot.keep(news.moment)
             if slot.is_immutable:
                 return
-        if _bytes_of(news.page) <= NEWS_BYTES_MAX:
+        if rows.bytes() <= NEWS_BYTES_MAX:
             slot.entry.news = news
 
     def _news_in(self, answer: Answer) -> Iterator[tuple[Slot, News]]:
@@ -172,16 +175,3 @@ class ServerGroup(Group[ServerStore]):
     def _leave_news(self, answer: Answer) -> None:
         for slot, news in self._news_in(answer):
             slot.entry.news = news
-
-    def _split(self) -> bool:
-        """Lets each call decide alone, so that the limits of a request fail no small call.
-
-        Returns whether that can help, because the group has several calls.
-        """
-        for call in self.calls:
-            call.is_alone = True
-        return len(self.calls) > 1
-
-
-def _bytes_of(page: Page) -> int:
-    return sum(64 + len(row[PAYLOAD]) for row in page.rows)

@@ -16,7 +16,7 @@ from typing import TypeVar
 
 from .._errors import Conflict, Error, MissingEvents, StalePosition
 from .._notices import SLICE, Notices
-from .._store import NOTHING, PAGE, SEQ, Draft, Item, Page, Scope, Store, number_of
+from .._store import NOTHING, PAGE, Draft, Item, Page, Scope, Store, number_of
 from .._turns import Turn
 from .addresses import Address
 from .client import Answer, Client, Read, Request, new_id
@@ -124,23 +124,20 @@ class ServerStore(Store):
             has_more=has_more, end=at_end.end, position=at_end.position, irregular=irregular, cursor=at_end.cursor
         )
         may_cut_batch = before is not None or (has_more and not backwards)
-        if links and may_cut_batch:
-            self._link_newest(scope, whole, backwards)
-        return whole
+        return self._link_newest(scope, whole, backwards) if links and may_cut_batch else whole
 
-    def _link_newest(self, scope: Scope, page: Page, backwards: bool) -> None:
+    def _link_newest(self, scope: Scope, page: Page, backwards: bool) -> Page:
         """Notes whether the atomic batch of the newest event has a further match, which the page does not show."""
-        assert page.linked is not None and page.ends is not None
         if not page.rows:
-            return
+            return page
         newest = 0 if backwards else -1
-        seq = page.rows[newest][SEQ]
-        batch_end = page.ends[newest]
-        if seq < batch_end:
-            rest = Read(scope.query, seq, batch_end + 1, limit=1)
-            (found,) = self._read(Scope(scope.query, seq, page.cursor), [rest], before=None)
-            if found.rows:
-                page.linked.append(seq)
+        seq = page.rows.seq(newest)
+        batch_end = page.rows.batch_ends()[newest]
+        if seq == batch_end:
+            return page
+        rest = Read(scope.query, seq, batch_end + 1, limit=1)
+        (found,) = self._read(Scope(scope.query, seq, page.cursor), [rest], before=None)
+        return page._replace(rows=page.rows.continued_after(newest)) if found.rows else page
 
     def news(self, scope: Scope, ticket: int | None, since: float) -> tuple[Page, Scope]:
         wanted = Read(scope.query, scope.after, positions=True)

@@ -17,7 +17,7 @@ from eventsourcing import persistence as es
 from .. import _arguments as check
 from .._errors import Conflict, StalePosition
 from .._journal import Journal
-from .._native import pack, unpack
+from .._native import check_size, event_size, pack, unpack
 from .._store import PAGE, PAYLOAD, SEQ, TYPE, Draft, Item, Page, Row, Scope, position_of
 from ._recorder import Feed, Recorder, clamped, translated
 from ._versions import LONG, disorder_of, end_of, newest_page, newest_row, version_of
@@ -140,9 +140,7 @@ class _Versioned(Recorder):
         records = _records_of(events, tracking)
         if not records:
             return range(0)
-        size = sum(check.event_size(event.topic, source, event.state, ()) for (source, _), event in records)
-        if size > check.BYTES_MAX:
-            raise check.too_large("events")
+        check_size("events", sum(event_size(event.topic, source, event.state, ()) for (source, _), event in records))
 
         versions = _new_versions(records)
         query = [_item(key) for key in versions]
@@ -227,9 +225,10 @@ class AggregateRecorder(_Versioned, es.AggregateRecorder):
 
         # A heap of versions with their topics and states. Once it is full, only a higher version can enter it.
         found: list[tuple[int, str, bytes]] = []
+        newest = first.rows.seq(0) if first.rows else None
         for row in self._store.rows(scope, start, backwards=True):
             state, version, ceiling, _, disorder = unpack(row[SEQ], row[PAYLOAD])
-            if row is first.rows[0]:
+            if row[SEQ] == newest:
                 self._remember(key, (ceiling, disorder), first.end, first.position)
             if floor < version <= top:
                 event = version, row[TYPE], state

@@ -8,8 +8,7 @@ from typing import Any
 from eventsourcing.dcb import api as dcb
 from eventsourcing.persistence import ProgrammingError
 
-from .. import _arguments as check
-from .._native import pack, unpack
+from .._native import check_size, event_size, pack, unpack
 from .._store import SEQ, Item, Row, Scope
 from ._recorder import Feed, Recorder, clamped, translated
 
@@ -33,8 +32,7 @@ class DCBRecorder(Recorder, dcb.DCBRecorder):
         if not events:
             raise ProgrammingError("events is empty; append at least one event")
         scope = Scope(_items(condition.fail_if_events_match), clamped(condition.after)) if condition else None
-        if sum(check.event_size(event.type, "/", event.data, event.tags) for event in events) > check.BYTES_MAX:
-            raise check.too_large("events")
+        check_size("events", sum(event_size(event.type, "/", event.data, event.tags) for event in events))
         drafts = [(event.type, "/", pack(event.data), event.tags, 1) for event in events]
         numbers = self._append(drafts, scope)
         return numbers[-1]
