@@ -102,7 +102,8 @@ impl Exchange {
                 let expected = expectation.map(|it| format!("{STORE_HEADER}: {it}\r\n")).unwrap_or_default();
                 // All queries of Python hide the bookkeeping.
                 let hide = format_args!("{}: {}\r\n", Request::HIDE_HEADER, Request::HIDE_BOOKKEEPING);
-                let headers = format!("Content-Length: {}\r\n{expected}{hide}\r\n", body.len());
+                let accept = format_args!("Accept: {}\r\n", wire::answer::ACCEPT);
+                let headers = format!("Content-Length: {}\r\n{accept}{expected}{hide}\r\n", body.len());
                 Ok(Step::Send(address, [headers.as_bytes(), &body].concat()))
             }
         }
