@@ -10,10 +10,11 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use strandline_core::directory::Missing;
 use strandline_core::storage::manifest::Manifest;
-use strandline_core::storage::{Event, Filter, LOST_TYPE, OpaqueRecord, Query};
+use strandline_core::storage::{Event, LOST_TYPE, OpaqueRecord, Query};
 use strandline_core::{EventFraming, Framing, RecordFraming, Seq, Timestamp};
 use strandline_http::cloud_event::{Attributes, CloudEvent};
 
+use crate::input::filter_flags::selects_all;
 use crate::outcome::Outcome;
 use crate::output::terminal::Output;
 use strandline_http::tools::time::EPOCH;
@@ -175,7 +176,7 @@ pub(crate) struct Selector<'a> {
 
 impl<'a> Selector<'a> {
     pub(crate) fn new(query: &'a Query, times: Times, manifest: Option<Manifest>) -> Self {
-        let selects_all = query.as_filter() == Some(&Filter::all()) && times.since.or(times.until).is_none();
+        let selects_all = selects_all(query) && times.since.or(times.until).is_none();
         let manifest = manifest.unwrap_or_default();
         Self { query, times, manifest, early: None, outcome: Outcome::Sound, selects_all }
     }

@@ -322,7 +322,7 @@ impl Run {
         let (plan, events) = (bus.plan_trim(limits), bus.events.journal.view().clone());
         bus.close().map_err(why)?;
         let (disk, config) = (shared(&self.disk), self.config(SEGMENT_BYTES));
-        if let Err(error) = split_at(&disk, &config, plan.to) {
+        if let Err(error) = split_at(&disk, &config, plan.to, &events) {
             limits.check_frees_file(plan.to, config.opened_at, &events).map_err(|_| text(error))?;
         }
         let mut bus = self.open_bus(LimitsFrom::Maintenance, true)?;

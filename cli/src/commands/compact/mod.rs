@@ -11,7 +11,6 @@ use strandline::bus::{BusSettings, EventBusError, Retention, TrimLimits};
 use strandline::tools::split_at;
 use strandline::{Config, Directory, OpenError, Verify, random_seed, timestamp};
 use strandline_core::bus::DiskUsage;
-use strandline_core::directory::copy::Split;
 use strandline_core::storage::RecoveryError;
 use strandline_core::{EventFraming, Seq, View};
 use strandline_http::tools::FollowerEffect;
@@ -228,14 +227,12 @@ fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
 
     let segment_bytes = if flags.max_size.is_some() { flags.occupied()?.segment } else { PIECE_BYTES };
     let config = Config { segment_bytes, verify: Verify::Tail, ..Config::new(random_seed(), timestamp()) };
-    let split = || match split_at(directory.disk(), &config, first) {
+    let split = || match split_at(directory.disk(), &config, first, &events) {
         Err(OpenError::Recovery { source: RecoveryError::Failed { failure, .. }, .. }) => Ok(Some(failure)),
         other => other.map(|()| None),
     };
     // A split needs free space. If it fails, events are dropped only if that frees a whole file.
-    let needs_space =
-        first == events.written_end() || !Split::plan_at(&events, segment_bytes, first).is_empty();
-    let split_failure = if needs_space { split()? } else { None };
+    let split_failure = split()?;
     if let Some(failure) = split_failure {
         let checked = TrimLimits::default().check_frees_file(first, timestamp(), &events);
         checked.map_err(|refusal| Failure::problem(anyhow::anyhow!("{failure}; {refusal}")))?;

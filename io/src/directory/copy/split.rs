@@ -6,7 +6,7 @@ use strandline_core::base::{IoCause, IoFailure, IoOperation};
 use strandline_core::directory::copy::{Split, Switch};
 use strandline_core::directory::{Accepts, EVENT_JOURNAL, Intent};
 use strandline_core::storage::Poison;
-use strandline_core::{Config, EventFraming, JournalName, ReadError, SegmentId, Seq};
+use strandline_core::{Config, EventFraming, JournalName, ReadError, SegmentId, Seq, View};
 
 use crate::directory::files::switch::Staging;
 use crate::directory::inspect::offline::OfflineReader;
@@ -48,17 +48,26 @@ pub(crate) fn split_segments(
 }
 
 /// Splits a segment of a bus at the event `first`, if the segment is much larger than `segment_bytes` of `config`.
-/// A trim up to `first` then frees the space of all trimmed events.
+/// A trim up to `first` then frees the space of all trimmed events. Opens the journal only if a recent view of its
+/// `events` shows that there may be work.
 ///
 /// # Errors
 /// Returns an [`OpenError`] if the journal is refused or the disk fails. It then still has all its events.
-pub fn split_at(disk: &Arc<dyn Disk>, config: &Config, first: Seq) -> Result<(), OpenError> {
+pub fn split_at(
+    disk: &Arc<dyn Disk>,
+    config: &Config,
+    first: Seq,
+    events: &View<EventFraming>,
+) -> Result<(), OpenError> {
+    let needs_file = first == events.written_end();
+    if !needs_file && Split::plan_at(events, config.segment_bytes, first).is_empty() {
+        return Ok(());
+    }
+
     let name = JournalName::own(EVENT_JOURNAL);
-    let open = |index_events| {
-        let config = Config { index_events, preallocate_bytes: 0, ..config.clone() };
-        open_journal::<EventFraming>(disk, &name, config, Intent::new(Accepts::Lasting))
-    };
-    let mut journal = open(true)?;
+    let open = |config| open_journal::<EventFraming>(disk, &name, config, Intent::new(Accepts::Lasting));
+    let unindexed = Config { index_events: false, preallocate_bytes: 0, ..config.clone() };
+    let mut journal = open(Config { index_events: true, ..unindexed.clone() })?;
 
     // A journal that keeps its trimmed segments frees no space, and its archive has them whole.
     let frees = journal.performer.stored_manifest().is_none_or(|manifest| !manifest.keeps_old);
@@ -68,7 +77,7 @@ pub fn split_at(disk: &Arc<dyn Disk>, config: &Config, first: Seq) -> Result<(),
     let not_split = step_failed(&name, "split", SegmentId(first));
     if !splits.is_empty() {
         split_segments(&journal, &splits, config.salt_seed).map_err(not_split)?;
-        journal = open(false)?;
+        journal = open(unindexed)?;
     } else if first == journal.core.view().written_end() {
         // A trim can remove the newest segment only after it has created another. Check that there is space.
         let staging = Staging(Arc::clone(disk));
@@ -119,10 +128,11 @@ mod tests {
         let (journal, _) =
             EventJournal::open_with(&Directory::on(disk.clone()), EVENT_JOURNAL, config).unwrap();
         journal.append_all([EventDraft::new("t", "s", &[0; 1_000]); 10]).unwrap();
+        let events = journal.view();
         drop(journal);
         disk.inject("create", Fault::Error(ENOSPC), if is_full { usize::MAX } else { 0 });
         let config = Config { segment_bytes: 4_096, ..Config::default() };
-        let is_split = split_at(&(Arc::new(disk.clone()) as _), &config, Seq::new(first)).is_ok();
+        let is_split = split_at(&(Arc::new(disk.clone()) as _), &config, Seq::new(first), &events).is_ok();
         (is_split, disk.names().iter().filter(|name| name.ends_with("seg")).count())
     }
 
