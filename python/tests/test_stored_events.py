@@ -1,11 +1,13 @@
 """The events of a read, which are built without their constructor and share equal fields."""
 
+import collections
 import copy
 import dataclasses
 import itertools
 import pickle
 import weakref
 
+import msgspec
 import pytest
 
 from strandline import Event, StoredEvent
@@ -52,6 +54,33 @@ def test_copies_and_later_reads_equal_a_stored_event(journal, pair):
         assert twin != other
         assert repr(twin) == repr(event)
         assert vars(twin) == vars(event)
+
+
+def test_a_library_gets_the_fields_that_are_not_decoded_yet(journal, pair):
+    event, _ = pair
+    expected = {**FIELDS, "data": "MQ==", "tags": ["seat", "row"], "position": journal.select()[0].position}
+    assert msgspec.json.decode(msgspec.json.encode(event)) == expected
+
+
+def test_a_pickle_has_only_plain_fields_so_that_other_releases_read_it(pair):
+    event, _ = pair
+    assert b"_native" not in pickle.dumps(event)
+    twin = object.__new__(StoredEvent)
+    vars(twin).update(FIELDS, position="1@0123456789abcdef", _time=0, _continues=True)
+    assert (twin.seq, twin.content, twin.time.year, twin.continues_batch, twin.is_erased) == (1, b"1", 1970, True, False)
+
+
+def test_an_event_outlives_its_journal(journal, pair):
+    event, other = pair
+    journal.close()
+    assert (event.tags, event.seq, event.continues_batch, other.continues_batch) == (("seat", "row"), 1, True, False)
+
+
+@pytest.mark.parametrize("kind", [list, tuple, iter, collections.deque, lambda tags: dict.fromkeys(tags).keys()])
+def test_tags_can_be_any_iterable_of_texts(kind):
+    assert Event("t", "/s", tags=kind(["a", "ä"])).tags == ("a", "ä")
+    with pytest.raises(TypeError, match=r"tags\[1\] must be str, not int"):
+        Event("t", "/s", tags=kind(["a", 1, "b"]))
 
 
 def test_an_attribute_that_a_library_adds_stays_with_one_event(pair):

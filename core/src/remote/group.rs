@@ -13,8 +13,9 @@ use crate::Seq;
 use crate::storage::OwnedDraft;
 use crate::store::{Cause, StoreAnswer};
 
-/// The limit for the events of a group. Only a first member can exceed it, so a large batch fails no other call.
-const BYTES_MAX: usize = 1 << 20;
+/// The limit for the events of a group. Only a first member can exceed it, so a large batch fails no other call. It
+/// fits the batch of a cluster, and even in Base64 the body that nginx accepts by default.
+const BYTES_MAX: usize = 640 << 10;
 
 /// One attempt for several decisions.
 #[derive(Debug)]

@@ -5,7 +5,8 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 
 use futures_util::future::{join_all, try_join_all};
-use strandline::{EventStore, Filter, OwnedDraft, OwnedEvent, Query, States, StoreError};
+use strandline::bus::EventBus;
+use strandline::{Directory, EventStore, Filter, OwnedDraft, OwnedEvent, Query, States, StoreError};
 
 use super::client::{FOREVER, sales, sell, stored, ticket};
 use super::wire_tap::WireTap;
@@ -104,8 +105,9 @@ fn calls_with_their_own_request_ids_share_a_load_and_an_append() {
 
 #[test]
 fn a_fold_that_depends_on_an_estimate_gets_only_stored_events_into_a_rule() {
-    type Kept = Vec<(Option<OwnedEvent>, String)>;
-    let folds: [fn(&OwnedEvent) -> (Option<OwnedEvent>, String); 5] = [
+    type Reading = (Option<OwnedEvent>, String);
+    type Kept = Vec<Reading>;
+    let folds: [fn(&OwnedEvent) -> Reading; 5] = [
         |event| (None, event.seq().to_string()),
         |event| (None, event.timestamp().as_millis().to_string()),
         |event| (None, event.continues_batch().to_string()),
@@ -219,8 +221,7 @@ fn a_lost_answer_stores_a_group_once_and_an_outage_leaves_all_its_members_in_dou
 
 #[test]
 fn a_rule_that_blocks_or_panics_only_delays_the_other_members() {
-    let directory = tempfile::tempdir().unwrap();
-    let (bus, _) = strandline::bus::EventBus::open(directory.path(), BusSettings::keep_all()).unwrap();
+    let (bus, _) = EventBus::open_with(&Directory::in_memory(), BusSettings::keep_all()).unwrap();
     let store = strandline_http::tools::store_of(bus.clone()).unwrap();
     let sales = sales();
     let is_over = Arc::new(AtomicBool::new(false));
