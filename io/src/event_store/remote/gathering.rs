@@ -89,8 +89,7 @@ pub(super) struct Seat {
 pub(super) struct Ended {
     pub(super) end: GroupEnd,
     pub(super) news: Result<Arc<News>, Unanswered>,
-    pub(super) is_conflict: bool,
-    /// The turn that the server keeps after that conflict.
+    /// The turn that the server keeps after a conflict.
     pub(super) kept_turn: Option<CallId>,
 }
 
@@ -320,11 +319,11 @@ async fn send(remote: Arc<Remote>, request: Request, joined_at: Monotonic, waits
             let pages = reads.into_iter().zip(answer.pages).collect();
             let news = Ok(Arc::new(News { pages, is_fresh: answer.is_fresh, number }));
             let kept_turn = turn.filter(|_| answer.has_turn);
-            Ended { end, news, is_conflict: answer.conflict.is_some(), kept_turn }
+            Ended { end, news, kept_turn }
         }
         Err(unanswered) => {
             let end = GroupEnd::of_failure(unanswered.certain_cause());
-            Ended { end, news: Err(unanswered), is_conflict: false, kept_turn: None }
+            Ended { end, news: Err(unanswered), kept_turn: None }
         }
     }
 }

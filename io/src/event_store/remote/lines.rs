@@ -111,9 +111,10 @@ impl Place<'_> {
         }
     }
 
-    /// Adds the reads that bring the states of the other calls to the same moment, so that they can form a group.
-    pub(super) fn add_reads_of_others(&self, reads: &mut Vec<Read>) {
-        self.in_busiest(|_, line| {
+    /// Adds the reads that bring the states of the other calls to the same moment, so that they can form a group. Returns
+    /// whether there are other calls.
+    pub(super) fn add_reads_of_others(&self, reads: &mut Vec<Read>) -> bool {
+        let added = self.in_busiest(|_, line| {
             let others = line.calls.iter().filter(|(number, _)| **number != self.number);
             let states = others.flat_map(|(_, members)| members.iter());
             for member in states.take(2 * Group::MEMBERS_MAX) {
@@ -124,6 +125,7 @@ impl Place<'_> {
             }
             Some(())
         });
+        added.is_some()
     }
 
     /// Runs a step on the line with the most calls, unless this call is alone in all its lines.

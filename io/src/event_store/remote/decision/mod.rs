@@ -194,10 +194,9 @@ impl<'a> RemoteDecision<'a> {
         let mut reads: Vec<_> = own.collect();
         let is_fresh = freshness == Freshness::Needed;
         let is_load = append.is_none() && !is_fresh;
-        if is_load && let Some(place) = self.sharing_place() {
-            place.add_reads_of_others(&mut reads);
-        }
-        let reads_of_others = reads[self.members.len()..].to_vec();
+        let is_shared =
+            is_load && self.sharing_place().is_some_and(|place| place.add_reads_of_others(&mut reads));
+        let shared_reads = is_shared.then(|| reads.clone());
 
         // A fresh read means that the rule has nothing to append, so it ends the turn. Other reads leave it alone.
         let ends_turn = is_fresh && self.progress.end_turn();
@@ -209,17 +208,17 @@ impl<'a> RemoteDecision<'a> {
         let waited_ms = self.remote.link.now().since(self.arrived_at);
         let unanswered = match self.remote.send_after(waited_ms, request, self.waits).await {
             Ok(mut answer) => {
-                if let Some(place) = self.place.as_ref().filter(|_| !reads_of_others.is_empty()) {
-                    let pages = answer.pages.split_off(self.members.len());
-                    let pages = reads_of_others.into_iter().zip(pages).collect();
+                if let Some((place, reads)) = self.place.as_ref().zip(shared_reads) {
+                    let pages = reads.into_iter().zip(answer.pages.clone()).collect();
                     place.share(&Arc::new(News { pages, is_fresh: answer.is_fresh, number }));
                 }
+                answer.pages.truncate(self.members.len());
                 return self.fold(answer, number).map(Some);
             }
             Err(unanswered) => unanswered,
         };
         let is_refused = GroupEnd::of_failure(unanswered.certain_cause()) == GroupEnd::Refused;
-        if is_refused && !reads_of_others.is_empty() {
+        if is_refused && is_shared {
             self.is_alone = true;
             self.is_behind = true;
             return Ok(None);

@@ -93,7 +93,7 @@ impl<'a> RemoteDecision<'a> {
         let ended = self.await_end(&seat.gathering, caller).await;
         let outcome = seat.outcome(ended.end);
         match &ended.news {
-            Ok(news) if ended.is_conflict => self.progress.note_conflict(news.is_fresh),
+            Ok(news) if outcome == MemberOutcome::Again => self.progress.note_conflict(news.is_fresh),
             Err(unanswered) if outcome == MemberOutcome::Failed => return Err(unanswered.clone().into()),
             _ => {}
         }
