@@ -17,10 +17,11 @@ use axum::extract::State;
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::stream::{self, StreamExt as _};
 use message::{BEFORE_FIRST, Notice};
 use message_cache::{NoRoom, Queue};
-use strandline::bus::{AckMode, Filter, GapReason, Received, SubscribeRequest, SubscriptionGap};
+use strandline::bus::{AckMode, EventBatch, Filter, GapReason, Received, SubscribeRequest, SubscriptionGap};
 use strandline_core::storage::HistoryId;
 use strandline_core::{ReadError, Seq};
 use tokio::sync::Notify;
@@ -195,6 +196,8 @@ struct EventStream<S: Backend> {
     streams: Streams,
     /// Messages that were not sent to the client yet.
     queue: Queue,
+    /// What the subscriber has received after these messages.
+    held: Option<Result<Received, ReadError>>,
     in_flight: Arc<InFlight>,
     mode: Mode,
     /// The path that a proxy has removed from the request.
@@ -256,6 +259,7 @@ async fn answer<S: Backend>(
         filter,
         subscriber,
         queue: streams.messages.queue(),
+        held: None,
         streams: streams.clone(),
         in_flight: Arc::default(),
         mode,
@@ -296,25 +300,15 @@ impl<S: Backend> EventStream<S> {
         }
         // Check the time here too. The timeout below never expires if the next event is always available at
         // once.
-        if self.mode.has_to_report(Instant::now()) {
+        if self.held.is_none() && self.mode.has_to_report(Instant::now()) {
             return self.end_for_report();
         }
 
         loop {
-            let wake_at = self.mode.report_by().map_or(self.heartbeat, |by| by.min(self.heartbeat));
-            let shutdown = Arc::clone(&self.streams.shutdown);
-            let skips_events =
-                matches!(self.mode, Mode::Reports { is_durable: false, .. }) && !self.filter.is_all();
-            // New events wake this task, even if they do not match.
-            let is_trimmed = || skips_events && self.backend.first() > self.first;
-            let trimmed = poll_fn(|_| if is_trimmed() { Poll::Ready(()) } else { Poll::Pending });
-            let received = tokio::select! {
-                biased;
-                () = shutdown.begun() => return self.shut_down(),
-                received = timeout_at(wake_at, self.subscriber.recv()) => received.ok(),
-                () = trimmed => None,
+            let received = match self.held.take() {
+                Some(held) => Some(held),
+                None => self.receive().await,
             };
-
             let now = Instant::now();
             let Some(received) = received else {
                 if self.mode.has_to_report(now) {
@@ -335,13 +329,49 @@ impl<S: Backend> EventStream<S> {
         }
     }
 
+    /// Waits for the subscriber. Returns `None` if it is time to report a position, or for a heartbeat.
+    async fn receive(&mut self) -> Option<Result<Received, ReadError>> {
+        let wake_at = self.mode.report_by().map_or(self.heartbeat, |by| by.min(self.heartbeat));
+        let skips_events =
+            matches!(self.mode, Mode::Reports { is_durable: false, .. }) && !self.filter.is_all();
+        // New events wake this task, even if they do not match.
+        let is_trimmed = || skips_events && self.backend.first() > self.first;
+        let trimmed = poll_fn(|_| if is_trimmed() { Poll::Ready(()) } else { Poll::Pending });
+        tokio::select! {
+            biased;
+            () = self.streams.shutdown.begun() => Some(Ok(Received::Closed)),
+            received = timeout_at(wake_at, self.subscriber.recv()) => received.ok(),
+            () = trimmed => None,
+        }
+    }
+
+    /// Queues a batch, and the small ones that are ready after it. Each commit is a batch, so a stream that is behind
+    /// would otherwise need a piece for each event.
+    fn queue_events(&mut self, mut batch: EventBatch) -> Result<(), NoRoom> {
+        self.mode.deliver();
+        let mut bytes = 0;
+        loop {
+            let count = self.queue.push(batch.events())?;
+            self.streams.metrics.delivered.inc_by(count);
+            self.reported = Some(batch.last());
+            bytes += batch.events().map(|event| MESSAGE_BYTES + event.payload.len()).sum::<usize>();
+            if bytes >= IN_FLIGHT_BYTES_MAX {
+                return Ok(());
+            }
+            match self.subscriber.recv().now_or_never() {
+                Some(Ok(Received::Events(next))) => batch = next,
+                other => {
+                    self.held = other;
+                    return Ok(());
+                }
+            }
+        }
+    }
+
     fn encode(&mut self, received: Result<Received, ReadError>) -> Result<Option<Bytes>, NoRoom> {
         Ok(match received {
             Ok(Received::Events(batch)) => {
-                let count = self.queue.push(batch.events())?;
-                self.streams.metrics.delivered.inc_by(count);
-                self.reported = Some(batch.last());
-                self.mode.deliver();
+                self.queue_events(batch)?;
                 self.queue.next_piece()?
             }
             Ok(Received::Gap(gap)) => {
@@ -453,6 +483,8 @@ impl<S: Backend> Drop for EventStream<S> {
 /// low, because each connection needs this memory for itself. The messages in the [cache](message_cache) are
 /// shared by all connections.
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 10;
+/// The usual size of a message without its payload.
+const MESSAGE_BYTES: usize = 256;
 
 /// Counts the bytes that a stream has given to its connection and that the connection has not sent yet.
 #[derive(Debug, Default)]
