@@ -80,6 +80,10 @@ class StoredEvent(Event):
         _is_erased = _native.Field("_is_erased")
         content = property(_native.content_in, doc="The data inside a CloudEvent, and otherwise `data` itself.")
 
+        # Without this method, libraries such as msgspec would read only the dictionary, and find no fields.
+        def __getattr__(self, name):
+            raise AttributeError(f"'StoredEvent' object has no attribute {name!r}", name=name, obj=self)
+
     @overload
     def decode(self, classes: builtins.type[Typed]) -> Typed | None: ...
     @overload
