@@ -104,6 +104,47 @@ fn calls_with_their_own_request_ids_share_a_load_and_an_append() {
 }
 
 #[test]
+fn transfers_between_few_accounts_never_defeat_each_other() {
+    with_stopped_clock(async {
+        let (server, _tap, store, sales) = warm().await;
+        let transfer = async |task: u32| {
+            for round in 0..10 {
+                let from = (task + round) % 5;
+                let tags = [from, (from + 1 + task % 4) % 5].map(|account| format!("account:{account}"));
+                let states: Vec<_> = tags.iter().map(|tag| sales.of(Query::tagged(tag))).collect();
+                let mut runs = 0;
+                let stored = store.decide_on_async(states, |_| {
+                    runs += 1;
+                    Ok::<_, StoreError>(vec![OwnedDraft::new("moved", "/bank", "").tagged(&tags)])
+                });
+                stored.await.unwrap();
+                assert_eq!(runs, 1);
+            }
+        };
+        join_all((0..8).map(transfer)).await;
+        assert_eq!(stored(&server), 80);
+    });
+}
+
+#[test]
+fn a_call_that_nobody_polls_delays_only_one_group() {
+    with_stopped_clock(async {
+        let (_server, _tap, store, sales) = warm().await;
+        let mut absent = Box::pin(sell(&store, &sales, 99));
+        let mut first = Box::pin(sell(&store, &sales, 99));
+        assert!((&mut first).now_or_never().is_none());
+        assert!((&mut absent).now_or_never().is_none());
+        first.await.unwrap();
+        while_time_passes(sell(&store, &sales, 99)).await.unwrap();
+        let before = tokio::time::Instant::now();
+        for _ in 0..3 {
+            sell(&store, &sales, 99).await.unwrap();
+        }
+        assert_eq!(tokio::time::Instant::now(), before);
+    });
+}
+
+#[test]
 fn a_fold_that_depends_on_an_estimate_gets_only_stored_events_into_a_rule() {
     type Reading = (Option<OwnedEvent>, String);
     type Kept = Vec<Reading>;

@@ -4,6 +4,7 @@
 //! when it joins. So a slow or panicking rule cannot keep the others from sending their events.
 
 use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,7 +16,7 @@ use strandline_core::remote::{
     DecisionProgress, Group, GroupEnd, MemberOutcome, Proposal, Share, Unanswered,
 };
 use strandline_core::storage::decide::Seen;
-use strandline_core::storage::{CallId, OwnedDraft, Query};
+use strandline_core::storage::{CallId, OwnedDraft};
 use strandline_core::store::{Append, Read, Request};
 use strandline_core::{EventFraming, Framing as _, Seq};
 
@@ -53,6 +54,8 @@ struct Contents {
     drafts: Vec<OwnedDraft>,
     /// The distinct states of all members. Together, they are the condition of the append.
     reads: Vec<Read>,
+    /// Their stored values, which the answer continues. Other calls can move the cached ones past the reads.
+    states: Vec<Member>,
     guesses: Vec<Guess>,
     /// The turn that the server keeps for a member.
     kept_turn: Option<CallId>,
@@ -88,9 +91,12 @@ pub(super) struct Seat {
 /// The result of a group's request.
 pub(super) struct Ended {
     pub(super) end: GroupEnd,
-    pub(super) news: Result<Arc<News>, Unanswered>,
-    /// The turn that the server keeps after a conflict.
-    pub(super) kept_turn: Option<CallId>,
+    /// Whether the answer is fresh, or the failure.
+    pub(super) answer: Result<bool, Unanswered>,
+    /// Whether a page of the answer has ended early.
+    pub(super) has_more: bool,
+    /// The turn that the server keeps after a conflict, until the next caller takes it.
+    pub(super) kept_turn: Mutex<Option<CallId>>,
 }
 
 impl Gathering {
@@ -99,6 +105,7 @@ impl Gathering {
             rules: Group::new(true),
             drafts: Vec::new(),
             reads: Vec::new(),
+            states: Vec::new(),
             guesses: Vec::new(),
             kept_turn: None,
             joined_at: now,
@@ -130,8 +137,8 @@ impl Gathering {
         self.request.wake_one();
     }
 
-    pub(super) fn for_each_query(&self, visit: impl FnMut(&Query)) {
-        self.contents.locked().reads.iter().map(|read| &read.query).for_each(visit);
+    pub(super) fn ended(&self) -> Option<&Ended> {
+        self.request.result()
     }
 
     /// Turns fetched states into guesses, and returns how many events of the group they have. After `None`, the caller
@@ -178,6 +185,12 @@ impl Gathering {
             if !contents.reads.contains(&read) {
                 contents.reads.push(read);
             }
+            let address = member.state.slot_address();
+            if !contents.states.iter().any(|known| known.state.slot_address() == address) {
+                let mut stored = member.unfetched();
+                stored.fetch_served(|_| true);
+                contents.states.push(stored);
+            }
             let member = std::mem::replace(member, member.unfetched());
             contents.guesses.push(Guess { member, events: proposal.basis });
         }
@@ -191,13 +204,13 @@ impl Gathering {
         Ok(Seat { gathering: Arc::clone(self), share, caller })
     }
 
-    /// Closes the group, and starts its request. Returns `false` if another caller has done that.
-    pub(super) fn start(&self, remote: &Arc<Remote>, own_turn: Option<CallId>, waits: Waits) -> bool {
+    /// Closes the group, and starts its request, unless another caller has done that.
+    pub(super) fn start(&self, remote: &Arc<Remote>, own_turn: Option<CallId>, waits: Waits) {
         // Declared before the lock, so that the values are dropped without it.
         let _guesses;
         let mut contents = self.contents.locked();
         if self.is_sent.swap(true, Ordering::SeqCst) {
-            return false;
+            return;
         }
         contents.rules.close();
         _guesses = std::mem::take(&mut contents.guesses);
@@ -207,16 +220,19 @@ impl Gathering {
         let append = append.transpose().expect("the events of each member are checked");
         let turn = contents.kept_turn.or(own_turn);
         let is_fresh = append.is_none();
-        let request = Request { append, turn, is_fresh, ..Request::reading(contents.reads.clone()) };
+        let request =
+            Request { append, turn, is_fresh, ..Request::reading(std::mem::take(&mut contents.reads)) };
         let waits = if waits == Waits::AsTask { waits } else { contents.waits };
-        self.request.start(Box::pin(send(Arc::clone(remote), request, contents.joined_at, waits)));
-        true
+        let states = std::mem::take(&mut contents.states);
+        let sending = send(Arc::clone(remote), request, states, contents.joined_at, waits);
+        self.request.start(Box::pin(sending), waits);
     }
 
     /// Waits for the end of the request, and continues it meanwhile. Returns `None` if `other` is ready first.
     pub(super) async fn end_or(
         &self,
         caller: u64,
+        waits: Waits,
         timer: &dyn Timer,
         mut other: Pin<&mut impl Future<Output = ()>>,
     ) -> Option<&Ended> {
@@ -224,7 +240,7 @@ impl Gathering {
         let mut nap_ms = PATIENCE_MS;
         poll_fn(|context| {
             loop {
-                if let Poll::Ready(ended) = self.request.poll(caller, context) {
+                if let Poll::Ready(ended) = self.request.poll(caller, waits, context) {
                     return Poll::Ready(Some(ended));
                 }
                 if other.as_mut().poll(context).is_ready() {
@@ -244,8 +260,13 @@ impl Gathering {
     pub(super) fn due<'a>(&'a self, remote: &'a Remote) -> impl Future<Output = ()> + 'a {
         let deadline = remote.link.now().after(PATIENCE_MS - 1);
         poll_fn(move |_| {
-            let is_due = remote.link.now() >= deadline || remote.lines.is_complete(self);
-            if is_due && !self.is_sent() { Poll::Ready(()) } else { Poll::Pending }
+            if self.is_sent() {
+                return Poll::Pending;
+            }
+            if remote.link.now() >= deadline {
+                remote.lines.give_up(self);
+            }
+            if remote.lines.is_complete(self) { Poll::Ready(()) } else { Poll::Pending }
         })
     }
 }
@@ -308,22 +329,34 @@ fn guess(member: &mut Member, frames: Vec<Bytes>, timer: &dyn Timer) -> bool {
     is_right
 }
 
-async fn send(remote: Arc<Remote>, request: Request, joined_at: Monotonic, waits: Waits) -> Ended {
+/// Sends the request of a group, and folds its answer into the cached states. The next rules then start from these.
+async fn send(
+    remote: Arc<Remote>,
+    request: Request,
+    states: Vec<Member>,
+    joined_at: Monotonic,
+    waits: Waits,
+) -> Ended {
     let reads = request.reads.clone();
     let turn = request.turn;
     let number = remote.new_number();
     let waited_ms = remote.link.now().since(joined_at);
-    match remote.send_after(waited_ms, request, waits).await {
-        Ok(answer) => {
-            let end = GroupEnd::of_answer(&answer);
-            let pages = reads.into_iter().zip(answer.pages).collect();
-            let news = Ok(Arc::new(News { pages, is_fresh: answer.is_fresh, number }));
-            let kept_turn = turn.filter(|_| answer.has_turn);
-            Ended { end, news, kept_turn }
-        }
+    let answer = match remote.send_after(waited_ms, request, waits).await {
+        Ok(answer) => answer,
         Err(unanswered) => {
             let end = GroupEnd::of_failure(unanswered.certain_cause());
-            Ended { end, news: Err(unanswered), kept_turn: None }
+            return Ended { end, answer: Err(unanswered), has_more: false, kept_turn: Mutex::new(None) };
         }
+    };
+
+    let end = GroupEnd::of_answer(&answer);
+    let has_more = answer.pages.iter().any(|page| page.has_more);
+    let kept_turn = Mutex::new(turn.filter(|_| answer.has_turn));
+    let news =
+        &News { pages: reads.into_iter().zip(answer.pages).collect(), is_fresh: answer.is_fresh, number };
+    for mut member in states {
+        // A fold that fails or panics must not hide the result of any member. The next call on its state meets it again.
+        _ = catch_unwind(AssertUnwindSafe(move || news.fold_into(&mut member, || ())));
     }
+    Ended { end, answer: Ok(news.is_fresh), has_more, kept_turn }
 }

@@ -2,17 +2,19 @@
 //! group, and tells that group when no further member can be expected.
 //!
 //! A group waits only for calls that have begun. The members of the last group count among these until they return, so
-//! callers that decide in a loop stay together. A lone caller never waits.
+//! callers that decide in a loop stay together. A call for which a group has waited in vain delays no further one.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use strandline_core::remote::Group;
+use strandline_core::storage::CallId;
 use strandline_core::store::{Page, Read};
 
 use super::gathering::Gathering;
 use crate::journal::decide::member::Member;
+use crate::journal::error::DecideError;
 use crate::sync::{Locked as _, Mutex};
 
 /// The lines, by the hashes of their entities. No code of the user runs under this lock, not even a `Drop`.
@@ -23,17 +25,44 @@ pub(super) struct Lines(Mutex<BTreeMap<u64, Line>>);
 struct Line {
     /// The states of each call, by its number.
     calls: BTreeMap<u64, Arc<[Member]>>,
+    /// The calls for which a group waits.
+    expected: BTreeSet<u64>,
     /// The last group with a member on this entity.
     group: Option<Arc<Gathering>>,
     news: Option<Arc<News>>,
 }
 
-/// The pages of an answer, which each caller folds into its own states when it has the turn.
+/// The pages of an answer that several calls share.
 pub(super) struct News {
     pub(super) pages: Vec<(Read, Page)>,
     pub(super) is_fresh: bool,
     /// The number of the request.
     pub(super) number: u64,
+}
+
+impl News {
+    /// Continues a fetched state, if the answer has its next page. Returns whether that page has ended early. After an
+    /// error, the state must be fetched again.
+    pub(super) fn fold_into(&self, member: &mut Member, prolong: impl FnMut()) -> Result<bool, DecideError> {
+        let wanted = member.seen.next_read(member.state.query().clone());
+        let Some((_, page)) = self.pages.iter().find(|(read, _)| *read == wanted) else { return Ok(false) };
+        let seen = member.seen.with_page(page, self.is_fresh, self.number);
+        if !seen.is_ahead_of(&member.seen) {
+            return Ok(false);
+        }
+        member.seen = seen;
+        member.unseen.clone_from(&page.frames);
+        member.fold(prolong).map(|()| page.has_more)
+    }
+}
+
+/// What a call finds in its lines.
+#[derive(Default)]
+pub(super) struct Arrival {
+    /// The groups that would defeat an append of this call, or be defeated by it.
+    pub(super) groups: Vec<Arc<Gathering>>,
+    /// The turn that the server keeps after the conflict of a group. Any other append would wait for it.
+    pub(super) kept_turn: Option<CallId>,
 }
 
 /// The place of a call in the lines of all its entities.
@@ -50,7 +79,9 @@ impl Lines {
         let states: Arc<[Member]> = members.iter().map(Member::unfetched).collect();
         let mut lines = self.0.locked();
         for entity in entities {
-            lines.entry(*entity).or_default().calls.insert(number, Arc::clone(&states));
+            let line = lines.entry(*entity).or_default();
+            line.calls.insert(number, Arc::clone(&states));
+            line.expected.insert(number);
         }
         Place { lines: self, number, entities: entities.to_vec(), _states: states }
     }
@@ -59,37 +90,50 @@ impl Lines {
     pub(super) fn is_complete(&self, gathering: &Gathering) -> bool {
         self.0.locked().get(&gathering.entity).is_none_or(|line| line.is_complete(gathering))
     }
+
+    /// Stops waiting for the calls of a group's line, until each of them has the turn again.
+    pub(super) fn give_up(&self, gathering: &Gathering) {
+        if let Some(line) = self.0.locked().get_mut(&gathering.entity) {
+            line.expected.clear();
+        }
+    }
 }
 
 impl Line {
     fn is_complete(&self, gathering: &Gathering) -> bool {
-        self.calls.len() <= gathering.waiting()
+        self.expected.len() <= gathering.waiting()
     }
 
-    /// Returns the group, if it is not sent, and not all its members are cancelled.
-    fn unsent_group(&self) -> Option<&Arc<Gathering>> {
-        self.group.as_ref().filter(|group| !group.is_sent() && group.waiting() > 0)
+    /// Returns the group, unless it has ended, or all its members are cancelled.
+    fn running_group(&self) -> Option<&Arc<Gathering>> {
+        self.group.as_ref().filter(|group| group.ended().is_none() && group.waiting() > 0)
     }
 }
 
 impl Place<'_> {
-    /// Returns the groups that this call would defeat with an append of its own.
-    pub(super) fn unsent_groups(&self) -> Vec<Arc<Gathering>> {
-        let lines = self.lines.0.locked();
-        let mut groups = Vec::new();
-        for group in self.entities.iter().filter_map(|entity| lines.get(entity)?.unsent_group()) {
-            if !groups.iter().any(|known| Arc::ptr_eq(known, group)) {
-                groups.push(Arc::clone(group));
+    /// Returns what a call has to know when it gets the turn.
+    pub(super) fn arrive(&self) -> Arrival {
+        let mut arrival = Arrival::default();
+        let mut lines = self.lines.0.locked();
+        for entity in &self.entities {
+            let Some(line) = lines.get_mut(entity) else { continue };
+            line.expected.insert(self.number);
+            arrival.kept_turn =
+                arrival.kept_turn.or_else(|| line.group.as_ref()?.ended()?.kept_turn.locked().take());
+            if let Some(group) = line.running_group()
+                && !arrival.groups.iter().any(|known| Arc::ptr_eq(known, group))
+            {
+                arrival.groups.push(Arc::clone(group));
             }
         }
-        groups
+        arrival
     }
 
     pub(super) fn news(&self) -> Option<Arc<News>> {
         self.in_busiest(|_, line| line.news.clone())
     }
 
-    /// Leaves an answer for the other calls.
+    /// Leaves the answer to a load for the other calls. Each folds it when it has the turn.
     pub(super) fn share(&self, news: &Arc<News>) {
         self.in_busiest(|_, line| line.news.replace(Arc::clone(news)));
     }
@@ -148,10 +192,12 @@ impl Drop for Place<'_> {
             let Entry::Occupied(mut entry) = lines.entry(*entity) else { continue };
             let line = entry.get_mut();
             line.calls.remove(&self.number);
+            line.expected.remove(&self.number);
             if line.calls.is_empty() {
                 ended.extend(entry.remove().group);
             } else {
-                complete.extend(line.unsent_group().filter(|group| line.is_complete(group)).cloned());
+                let unsent = line.running_group().filter(|group| !group.is_sent());
+                complete.extend(unsent.filter(|group| line.is_complete(group)).cloned());
             }
         }
         drop(lines);

@@ -2,15 +2,19 @@
 //! cancelled caller strands nobody.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, TryLockError};
 use std::task::{Context, Poll, Wake, Waker, ready};
 
 use super::link::Boxed;
+use crate::journal::decide::running::Waits;
 use crate::sync::Locked as _;
 
 pub(super) struct SharedRequest<T> {
     /// `None` before the start and after the end.
     running: Mutex<Option<Boxed<'static, T>>>,
+    /// Whether only threads may continue it. A thread is never cancelled.
+    may_block: AtomicBool,
     result: OnceLock<T>,
     waiters: Arc<Waiters>,
 }
@@ -28,23 +32,32 @@ impl Wake for Waiters {
 
 impl<T> SharedRequest<T> {
     pub(super) fn new() -> Self {
-        Self { running: Mutex::new(None), result: OnceLock::new(), waiters: Arc::default() }
+        Self {
+            running: Mutex::new(None),
+            may_block: AtomicBool::new(false),
+            result: OnceLock::new(),
+            waiters: Arc::default(),
+        }
     }
 
     /// Sets the request. It begins with the next poll.
-    pub(super) fn start(&self, request: Boxed<'static, T>) {
+    pub(super) fn start(&self, request: Boxed<'static, T>, waits: Waits) {
+        self.may_block.store(waits == Waits::AsThread, Ordering::SeqCst);
         *self.running.locked() = Some(request);
     }
 
     /// Continues the request, unless another caller is doing that. Wakes this caller when it can continue, or has ended.
-    pub(super) fn poll(&self, caller: u64, context: &Context<'_>) -> Poll<&T> {
+    pub(super) fn poll(&self, caller: u64, waits: Waits, context: &Context<'_>) -> Poll<&T> {
         self.waiters.0.locked().insert(caller, context.waker().clone());
+        if waits == Waits::AsTask && self.may_block.load(Ordering::SeqCst) {
+            return self.poll_result();
+        }
         let mut running = match self.running.try_lock() {
             Ok(running) => running,
-            Err(TryLockError::WouldBlock) => return self.result(),
+            Err(TryLockError::WouldBlock) => return self.poll_result(),
             Err(TryLockError::Poisoned(_)) => panic!("the request has panicked in another caller"),
         };
-        let Some(request) = running.as_mut() else { return self.result() };
+        let Some(request) = running.as_mut() else { return self.poll_result() };
 
         let all = Waker::from(Arc::clone(&self.waiters));
         let result = ready!(request.as_mut().poll(&mut Context::from_waker(&all)));
@@ -68,7 +81,11 @@ impl<T> SharedRequest<T> {
         }
     }
 
-    fn result(&self) -> Poll<&T> {
-        self.result.get().map_or(Poll::Pending, Poll::Ready)
+    pub(super) fn result(&self) -> Option<&T> {
+        self.result.get()
+    }
+
+    fn poll_result(&self) -> Poll<&T> {
+        self.result().map_or(Poll::Pending, Poll::Ready)
     }
 }

@@ -6,8 +6,8 @@ use std::task::{Context, Poll, Waker};
 
 use strandline_core::base::Monotonic;
 use strandline_core::remote::KeptTurns;
+use strandline_core::storage::CallId;
 use strandline_core::storage::decide::{Caller, CallerId, Turns};
-use strandline_core::storage::{CallId, Query};
 use strandline_core::store::Request;
 
 use super::link::{Boxed, Timer};
@@ -120,11 +120,6 @@ impl SharedTurn<'_> {
                 }
             });
         }
-    }
-
-    /// Lets the turn include the entities of a query, from the next time that it is taken.
-    pub(super) fn add(&mut self, query: &Query) {
-        self.caller.add(query);
     }
 
     /// Lets the next caller in. If this one takes the turn again, it comes after all others.

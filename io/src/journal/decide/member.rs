@@ -62,6 +62,13 @@ impl Member {
         Self { state: self.state.unfetched(), unseen: Vec::new(), ..*self }
     }
 
+    /// On a server, fetches the cached value if it is acceptable, and otherwise the initial one.
+    pub(crate) fn fetch_served(&mut self, is_acceptable: fn(&Seen) -> bool) {
+        self.state.release();
+        let fetched = self.state.fetch_if(&|seen| Ok(Some(seen).filter(is_acceptable)));
+        self.seen = fetched.expect("the check returns no error");
+    }
+
     /// Notes whether the cached value is behind, without fetching it.
     pub(super) fn check_cache(&mut self, journal: &Locked<'_>) {
         self.is_behind = !journal.core.is_recent(self.state.cached());

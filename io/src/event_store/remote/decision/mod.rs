@@ -154,9 +154,7 @@ impl<'a> RemoteDecision<'a> {
     /// Takes each cached value that is acceptable, and otherwise the initial one.
     fn fetch(&mut self, is_acceptable: fn(&Seen) -> bool) {
         for member in &mut self.members {
-            member.state.release();
-            let fetched = member.state.fetch_if(&|seen| Ok(Some(seen).filter(is_acceptable)));
-            member.seen = fetched.expect("the check returns no error");
+            member.fetch_served(is_acceptable);
         }
     }
 

@@ -1,9 +1,9 @@
 //! The steps by which a decision shares its request with the other calls on its entity.
 //!
 //! 1. In its turn, a caller turns its states into the guesses of the group that is open. If that fails, it sends the
-//!    group, because its own append would defeat it, and then continues on stored states.
+//!    group and waits for its end, because its own append would defeat it. It then continues on stored states.
 //! 2. It runs its rule, joins that group or begins one, and passes the turn on.
-//! 3. When no further member can be expected, a member takes the turns of all states, and sends the group.
+//! 3. When no further member can be expected, a member takes the turn again, and sends the group.
 
 use std::future::pending;
 use std::pin::pin;
@@ -15,7 +15,7 @@ use strandline_core::storage::OwnedDraft;
 use super::RemoteDecision;
 use crate::event_store::error::StoreError;
 use crate::event_store::remote::gathering::{Ended, Gathering, Joining};
-use crate::event_store::remote::lines::{News, Place};
+use crate::event_store::remote::lines::{Arrival, News, Place};
 
 /// A group, and how many of its events a rule sees.
 pub(super) struct Basis {
@@ -36,8 +36,16 @@ impl<'a> RemoteDecision<'a> {
             }
             let place = self.place.as_ref()?;
             let caller = place.number;
-            let mut groups = place.unsent_groups();
-            if let Some(news) = place.news() {
+            let Arrival { mut groups, kept_turn } = place.arrive();
+            let news = place.news();
+            if kept_turn.is_some() {
+                self.turn_id = kept_turn;
+                self.progress.keep_turn();
+            }
+            // A group that has just ended can have changed the cache, also during this turn.
+            self.fetch(|_| true);
+            // The request of a group folds its states without their turns.
+            if let Some(news) = news.filter(|_| groups.iter().all(|group| !group.is_sent())) {
                 self.fold_news(&news);
             }
 
@@ -46,8 +54,10 @@ impl<'a> RemoteDecision<'a> {
             if may_join && let Some(events) = gathering.guess(&mut self.members, &*self.remote.link) {
                 return Some(Basis { gathering, events });
             }
-            self.fetch(|_| true);
+            self.members.iter_mut().for_each(|member| member.state.release());
             self.send_group(&gathering, caller).await;
+            self.check_lost_time();
+            self.has_passed |= self.place.is_none();
         }
     }
 
@@ -92,11 +102,12 @@ impl<'a> RemoteDecision<'a> {
 
         let ended = self.await_end(&seat.gathering, caller).await;
         let outcome = seat.outcome(ended.end);
-        match &ended.news {
-            Ok(news) if outcome == MemberOutcome::Again => self.progress.note_conflict(news.is_fresh),
+        match &ended.answer {
+            Ok(is_fresh) if outcome == MemberOutcome::Again => self.progress.note_conflict(*is_fresh),
             Err(unanswered) if outcome == MemberOutcome::Failed => return Err(unanswered.clone().into()),
             _ => {}
         }
+        self.is_behind = ended.has_more;
         self.is_alone |= outcome == MemberOutcome::Alone;
         Ok(outcome)
     }
@@ -106,60 +117,34 @@ impl<'a> RemoteDecision<'a> {
         let remote = self.remote;
         if gathering.is_open() && !remote.lines.is_complete(gathering) {
             self.turn.pass();
-            if let Some(ended) = gathering.end_or(caller, &*remote.link, pin!(gathering.due(remote))).await {
+            // The turn keeps this caller from sending the group while another one runs its rule.
+            let due = async {
+                gathering.due(remote).await;
+                let waited_ms = || remote.link.now().since(self.arrived_at);
+                self.turn.take(|| remote.is_waiting_in_vain(waited_ms())).await;
+            };
+            let ended = gathering.end_or(caller, self.waits, &*remote.link, pin!(due)).await;
+            if let Some(ended) = ended {
                 return ended;
             }
         }
         self.send_group(gathering, caller).await
     }
 
-    /// Sends a group in the turns of all its states, unless another caller is faster. Folds the answer in these turns too,
-    /// so that the next rule starts from it.
+    /// Sends a group, unless another caller has done that, and waits for its end.
     async fn send_group<'g>(&mut self, gathering: &'g Arc<Gathering>, caller: u64) -> &'g Ended {
-        let remote = self.remote;
-        gathering.for_each_query(|query| self.turn.add(query));
-        let waited_ms = || remote.link.now().since(self.arrived_at);
-        let turn = self.turn.take(|| remote.is_waiting_in_vain(waited_ms()));
-        let ended = gathering.end_or(caller, &*remote.link, pin!(turn)).await;
-        if let Some(ended) = ended {
-            self.turn.pass();
-            self.has_passed = true;
-            return ended;
-        }
-
-        let is_sender = gathering.start(remote, self.turn_id, self.waits);
+        gathering.start(self.remote, self.turn_id, self.waits);
         self.turn.prolong();
-        let ended = gathering.end_or(caller, &*remote.link, pin!(pending())).await;
-        let ended = ended.expect("only the request ends this wait");
-
-        if is_sender && ended.kept_turn.is_some() {
-            self.turn_id = ended.kept_turn;
-            self.progress.keep_turn();
-        }
-        if let Ok(news) = &ended.news {
-            self.fetch(|_| true);
-            self.fold_news(news);
-            self.place.iter().for_each(|place| place.share(news));
-        }
-        self.check_lost_time();
-        ended
+        let ended = gathering.end_or(caller, self.waits, &*self.remote.link, pin!(pending())).await;
+        ended.expect("only the request ends this wait")
     }
 
-    /// Continues each fetched state for which an answer has the next page.
     fn fold_news(&mut self, news: &News) {
         for member in &mut self.members {
-            let wanted = member.seen.next_read(member.state.query().clone());
-            let Some((_, page)) = news.pages.iter().find(|(read, _)| *read == wanted) else { continue };
-            let seen = member.seen.with_page(page, news.is_fresh, news.number);
-            if !seen.is_ahead_of(&member.seen) {
-                continue;
-            }
-            member.seen = seen;
-            member.unseen.clone_from(&page.frames);
-            self.is_behind |= page.has_more;
-            if member.fold(|| self.turn.prolong()).is_err() {
+            match news.fold_into(member, || self.turn.prolong()) {
+                Ok(has_more) => self.is_behind |= has_more,
                 // The state starts again, and its load gets the error.
-                return self.fetch(|_| true);
+                Err(_) => return self.fetch(|_| true),
             }
         }
     }
