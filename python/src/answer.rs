@@ -15,6 +15,9 @@ use crate::pages::parse_position;
 use crate::request::{NEVER_ERASED, Row};
 use crate::rows::{Placed, Rows, decoded};
 
+/// The newest version of frames without tags. With tags, the source of an old event could turn into some.
+const UNTAGGED_VERSION: u8 = 5;
+
 #[derive(Serialize, Deserialize)]
 pub enum OwnerAnswer {
     /// Events, whether more may follow, and the number and the position at which the whole selection ends.
@@ -173,9 +176,10 @@ fn row_of(frame: &[u8]) -> Row {
 }
 
 fn frames_of(rows: Vec<Row>) -> Vec<Bytes> {
-    let layout = EventFraming::layout(EventFraming::VERSION_MAX);
     let mut buffer = BytesMut::new();
     let frame_of = |Row(seq, name, source, payload, tags, millis, is_erased)| {
+        let layout =
+            EventFraming::layout(if tags.is_empty() { UNTAGGED_VERSION } else { EventFraming::VERSION_MAX });
         // A frame hides one such tag, and the owner has left that one out.
         let hidden = tags.last().filter(|tag| CallId::of_tag(tag).is_some()).cloned();
         let draft = OwnedDraft::new(name, source, payload).tagged(tags.into_iter().chain(hidden));

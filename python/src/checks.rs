@@ -23,14 +23,15 @@ fn wrong(name: impl Display, expected: &str, value: &Bound<'_, PyAny>) -> PyErr 
     }
 }
 
-fn check_text<'a>(name: impl Display, value: &'a Bound<'_, PyAny>) -> PyResult<&'a str> {
+/// Returns the text in UTF-8. Borrowing that would leave a copy in each string that is not ASCII.
+fn check_text<'py>(name: impl Display, value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
     let text = value.cast::<PyString>().map_err(|_| wrong(&name, "str", value))?;
     let characters = text.len()?;
     if characters > BYTES_MAX {
         let message = format!("{name} has {characters} characters, which no event can hold; shorten it");
         return Err(PyValueError::new_err(message));
     }
-    text.to_str().map_err(|error| {
+    text.encode_utf8().map_err(|error| {
         PyValueError::new_err(format!("{name} must be valid Unicode: {}", error.value(value.py())))
     })
 }
@@ -95,7 +96,7 @@ fn payload(data: Bound<'_, PyAny>) -> PyResult<Bound<'_, PyAny>> {
         return Ok(data);
     }
     if is_text {
-        return Ok(PyBytes::new(data.py(), check_text("data", &data)?.as_bytes()).into_any());
+        return check_text("data", &data).map(Bound::into_any);
     }
     data.py().get_type::<PyBytes>().call1((&data,))
 }

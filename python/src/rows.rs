@@ -13,6 +13,9 @@ use strandline::{Event, EventFraming, Position, Seq};
 
 use crate::stored::stored_event;
 
+/// At least `NEWS_BYTES_MAX` of `strandline/_server/group.py`.
+const SMALL_PAGE_BYTES: usize = 4096;
+
 /// An event, and what a selection knows about its place.
 #[derive(Clone)]
 pub struct Placed {
@@ -80,7 +83,10 @@ impl Rows {
     }
 
     pub fn of_page(page: &Page) -> Self {
-        let frames = page.frames.iter().cloned();
+        // A cached state can keep a small page, which must not keep the whole answer in memory.
+        let is_small = page.frames.iter().map(Bytes::len).sum::<usize>() <= SMALL_PAGE_BYTES;
+        let own = |frame: &Bytes| if is_small { Bytes::copy_from_slice(frame) } else { frame.clone() };
+        let frames = page.frames.iter().map(own);
         if page.positions.is_empty() {
             return Self::new(frames.map(|frame| Placed::unlinked(frame, page.position)).collect());
         }

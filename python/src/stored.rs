@@ -143,7 +143,12 @@ pub fn content(payload: Bound<'_, PyBytes>) -> Bound<'_, PyBytes> {
 /// The getter of `StoredEvent.content`.
 #[pyfunction]
 pub fn content_in<'py>(event: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
-    Ok(content(event.getattr(intern!(event.py(), "data"))?.cast_into()?))
+    let py = event.py();
+    let data = match event.getattr_opt(intern!(py, "_stored"))? {
+        Some(stored) => stored.cast::<Stored>()?.get().data.bind(py).clone(),
+        None => event.getattr(intern!(py, "data"))?.cast_into()?,
+    };
+    Ok(content(data))
 }
 
 /// Creates a `StoredEvent` without its constructor.

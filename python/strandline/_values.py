@@ -134,7 +134,7 @@ class StoredEvent(Event):
         """Decodes all fields, for `vars`, a copy or a pickle."""
         fields = _dictionary(self)
         if "seq" not in fields and (stored := getattr(self, "_stored", None)):
-            fields.update(stored.attributes())
+            fields.update(stored.attributes() | fields)
         return fields
 
     def __getstate__(self) -> dict[str, Any]:

@@ -2,6 +2,8 @@
 
 import itertools
 import shutil
+import struct
+import zlib
 
 import pytest
 from servers import Served
@@ -88,3 +90,13 @@ def test_a_directory_checks_the_digest_of_a_condition(path, tmp_path, spawn, is_
         with pytest.raises(strandline.Conflict):
             journal.append(sell(3), Condition(SEAT, position))
         assert sold(journal) == [0, 1, 2]
+
+
+def test_a_guest_finds_no_tags_in_the_source_of_an_old_event(path, spawn):
+    source = "s\x1fadmin"
+    head = b"PCPJ" + struct.pack("<BBHHIQqI", 1, 1, 1, len(source), 1, 1, 0, zlib.crc32(b"x"))
+    path.mkdir()
+    (path / f"event-journal-{1:020}.seg").write_bytes(head + b"t" + source.encode() + b"x")
+    spawn()
+    with strandline.open(path) as guest:
+        assert [(event.source, event.tags) for event in guest.select()] == [(source, ())]

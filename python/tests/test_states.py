@@ -229,3 +229,13 @@ def test_a_single_cached_state_misses_no_event_between_decisions(journal, seed):
 def note_count(seen, events, count):
     seen.append(count)
     return events
+
+
+@pytest.mark.directory
+def test_a_refusal_moves_the_cached_state_past_the_events_that_it_has_searched(journal):
+    state = counter().of(SEAT)
+    journal.append(sell(0))
+    for _ in range(3):
+        (last,) = journal.append(Event("other", "/shop"))
+        journal.decide_on(state, lambda _: [])
+        assert state._entry(journal._store).original.peek().moment.end == last
