@@ -55,7 +55,7 @@ pub enum SentRows {
     Received(Vec<Row>),
 }
 
-/// The socket gets its text.
+/// The socket gets its text. [`encode`] first adds the digest of its event.
 pub struct SentPosition(pub Position);
 
 impl OwnerAnswer {
@@ -115,6 +115,7 @@ impl SentRows {
         batch_ends: &[u64],
         positions: &[SentPosition],
     ) -> Result<Rows, Failure> {
+        let needs_digest = matches!(self, Self::Frames(_)) && !positions.is_empty();
         let frames = match self {
             Self::Frames(frames) => frames,
             Self::Received(rows) => frames_of(rows),
@@ -122,7 +123,7 @@ impl SentRows {
         let end = parse_position(end)?;
         linked.sort_unstable();
         let place = |(index, frame)| {
-            let mut placed = Placed::unlinked(frame, end);
+            let mut placed = Placed { needs_digest, ..Placed::unlinked(frame, end) };
             placed.continues = linked.binary_search(&placed.position.seq().get()).is_ok();
             placed.batch_end = batch_ends.get(index).map_or(placed.batch_end, |end: &u64| Seq::new(*end));
             placed.position = positions.get(index).map_or(placed.position, |sent: &SentPosition| sent.0);
@@ -200,6 +201,12 @@ fn frames_of(rows: Vec<Row>) -> Vec<Bytes> {
 #[cfg(unix)]
 pub fn encode(mut answer: Result<OwnerAnswer, Failure>) -> Vec<u8> {
     use crate::request::frame;
+
+    if let Ok(OwnerAnswer::PositionedPage(SentRows::Frames(frames), .., positions)) = &mut answer {
+        for (SentPosition(position), frame) in positions.iter_mut().zip(frames) {
+            *position = position.with_event(frame);
+        }
+    }
 
     let flags = match answer.as_mut().ok().and_then(OwnerAnswer::rows_mut) {
         Some(SentRows::Frames(frames)) => frames.iter().map(|frame| EventFraming::is_erased(frame)).collect(),

@@ -21,6 +21,8 @@ const SMALL_PAGE_BYTES: usize = 4096;
 pub struct Placed {
     pub frame: Bytes,
     pub position: Position,
+    /// Whether a program must get that position with the digest of the event, which is computed only then.
+    pub needs_digest: bool,
     /// The last number of its atomic batch.
     pub batch_end: Seq,
     /// Whether a later event of that batch matches too.
@@ -31,7 +33,13 @@ impl Placed {
     /// Returns an event of a page that states no places, and ends at `end`.
     pub fn unlinked(frame: Bytes, end: Position) -> Self {
         let seq = EventFraming::stated_seq(&frame).expect("a page has only valid frames");
-        Self { frame, position: position_beside(end, seq), batch_end: seq, continues: false }
+        Self {
+            frame,
+            position: position_beside(end, seq),
+            needs_digest: false,
+            batch_end: seq,
+            continues: false,
+        }
     }
 
     pub fn event(&self) -> Event<'_> {
@@ -93,6 +101,7 @@ impl Rows {
         let placed = frames.zip(&page.positions).map(|(frame, positions)| Placed {
             frame,
             position: positions.own,
+            needs_digest: false,
             batch_end: positions.batch_end.seq(),
             continues: false,
         });
@@ -143,7 +152,8 @@ impl Rows {
     /// Returns the position of an event, if the page is in ascending order and has it.
     fn position_of(&self, seq: u64) -> Option<String> {
         let index = self.events.binary_search_by_key(&Seq::new(seq), Placed::seq).ok()?;
-        Some(self.events[index].position.to_string())
+        let Placed { frame, position, needs_digest, .. } = &self.events[index];
+        Some(if *needs_digest { position.with_event(frame) } else { *position }.to_string())
     }
 
     fn batch_ends(&self) -> Vec<u64> {

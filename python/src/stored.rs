@@ -49,14 +49,23 @@ pub struct Stored {
     head: Box<[u8]>,
     data: Py<PyBytes>,
     position: Position,
+    needs_digest: bool,
     continues: bool,
     is_revealed: Option<Arc<AtomicBool>>,
     event_type: OnceLock<Py<PyAny>>,
     source: OnceLock<Py<PyAny>>,
     tags: OnceLock<Py<PyAny>>,
+    position_text: OnceLock<Py<PyAny>>,
 }
 
 impl Stored {
+    fn position(&self, py: Python<'_>) -> Position {
+        if !self.needs_digest {
+            return self.position;
+        }
+        self.position.with_event(&[&self.head, self.data.as_bytes(py)].concat())
+    }
+
     fn field(&self, py: Python<'_>, name: Name) -> PyResult<Py<PyAny>> {
         let is_estimate = matches!(name, Name::Seq | Name::Position | Name::Time | Name::Continues);
         if is_estimate && let Some(is_revealed) = &self.is_revealed {
@@ -72,7 +81,9 @@ impl Stored {
             }
             Name::Data => Ok(self.data.clone_ref(py).into_any()),
             Name::Seq => self.position.seq().get().into_py_any(py),
-            Name::Position => self.position.to_string().into_py_any(py),
+            Name::Position => {
+                cached(py, &self.position_text, || self.position(py).to_string().into_py_any(py))
+            }
             Name::Time => event().timestamp.as_millis().into_py_any(py),
             Name::Continues => self.continues.into_py_any(py),
             Name::IsErased => EventFraming::is_erased(&self.head).into_py_any(py),
@@ -165,11 +176,13 @@ pub fn stored_event<'py>(
         head: placed.frame[..placed.frame.len() - payload.len()].into(),
         data: PyBytes::new(py, payload).unbind(),
         position: placed.position,
+        needs_digest: placed.needs_digest,
         continues: placed.continues,
         is_revealed,
         event_type: OnceLock::new(),
         source: OnceLock::new(),
         tags: OnceLock::new(),
+        position_text: OnceLock::new(),
     };
     let event = NEW.import(py, "strandline._values", "new_stored_event")?.call0()?;
     SET.import(py, "strandline._values", "set_stored")?.call1((&event, stored))?;

@@ -117,6 +117,8 @@ def seconds(name: str, value: object) -> float:
 
 def start(after: object) -> tuple[int, str | None]:
     """Returns the number, and the position if `after` is one."""
+    if type(after) is int and after == 0:
+        return 0, None
     if not isinstance(after, str):
         return number("after", after), None
     found = re.fullmatch(r"([0-9]{1,19})@(v2\.[0-9a-fA-F]{16}\.)?[0-9a-fA-F]{16}", after)

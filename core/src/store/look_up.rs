@@ -224,7 +224,10 @@ impl<S: Source> Lookup<'_, S> {
                 }
                 batch_end = known_end;
             }
-            let own = self.saved_position_before(seq.next(), Some(frame))?;
+            let own = match self.place {
+                Place::Directory => self.position_before(seq.next()),
+                Place::Server | Place::Node => self.saved_position_before(seq.next(), Some(frame))?,
+            };
             let batch_end = match positions.last() {
                 _ if batch_end == seq.next() => own,
                 Some(previous) if previous.batch_end.seq().next() == batch_end => previous.batch_end,

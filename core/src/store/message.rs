@@ -101,7 +101,8 @@ pub struct Page {
 /// The places after an event. A client cannot compute them, because a cluster names each event by its digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventPositions {
-    /// The position of the event.
+    /// The position of the event. In a directory, it lacks its digest, because few of these positions are ever used.
+    /// [`Position::with_event`] adds it.
     pub own: Position,
     /// The position of the last event of its atomic batch.
     pub batch_end: Position,
