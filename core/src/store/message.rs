@@ -104,7 +104,7 @@ pub struct EventPositions {
     /// The position of the event. In a directory, it lacks its digest, because few of these positions are ever used.
     /// [`Position::with_event`] adds it.
     pub own: Position,
-    /// The position of the last event of its atomic batch.
+    /// The position of the last event of its atomic batch. For that event itself, it equals `own`.
     pub batch_end: Position,
 }
 

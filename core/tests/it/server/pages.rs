@@ -107,7 +107,12 @@ fn each_event_has_its_position_and_that_of_the_end_of_its_batch() {
     for place in [Place::Directory, Place::Node] {
         let mut server = Server::new(place, "aab a aa aa");
         let page = server.page(Read { has_positions: true, ..after(0) }).unwrap();
-        let found = Vec::from_iter(page.positions.iter().map(|event| [event.own, event.batch_end]));
+        let mut found = Vec::new();
+        for (event, frame) in page.positions.iter().zip(&page.frames) {
+            // A directory leaves the digest of each event to its caller.
+            let own = if place == Place::Directory { event.own.with_event(frame) } else { event.own };
+            found.push([own, if event.batch_end == event.own { own } else { event.batch_end }]);
+        }
         let expected = [[1, 3], [2, 3], [4, 4], [5, 6], [6, 6], [7, 8], [8, 8]];
         let mut position = |seq| server.page(Read { limit: Some(0), ..after(seq) }).unwrap().position;
         assert_eq!(found, expected.map(|pair| pair.map(&mut position)));
