@@ -67,7 +67,13 @@ def test_a_pickle_has_only_plain_fields_so_that_other_releases_read_it(pair):
     assert b"_native" not in pickle.dumps(event)
     twin = object.__new__(StoredEvent)
     vars(twin).update(FIELDS, position="1@0123456789abcdef", _time=0, _continues=True)
-    assert (twin.seq, twin.content, twin.time.year, twin.continues_batch, twin.is_erased) == (1, b"1", 1970, True, False)
+    assert (twin.seq, twin.content, twin.time.year, twin.continues_batch, twin.is_erased) == (
+        1,
+        b"1",
+        1970,
+        True,
+        False,
+    )
 
 
 def test_an_event_outlives_its_journal(journal, pair):
@@ -97,3 +103,10 @@ def test_a_limit_holds_across_pages(journal, backwards):
         numbers.reverse()
     for limit in 0, 1, 17, 999, 1000, 1001, 2100, 2101, None:
         assert [event.seq for event in journal.select(limit=limit, backwards=backwards)] == numbers[:limit]
+
+
+@pytest.mark.parametrize("budget", [0, 1, 2])
+def test_the_position_of_a_selection_follows_a_loop_with_a_budget(journal, pair, budget):
+    selection = journal.select()
+    taken = list(itertools.islice(selection, budget))
+    assert [*taken, *journal.select(after=selection.position)] == pair
