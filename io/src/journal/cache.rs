@@ -81,12 +81,23 @@ impl Shared<EventFraming> {
             && memory.index_reads.count()
         {
             self.limit_cached_events(memory);
-            if let Err(rebuild) = load_tier(self, memory.bytes_max.load(Ordering::Relaxed)) {
-                // Only a search that needs the bad blocks has to fail.
-                _ = self.serve_index(rebuild);
-            }
+            self.load_due_tier(memory);
         }
         bytes
+    }
+
+    fn load_due_tier(&self, memory: &IndexMemory) {
+        let bytes_max = memory.bytes_max.load(Ordering::Relaxed);
+        let ReadCounter(reads) = &memory.index_reads;
+        let next = ask(self, |core| core.plan_index_memory(bytes_max));
+        if !next.is_some_and(|load| load.is_due_after(reads.load(Ordering::Relaxed))) {
+            return;
+        }
+        reads.store(0, Ordering::Relaxed);
+        if let Err(rebuild) = load_tier(self, bytes_max) {
+            // Only a search that needs the bad blocks has to fail.
+            _ = self.serve_index(rebuild);
+        }
     }
 
     /// Offers the cache to a selection that asks for a read. Returns whether that read is outdated now.

@@ -51,9 +51,17 @@ pub struct TierLoad {
 }
 
 impl TierLoad {
-    /// A journal loads one more tier each time its searches have made this many reads. These reads take about as
-    /// long as the load. So a short program loads nothing, and a long one soon fills the memory that it may use.
+    /// A journal considers one more tier each time its searches have made this many reads.
     pub const AFTER_READS: u64 = 512;
+    /// Loading this much of a tier takes about as long as one read of a search.
+    const BYTES_PER_READ: u64 = 1024;
+
+    /// Whether the reads since the last load have taken as long as this one will. So a short program loads little, and
+    /// a long one soon fills the memory that it may use.
+    #[must_use]
+    pub fn is_due_after(&self, reads: u64) -> bool {
+        reads.saturating_mul(Self::BYTES_PER_READ) >= self.range.len() as u64
+    }
 
     /// Returns the bytes of the index file to pass to [`handle_read`](Self::handle_read).
     #[must_use]
