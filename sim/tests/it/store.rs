@@ -47,3 +47,8 @@ fn one_lost_answer_after_quick_failures_does_not_use_up_the_timeout() {
 fn an_answer_that_breaks_off_does_not_use_up_the_timeout() {
     run("54..55");
 }
+
+#[test]
+fn a_second_restore_of_one_backup_leaves_the_history_of_the_first() {
+    run("101..102");
+}

@@ -134,7 +134,7 @@ impl Ledger {
                 ("finds no founder", self.may_lack_founder(number))
             }
             StoreError::StalePosition { .. } => {
-                let is_lost = call.marks.iter().any(|mark| self.eras.may_have_lost(mark));
+                let is_lost = call.marks.iter().any(|mark| self.eras.may_refuse(mark));
                 ("has a stale position", is_lost || call.era < self.eras.number())
             }
             _ => ("fails", false),
@@ -241,7 +241,7 @@ impl Ledger {
         let progress = &self.clients[client];
         let (kind, is_justified) = match error {
             StoreError::StalePosition { .. } => {
-                ("has a stale position", self.eras.may_have_lost(&progress.mark))
+                ("has a stale position", self.eras.may_refuse(&progress.mark))
             }
             // The wait extends both the timeout and the last attempt.
             StoreError::Unavailable { .. } => {

@@ -190,6 +190,16 @@ impl Eras {
         number <= later && (number + 1..=later).all(|between| self.get(between).base >= seq)
     }
 
+    /// Whether a restore may have removed the event of a position, or the history that it names. A history begins with
+    /// its era, so an older backup does not know it, even if it has the event.
+    pub(super) fn may_refuse(&self, mark: &Mark) -> bool {
+        let is_left = |number: &usize| {
+            let began = self.get(*number).base;
+            *number > 0 && self.since(number + 1).any(|later| self.get(later).base <= began)
+        };
+        self.may_have_lost(mark) || mark.eras.iter().any(is_left)
+    }
+
     /// Whether a restore may have removed the event of a position.
     pub(super) fn may_have_lost(&self, mark: &Mark) -> bool {
         mark.eras.iter().any(|number| !self.keeps(*number, mark.seq, self.number()))
