@@ -18,8 +18,8 @@ from ._errors import Conflict
 from ._gathering import TaskLine, ThreadLine
 from ._group import Call
 from ._loading import Slot
-from ._named import NamedFollower
-from ._native import PATIENCE_MS, check_store_id
+from ._named import NamedFollower, SetAside
+from ._native import PATIENCE_MS, FollowerSettings, check_store_id
 from ._places import load_fresh, turn_of
 from ._reading import Feed, Selection
 from ._server import addresses
@@ -220,15 +220,24 @@ class Journal:
         after: int | str = 0,
         patience: float = PATIENCE,
         checkpoint_every: int | None = None,
+        delay: float = 0,
+        attempts: int | None = None,
+        set_aside: SetAside | None = None,
     ) -> NamedFollower:
         """Returns a follower that keeps its position in this journal, under a name of letters, digits and `._-`.
 
         `after` applies only to a new name. `patience` is the number of seconds for which an event may be pending before
-        another instance takes over, or tries a failed event again. Choose more than the longest run of the handler.
+        another instance takes over. Choose more than the longest run of the handler.
 
         By default, a checkpoint covers only whole atomic batches, so a crash repeats the effects for a whole batch. With
         `checkpoint_every`, it covers at most that many matches. Choose 1 for effects such as mail. A higher number is
         faster, but the handler then does not yet see its latest returned events in the journal.
+
+        With a `delay` in seconds, the handler gets each event no earlier than that long after the event's time. The delay
+        is stored like the query, so an instance with another one is refused. `checkpoint_every` is then 1 by default.
+
+        When the handler has failed `attempts` times on an event, `set_aside(event, error)` returns the events to store in
+        place of the handler's, and the follower continues. Without these two arguments, no event is ever skipped.
         """
         self._store.check_open()
         self._store.warn_if_absent()
@@ -238,7 +247,14 @@ class Journal:
         patience = check.seconds("patience", patience)
         if checkpoint_every is not None:
             checkpoint_every = check.number("checkpoint_every", checkpoint_every, least=1)
-        return NamedFollower(self._store, name, scope, patience, checkpoint_every)
+        delay = check.seconds("delay", delay)
+        if (attempts is None) != (set_aside is None):
+            raise TypeError("attempts and set_aside work only together; pass both, or neither to retry for ever")
+        if attempts is not None:
+            attempts = check.number("attempts", attempts, least=1)
+            check.function("set_aside", set_aside)
+        settings = FollowerSettings(name, scope, round(patience * 1000), checkpoint_every, math.ceil(delay * 1000), attempts)
+        return NamedFollower(self._store, name, settings, set_aside)
 
     async def append_async(self, events: Events, condition: Condition | None = None) -> range:
         """Works like `append` without blocking the loop. If the task is cancelled, the events may still be stored."""

@@ -6,17 +6,20 @@ import asyncio
 import contextlib
 import os
 import socket
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator
 from typing import NoReturn, final
 
 from . import _arguments as check
-from ._driver import Driver
+from ._calls import InTasks, InThreads
+from ._driver import Driver, Parallel
 from ._native import CLOSING_MS, FollowerSettings
-from ._store import Scope, Store
+from ._store import Store
 from ._values import Event, StoredEvent
 from ._waits import InTask, InThread, Waits, finish
 
 Reaction = Event | Iterable[Event] | None
+SetAside = Callable[[StoredEvent, BaseException], Reaction | Awaitable[Reaction]]
+Key = Callable[[StoredEvent], Hashable]
 
 
 @final
@@ -27,10 +30,11 @@ class NamedFollower:
     Events that the handler returns are stored exactly once. Its other effects happen at least once.
     """
 
-    def __init__(self, store: Store, name: str, scope: Scope, patience: float, checkpoint_every: int | None) -> None:
+    def __init__(self, store: Store, name: str, settings: FollowerSettings, set_aside: SetAside | None) -> None:
         self._store = store
         self._name = name
-        self._settings = FollowerSettings(name, scope, round(patience * 1000), checkpoint_every)
+        self._settings = settings
+        self._set_aside = set_aside
         self._is_closed = False
         self._runs: set[Driver] = set()
 
@@ -38,8 +42,9 @@ class NamedFollower:
         """Calls `handler` with each match while this instance holds the name, until `close`.
 
         The handler returns `None`, or the events to store with its progress. If it raises an exception, that is logged,
-        and only that event is tried again, after the patience. The call also outlasts a server that is down.
-        Once it has reached its store, it outlasts a wrong store or a failed check of a certificate for 15 minutes.
+        and only that event is tried again, after a pause that doubles from 0.1 seconds to a minute. The call also
+        outlasts a server that is down. Once it has reached its store, it outlasts a wrong store or a failed check of a
+        certificate for 15 minutes.
 
         Raises `Refused` if a returned event matches the follower's query, unless the query names its type. Raises
         `TypeError` if the handler returns something else than events.
@@ -55,6 +60,28 @@ class NamedFollower:
         # Cancelling this call cancels the future at once, before any other task runs.
         ended = asyncio.get_running_loop().create_future()
         with self._new_run(handler, InTask(ended.cancelled)) as driver:
+            await _run_in_own_task(driver, ended)
+
+    def run_parallel(self, handler: Callable[[StoredEvent], Reaction], *, limit: int, key: Key) -> None:
+        """Works like `run`, but handles up to `limit` events at once, in threads.
+
+        `key` returns what an event concerns, such as the id of its order. An event starts only when the returned events
+        of all earlier ones with its key are stored. If `key` raises, that is logged, and the event is handled alone.
+
+        Returned events are stored exactly once, in the order of their causes. So a slow or failing event holds up the
+        storing of later results. Later calls continue until a window of ten times the limit is full, or of
+        `checkpoint_every` events. A crash repeats at most that window, and so can a close while an event fails.
+        """
+        with self._new_run(handler, InThread(), Parallel(limit, key, InThreads())) as driver:
+            finish(driver.run())
+
+    async def run_parallel_async(
+        self, handler: Callable[[StoredEvent], Awaitable[Reaction]], *, limit: int, key: Key
+    ) -> None:
+        """Works like `run_parallel`, but runs each call in a task. Cancelling it works as for `run_async`."""
+        ended = asyncio.get_running_loop().create_future()
+        waits = InTask(ended.cancelled)
+        with self._new_run(handler, waits, Parallel(limit, key, InTasks(waits))) as driver:
             await _run_in_own_task(driver, ended)
 
     def wait_caught_up(self, timeout: float) -> bool:
@@ -86,9 +113,18 @@ class NamedFollower:
         return f"<strandline.NamedFollower {self._name!r} of the journal {self._store}>"
 
     @contextlib.contextmanager
-    def _new_run(self, handler: Callable[[StoredEvent], object], waits: Waits) -> Iterator[Driver]:
+    def _new_run(
+        self, handler: Callable[[StoredEvent], object], waits: Waits, parallel: Parallel | None = None
+    ) -> Iterator[Driver]:
         holder = f"{socket.gethostname()}:{os.getpid()}:{os.urandom(8).hex()}"
-        driver = Driver(self._name, self._store, self._settings.run(holder), waits, handler)
+        if parallel:
+            check.function("key", parallel.key)
+            task = self._settings.run_parallel(holder, check.number("limit", parallel.limit, least=1))
+        else:
+            task = self._settings.run(holder)
+        driver = Driver(self._name, self._store, task, waits, handler)
+        driver.set_aside = self._set_aside
+        driver.parallel = parallel
         try:
             self._runs.add(driver)
             if self._is_closed:
@@ -96,6 +132,8 @@ class NamedFollower:
             yield driver
         finally:
             self._runs.discard(driver)
+            if parallel:
+                parallel.calls.end()
 
     async def _wait_caught_up(self, timeout: float, waits: Waits) -> bool:
         seconds = check.seconds("timeout", timeout)

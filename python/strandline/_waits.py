@@ -91,7 +91,7 @@ class InTask:
         await self._in_time(wait(), is_overdue, IDLE_SLICE)
 
     async def sleep(self, seconds: float) -> None:
-        await self._outlast(asyncio.sleep(seconds))
+        await self.outlast(asyncio.sleep(seconds))
 
     async def give_way(self) -> None:
         await self.sleep(0)
@@ -99,7 +99,7 @@ class InTask:
     async def result_of(self, pending: Awaitable[object]) -> object:
         return await pending
 
-    async def _outlast(self, wait: Awaitable[object]) -> None:
+    async def outlast(self, wait: Awaitable[object]) -> None:
         try:
             await wait
         except asyncio.CancelledError:
@@ -111,7 +111,7 @@ class InTask:
         task = asyncio.create_task(call)
         try:
             while True:
-                await self._outlast(asyncio.wait([task], timeout=seconds))
+                await self.outlast(asyncio.wait([task], timeout=seconds))
                 if task.done():
                     return task.result()
                 if is_overdue():

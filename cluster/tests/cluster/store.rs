@@ -4,6 +4,7 @@ mod deciding;
 mod moving;
 mod named;
 mod places;
+mod reacting;
 mod reading;
 mod roles;
 
@@ -49,6 +50,11 @@ everywhere! {
     deciding::the_error_of_a_fold_names_its_event,
     deciding::a_rule_can_call_the_store,
     deciding::a_blocking_call_works_inside_a_task,
+    reacting::threads_handle_events_at_once_and_see_the_results_of_their_key,
+    reacting::tasks_handle_events_at_once_and_can_call_the_store,
+    reacting::the_panic_of_a_parallel_call_ends_the_run,
+    reacting::an_event_is_set_aside_with_its_own_error,
+    reacting::a_delay_is_kept_and_refuses_an_instance_without_it,
     named::a_closed_follower_hands_over_at_once,
     named::a_standby_takes_over_from_a_stalled_holder,
     named::a_failing_handler_skips_nothing_and_splits_no_batch,

@@ -53,7 +53,7 @@ impl FollowerTrim {
     /// Fails if the store does.
     pub async fn plan(store: &mut impl Store, oldest: Seq, first: Seq) -> Result<Self, Failure> {
         let planned = async {
-            let before = named::list(store, &mut Names::default(), oldest).await?;
+            let before = named::list(store, &mut Names::default(), oldest, strandline::timestamp()).await?;
             let plan = TrimPlan::new(store, oldest, first).await?;
             Ok(Self { first, plan: Some(plan), before })
         };
@@ -104,15 +104,16 @@ impl FollowerTrim {
     pub async fn effect(&self, store: &mut impl Store, first: Seq) -> FollowerEffect {
         let mut losses = self.planned_losses();
         let mut warning = self.plan.is_none().then(|| HIDDEN_BY_LOSS.into());
-        let others: Vec<Name> = match named::list(store, &mut Names::default(), first).await {
-            Ok(after) => self.unusable_in(&after),
-            Err(Failure { message, .. }) => {
-                warning.get_or_insert(format!(
-                    "more names may be stranded, because they cannot be read after the trim: {message}"
-                ));
-                self.endangered().cloned().collect()
-            }
-        };
+        let others: Vec<Name> =
+            match named::list(store, &mut Names::default(), first, strandline::timestamp()).await {
+                Ok(after) => self.unusable_in(&after),
+                Err(Failure { message, .. }) => {
+                    warning.get_or_insert(format!(
+                        "more names may be stranded, because they cannot be read after the trim: {message}"
+                    ));
+                    self.endangered().cloned().collect()
+                }
+            };
         for name in others {
             losses.entry(name).or_default();
         }

@@ -78,7 +78,8 @@ impl FollowerMetrics {
         // From now on, the age shows a reading that fails or takes long.
         self.shown().get_or_insert_with(|| Shown::new(Vec::new()));
 
-        let statuses = named::list(&mut store, &mut reader.names, backend.first()).await?;
+        let statuses =
+            named::list(&mut store, &mut reader.names, backend.first(), strandline::timestamp()).await?;
         *self.shown() = Some(Shown::new(statuses));
         Ok(())
     }

@@ -10,6 +10,7 @@
 //! | `engine` | executes commands | while a session is open | `session/open.rs` |
 //! | `snapshots` | makes snapshots | while a session is open | `session/open.rs` |
 //! | `digest` | hashes events | during a check of a session | `session/check/digest.rs` |
+//! | `handler` | one call of a parallel follower's handler | during that call | `event_store/named/parallel.rs` |
 //! | `client` | watches the sockets and timers of a store on a server | until its last handle is dropped | `strandline-http` |
 //! | `streams` | writes to the subscribers of a server | while the server serves on a multi-threaded runtime | `strandline-http` |
 //! | `close` | closes a bus or session | if its own thread drops the last handle | `bus/`, `session/` |

@@ -1,21 +1,27 @@
 //! A host that posts each call of the core into a mailbox, and finds the reply there when it is polled again.
 
+use std::error::Error;
+use std::fmt;
 use std::future::poll_fn;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Instant;
 
+use bytes::Bytes;
 use pyo3::prelude::*;
 use strandline::core::base::Monotonic;
 use strandline::core::store::named::{
-    Deadline, Handled, Handler, Host, Last, LockId, Matches, Notice, Search, Store,
+    Deadline, Handled, Handler, HandlerError, Host, Last, LockId, Matches, Notice, ParallelHandler, Program,
+    Search, Store,
 };
 use strandline::core::store::{Cause, Failure};
-use strandline::{OwnedDraft, Position, Query, Seq};
+use strandline::raw::Framing as _;
+use strandline::{EventFraming, OwnedDraft, Position, Query, Seq, Timestamp};
 
 use crate::journals::locked;
 use crate::request::{Draft, Scope, items_of};
+use crate::rows::{Placed, Rows, decoded};
 
 /// The name of a method of the driver, and its arguments. All times are in seconds.
 #[derive(IntoPyObject)]
@@ -27,6 +33,12 @@ pub enum Step {
     Sleep(&'static str, f64),
     /// A range of the last page that went forwards, and the time for it.
     Handle(&'static str, usize, usize, f64),
+    /// One event, the exception of its handler if it has raised one, and the message of the failure.
+    SetAside(&'static str, Rows, Option<Py<PyAny>>, String),
+    Key(&'static str, Rows),
+    Start(&'static str, Rows),
+    /// The timeout.
+    Finished(&'static str, f64),
     End(&'static str, bool),
 }
 
@@ -40,8 +52,25 @@ pub enum Reply {
     Page(Matches),
     Done(bool),
     Failed(Failure),
-    Handled(Handled),
+    /// The result of a call. The number is the count of the calls for `Handle`, and that of the event for `Finished`.
+    Called(u64, Last),
+    Key(u64),
 }
+
+/// An exception of a program's function.
+#[derive(Debug)]
+pub struct Raised {
+    pub exception: Py<PyAny>,
+    pub message: String,
+}
+
+impl fmt::Display for Raised {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl Error for Raised {}
 
 pub struct Mailbox {
     pub step: Option<Step>,
@@ -82,6 +111,10 @@ impl Mailbox {
 
 pub struct MailboxHost {
     mailbox: Arc<Mutex<Mailbox>>,
+    /// The end of the store in the last page.
+    end: Position,
+    /// The events whose calls an interrupt has kept from starting.
+    unstarted: Vec<Seq>,
 }
 
 impl MailboxHost {
@@ -99,7 +132,12 @@ impl MailboxHost {
     }
 
     pub const fn new(mailbox: Arc<Mutex<Mailbox>>) -> Self {
-        Self { mailbox }
+        Self { mailbox, end: Position::START, unstarted: Vec::new() }
+    }
+
+    fn rows_of(&self, frame: &Bytes) -> Rows {
+        let continues = EventFraming::continues(frame);
+        Rows::new(vec![Placed { needs_digest: true, continues, ..Placed::unlinked(frame.clone(), self.end) }])
     }
 
     /// Returns `None` if the step was interrupted.
@@ -121,7 +159,10 @@ impl Store for MailboxHost {
         let scope = (items_of(&search.query), search.after.get(), anchor);
         let before = search.before.map(Seq::get);
         match self.ask(Step::Search("search", scope, search.limit, before, search.is_backwards)).await {
-            Some(Reply::Page(matches)) => Ok(matches),
+            Some(Reply::Page(matches)) => {
+                self.end = matches.end;
+                Ok(matches)
+            }
             other => Err(failure_in(other)),
         }
     }
@@ -149,6 +190,10 @@ impl Store for MailboxHost {
 impl Host for MailboxHost {
     fn now(&self) -> Monotonic {
         locked(&self.mailbox).now()
+    }
+
+    fn time(&self) -> Timestamp {
+        strandline::timestamp()
     }
 
     fn is_closing(&self) -> bool {
@@ -180,11 +225,49 @@ impl Host for MailboxHost {
     }
 }
 
+impl Program for MailboxHost {
+    async fn set_aside(&mut self, frame: &Bytes, error: HandlerError) -> Last {
+        let message = error.to_string();
+        let exception = error.downcast::<Raised>().ok().map(|raised| raised.exception);
+        match self.ask(Step::SetAside("set_aside", self.rows_of(frame), exception, message)).await {
+            Some(Reply::Called(_, last)) => last,
+            _ => Last::Interrupted,
+        }
+    }
+}
+
+impl ParallelHandler for MailboxHost {
+    async fn key(&mut self, frame: &Bytes) -> Result<u64, HandlerError> {
+        match self.ask(Step::Key("key", self.rows_of(frame))).await {
+            Some(Reply::Key(key)) => Ok(key),
+            Some(Reply::Called(_, Last::Failed(error))) => Err(error),
+            // After an interrupt, no call starts.
+            _ => Ok(0),
+        }
+    }
+
+    async fn start(&mut self, frame: &Bytes) {
+        if self.ask(Step::Start("start", self.rows_of(frame))).await.is_none() {
+            self.unstarted.push(decoded(frame).seq);
+        }
+    }
+
+    async fn next_finished(&mut self, timeout_ms: u64) -> Option<(Seq, Last)> {
+        if let Some(seq) = self.unstarted.pop() {
+            return Some((seq, Last::Interrupted));
+        }
+        match self.ask(Step::Finished("finished", seconds_of(timeout_ms))).await {
+            Some(Reply::Called(seq, last)) => Some((Seq::new(seq), last)),
+            _ => None,
+        }
+    }
+}
+
 impl Handler for MailboxHost {
     async fn handle(&mut self, _: &Matches, indexes: Range<usize>, until: Monotonic) -> Handled {
         let left_ms = until.as_millis().saturating_sub(self.now().as_millis());
         match self.ask(Step::Handle("handle", indexes.start, indexes.end, seconds_of(left_ms))).await {
-            Some(Reply::Handled(handled)) => handled,
+            Some(Reply::Called(count, last)) => Handled { count: count as usize, last },
             _ => Handled { count: 1, last: Last::Interrupted },
         }
     }

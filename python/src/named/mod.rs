@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use pyo3::prelude::*;
 use strandline::Seq;
-use strandline::core::store::named::{self, Deadline, Handled, Last, LockId, Matches, Settings};
+use strandline::core::store::named::{self, Deadline, Last, LockId, Matches, Settings};
 use strandline::core::store::{self, After};
 
 use crate::failure::{Failure, Kind};
@@ -16,7 +16,7 @@ use crate::journals::locked;
 use crate::pages::parse_position;
 use crate::request::{Draft, Scope, query_of};
 use crate::rows::Rows;
-use host::{Mailbox, MailboxHost, Reply, Step};
+use host::{Mailbox, MailboxHost, Raised, Reply, Step};
 
 type Work = Pin<Box<dyn Future<Output = Result<bool, store::Failure>> + Send>>;
 
@@ -32,23 +32,37 @@ impl FollowerSettings {
         scope: Scope,
         patience_ms: u64,
         checkpoint_every: Option<u64>,
+        delay_ms: u64,
+        attempts: Option<u64>,
     ) -> Result<Self, Failure> {
         let (items, number, position) = scope;
         let after = match position {
             Some(position) => After::Position(parse_position(&position)?),
             None => After::Number(Seq::new(number)),
         };
-        let settings = Settings::new(name, query_of(&items), after, patience_ms)?;
-        match checkpoint_every {
-            Some(matches) => Ok(Self(settings.checkpoint_every(matches)?)),
-            None => Ok(Self(settings)),
+        let mut settings = Settings::new(name, query_of(&items), after, patience_ms)?.delay(delay_ms);
+        if let Some(matches) = checkpoint_every {
+            settings = settings.checkpoint_every(matches)?;
         }
+        if let Some(attempts) = attempts {
+            settings = settings.set_aside_after(attempts.try_into().unwrap_or(u32::MAX))?;
+        }
+        Ok(Self(settings))
     }
 
     fn run(&self, holder: String) -> FollowerTask {
         let settings = self.0.clone();
         FollowerTask::new(|mut host| {
             Box::pin(async move { named::run(&mut host, &settings, holder).await.map(|()| true) })
+        })
+    }
+
+    fn run_parallel(&self, holder: String, limit: usize) -> FollowerTask {
+        let settings = self.0.clone();
+        FollowerTask::new(|mut host| {
+            Box::pin(
+                async move { named::run_parallel(&mut host, &settings, holder, limit).await.map(|()| true) },
+            )
         })
     }
 
@@ -120,7 +134,7 @@ impl FollowerTask {
         Ok(())
     }
 
-    /// Replies to an append, or to a wait.
+    /// Replies to an append, to a wait, or to the start of a call.
     fn note_done(&self, is_stored: bool) {
         self.reply(Reply::Done(is_stored));
     }
@@ -130,17 +144,21 @@ impl FollowerTask {
         self.reply(Reply::Failed(store::Failure::new(Kind::cause_of(exception), message)));
     }
 
-    /// States the number of the handler's calls, and the events of the last one. The core checks them.
-    fn note_returned(&self, count: usize, events: Vec<Draft>) {
-        let last = Last::Returned(events.iter().map(Draft::unchecked).collect());
-        self.reply(Reply::Handled(Handled { count, last }));
+    /// States the events that a call has returned, which the core checks. [`Reply::Called`] explains the number.
+    fn note_returned(&self, number: u64, events: Vec<Draft>) {
+        self.reply(Reply::Called(number, Last::Returned(events.iter().map(Draft::unchecked).collect())));
     }
 
-    fn note_failed(&self, count: usize, message: String) {
-        self.reply(Reply::Handled(Handled { count, last: Last::Failed(message) }));
+    fn note_failed(&self, number: u64, exception: Py<PyAny>, message: String) {
+        self.reply(Reply::Called(number, Last::Failed(Box::new(Raised { exception, message }))));
     }
 
-    fn note_interrupted(&self, count: usize) {
-        self.reply(Reply::Handled(Handled { count, last: Last::Interrupted }));
+    fn note_interrupted(&self, number: u64) {
+        self.reply(Reply::Called(number, Last::Interrupted));
+    }
+
+    /// States the hash of a key.
+    fn note_key(&self, hash: i64) {
+        self.reply(Reply::Key(hash.cast_unsigned()));
     }
 }

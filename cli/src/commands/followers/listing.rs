@@ -34,6 +34,8 @@ struct Follower {
     /// The event on which the handler fails.
     failing: Option<u64>,
     query: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    delay_ms: Option<u64>,
     problem: Option<String>,
 }
 
@@ -77,6 +79,7 @@ impl Follower {
             lag_seconds: is_lag_known.then(|| pending.map_or(0, |pending| lag_seconds(pending.since, now))),
             failing: checkpoint.and_then(|checkpoint| checkpoint.failed).map(Seq::get),
             query,
+            delay_ms: checkpoint.and_then(|checkpoint| checkpoint.delay).map(|delay| delay.ms.get()),
             problem: problem.as_ref().map(|problem| with_store(&problem.message, store)),
         }
     }

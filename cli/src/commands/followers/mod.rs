@@ -151,7 +151,8 @@ impl Task {
     /// `first` is the oldest retained event.
     fn perform(&self, store: &mut impl Store, first: Seq) -> Result<Outcome, Failure> {
         let runtime = runtime()?;
-        let listed = runtime.block_on(named::survey(store, &mut Names::default(), first));
+        let listed =
+            runtime.block_on(named::survey(store, &mut Names::default(), first, strandline::timestamp()));
         let Some(order) = &self.order else {
             return match listed {
                 Ok(listed) => listing::print(&listed, self),

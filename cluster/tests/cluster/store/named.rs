@@ -15,17 +15,17 @@ use strandline_testkit::{PATIENCE, wait_until};
 
 use super::places::Place;
 
-type Reaction = Result<Vec<OwnedDraft>, Box<dyn std::error::Error + Send + Sync>>;
+pub(super) type Reaction = Result<Vec<OwnedDraft>, Box<dyn std::error::Error + Send + Sync>>;
 
 const SHORT: Duration = Duration::from_millis(500);
 /// A takeover after this patience would fail the test.
-const ENDLESS: Duration = Duration::from_secs(86_400);
+pub(super) const ENDLESS: Duration = Duration::from_secs(86_400);
 
-fn of_type(event_type: &str) -> Query {
+pub(super) fn of_type(event_type: &str) -> Query {
     Filter::all().event_type(event_type).into()
 }
 
-fn invoice(id: u32) -> OwnedDraft {
+pub(super) fn invoice(id: u32) -> OwnedDraft {
     OwnedDraft::new("invoice", "/billing", id.to_string())
 }
 
@@ -33,19 +33,19 @@ fn other() -> OwnedDraft {
     OwnedDraft::new("other", "/billing", "")
 }
 
-fn id_of(event: &OwnedEvent) -> u32 {
+pub(super) fn id_of(event: &OwnedEvent) -> u32 {
     str::from_utf8(event.payload()).unwrap().parse().unwrap()
 }
 
-fn mail(invoice: &OwnedEvent) -> Reaction {
+pub(super) fn mail(invoice: &OwnedEvent) -> Reaction {
     Ok(vec![OwnedDraft::new("mail", "/mailer", invoice.payload())])
 }
 
-fn mailer(store: &EventStore, patience: Duration) -> NamedFollower {
+pub(super) fn mailer(store: &EventStore, patience: Duration) -> NamedFollower {
     store.named_follower("mailer", of_type("invoice")).patience(patience)
 }
 
-fn mails(store: &EventStore, after: Seq) -> Vec<u32> {
+pub(super) fn mails(store: &EventStore, after: Seq) -> Vec<u32> {
     store.select(of_type("mail")).after(after).load().unwrap().iter().map(id_of).collect()
 }
 
@@ -59,7 +59,7 @@ fn last(store: &EventStore) -> Seq {
 }
 
 /// Closes a follower even if the test panics, so that its thread ends.
-struct CloseOnDrop<'a>(&'a NamedFollower);
+pub(super) struct CloseOnDrop<'a>(pub(super) &'a NamedFollower);
 
 impl Drop for CloseOnDrop<'_> {
     fn drop(&mut self) {
@@ -82,7 +82,7 @@ fn running(
     });
 }
 
-fn catch_up(follower: &NamedFollower, handler: impl FnMut(&OwnedEvent) -> Reaction + Send) {
+pub(super) fn catch_up(follower: &NamedFollower, handler: impl FnMut(&OwnedEvent) -> Reaction + Send) {
     running(follower, handler, || assert!(follower.wait_caught_up(PATIENCE).unwrap()));
 }
 

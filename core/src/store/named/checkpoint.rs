@@ -7,21 +7,24 @@ use core::fmt;
 use core::num::NonZeroU64;
 use core::str::FromStr;
 
+use super::delay::{Delay, Sighting};
 use super::lock::LockId;
 use super::names::is_name_list;
 use super::query_text::{self, list, members_of, quoted};
 use super::settings::{GROWTH_MAX, PATIENCE_MS_MAX, QUERY_BYTES_MAX};
-use crate::Seq;
 use crate::base::content::json::Value;
 use crate::storage::bookkeeping::{CHECKPOINT_TYPE, NAMES_TYPE};
 use crate::storage::{Event, Filter, OwnedDraft, Query};
 use crate::store::{Cause, Failure};
+use crate::{Seq, Timestamp};
 
 /// The source of a checkpoint is this text and the name.
 const SOURCE_PREFIX: &str = "/strandline/follower/";
 const VERSION: u64 = 1;
 /// A reader of version 1 relies on whole atomic batches, so only a place inside one has this version.
 const VERSION_INSIDE_BATCH: u64 = 2;
+/// A reader of the earlier versions would ignore the delay, and handle events early.
+const VERSION_DELAYED: u64 = 3;
 const NAME_BYTES_MAX: usize = 128;
 const LANDMARKS_MAX: usize = 8;
 /// A longer payload is not parsed.
@@ -107,7 +110,7 @@ pub(super) fn may_match_own_events(query: &Query) -> bool {
 pub enum State {
     /// The holder works.
     Held,
-    /// The holder's handler has failed. Every instance waits for the patience, as after a crash.
+    /// The holder's handler has failed. The holder pauses, and the others wait for the patience, as after a crash.
     Failed,
     /// Any instance may claim the name at once.
     Released,
@@ -179,6 +182,10 @@ pub struct Checkpoint {
     pub checkpoint_every: Option<NonZeroU64>,
     /// The event on which the handler has failed.
     pub failed: Option<Seq>,
+    /// How often the handler has failed on that event. It means nothing without one.
+    pub attempts: u32,
+    /// `None` if each event is due at once.
+    pub delay: Option<Delay>,
     /// The previous checkpoint, and the last event that was handled since.
     pub landmarks: Vec<Landmark>,
     /// `None` if an operator has started the name, and no instance has run yet.
@@ -225,10 +232,16 @@ impl Checkpoint {
             patience_ms,
             checkpoint_every,
             failed,
+            attempts,
+            delay,
             landmarks,
             query,
         } = self;
-        let version = if *is_inside_batch { VERSION_INSIDE_BATCH } else { VERSION };
+        let version = match delay {
+            Some(_) => VERSION_DELAYED,
+            None if *is_inside_batch => VERSION_INSIDE_BATCH,
+            None => VERSION,
+        };
         let mut members = Vec::new();
         members.push(format!("\"version\":{version}"));
         members.push(format!("\"state\":\"{}\"", state.word()));
@@ -238,6 +251,14 @@ impl Checkpoint {
         members.push(format!("\"patience_ms\":{patience_ms}"));
         members.extend(checkpoint_every.map(|count| format!("\"checkpoint_every\":{count}")));
         members.extend(failed.iter().map(|failed| format!("\"failed\":{failed}")));
+        if failed.is_some() && *attempts > 0 {
+            members.push(format!("\"attempts\":{attempts}"));
+        }
+        if let Some(Delay { ms, seen }) = delay {
+            members.push(format!("\"inside_batch\":{is_inside_batch}"));
+            members.push(format!("\"delay_ms\":{ms}"));
+            members.extend(seen.map(|seen| format!("\"seen\":[{},{}]", seen.through, seen.time.as_millis())));
+        }
         let landmarks = landmarks.iter().map(|Landmark { seq, checksum }| format!("[{seq},{checksum}]"));
         members.push(format!("\"landmarks\":{}", list(landmarks)));
         members.extend(query.iter().map(|query| format!("\"query\":{}", query_text::encode(query))));
@@ -252,22 +273,40 @@ impl Checkpoint {
         let text = str::from_utf8(payload).ok().filter(|text| text.len() <= PAYLOAD_BYTES_MAX);
         let object = Object(text.and_then(members_of).ok_or(Malformed::NoObject)?);
         let version = object.required("version", number_of)?;
-        if version != VERSION && version != VERSION_INSIDE_BATCH {
-            return Err(Malformed::Version(version));
-        }
+        let (is_inside_batch, delay) = match version {
+            VERSION => (false, None),
+            VERSION_INSIDE_BATCH => (true, None),
+            VERSION_DELAYED => (object.required("inside_batch", flag_of)?, Some(object.delay()?)),
+            _ => return Err(Malformed::Version(version)),
+        };
+        let failed = object.optional("failed", seq_of)?;
+        let attempts = object.optional("attempts", number_of).unwrap_or_default();
         Ok(Self {
             state: object.required("state", state_of)?,
             through: object.required("through", seq_of)?,
-            is_inside_batch: version == VERSION_INSIDE_BATCH,
+            is_inside_batch,
             holder: object.optional("holder", |holder| Some(holder.text()?.into_owned()))?,
             lock: object.optional("lock", |lock| LockId::parse(&lock.text()?)).unwrap_or_default(),
             patience_ms: object.required("patience_ms", patience_of)?,
             // Version 1 has always allowed any value in a member that it did not know.
             checkpoint_every: object.optional("checkpoint_every", number_of).unwrap_or_default(),
-            failed: object.optional("failed", seq_of)?,
+            failed,
+            attempts: failed.and(attempts).unwrap_or(0),
+            delay,
             landmarks: object.required("landmarks", landmarks_of)?,
             query: object.optional("query", query_text::parse)?,
         })
+    }
+
+    /// Returns how often the handler is known to have failed on an event.
+    pub(super) fn attempts_at(&self, seq: Seq) -> u32 {
+        if self.failed == Some(seq) { self.attempts } else { 0 }
+    }
+
+    pub(super) const fn note_failure(&mut self, seq: Seq, attempts: u32) {
+        self.state = State::Failed;
+        self.failed = Some(seq);
+        self.attempts = attempts;
     }
 
     pub(super) const fn move_to(&mut self, place: Place) {
@@ -299,14 +338,27 @@ impl<'a> Object<'a> {
     ) -> Result<T, Malformed> {
         self.optional(name, parse)?.ok_or(Malformed::Member(name))
     }
+
+    fn delay(&self) -> Result<Delay, Malformed> {
+        Ok(Delay { ms: self.required("delay_ms", number_of)?, seen: self.optional("seen", sighting_of)? })
+    }
 }
 
 fn number_of<T: FromStr>(json: Value<'_>) -> Option<T> {
     json.json().parse().ok()
 }
 
+fn flag_of(json: Value<'_>) -> Option<bool> {
+    json.json().parse().ok()
+}
+
 fn seq_of(json: Value<'_>) -> Option<Seq> {
     number_of(json).map(Seq::new).filter(|seq| *seq <= Seq::LAST)
+}
+
+fn sighting_of(json: Value<'_>) -> Option<Sighting> {
+    let [through, time] = json.items()?[..] else { return None };
+    Some(Sighting { through: seq_of(through)?, time: Timestamp::from_millis(number_of(time)?) })
 }
 
 fn state_of(json: Value<'_>) -> Option<State> {

@@ -1,8 +1,8 @@
 //! Decides when an instance claims its name, works, waits, and releases the name.
 //!
 //! A standby takes over when work has been pending, without a new checkpoint, for the patience of the newest checkpoint.
-//! So an idle holder needs no heartbeat. A holder that has failed, and keeps results, tries again after half of that
-//! patience, because any other instance would repeat their calls.
+//! So an idle holder needs no heartbeat. After a failure, the holder waits only for [its pause](super::retry). An event
+//! that is [not due](super::delay) is not pending.
 
 use alloc::format;
 use alloc::string::String;
@@ -11,14 +11,17 @@ use alloc::vec::Vec;
 
 use super::checkpoint::{Checkpoint, Place, State};
 use super::deadline::Deadline;
+use super::delay::{Delay, Schedule, Sighting};
 use super::lock::LockId;
 use super::look::{LatestCheckpoint, Stored, check_after, first_pending, may_be_outdated, stranded};
 use super::names::NameList;
 use super::results::Results;
+use super::retry::pause_ms;
 use super::retrying_host::{RetryingHost, may_pass};
 use super::settings::Settings;
-use super::store::{Handler, Notice};
-use super::work;
+use super::status::Pending;
+use super::store::{Handler, Host, Notice, ParallelHandler};
+use super::{parallel, work};
 use crate::Seq;
 use crate::base::Monotonic;
 use crate::store::Failure;
@@ -31,9 +34,74 @@ const DOUBTS_MAX: usize = 16;
 /// # Errors
 /// Fails if the instance cannot continue without an operator, or if it was closed and could not release the name.
 pub async fn run(host: &mut impl Handler, settings: &Settings, holder: String) -> Result<(), Failure> {
+    run_instance(host, settings, holder, InTurn).await
+}
+
+/// Works like [`run`], but with up to `limit` calls of the handler at once. An event starts only when the returned
+/// events of all earlier ones with its key are stored.
+///
+/// # Errors
+/// Returns the errors of that call, and fails if the limit does not suit the settings.
+pub async fn run_parallel(
+    host: &mut impl ParallelHandler,
+    settings: &Settings,
+    holder: String,
+    limit: usize,
+) -> Result<(), Failure> {
+    run_instance(host, &settings.for_parallel(limit)?, holder, AtOnce { limit }).await
+}
+
+/// The way in which a holder calls its handler.
+trait Way<H> {
+    /// Returns whether there was anything to do.
+    async fn work(
+        &self,
+        store: &mut RetryingHost<'_, H>,
+        latest: &mut LatestCheckpoint,
+        stored: &Stored,
+        results: &mut Results,
+    ) -> Result<bool, Failure>;
+}
+
+struct InTurn;
+
+struct AtOnce {
+    limit: usize,
+}
+
+impl<H: Handler> Way<H> for InTurn {
+    async fn work(
+        &self,
+        store: &mut RetryingHost<'_, H>,
+        latest: &mut LatestCheckpoint,
+        stored: &Stored,
+        results: &mut Results,
+    ) -> Result<bool, Failure> {
+        work::work(store, latest, stored, results).await
+    }
+}
+
+impl<H: ParallelHandler> Way<H> for AtOnce {
+    async fn work(
+        &self,
+        store: &mut RetryingHost<'_, H>,
+        latest: &mut LatestCheckpoint,
+        stored: &Stored,
+        results: &mut Results,
+    ) -> Result<bool, Failure> {
+        parallel::work(store, latest, stored, results, self.limit).await
+    }
+}
+
+async fn run_instance<H: Host>(
+    host: &mut H,
+    settings: &Settings,
+    holder: String,
+    way: impl Way<H>,
+) -> Result<(), Failure> {
     let store = RetryingHost::new(host, settings);
     let results = Results::default();
-    let mut instance = Instance { store, settings, holder, may_hold: false, standby: None, results };
+    let mut instance = Instance { store, way, settings, holder, may_hold: false, standby: None, results };
     let mut latest = None;
     let mut doubted: Vec<Failure> = Vec::new();
     while !instance.is_over() {
@@ -60,8 +128,9 @@ fn deserves_another_look(failure: &Failure, doubted: &[Failure]) -> bool {
     may_be_outdated(failure) && doubted.last() != Some(failure) && doubted.len() < DOUBTS_MAX
 }
 
-struct Instance<'a, H> {
+struct Instance<'a, H, W> {
     store: RetryingHost<'a, H>,
+    way: W,
     settings: &'a Settings,
     holder: String,
     /// Whether the newest checkpoint may name this instance.
@@ -70,7 +139,7 @@ struct Instance<'a, H> {
     results: Results,
 }
 
-/// The wait of an instance for a holder that has pending work.
+/// The wait of an instance for a holder that has pending work, or for its own next attempt.
 struct Standby {
     checkpoint: Seq,
     pending: Seq,
@@ -79,13 +148,9 @@ struct Standby {
     since: Monotonic,
 }
 
-impl<H: Handler> Instance<'_, H> {
+impl<H: Host, W: Way<H>> Instance<'_, H, W> {
     fn is_over(&self) -> bool {
-        self.is_ending() && !self.may_hold
-    }
-
-    fn is_ending(&self) -> bool {
-        self.store.host.is_closing() || self.store.fatal.is_some()
+        self.store.is_ending() && !self.may_hold
     }
 
     fn set_may_hold(&mut self, may_hold: bool) {
@@ -119,7 +184,7 @@ impl<H: Handler> Instance<'_, H> {
         match latest.newest.clone() {
             _ if self.is_over() => {}
             None => self.register(&latest).await?,
-            Some(stored) if self.is_ending() => self.release(&latest, &stored).await?,
+            Some(stored) if self.store.is_ending() => self.release(&latest, &stored).await?,
             Some(stored) => self.follow(&mut latest, &stored).await?,
         }
         let is_renewed = latest.end != end;
@@ -130,43 +195,116 @@ impl<H: Handler> Instance<'_, H> {
     }
 
     async fn follow(&mut self, latest: &mut LatestCheckpoint, stored: &Stored) -> Result<(), Failure> {
-        let Settings { name, query, patience_ms, .. } = self.settings;
+        let patience_ms = self.settings.patience_ms;
         let checkpoint = &stored.checkpoint;
         self.settings.admit(checkpoint)?;
-        let any_news = || name.checkpoints().or(query).hiding_bookkeeping();
         if checkpoint.state == State::Moved || !self.settings.has_query_of(checkpoint) {
             // The claim settles the query. Without it, no command could compute the lag, or renew the name.
-            return self.claim(latest, stored, *patience_ms).await;
+            return self.claim(latest, stored, patience_ms).await;
+        }
+        if let Some(delay) = checkpoint.delay
+            && self.wait_until_due(latest, stored, delay).await?
+        {
+            return Ok(());
         }
         if checkpoint.state == State::Held && self.may_hold {
-            let had_work = work::work(&mut self.store, latest, stored, &mut self.results).await?;
-            return if had_work { Ok(()) } else { self.store.wait(&any_news(), latest.end).await };
+            let had_work = self.way.work(&mut self.store, latest, stored, &mut self.results).await?;
+            // With a delay, the clock can have been set back since the event was due.
+            let is_idle = !had_work && checkpoint.delay.is_none();
+            return if is_idle { self.wait_for_news(latest).await } else { Ok(()) };
         }
 
         let waited_for = self.standby.take().filter(|standby| standby.checkpoint == stored.landmark.seq);
         let standby = match waited_for {
             Some(standby) => standby,
             None => {
-                let found = first_pending(&mut self.store, query, checkpoint.through, latest.end).await;
-                let Some(pending) = found.map_err(|failure| stranded(name, checkpoint.through, failure))?
-                else {
-                    return self.store.wait(&any_news(), latest.end).await;
+                let Some(pending) = self.first_pending(latest, stored).await? else {
+                    return self.wait_for_news(latest).await;
                 };
                 let since = self.store.host.now();
-                Standby { checkpoint: stored.landmark.seq, pending, waited_ms: 0, since }
+                Standby { checkpoint: stored.landmark.seq, pending: pending.oldest, waited_ms: 0, since }
             }
         };
         if checkpoint.state == State::Released {
-            return self.claim(latest, stored, *patience_ms).await;
+            return self.claim(latest, stored, patience_ms).await;
         }
-        if !self.may_hold && LockId::has_ended(checkpoint.lock, self.store.host.lock()) {
+        if self.may_hold {
+            return self.pause(latest, stored, standby).await;
+        }
+        if LockId::has_ended(checkpoint.lock, self.store.host.lock()) {
             let holder = checkpoint.holder.as_deref().unwrap_or_default();
             let message =
                 format!("it takes over from {holder:?}, whose process has lost the lock of the directory");
             self.store.log(Notice::Warning, &message);
-            return self.claim(latest, stored, *patience_ms).await;
+            return self.claim(latest, stored, patience_ms).await;
         }
         self.stand_by(latest, stored, standby).await
+    }
+
+    async fn first_pending(
+        &mut self,
+        latest: &LatestCheckpoint,
+        stored: &Stored,
+    ) -> Result<Option<Pending>, Failure> {
+        let Settings { name, query, .. } = self.settings;
+        let through = stored.checkpoint.through;
+        let found = first_pending(&mut self.store, query, through, latest.end).await;
+        found.map_err(|failure| stranded(name, through, failure))
+    }
+
+    async fn wait_for_news(&mut self, latest: &LatestCheckpoint) -> Result<(), Failure> {
+        let news = self.settings.name.checkpoints().or(&self.settings.query).hiding_bookkeeping();
+        self.store.wait(&news, latest.end, None).await
+    }
+
+    /// Waits for the next event of a name that has a delay. Returns false, without waiting, if that event is due.
+    async fn wait_until_due(
+        &mut self,
+        latest: &LatestCheckpoint,
+        stored: &Stored,
+        delay: Delay,
+    ) -> Result<bool, Failure> {
+        let name = &self.settings.name;
+        let Some(pending) = self.first_pending(latest, stored).await? else {
+            self.wait_for_news(latest).await?;
+            return Ok(true);
+        };
+        let now = self.store.host.time();
+        let wait_ms = Schedule { delay, now }.wait_ms(pending.oldest, pending.since);
+        if wait_ms == Some(0) {
+            return Ok(false);
+        }
+
+        self.standby = None;
+        if wait_ms.is_some() {
+            self.store.wait(&name.checkpoints(), latest.end, wait_ms).await?;
+            return Ok(true);
+        }
+        // Any instance stores this, because none takes over for an event that is not due.
+        let seen = Some(Sighting { through: latest.end.seq(), time: now });
+        let sighting = Checkpoint { delay: Some(Delay { seen, ..delay }), ..stored.successor() };
+        latest.append(&mut self.store, name, Vec::new(), &sighting).await?;
+        Ok(true)
+    }
+
+    /// Lets a holder whose handler has failed try again after its pause.
+    async fn pause(
+        &mut self,
+        latest: &LatestCheckpoint,
+        stored: &Stored,
+        standby: Standby,
+    ) -> Result<(), Failure> {
+        // Unlike a standby, the holder counts a slow connection and an outage, so that it comes first.
+        let paused_ms = self.store.host.now().since(standby.since);
+        let left_ms = pause_ms(stored.checkpoint.attempts).saturating_sub(paused_ms);
+        if left_ms == 0 {
+            return self
+                .claim(latest, stored, self.settings.patience_near(stored.checkpoint.patience_ms))
+                .await;
+        }
+        self.store.host.sleep(left_ms.min(self.settings.tick_ms())).await;
+        self.standby = Some(standby);
+        Ok(())
     }
 
     async fn stand_by(
@@ -179,12 +317,7 @@ impl<H: Handler> Instance<'_, H> {
             // The holder has probably waited for the store too.
             standby.waited_ms = 0;
         }
-        let Checkpoint { state, ref holder, through, mut patience_ms, .. } = stored.checkpoint;
-        if self.results.has_any_after(through) {
-            // Neither a slow connection nor an outage may let another instance come first.
-            standby.waited_ms = self.store.host.now().since(standby.since);
-            patience_ms /= 2;
-        }
+        let Checkpoint { state, ref holder, patience_ms, .. } = stored.checkpoint;
         if standby.waited_ms < patience_ms {
             let tick_ms = self.settings.tick_ms();
             self.store.host.sleep(tick_ms).await;
@@ -225,6 +358,10 @@ impl<H: Handler> Instance<'_, H> {
     ) -> Result<(), Failure> {
         let mut claim = self.held(stored.place(), patience_ms);
         claim.failed = stored.checkpoint.failed;
+        claim.attempts = stored.checkpoint.attempts;
+        if let Some((delay, earlier)) = claim.delay.as_mut().zip(stored.checkpoint.delay) {
+            delay.seen = earlier.seen;
+        }
         claim.landmarks.push(stored.landmark);
         self.set_may_hold(true);
         latest.append(&mut self.store, &self.settings.name, Vec::new(), &claim).await?;
@@ -249,8 +386,10 @@ impl<H: Handler> Instance<'_, H> {
             holder: Some(self.holder.clone()),
             lock: self.store.host.lock(),
             patience_ms,
-            checkpoint_every: self.settings.checkpoint_every,
+            checkpoint_every: self.settings.covered_matches(),
             failed: None,
+            attempts: 0,
+            delay: self.settings.delay_ms.map(|ms| Delay { ms, seen: None }),
             landmarks: Vec::new(),
             query: Some(self.settings.query.clone()),
         }

@@ -8,9 +8,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::checkpoint::{Checkpoint, Landmark, Malformed, Name, Place, REPEATS, is_work};
+use super::delay::{Schedule, WAIT_MS_MAX};
+use super::retrying_host::RetryingHost;
 use super::settings::Settings;
 use super::status::Pending;
-use super::store::{Matches, Search, Store};
+use super::store::{Host, Matches, Search, Store};
 use crate::Seq;
 use crate::storage::{Event, Filter, OwnedDraft, Position, Query};
 use crate::store::{After, Cause, Failure};
@@ -19,6 +21,8 @@ use crate::store::{After, Cause, Failure};
 const PROBE_EVENTS: usize = 8;
 /// Counting the pending events reads them, so it ends with the page that reaches this size.
 const COUNTED_BYTES: usize = 2 << 20;
+/// The patience of a checkpoint is this multiple of the work that it covers.
+pub(super) const PATIENCE_FACTOR: u64 = 4;
 
 /// The newest checkpoint of a name at one moment, if it has one.
 #[derive(Clone, Debug)]
@@ -51,6 +55,14 @@ pub(super) struct Counted {
     pub(super) may_be_more: bool,
 }
 
+/// The first match that is not due.
+#[derive(Clone, Copy)]
+pub(super) struct Waiting {
+    pub(super) seq: Seq,
+    /// The time until it deserves another look.
+    pub(super) ms: u64,
+}
+
 impl Stored {
     fn of(name: &Name, event: &Event<'_>) -> Result<Self, Failure> {
         let parsed = Checkpoint::parse(event.payload);
@@ -70,6 +82,19 @@ impl Stored {
     /// Returns a checkpoint that follows this one, and changes nothing.
     pub(super) fn successor(&self) -> Checkpoint {
         Checkpoint { landmarks: vec![self.landmark], ..self.checkpoint.clone() }
+    }
+
+    /// Returns the checkpoint of a holder that has reached a place after so much time.
+    pub(super) fn successor_at(&self, place: Place, settings: &Settings, spent_ms: u64) -> Checkpoint {
+        let mut wanted_ms = spent_ms.saturating_mul(PATIENCE_FACTOR);
+        let mut checkpoint = self.successor();
+        if place.through == checkpoint.through {
+            // Otherwise, the quick events of a batch would undo each doubling before its slow event is reached.
+            wanted_ms = wanted_ms.max(checkpoint.patience_ms);
+        }
+        checkpoint.move_to(place);
+        checkpoint.patience_ms = settings.patience_near(wanted_ms);
+        checkpoint
     }
 
     async fn check_landmarks(
@@ -224,7 +249,7 @@ pub(super) async fn check_start(
 async fn is_visible(store: &mut impl Store, seq: Seq, end: Position) -> Result<bool, Failure> {
     let search =
         Search { before: Some(seq.next()), ..Search::between(Filter::all().into(), seq.previous(), end) };
-    Ok(pending(store, search, 1).await?.is_some())
+    Ok(pending(store, search, 1, None).await?.is_some())
 }
 
 /// Fails unless a new name can start where its program says.
@@ -239,23 +264,66 @@ pub(super) async fn check_after(
     check_start(store, settings.after.seq(), end, settings.splits_batches()).await
 }
 
-/// Returns the work after a number, and counts up to `count_max` of its events. `None` if there is none.
+/// Reads a page for the holder of a checkpoint. The page ends before the first event that is not due, so each event is
+/// read after its delay.
+pub(super) async fn read_work(
+    store: &mut RetryingHost<'_, impl Host>,
+    search: &Search,
+    checkpoint: &Checkpoint,
+) -> Result<(Matches, Option<Waiting>), Failure> {
+    let name = &store.settings.name;
+    let strand = |failure| stranded(name, checkpoint.through, failure);
+    let schedule = checkpoint.delay.map(|delay| Schedule { delay, now: store.host.time() });
+    let mut page = store.search(search).await.map_err(strand)?;
+    if page.events().next().is_some_and(|event| event.seq == Seq::ZERO) {
+        let message = format!(
+            "the journal begins with event 0, which no checkpoint can name; start after a later event with `{} --through NUMBER`",
+            name.move_command()
+        );
+        return Err(Failure::new(Cause::Refused, message));
+    }
+    page.has_more = search.continues_after(&page);
+    if page.has_more {
+        last_of(&page).map_err(strand)?;
+    }
+
+    let Some((index, waiting)) = schedule.and_then(|schedule| first_waiting(&page, schedule)) else {
+        return Ok((page, None));
+    };
+    page.frames.truncate(index);
+    page.has_more = false;
+    Ok((page, Some(waiting)))
+}
+
+fn first_waiting(page: &Matches, schedule: Schedule) -> Option<(usize, Waiting)> {
+    page.events().enumerate().find_map(|(index, event)| {
+        let ms = schedule.wait_ms(event.seq, event.timestamp).unwrap_or(WAIT_MS_MAX);
+        (ms > 0 && is_work(&event)).then_some((index, Waiting { seq: event.seq, ms }))
+    })
+}
+
+/// Returns the work after a number, and counts up to `count_max` of its events. `None` if there is none. With a
+/// schedule, the work ends before the first event that is not due.
 pub(super) async fn pending(
     store: &mut impl Store,
     mut search: Search,
     count_max: usize,
+    schedule: Option<Schedule>,
 ) -> Result<Option<Counted>, Failure> {
     let mut pending: Option<Pending> = None;
     let mut bytes = 0;
     search.limit = Some(count_max.max(PROBE_EVENTS));
     loop {
         let page = store.search(&search).await?;
-        for event in page.events().filter(is_work) {
-            let first = Pending { oldest: event.seq, since: event.timestamp, count: 0 };
-            pending.get_or_insert(first).count += 1;
+        let mut has_more = search.continues_after(&page);
+        for Event { seq, timestamp, .. } in page.events().filter(is_work) {
+            let Some(since) = schedule.map_or(Some(timestamp), |it| it.due_since(seq, timestamp)) else {
+                has_more = false;
+                break;
+            };
+            pending.get_or_insert(Pending { oldest: seq, since, count: 0 }).count += 1;
         }
         bytes += page.frames.iter().map(Bytes::len).sum::<usize>();
-        let has_more = search.continues_after(&page);
         match pending {
             Some(pending) if pending.count >= count_max => {
                 let pending = Pending { count: count_max, ..pending };
@@ -279,15 +347,15 @@ pub(super) async fn pending(
     }
 }
 
-/// Returns the oldest event of the work between a number and a position.
+/// Returns the oldest event of the work between a number and a position, whether or not it is due.
 pub(super) async fn first_pending(
     store: &mut impl Store,
     query: &Query,
     through: Seq,
     end: Position,
-) -> Result<Option<Seq>, Failure> {
-    let found = pending(store, Search::between(query.clone(), through, end), 1).await?;
-    Ok(found.map(|counted| counted.pending.oldest))
+) -> Result<Option<Pending>, Failure> {
+    let found = pending(store, Search::between(query.clone(), through, end), 1, None).await?;
+    Ok(found.map(|counted| counted.pending))
 }
 
 /// Returns the number at which the search continues after a page that has more.

@@ -4,8 +4,10 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use bytes::Bytes;
+
 use super::checkpoint::{Landmark, Place};
-use super::store::Last;
+use super::store::{HandlerError, Last};
 use crate::Seq;
 use crate::storage::{OwnedDraft, Query};
 use crate::store::{InvalidRequest, check_own_tags, check_unforged};
@@ -27,6 +29,8 @@ pub(super) struct Progress {
 /// The events that the handler has returned for one match.
 pub(super) struct Reaction {
     pub(super) cause: Seq,
+    /// The frame of that event.
+    pub(super) frame: Bytes,
     /// A place that passes all earlier matches.
     pub(super) before: Place,
     pub(super) events: Vec<OwnedDraft>,
@@ -64,7 +68,7 @@ pub(super) enum Outcome {
         events: Vec<OwnedDraft>,
         bytes: usize,
     },
-    Failed(String),
+    Failed(HandlerError),
     /// It has returned an event of this type, for which it would be called again.
     FeedsItself(String),
     Interrupted,
@@ -74,11 +78,11 @@ impl Outcome {
     pub(super) fn of(last: Last, query: &Query) -> Self {
         let events = match last {
             Last::Returned(events) => events,
-            Last::Failed(message) => return Self::Failed(message),
+            Last::Failed(error) => return Self::Failed(error),
             Last::Interrupted => return Self::Interrupted,
         };
         match (check_returned(&events), unintended_match(query, &events)) {
-            (Err(error), _) => Self::Failed(format!("it has returned an invalid event: {error}")),
+            (Err(error), _) => Self::Failed(format!("it has returned an invalid event: {error}").into()),
             (Ok(_), Some(event_type)) => Self::FeedsItself(event_type.into()),
             (Ok(bytes), None) => Self::Succeeded { events, bytes },
         }

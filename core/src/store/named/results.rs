@@ -37,6 +37,11 @@ impl Results {
         self.runs.insert(last, Run { first, returned });
     }
 
+    /// Removes the result of an event that has a run of its own, and returns its events.
+    pub(super) fn take(&mut self, seq: Seq) -> Option<Vec<OwnedDraft>> {
+        self.runs.remove(&seq).map(|run| run.returned)
+    }
+
     /// Takes back the result of an event, so that the handler gets it again.
     pub(super) fn reject(&mut self, cause: Seq) {
         if let Some(Run { first, .. }) = self.runs.remove(&cause)
@@ -97,8 +102,12 @@ impl Results {
 }
 
 /// Returns the events that the notices after a number name.
-async fn erased_between(store: &mut impl Store, after: Seq, end: Position) -> Result<BTreeSet<Seq>, Failure> {
-    // Python passes payloads only for a search that goes backwards.
+pub(super) async fn erased_between(
+    store: &mut impl Store,
+    after: Seq,
+    end: Position,
+) -> Result<BTreeSet<Seq>, Failure> {
+    // A search that goes forwards would replace the page that Python keeps for its handler.
     let mut search = Search { is_backwards: true, ..Search::between(notices(), after, end) };
     let mut erased = BTreeSet::new();
     loop {

@@ -61,8 +61,18 @@ impl<'a, H: Host> RetryingHost<'a, H> {
         self.host.log(notice, &format!("follower {}: {message}", self.settings.name));
     }
 
-    pub(super) async fn wait(&mut self, query: &Query, after: Position) -> Result<(), Failure> {
-        match self.host.wait(query, after, None).await {
+    /// Whether the run takes no new work.
+    pub(super) fn is_ending(&self) -> bool {
+        self.host.is_closing() || self.fatal.is_some()
+    }
+
+    pub(super) async fn wait(
+        &mut self,
+        query: &Query,
+        after: Position,
+        timeout_ms: Option<u64>,
+    ) -> Result<(), Failure> {
+        match self.host.wait(query, after, timeout_ms).await {
             Ok(()) => Ok(()),
             Err(failure) => self.outlast(failure).await,
         }

@@ -1,7 +1,8 @@
 //! The settings of a follower, and the times that follow from them.
 
 use alloc::format;
-use core::num::NonZeroU64;
+use alloc::string::String;
+use core::num::{NonZeroU32, NonZeroU64};
 
 use super::checkpoint::{Checkpoint, Name, State};
 use super::query_text;
@@ -18,6 +19,10 @@ pub(super) const GROWTH_MAX: u64 = 16;
 pub(super) const QUERY_BYTES_MAX: usize = 16 * 1024;
 /// The longest time between two looks of a standby, while work is pending.
 const TICK_MS_MAX: u64 = 250;
+/// The most calls of the handler at once.
+const LIMIT_MAX: usize = 1_000;
+/// By default, the window of a parallel follower is this multiple of its limit.
+const WINDOW_FACTOR: u64 = 10;
 
 /// A follower as its program describes it.
 #[derive(Clone, Debug)]
@@ -27,8 +32,11 @@ pub struct Settings {
     /// The start of a new name.
     pub(super) after: After,
     pub(super) patience_ms: u64,
-    /// `None` if the handler gets whole atomic batches.
-    pub(super) checkpoint_every: Option<NonZeroU64>,
+    /// The choice of the program, without the defaults that other settings imply.
+    checkpoint_every: Option<NonZeroU64>,
+    pub(super) delay_ms: Option<NonZeroU64>,
+    /// `None` if no event is ever set aside.
+    attempts_max: Option<NonZeroU32>,
 }
 
 impl Settings {
@@ -49,7 +57,15 @@ impl Settings {
                 "the query is longer than 16 KiB, and each checkpoint repeats it; follow a wider query, and let the handler ignore some events",
             );
         }
-        Ok(Self { name, query, after, patience_ms, checkpoint_every: None })
+        Ok(Self {
+            name,
+            query,
+            after,
+            patience_ms,
+            checkpoint_every: None,
+            delay_ms: None,
+            attempts_max: None,
+        })
     }
 
     /// Lets a checkpoint cover at most this many matches, whatever their atomic batches are.
@@ -58,14 +74,66 @@ impl Settings {
     /// Fails if the number is 0.
     pub fn checkpoint_every(self, matches: u64) -> Result<Self, Failure> {
         if matches == 0 {
-            let message = "checkpoint_every is 0; choose at least 1, or leave it out";
-            return Err(self.name.blame(Failure::new(Cause::Invalid, message)));
+            return Err(self.invalid("checkpoint_every is 0; choose at least 1, or leave it out"));
         }
         Ok(Self { checkpoint_every: NonZeroU64::new(matches), ..self })
     }
 
-    pub(super) const fn splits_batches(&self) -> bool {
-        self.checkpoint_every.is_some()
+    /// Lets the handler get each event no earlier than this long after the event's time.
+    #[must_use]
+    pub fn delay(self, ms: u64) -> Self {
+        Self { delay_ms: NonZeroU64::new(ms), ..self }
+    }
+
+    /// Lets [the program](super::Program::set_aside) set an event aside when it has failed so many times.
+    ///
+    /// # Errors
+    /// Fails if the number is 0.
+    pub fn set_aside_after(self, attempts: u32) -> Result<Self, Failure> {
+        if attempts == 0 {
+            return Err(self.invalid("an event cannot be set aside after 0 attempts; choose at least 1"));
+        }
+        Ok(Self { attempts_max: NonZeroU32::new(attempts), ..self })
+    }
+
+    /// Returns the settings for so many calls at once. `checkpoint_every` is the size of their window.
+    pub(super) fn for_parallel(&self, limit: usize) -> Result<Self, Failure> {
+        if !(1..=LIMIT_MAX).contains(&limit) {
+            return Err(
+                self.invalid(&format!("the limit is {limit}; choose from 1 to {LIMIT_MAX} events at once"))
+            );
+        }
+        let limit = limit as u64;
+        let window = self.checkpoint_every.map_or(WINDOW_FACTOR * limit, NonZeroU64::get);
+        if window < limit {
+            return Err(self.invalid(&format!(
+                "checkpoint_every is {window}, but a crash can repeat all {limit} events that are handled at once; leave checkpoint_every out, or choose at least {limit}"
+            )));
+        }
+        self.clone().checkpoint_every(window)
+    }
+
+    fn invalid(&self, message: &str) -> Failure {
+        self.name.blame(Failure::new(Cause::Invalid, message))
+    }
+
+    /// Returns the most matches that one checkpoint passes. `None` if it passes only whole atomic batches. A delay can
+    /// end inside a batch, because its events can have different times.
+    pub(super) fn covered_matches(&self) -> Option<NonZeroU64> {
+        self.checkpoint_every.or(self.delay_ms.map(|_| NonZeroU64::MIN))
+    }
+
+    pub(super) fn matches_max(&self) -> usize {
+        let count = self.covered_matches().and_then(|count| usize::try_from(count.get()).ok());
+        count.unwrap_or(usize::MAX)
+    }
+
+    pub(super) fn splits_batches(&self) -> bool {
+        self.covered_matches().is_some()
+    }
+
+    pub(super) fn sets_aside_after(&self, attempts: u32) -> bool {
+        self.attempts_max.is_some_and(|attempts_max| attempts >= attempts_max.get())
     }
 
     /// Returns the pause of an instance that waits for the holder, or for the store.
@@ -87,16 +155,23 @@ impl Settings {
 
     /// Fails unless a program with these settings may continue from a checkpoint.
     ///
-    /// Two programs with the same name and different queries would each pass the matches of the other.
+    /// Two programs with the same name and different queries would each pass the matches of the other. With different
+    /// delays, one would handle events too early.
     pub(super) fn admit(&self, checkpoint: &Checkpoint) -> Result<(), Failure> {
         let command = self.name.move_command();
         let through = checkpoint.through;
+        let stored_ms = checkpoint.delay.map(|delay| delay.ms);
         let message = match (checkpoint.state, &checkpoint.query) {
             (State::Retired, _) => format!(
                 "an operator has retired the name after event {through}; remove it from the program, or continue there with `{command}`"
             ),
             (State::Moved, _) | (_, None) => return Ok(()),
-            _ if self.has_query_of(checkpoint) => return Ok(()),
+            _ if self.has_query_of(checkpoint) && stored_ms == self.delay_ms => return Ok(()),
+            _ if self.has_query_of(checkpoint) => format!(
+                "the name has {}, but this program has {}; stop all instances with the old delay and run `{command}`, so that the new delay applies to all events after {through}. For a second deadline, use a second name",
+                delay_text(stored_ms),
+                delay_text(self.delay_ms),
+            ),
             (_, Some(stored)) => format!(
                 "the name follows the query {}, but this program has {}; stop all instances with the old query and run `{command}`, so that the new query continues after event {through}. A new name would instead handle all old events again, and repeat their effects",
                 query_text::encode(stored),
@@ -105,4 +180,8 @@ impl Settings {
         };
         Err(Failure::new(Cause::Refused, message))
     }
+}
+
+fn delay_text(ms: Option<NonZeroU64>) -> String {
+    ms.map_or_else(|| "no delay".into(), |ms| format!("a delay of {ms} ms"))
 }

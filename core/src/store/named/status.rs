@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use super::checkpoint::{Checkpoint, Name, State};
+use super::delay::Schedule;
 use super::look::{LatestCheckpoint, may_be_outdated, pending, stranded};
 use super::names::Names;
 use super::store::{Search, Store};
@@ -12,12 +13,12 @@ use crate::{Seq, Timestamp};
 /// The pending events of a name are counted up to this number.
 pub const PENDING_MAX: usize = 1000;
 
-/// The matches that a name has not passed.
+/// The matches that a name has not passed. In a [`Status`], they end before the first one that is not due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
     /// The first of them.
     pub oldest: Seq,
-    /// Its time.
+    /// Its time, plus the delay of the name in a [`Status`].
     pub since: Timestamp,
     /// Their number, up to [`PENDING_MAX`]. Of large events, fewer are counted.
     pub count: usize,
@@ -36,15 +37,21 @@ pub struct Status {
     pub problem: Option<Failure>,
 }
 
-/// Returns all names that are not retired, in order. `first` is the oldest event that the store has.
+/// Returns all names that are not retired, in order. `first` is the oldest event that the store has, and
+/// `now` decides which events are due.
 ///
 /// # Errors
 /// Fails if the store does, or if the list could be incomplete.
-pub async fn survey(store: &mut impl Store, names: &mut Names, first: Seq) -> Result<Vec<Listed>, Failure> {
+pub async fn survey(
+    store: &mut impl Store,
+    names: &mut Names,
+    first: Seq,
+    now: Timestamp,
+) -> Result<Vec<Listed>, Failure> {
     names.update(store, first).await?;
     let mut listed = Vec::new();
     for name in &names.all {
-        listed.extend(inspect(store, name, PENDING_MAX).await?);
+        listed.extend(inspect(store, name, PENDING_MAX, Some(now)).await?);
     }
     Ok(listed)
 }
@@ -53,8 +60,13 @@ pub async fn survey(store: &mut impl Store, names: &mut Names, first: Seq) -> Re
 ///
 /// # Errors
 /// Returns the errors of that call.
-pub async fn list(store: &mut impl Store, names: &mut Names, first: Seq) -> Result<Vec<Status>, Failure> {
-    let listed = survey(store, names, first).await?;
+pub async fn list(
+    store: &mut impl Store,
+    names: &mut Names,
+    first: Seq,
+    now: Timestamp,
+) -> Result<Vec<Status>, Failure> {
+    let listed = survey(store, names, first, now).await?;
     Ok(listed.into_iter().map(|listed| listed.status).collect())
 }
 
@@ -69,21 +81,28 @@ pub struct Listed {
     pub(super) latest: Option<LatestCheckpoint>,
 }
 
-/// Returns `None` if the name is retired, or has never had a checkpoint.
+/// Returns `None` if the name is retired, or has never had a checkpoint. Without `now`, the events that
+/// are not due count as pending too.
 pub(super) async fn inspect(
     store: &mut impl Store,
     name: &Name,
     count_max: usize,
+    now: Option<Timestamp>,
 ) -> Result<Option<Listed>, Failure> {
-    let found = inspect_once(store, name, count_max).await?;
+    let found = inspect_once(store, name, count_max, now).await?;
     let problem = found.as_ref().and_then(|listed| listed.status.problem.as_ref());
-    if problem.is_some_and(may_be_outdated) { inspect_once(store, name, count_max).await } else { Ok(found) }
+    if problem.is_some_and(may_be_outdated) {
+        inspect_once(store, name, count_max, now).await
+    } else {
+        Ok(found)
+    }
 }
 
 async fn inspect_once(
     store: &mut impl Store,
     name: &Name,
     count_max: usize,
+    now: Option<Timestamp>,
 ) -> Result<Option<Listed>, Failure> {
     let mut status = Status { name: name.clone(), checkpoint: None, pending: None, problem: None };
     let latest = match LatestCheckpoint::take(store, name).await {
@@ -101,7 +120,8 @@ async fn inspect_once(
     let mut counted = None;
     if let Some(query) = &checkpoint.query {
         let search = Search::between(query.clone(), checkpoint.through, latest.end);
-        match pending(store, search, count_max).await {
+        let schedule = checkpoint.delay.zip(now).map(|(delay, now)| Schedule { delay, now });
+        match pending(store, search, count_max, schedule).await {
             Ok(found) => counted = found,
             Err(failure) => {
                 status.problem = Some(stranded(name, checkpoint.through, problem_of_name(failure)?));

@@ -24,8 +24,8 @@ pub struct Steered {
     pub after: Checkpoint,
 }
 
-/// Lets a name continue after an event, or else at its place. The next instance may have another query. With a number,
-/// this also starts a new name, and repairs one whose checkpoint is missing or unusable.
+/// Lets a name continue after an event, or else at its place. The next instance may have another query or delay. With
+/// a number, this also starts a new name, and repairs one whose checkpoint is missing or unusable.
 ///
 /// # Errors
 /// Fails if no follower could start there.
@@ -113,6 +113,8 @@ fn without_place() -> Checkpoint {
         patience_ms: 0,
         checkpoint_every: None,
         failed: None,
+        attempts: 0,
+        delay: None,
         landmarks: Vec::new(),
         query: None,
     }

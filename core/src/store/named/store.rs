@@ -1,8 +1,9 @@
 //! The traits through which a follower uses its store and its program.
 
-use alloc::string::String;
+use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::error::Error;
 use core::ops::Range;
 
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use crate::base::Monotonic;
 use crate::storage::bookkeeping::BOOKKEEPING_TYPES;
 use crate::storage::{Event, Filter, OwnedDraft, Position, Query};
 use crate::store::{After, Failure, Read, Request, StoreAnswer};
-use crate::{EventFraming, Framing as _, Seq};
+use crate::{EventFraming, Framing as _, Seq, Timestamp};
 
 /// The reads and conditional appends of a store. A failure that may pass has the cause
 /// [`Temporary`](crate::store::Cause::Temporary), also if an append may be stored. The answer of a wrong store has the
@@ -50,6 +51,9 @@ pub trait Host: Store {
     /// Returns the current time.
     fn now(&self) -> Monotonic;
 
+    /// Returns the time on the wall clock, which only a delay depends on.
+    fn time(&self) -> Timestamp;
+
     /// Whether the program has closed the follower.
     fn is_closing(&self) -> bool;
 
@@ -77,8 +81,14 @@ pub trait Host: Store {
     fn log(&mut self, notice: Notice, message: &str);
 }
 
-/// A host that has the handler of a program.
-pub trait Handler: Host {
+/// A host that has the functions of a program.
+pub trait Program: Host {
+    /// Calls the function that sets an event aside. Only a follower [with one](super::Settings::set_aside_after) needs it.
+    fn set_aside(&mut self, frame: &Bytes, error: HandlerError) -> impl Future<Output = Last>;
+}
+
+/// A program whose handler gets one event after the other.
+pub trait Handler: Program {
     /// Calls the handler with some events of the last search that went forwards, in order, and at least with the first.
     /// It stops after an event for which the handler returns events or fails, and when the time `until` has come or the
     /// follower is closed.
@@ -89,6 +99,22 @@ pub trait Handler: Host {
         until: Monotonic,
     ) -> impl Future<Output = Handled>;
 }
+
+/// A program whose handler gets several events at once.
+pub trait ParallelHandler: Program {
+    /// Returns the key of an event, or a hash of it.
+    fn key(&mut self, frame: &Bytes) -> impl Future<Output = Result<u64, HandlerError>>;
+
+    /// Begins a call of the handler, which continues during all other calls of this host.
+    fn start(&mut self, frame: &Bytes) -> impl Future<Output = ()>;
+
+    /// Returns the event and the result of a call that has finished, or `None` after the timeout. A close does not end
+    /// this wait.
+    fn next_finished(&mut self, timeout_ms: u64) -> impl Future<Output = Option<(Seq, Last)>>;
+}
+
+/// The error of a program's function.
+pub type HandlerError = Box<dyn Error + Send + Sync>;
 
 /// The kind of a line in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,8 +139,8 @@ pub struct Handled {
 pub enum Last {
     /// It has returned these events, or none.
     Returned(Vec<OwnedDraft>),
-    /// It has failed with this message.
-    Failed(String),
+    /// It has failed.
+    Failed(HandlerError),
     /// The program has interrupted it, and has closed the follower.
     Interrupted,
 }
@@ -215,7 +241,7 @@ impl Matches {
     }
 }
 
-fn decoded(frame: &[u8]) -> Event<'_> {
+pub(super) fn decoded(frame: &[u8]) -> Event<'_> {
     EventFraming::decode(frame).expect("a store returns only valid frames")
 }
 

@@ -8,7 +8,8 @@ use core::pin::pin;
 use core::task::{Context, Poll, Waker};
 
 use super::{
-    CHECKPOINT_TYPE, Checkpoint, Landmark, Malformed, Matches, Name, NameList, Names, Search, State, Store,
+    CHECKPOINT_TYPE, Checkpoint, Delay, Landmark, Malformed, Matches, Name, NameList, Names, Search,
+    Sighting, State, Store,
 };
 use crate::storage::{Event, Filter, OwnedDraft, Position, Query};
 use crate::store::Failure;
@@ -43,6 +44,8 @@ fn the_examples_of_the_format_are_what_a_follower_writes() {
         patience_ms: 30_000,
         checkpoint_every: None,
         failed: None,
+        attempts: 0,
+        delay: None,
         lock: None,
         landmarks: vec![Landmark { seq: Seq::new(5), checksum: 2_712_847_316 }, Landmark::of(&invoice)],
         query: Some(Filter::all().event_type("invoice.issued").into()),
@@ -53,6 +56,16 @@ fn the_examples_of_the_format_are_what_a_follower_writes() {
     let list = NameList { names: vec![Name::new("mailer").unwrap()], is_complete: false };
     assert_eq!(list.draft().as_draft().payload, example("\"names\"").as_bytes());
     assert_eq!(NameList::parse(example("\"names\"").as_bytes()), Some(list));
+}
+
+#[test]
+fn the_example_with_a_delay_is_what_a_follower_writes() {
+    let text = example("\"delay_ms\"");
+    let parsed = Checkpoint::parse(text.as_bytes()).unwrap();
+    let seen = Some(Sighting { through: Seq::new(12), time: Timestamp::from_millis(1_800_000_000_000) });
+    assert_eq!(parsed.delay, Some(Delay { ms: 900_000.try_into().unwrap(), seen }));
+    assert_eq!((parsed.is_inside_batch, parsed.failed, parsed.attempts), (true, Some(Seq::new(9)), 2));
+    assert_eq!(parsed.encode(), text);
 }
 
 #[test]
@@ -91,7 +104,8 @@ fn a_malformed_checkpoint_names_its_fault() {
     let edited =
         |old: &str, new: &str| Checkpoint::parse(example("\"through\"").replacen(old, new, 1).as_bytes());
     assert_eq!(edited("{", r#"{"later":[{}],"#), Ok(checkpoint()));
-    assert_eq!(edited("\"version\":1", "\"version\":3"), Err(Malformed::Version(3)));
+    assert_eq!(edited("\"version\":1", "\"version\":4"), Err(Malformed::Version(4)));
+    assert_eq!(edited("\"version\":1", "\"version\":3"), Err(Malformed::Member("inside_batch")));
     assert_eq!(edited("{", "["), Err(Malformed::NoObject));
     assert_eq!(edited("{", &format!("{{{}", " ".repeat(40_000))), Err(Malformed::NoObject));
 

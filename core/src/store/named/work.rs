@@ -8,18 +8,20 @@
 //! | a checkpoint passes | only whole atomic batches | all handled events |
 //! | it also follows | each batch for which the handler has returned events | that many matches, or 64 KiB of returned events |
 
-use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::max_by_key;
 use core::ops::Range;
 
-use super::checkpoint::{Checkpoint, Landmark, Place, State, is_work, may_match_own_events};
+use super::checkpoint::{Checkpoint, Landmark, Place, is_work, may_match_own_events};
 use super::deadline::Deadline;
-use super::look::{LatestCheckpoint, Stored, event_at, last_of, pending, stranded};
+use super::look::{
+    LatestCheckpoint, PATIENCE_FACTOR, Stored, event_at, last_of, pending, read_work, stranded,
+};
 use super::progress::{Outcome, Progress, Reaction};
 use super::results::Results;
+use super::retry::{is_refusal_of_events, pause_ms, unstorable};
 use super::retrying_host::RetryingHost;
-use super::store::{Handled, Handler, Last, Matches, Notice, Search, Store as _};
+use super::store::{Handled, Handler, HandlerError, Last, Matches, Search, Store as _};
 use crate::base::Monotonic;
 use crate::storage::OwnedDraft;
 use crate::store::erase::notices;
@@ -28,14 +30,14 @@ use crate::{EventFraming, Framing as _, Seq};
 
 /// The work that one checkpoint covers, and that a crash can repeat.
 const WORK_MS: u64 = 100;
-/// The patience of a checkpoint is this multiple of the work that it covers.
-const PATIENCE_FACTOR: u64 = 4;
 /// The search for the start of an atomic batch reads this many events at once.
 const EVENTS_AT_ONCE: usize = 64;
 /// With `checkpoint_every`, a page has this limit, because only then does it state the ends of all atomic batches.
-const PAGE_EVENTS: usize = 1_000;
+pub(super) const PAGE_EVENTS: usize = 1_000;
+/// With a delay, most of a long page would not be due, and would be read again for each event.
+const DELAYED_PAGE_EVENTS_MIN: usize = 16;
 /// With `checkpoint_every`, returned events of this size are stored at once. That is far below the limit of any store.
-const RETURNED_BYTES: usize = 64 * 1024;
+pub(super) const RETURNED_BYTES: usize = 64 * 1024;
 
 /// Handles the events between the holder's checkpoint and the end that `latest` has seen. Returns earlier if the name is lost, the
 /// handler fails, or the follower is closed. Returns whether there was anything to do.
@@ -47,15 +49,29 @@ pub(super) async fn work(
 ) -> Result<bool, Failure> {
     results.drop_erased(store, latest.end).await?;
     let through = stored.checkpoint.through;
-    let limit = store.settings.splits_batches().then_some(PAGE_EVENTS);
+    let limit = match store.settings.delay_ms {
+        Some(_) => Some(store.settings.matches_max().clamp(DELAYED_PAGE_EVENTS_MIN, PAGE_EVENTS)),
+        None => store.settings.splits_batches().then_some(PAGE_EVENTS),
+    };
     let search = Search { limit, ..Search::between(store.settings.query.clone(), through, latest.end) };
     let page = Matches { frames: Vec::new(), batch_ends: Vec::new(), has_more: true, end: latest.end };
     let since = store.host.now();
     let progress = Progress::new(through);
     let end = latest.end.seq();
     let stored = stored.clone();
-    let mut work =
-        Work { store, latest, results, stored, search, page, index: 0, erasures_known: end, since, progress };
+    let mut work = Work {
+        store,
+        latest,
+        results,
+        stored,
+        search,
+        page,
+        index: 0,
+        first_waiting: None,
+        erasures_known: end,
+        since,
+        progress,
+    };
     if work.next_event().await?.is_none() {
         return Ok(false);
     }
@@ -80,6 +96,8 @@ struct Work<'a, 'host, H> {
     page: Matches,
     /// The next event of the page.
     index: usize,
+    /// The match after the page, if it is not due.
+    first_waiting: Option<Seq>,
     /// No notice of an erasure up to this number is newer than the page.
     erasures_known: Seq,
     /// The time of the last checkpoint.
@@ -99,12 +117,13 @@ impl<H: Handler> Work<'_, '_, H> {
         };
         let Some(next) = next else {
             let end = self.search.before.map_or(self.progress.open, Seq::previous);
-            return self.stop_at(Place::after_batch(end)).await;
+            let place = self.first_waiting.map_or(Place::after_batch(end), |next| self.place_before(next));
+            return self.stop_at(place).await;
         };
 
         let now = self.store.host.now();
-        let checkpoint_every = self.store.settings.checkpoint_every;
-        if checkpoint_every.is_none() && next <= self.progress.open {
+        let splits_batches = self.store.settings.splits_batches();
+        if !splits_batches && next <= self.progress.open {
             // Without a sign of progress, the other instances would take over during each attempt at a long batch.
             let until = self.since.after(self.store.settings.patience_ms / PATIENCE_FACTOR);
             if now >= until {
@@ -113,9 +132,8 @@ impl<H: Handler> Work<'_, '_, H> {
             return self.handle(self.run_up_to(self.progress.open), until).await;
         }
 
-        let count_max = checkpoint_every.and_then(|count| usize::try_from(count.get()).ok());
-        let room = count_max.unwrap_or(usize::MAX) - self.progress.count;
-        let bytes_max = if checkpoint_every.is_some() { RETURNED_BYTES } else { 1 };
+        let room = self.store.settings.matches_max() - self.progress.count;
+        let bytes_max = if splits_batches { RETURNED_BYTES } else { 1 };
         let until = self.since.after(WORK_MS);
         let is_closing = self.store.host.is_closing();
         let is_due = now >= until || is_closing || room == 0 || self.progress.bytes >= bytes_max;
@@ -142,20 +160,12 @@ impl<H: Handler> Work<'_, '_, H> {
     }
 
     async fn read_page(&mut self) -> Result<(), Failure> {
-        let name = &self.store.settings.name;
-        let found = self.store.search(&self.search).await;
-        self.page = found.map_err(|failure| self.stranded(failure))?;
+        let (page, waiting) = read_work(self.store, &self.search, &self.stored.checkpoint).await?;
+        self.page = page;
         self.index = 0;
-        if self.page.events().next().is_some_and(|event| event.seq == Seq::ZERO) {
-            let message = format!(
-                "the journal begins with event 0, which no checkpoint can name; start after a later event with `{} --through NUMBER`",
-                name.move_command()
-            );
-            return Err(Failure::new(Cause::Refused, message));
-        }
-        self.page.has_more = self.search.continues_after(&self.page);
+        self.first_waiting = waiting.map(|waiting| waiting.seq);
         if self.page.has_more {
-            self.search.after = last_of(&self.page).map_err(|failure| self.stranded(failure))?;
+            self.search.after = last_of(&self.page)?;
         }
         Ok(())
     }
@@ -181,7 +191,11 @@ impl<H: Handler> Work<'_, '_, H> {
             None => self.call_handler(indexes.clone(), until).await,
         };
         let seq = self.seq_at(indexes.start + count - 1);
-        let outcome = Outcome::of(last, &self.store.settings.query);
+        let frame = self.page.frames[indexes.start + count - 1].clone();
+        let mut outcome = Outcome::of(last, &self.store.settings.query);
+        if let Outcome::Failed(error) = outcome {
+            outcome = self.store.after_failure(&frame, self.attempts_at(seq), error).await;
+        }
         match &outcome {
             Outcome::Succeeded { events, .. } if is_new => self.results.add(first, seq, events.clone()),
             _ if is_new && first < seq => {
@@ -198,10 +212,10 @@ impl<H: Handler> Work<'_, '_, H> {
         match outcome {
             Outcome::Succeeded { events, bytes } => {
                 self.pass(usize::from(splits_batches)).await?;
-                self.progress.add_reaction(Reaction { cause: seq, before, events, bytes });
+                self.progress.add_reaction(Reaction { cause: seq, frame, before, events, bytes });
                 Ok(Flow::Continue)
             }
-            Outcome::Failed(message) => self.fail(seq, &message).await,
+            Outcome::Failed(error) => self.fail(seq, &error).await,
             Outcome::FeedsItself(event_type) => self.end_run(seq, &event_type).await,
             Outcome::Interrupted if splits_batches => self.stop_at(before).await,
             Outcome::Interrupted => {
@@ -326,7 +340,8 @@ impl<H: Handler> Work<'_, '_, H> {
         let Some(after_last) = self.progress.after_last() else { return Ok(()) };
         let open = self.progress.open;
         let unread = Search::between(self.search.query.clone(), after_last.through, self.latest.end);
-        let rest_of_batch = pending(self.store, Search { before: Some(open.next()), ..unread }, 1).await;
+        let rest_of_batch =
+            pending(self.store, Search { before: Some(open.next()), ..unread }, 1, None).await;
         match rest_of_batch {
             Ok(None) => self.complete(Place::after_batch(open)).await.map(drop),
             _ if self.store.settings.splits_batches() => self.complete(after_last).await.map(drop),
@@ -341,21 +356,18 @@ impl<H: Handler> Work<'_, '_, H> {
         self.commit(Vec::new(), &checkpoint).await
     }
 
-    /// Stores the progress before a failed event or its batch, and lets all instances wait.
-    async fn fail(&mut self, seq: Seq, error: &str) -> Result<Flow, Failure> {
+    /// Stores the progress before a failed event or its batch, and lets the instance pause.
+    async fn fail(&mut self, seq: Seq, error: &HandlerError) -> Result<Flow, Failure> {
         let place = self.retreat_before(seq).await?;
-        let checkpoint = self.report(seq, place, error);
+        self.log_failure(seq, error);
+        let checkpoint = self.failure_at(seq, place);
         self.commit_reactions(&checkpoint).await?;
         Ok(Flow::Stop)
     }
 
     /// Works like [`fail`](Self::fail) for a handler that would feed itself endlessly, but lets the run end.
     async fn end_run(&mut self, seq: Seq, event_type: &str) -> Result<Flow, Failure> {
-        let message = format!(
-            "for event {seq}, the handler has returned an event of the type {event_type:?}, which matches the follower's own query; that event is not stored, and event {seq} is not passed. Return an event that does not match, or name the types to handle in the query, and run `{}`",
-            self.store.settings.name.move_command()
-        );
-        self.store.fatal = Some(Failure::new(Cause::Refused, message));
+        self.store.end_for_own_match(seq, event_type);
         let place = self.retreat_before(seq).await?;
         let checkpoint = self.failure_at(seq, place);
         self.commit_reactions(&checkpoint).await?;
@@ -371,53 +383,32 @@ impl<H: Handler> Work<'_, '_, H> {
         self.before_open_batch().await
     }
 
+    /// Returns the number of the failures of an event that has just failed.
+    fn attempts_at(&self, seq: Seq) -> u32 {
+        self.stored.checkpoint.attempts_at(seq).saturating_add(1)
+    }
+
     fn failure_at(&self, seq: Seq, place: Place) -> Checkpoint {
         let mut checkpoint = self.checkpoint_at(place);
-        checkpoint.state = State::Failed;
-        checkpoint.failed = Some(seq);
+        checkpoint.note_failure(seq, self.attempts_at(seq));
         if place.through == self.stored.checkpoint.through {
             checkpoint.patience_ms = self.store.settings.patience_near(self.stored.checkpoint.patience_ms);
+        }
+        if self.results.has_any_after(place.through) {
+            // The other instances lack these results, so the holder must come first.
+            checkpoint.patience_ms = checkpoint.patience_ms.max(2 * pause_ms(checkpoint.attempts));
         }
         checkpoint
     }
 
-    /// Logs a failure, and returns its checkpoint.
-    fn report(&mut self, seq: Seq, place: Place, error: &str) -> Checkpoint {
-        let settings = self.store.settings;
-        let mut checkpoint = self.failure_at(seq, place);
-        let mut pause_ms = checkpoint.patience_ms;
-        if self.results.has_any_after(place.through) {
-            // The other instances lack these results, so they wait twice as long.
-            checkpoint.patience_ms = settings.patience_near(2 * pause_ms);
-            pause_ms = checkpoint.patience_ms / 2;
-        }
-
-        let command = settings.name.move_command();
-        let way_out = if settings.splits_batches() {
-            format!("`{command} --through {seq}` would skip it too")
-        } else {
-            format!(
-                "`{command} --through {}` would skip it too, but with every other match of its atomic batch, unless you set the option `checkpoint_every`",
-                self.progress.open
-            )
-        };
-        let message = format!(
-            "the handler has failed on event {seq}: {error}; nothing is skipped, and an instance tries again in {pause_ms} ms. If the event cannot be handled, let the handler ignore it. {way_out}"
-        );
-        self.store.log(Notice::Error, &message);
-        checkpoint
+    fn log_failure(&mut self, seq: Seq, error: &HandlerError) {
+        let batch_end = (!self.store.settings.splits_batches()).then_some(self.progress.open);
+        self.store.log_failure(seq, self.attempts_at(seq), &**error, batch_end);
     }
 
     fn checkpoint_at(&self, place: Place) -> Checkpoint {
         let spent_ms = self.store.host.now().since(self.since);
-        let mut wanted_ms = spent_ms.saturating_mul(PATIENCE_FACTOR);
-        let mut checkpoint = self.stored.successor();
-        if place.through == checkpoint.through {
-            // Otherwise, the quick events of a batch would undo each doubling before its slow event is reached.
-            wanted_ms = wanted_ms.max(checkpoint.patience_ms);
-        }
-        checkpoint.move_to(place);
-        checkpoint.patience_ms = self.store.settings.patience_near(wanted_ms);
+        let mut checkpoint = self.stored.successor_at(place, self.store.settings, spent_ms);
         checkpoint.landmarks.extend(self.progress.last);
         checkpoint
     }
@@ -435,9 +426,9 @@ impl<H: Handler> Work<'_, '_, H> {
         }
         // Only another result can make the batch fit, and the largest one is the most likely cause.
         let largest = reactions.iter().max_by_key(|reaction| reaction.bytes);
-        let seq = largest.expect("the store has refused some reactions").cause;
+        let largest = largest.expect("the store has refused some reactions");
         let closed = self.before_open_batch().await?;
-        self.fail_to_store(seq, closed, &refusal).await
+        self.fail_to_store(largest, closed, &refusal).await
     }
 
     /// Gives each reaction its own checkpoint. Only one that the store refuses alone is a failure of the handler.
@@ -447,19 +438,20 @@ impl<H: Handler> Work<'_, '_, H> {
         last: &Checkpoint,
     ) -> Result<Flow, Failure> {
         let mut rest = reactions.into_iter().peekable();
-        while let Some(Reaction { cause, before, events, .. }) = rest.next() {
+        while let Some(reaction) = rest.next() {
+            let Reaction { cause, before, .. } = reaction;
             let mut checkpoint = match rest.peek() {
                 Some(next) => self.checkpoint_at(next.before),
                 None => last.clone(),
             };
             checkpoint.failed.take_if(|failed| *failed <= cause);
             checkpoint.landmarks = self.checkpoint_at(before).landmarks;
-            match self.commit(events, &checkpoint).await {
+            match self.commit(reaction.events.clone(), &checkpoint).await {
                 Ok(Flow::Continue) => {}
                 Err(failure) if is_refusal_of_events(&failure) => {
                     // A renewal can have passed that place in the meantime.
                     let place = max_by_key(before, self.stored.place(), |place| place.through);
-                    return self.fail_to_store(cause, place, &failure).await;
+                    return self.fail_to_store(&reaction, place, &failure).await;
                 }
                 result => return result,
             }
@@ -467,11 +459,22 @@ impl<H: Handler> Work<'_, '_, H> {
         Ok(Flow::Continue)
     }
 
-    async fn fail_to_store(&mut self, seq: Seq, place: Place, refusal: &Failure) -> Result<Flow, Failure> {
+    /// Even the events that set the cause aside wait for the next attempt, because the store could refuse them too.
+    async fn fail_to_store(
+        &mut self,
+        reaction: &Reaction,
+        place: Place,
+        refusal: &Failure,
+    ) -> Result<Flow, Failure> {
+        let seq = reaction.cause;
         self.results.reject(seq);
-        let error = format!("the store has refused the events that it has returned: {}", refusal.message);
-        let checkpoint = self.report(seq, place, &error);
-        self.commit(Vec::new(), &checkpoint).await?;
+        match self.store.after_failure(&reaction.frame, self.attempts_at(seq), unstorable(refusal)).await {
+            Outcome::Succeeded { events, .. } => self.results.add(seq, seq, events),
+            Outcome::Failed(error) => self.log_failure(seq, &error),
+            Outcome::FeedsItself(event_type) => self.store.end_for_own_match(seq, &event_type),
+            Outcome::Interrupted => {}
+        }
+        self.commit(Vec::new(), &self.failure_at(seq, place)).await?;
         Ok(Flow::Stop)
     }
 
@@ -521,8 +524,4 @@ impl<H: Handler> Work<'_, '_, H> {
         self.page.has_more = true;
         Ok(())
     }
-}
-
-const fn is_refusal_of_events(failure: &Failure) -> bool {
-    matches!(failure.cause, Cause::Invalid | Cause::TooLong)
 }

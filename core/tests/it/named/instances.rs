@@ -216,7 +216,7 @@ fn an_instance_refuses_a_retired_name_and_another_query() {
 
 #[test]
 fn an_instance_refuses_a_checkpoint_that_it_cannot_read() {
-    let payloads = [("{}", "repair the name with"), (r#"{"version":3}"#, "upgrade this program")];
+    let payloads = [("{}", "repair the name with"), (r#"{"version":4}"#, "upgrade this program")];
     for (payload, advice) in payloads {
         let mut world = World::new("a");
         world.put_payload("mailer", payload);

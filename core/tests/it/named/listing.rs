@@ -12,7 +12,7 @@ use crate::disk::at;
 
 fn statuses(world: &mut World, known: &mut Names) -> Result<Vec<Status>, Failure> {
     let first = world.first();
-    finish(list(world, known, first))
+    finish(list(world, known, first, at(1)))
 }
 
 fn names(world: &mut World, known: &mut Names) -> Vec<String> {
@@ -180,7 +180,7 @@ fn counting_large_events_ends_early_and_says_so() {
             world.append(vec![event((1 << 18) - overhead)]);
         }
         let first = world.first();
-        let listed = finish(survey(&mut world, &mut Names::default(), first));
+        let listed = finish(survey(&mut world, &mut Names::default(), first, at(1)));
         let listed = listed.unwrap().remove(0);
         (listed.status.pending.unwrap().count, listed.may_have_more)
     };
@@ -199,7 +199,7 @@ fn counting_also_ends_among_the_events_of_followers() {
         world.append(vec![audit((1 << 18) - overhead)]);
     }
     let first = world.first();
-    let listed = finish(survey(&mut world, &mut Names::default(), first)).unwrap().remove(0);
+    let listed = finish(survey(&mut world, &mut Names::default(), first, at(1))).unwrap().remove(0);
     let pending = listed.status.pending.unwrap();
     assert_eq!((pending.oldest.get(), pending.count, listed.may_have_more), (11, 0, true));
 }

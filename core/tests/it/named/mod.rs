@@ -1,10 +1,13 @@
 //! Named followers, one decision at a time. The simulator runs them together with random faults.
 
+mod aside;
+mod delays;
 mod erasures;
 mod formats;
 mod instances;
 mod listing;
 mod outages;
+mod parallel;
 mod retries;
 mod splitting;
 mod steering;
@@ -54,6 +57,8 @@ fn checkpoint(state: State, through: u64) -> Checkpoint {
         patience_ms: PATIENCE_MS,
         checkpoint_every: None,
         failed: None,
+        attempts: 0,
+        delay: None,
         landmarks: Vec::new(),
         query: Some(source("a")),
     }

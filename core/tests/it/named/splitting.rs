@@ -6,6 +6,7 @@ use strandline_core::store::named::{Checkpoint, Last, Names, State, TrimPlan, li
 use strandline_core::store::{After, Cause, Failure};
 
 use super::{World, assert_fails, checkpoint, failure, finish, mailer, name};
+use crate::disk::at;
 use crate::store::source;
 
 fn every(matches: u64, events: &str) -> World {
@@ -236,7 +237,7 @@ fn a_new_name_can_start_inside_a_batch() {
 fn the_rest_of_a_batch_is_pending_and_a_trim_reports_it() {
     let mut world = stopped_inside("aaa");
     let first = world.first();
-    let listed = finish(list(&mut world, &mut Names::default(), first)).unwrap();
+    let listed = finish(list(&mut world, &mut Names::default(), first, at(1))).unwrap();
     assert_eq!(listed[0].pending.map(|pending| (pending.oldest.get(), pending.count)), Some((2, 2)));
     let plan = finish(TrimPlan::new(&mut world, first, Seq::new(4))).unwrap();
     assert_eq!(plan.stranded()[0].event, Some(Seq::new(2)));

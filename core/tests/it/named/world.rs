@@ -8,20 +8,20 @@ use strandline_core::base::{IoFailure, Monotonic};
 use strandline_core::storage::{History, OwnedDraft, Position, Query};
 use strandline_core::store::erase::NOTICE_TYPE;
 use strandline_core::store::named::{
-    self, CHECKPOINT_TYPE, Checkpoint, Deadline, Handled, Handler, Host, Last, LockId, Matches, NAMES_TYPE,
-    NameList, Notice, Search, Settings,
+    self, CHECKPOINT_TYPE, Checkpoint, Deadline, Handled, Handler, HandlerError, Host, Last, LockId, Matches,
+    NAMES_TYPE, NameList, Notice, ParallelHandler, Program, Search, Settings,
 };
 use strandline_core::store::{
     After, Cause, Failure, LookedUp, Place, Read, Request, Source, Stop, StoreAnswer, look_up,
 };
-use strandline_core::{EventFraming, Framing as _, ReadRequest, Seq, View};
+use strandline_core::{EventFraming, Framing as _, ReadRequest, Seq, Timestamp, View};
 
 use super::{finish, mailer, name};
 use crate::disk::at;
 use crate::store::{Store, source};
 
 /// More calls than this mean that a task does not end.
-const CALLS_MAX: usize = 2_000;
+const CALLS_MAX: usize = 6_000;
 
 type Action = Box<dyn FnOnce(&mut World) -> Result<(), Failure>>;
 
@@ -34,9 +34,15 @@ pub(super) struct World {
     actions: VecDeque<(String, Action)>,
     /// The batches that the tested code has appended.
     written: Vec<String>,
+    /// The end and the event of each parallel call.
+    running: Vec<(u64, u64)>,
 
     pub(super) settings: Settings,
+    /// `None` if the handler gets one event after the other.
+    pub(super) limit: Option<usize>,
     pub(super) now_ms: u64,
+    /// The time of new events.
+    pub(super) event_time_ms: u64,
     pub(super) is_closing: bool,
     /// The most events in a page.
     pub(super) page_max: usize,
@@ -55,9 +61,20 @@ pub(super) struct World {
     pub(super) is_replying: bool,
     /// What the handler does instead, the next time that it gets an event.
     pub(super) results: BTreeMap<u64, Last>,
+    /// An event on which the handler always fails.
+    pub(super) broken: Option<u64>,
+    /// What the function that sets events aside does next, instead of returning an event with the source `aside`.
+    pub(super) next_aside: Option<Last>,
+    /// The times of the parallel calls that do not take `handler_ms`.
+    pub(super) durations: BTreeMap<u64, u64>,
+    /// The keys that differ from the number of their event. `None` is a failure.
+    pub(super) keys: BTreeMap<u64, Option<u64>>,
 
     pub(super) calls: Vec<String>,
     pub(super) handled: Vec<u64>,
+    /// The times at which those calls began.
+    pub(super) handled_at: Vec<u64>,
+    pub(super) set_aside: Vec<(u64, String)>,
     pub(super) log: Vec<(Notice, String)>,
 }
 
@@ -71,7 +88,10 @@ impl World {
             actions: VecDeque::new(),
             written: Vec::new(),
             settings: mailer(source("a"), After::START),
+            running: Vec::new(),
+            limit: None,
             now_ms: 0,
+            event_time_ms: 1,
             is_closing: false,
             page_max: usize::MAX,
             next_page: None,
@@ -82,8 +102,14 @@ impl World {
             handler_ms: 0,
             is_replying: false,
             results: BTreeMap::new(),
+            broken: None,
+            next_aside: None,
+            durations: BTreeMap::new(),
+            keys: BTreeMap::new(),
             calls: Vec::new(),
             handled: Vec::new(),
+            handled_at: Vec::new(),
+            set_aside: Vec::new(),
             log: Vec::new(),
         };
         world.write(events);
@@ -97,7 +123,8 @@ impl World {
     }
 
     pub(super) fn append(&mut self, batch: Vec<OwnedDraft>) {
-        self.store.journal.append_atomic(at(1), batch.iter().map(OwnedDraft::as_draft)).unwrap();
+        let time = at(self.event_time_ms.cast_signed());
+        self.store.journal.append_atomic(time, batch.iter().map(OwnedDraft::as_draft)).unwrap();
         self.store.run();
         self.batches.push(batch);
     }
@@ -168,7 +195,18 @@ impl World {
     pub(super) fn run(&mut self) -> Result<(), Failure> {
         self.is_closing = false;
         let settings = self.settings.clone();
-        finish(named::run(self, &settings, "me".into()))
+        match self.limit {
+            Some(limit) => finish(named::run_parallel(self, &settings, "me".into(), limit)),
+            None => finish(named::run(self, &settings, "me".into())),
+        }
+    }
+
+    /// Returns the sources of the stored events that the program has returned.
+    pub(super) fn returned(&self) -> Vec<String> {
+        let is_reaction =
+            |batch: &&Vec<OwnedDraft>| batch.iter().any(|it| it.as_draft().event_type == CHECKPOINT_TYPE);
+        let events = self.batches.iter().filter(is_reaction).flatten().map(OwnedDraft::as_draft);
+        events.filter(|event| event.event_type == "t").map(|event| event.source.to_owned()).collect()
     }
 
     /// Returns the batches that the tested code has appended since the last call, as in `r+held 3, released 3`.
@@ -215,10 +253,22 @@ impl World {
         Ok(!answer.pages[0].frames.is_empty())
     }
 
-    fn handle_one(&mut self, seq: u64) -> Last {
+    fn begin_call(&mut self, seq: u64) {
         self.enter(format!("handle {seq}")).unwrap();
         self.handled.push(seq);
+        self.handled_at.push(self.now_ms);
+    }
+
+    fn handle_one(&mut self, seq: u64) -> Last {
+        self.begin_call(seq);
         self.now_ms += self.handler_ms;
+        self.result_of(seq)
+    }
+
+    fn result_of(&mut self, seq: u64) -> Last {
+        if self.broken == Some(seq) {
+            return Last::Failed("broken".into());
+        }
         let reply = self.is_replying.then(|| OwnedDraft::new("t", "r", ""));
         let last = self.results.remove(&seq).unwrap_or(Last::Returned(Vec::from_iter(reply)));
         self.is_closing |= matches!(last, Last::Interrupted);
@@ -325,6 +375,10 @@ impl Host for World {
         Monotonic::from_millis(self.now_ms)
     }
 
+    fn time(&self) -> Timestamp {
+        at(self.now_ms.cast_signed())
+    }
+
     fn is_closing(&self) -> bool {
         self.is_closing
     }
@@ -355,6 +409,43 @@ impl Host for World {
 
     fn log(&mut self, notice: Notice, message: &str) {
         self.log.push((notice, message.into()));
+    }
+}
+
+fn seq_of(frame: &Bytes) -> u64 {
+    EventFraming::decode(frame).unwrap().seq.get()
+}
+
+impl Program for World {
+    async fn set_aside(&mut self, frame: &Bytes, error: HandlerError) -> Last {
+        self.set_aside.push((seq_of(frame), error.to_string()));
+        self.next_aside.take().unwrap_or_else(|| Last::Returned(vec![OwnedDraft::new("t", "aside", "")]))
+    }
+}
+
+impl ParallelHandler for World {
+    async fn key(&mut self, frame: &Bytes) -> Result<u64, HandlerError> {
+        let seq = seq_of(frame);
+        self.keys.get(&seq).map_or(Some(seq), |key| *key).ok_or_else(|| "no key".into())
+    }
+
+    async fn start(&mut self, frame: &Bytes) {
+        let seq = seq_of(frame);
+        self.begin_call(seq);
+        let duration_ms = self.durations.get(&seq).copied().unwrap_or(self.handler_ms);
+        self.running.push((self.now_ms + duration_ms, seq));
+        self.running.sort_unstable();
+    }
+
+    async fn next_finished(&mut self, timeout_ms: u64) -> Option<(Seq, Last)> {
+        self.enter("finish".into()).unwrap();
+        let (end_ms, seq) = *self.running.first()?;
+        self.now_ms = end_ms.clamp(self.now_ms, self.now_ms + timeout_ms);
+        if end_ms > self.now_ms {
+            return None;
+        }
+        self.running.remove(0);
+        Some((Seq::new(seq), self.result_of(seq)))
     }
 }
 

@@ -1,19 +1,21 @@
 //! Performs the waits of a named follower, calls its handler, and sorts the errors of its store.
 
-use std::error::Error;
 use std::future::pending;
 use std::ops::Range;
 
-use strandline_core::Seq;
+use bytes::Bytes;
 use strandline_core::base::Monotonic;
 use strandline_core::storage::{OwnedDraft, Position, Query};
 use strandline_core::store::named::{
-    Deadline, Handled, Handler, Host, Last, LockId, Matches, Notice, Search, Store,
+    Deadline, Handled, Handler, HandlerError, Host, Last, LockId, Matches, Notice, Program, Search, Store,
 };
 use strandline_core::store::{Cause, Failure};
+use strandline_core::{Seq, Timestamp};
 
 use super::calls::{StoreCalls, failure_of};
 use super::closing::{Closing, unless};
+use super::{Reaction, SetAside};
+use crate::clock::timestamp;
 use crate::event_store::error::StoreError;
 use crate::event_store::{Backend, EventStore};
 use crate::journal::decide::running::Waits;
@@ -22,7 +24,8 @@ use crate::journal::read::record_iter::OwnedEvent;
 pub(super) struct FollowerHost<'a, H> {
     calls: StoreCalls<'a>,
     closing: &'a Closing,
-    handler: H,
+    pub(super) handler: H,
+    pub(super) set_aside: Option<&'a SetAside>,
     deadline: Deadline,
     /// The error of the last call, if its [`Failure`] has lost its kind.
     exact: Option<StoreError>,
@@ -42,9 +45,14 @@ impl<'a, H> FollowerHost<'a, H> {
             calls: StoreCalls { store, waits },
             closing,
             handler,
+            set_aside: None,
             deadline: Deadline::default(),
             exact: None,
         }
+    }
+
+    pub(super) const fn store(&self) -> &'a EventStore {
+        self.calls.store
     }
 
     /// Returns the error for the program.
@@ -120,6 +128,10 @@ impl<H> Host for FollowerHost<'_, H> {
         now(self.calls.store)
     }
 
+    fn time(&self) -> Timestamp {
+        timestamp()
+    }
+
     fn is_closing(&self) -> bool {
         self.closing.has_begun()
     }
@@ -160,12 +172,20 @@ impl<H> Host for FollowerHost<'_, H> {
     }
 }
 
-impl<H: FnMut(OwnedEvent) -> F, F: Future<Output: Into<Outcome>>> Handler for FollowerHost<'_, H> {
+impl<H> Program for FollowerHost<'_, H> {
+    async fn set_aside(&mut self, frame: &Bytes, error: HandlerError) -> Last {
+        let set_aside =
+            self.set_aside.expect("the settings have the attempts only together with this function");
+        last_of((set_aside.function)(&OwnedEvent::new(frame.clone()), &*error))
+    }
+}
+
+impl<H: FnMut(OwnedEvent) -> F, F: Future<Output = Last>> Handler for FollowerHost<'_, H> {
     async fn handle(&mut self, matches: &Matches, indexes: Range<usize>, until: Monotonic) -> Handled {
         let mut count = 0;
         for frame in &matches.frames[indexes] {
             count += 1;
-            let Outcome(last) = (self.handler)(OwnedEvent::new(frame.clone())).await.into();
+            let last = (self.handler)(OwnedEvent::new(frame.clone())).await;
             if !matches!(&last, Last::Returned(events) if events.is_empty()) {
                 return Handled { count, last };
             }
@@ -192,7 +212,7 @@ async fn until(deadline: &mut Deadline, store: &EventStore, closing: &Closing) {
     sleep(store, deadline.left_ms(now(store)).unwrap_or_default()).await;
 }
 
-async fn sleep(store: &EventStore, ms: u64) {
+pub(super) async fn sleep(store: &EventStore, ms: u64) {
     match &store.backend {
         Backend::Local(local) => local.journal.shared().sleep(ms).await,
         Backend::Remote(remote) => remote.timer().sleep(ms).await,
@@ -209,21 +229,7 @@ async fn next_match(store: &EventStore, query: &Query, after: Position) -> Resul
     }
 }
 
-/// The result of a handler.
-pub(super) struct Outcome(Last);
-
-/// If the host named one lifetime for the error, the compiler could not prove that a run is `Send`.
-impl From<Result<Vec<OwnedDraft>, Box<dyn Error + Send + Sync + '_>>> for Outcome {
-    #[inline]
-    fn from(result: Result<Vec<OwnedDraft>, Box<dyn Error + Send + Sync + '_>>) -> Self {
-        Self(result.map_or_else(|error| Last::Failed(with_sources(&*error)), Last::Returned))
-    }
-}
-
-fn with_sources(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    for source in std::iter::successors(error.source(), |source| (*source).source()) {
-        text = format!("{text}: {source}");
-    }
-    text
+#[inline]
+pub(super) fn last_of(result: Reaction) -> Last {
+    result.map_or_else(Last::Failed, Last::Returned)
 }

@@ -3,6 +3,7 @@
 pub(crate) mod calls;
 mod closing;
 mod host;
+mod parallel;
 
 use std::error::Error;
 use std::fmt;
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use strandline_core::storage::{OwnedDraft, Scope};
 use strandline_core::store::Read;
-use strandline_core::store::named::{self, PATIENCE_MS, Settings};
+use strandline_core::store::named::{self, Last, PATIENCE_MS, Settings};
 
 use super::error::StoreError;
 use super::remote::{block_on, millis};
@@ -22,10 +23,18 @@ use crate::journal::decide::running::Waits;
 use crate::journal::read::record_iter::OwnedEvent;
 use crate::platform::host_name;
 use closing::Closing;
-use host::FollowerHost;
+use host::{FollowerHost, last_of};
 
 /// The result of a handler: the events to store with the checkpoint, or any error.
 type Reaction = Result<Vec<OwnedDraft>, Box<dyn Error + Send + Sync>>;
+
+type SetAsideFunction = dyn Fn(&OwnedEvent, &(dyn Error + Send + Sync + 'static)) -> Reaction + Send + Sync;
+
+#[derive(Clone)]
+struct SetAside {
+    attempts: u32,
+    function: Arc<SetAsideFunction>,
+}
 
 /// A follower whose position is in the store. Any number of instances can run with the same name. One of them works, and
 /// another takes over if it crashes or stalls. [`EventStore::named_follower`] creates it.
@@ -69,6 +78,8 @@ pub struct NamedFollower {
     read: Read,
     patience_ms: u64,
     checkpoint_every: Option<u64>,
+    delay_ms: u64,
+    set_aside: Option<SetAside>,
     closing: Arc<Closing>,
 }
 
@@ -83,14 +94,16 @@ impl EventStore {
             read: read_of(query),
             patience_ms: PATIENCE_MS,
             checkpoint_every: None,
+            delay_ms: 0,
+            set_aside: None,
             closing: Arc::default(),
         }
     }
 }
 
 impl NamedFollower {
-    /// Sets how long an event may be pending before another instance takes over, or tries a failed event again. Choose
-    /// more than the longest run of the handler. The default is 30 seconds, and the minimum half a second.
+    /// Sets how long an event may be pending before another instance takes over. Choose more than the longest run of
+    /// the handler. The default is 30 seconds, and the minimum half a second.
     pub fn patience(self, patience: Duration) -> Self {
         Self { patience_ms: millis(patience), ..self }
     }
@@ -104,18 +117,35 @@ impl NamedFollower {
         Self { checkpoint_every: Some(matches), ..self }
     }
 
+    /// Lets the handler get each event no earlier than this long after the event's time. The delay is stored like the
+    /// query, so an instance with another one is refused. `checkpoint_every` is then 1 unless you set it.
+    pub fn delay(self, delay: Duration) -> Self {
+        Self { delay_ms: millis(delay), ..self }
+    }
+
+    /// Calls `set_aside` with an event and its error when the handler has failed on it so many times. The events that it
+    /// returns are stored in place of the handler's, and the follower continues. If it fails too, the attempts continue.
+    pub fn set_aside_after(
+        self,
+        attempts: u32,
+        set_aside: impl Fn(&OwnedEvent, &(dyn Error + Send + Sync + 'static)) -> Reaction + Send + Sync + 'static,
+    ) -> Self {
+        Self { set_aside: Some(SetAside { attempts, function: Arc::new(set_aside) }), ..self }
+    }
+
     /// Calls `handler` with each match while this instance holds the name, until [`close`](Self::close).
     ///
     /// An error of the handler is logged through `tracing`, with the number of its event. Nothing is skipped, and only
-    /// that event is tried again, after the patience. The call also outlasts a server that is down, and a full disk. Once
-    /// it has reached its store, it outlasts a wrong store or a failed check of a certificate for 15 minutes.
+    /// that event is tried again, after a pause that doubles from 100 ms to a minute. The call also outlasts a server that
+    /// is down, and a full disk. Once it has reached its store, it outlasts a wrong store or a failed check of a
+    /// certificate for 15 minutes.
     ///
     /// # Errors
     /// Fails if the follower needs an operator, for example because [its events were trimmed](StoreError::MissingEvents),
     /// or because the name [has another query](StoreError::Refused). Also fails if the handler returns an event that
     /// matches a query which does not name its type, and if the store is closed first. Each such end is logged too.
     pub fn run(&self, mut handler: impl FnMut(&OwnedEvent) -> Reaction) -> Result<(), StoreError> {
-        block_on(self.run_with(|event| ready(handler(&event)), Waits::AsThread))
+        block_on(self.run_with(|event| ready(last_of(handler(&event))), Waits::AsThread))
     }
 
     /// Works like [`run`](Self::run) without blocking the thread. Dropping the future counts as a crash, so close the
@@ -125,8 +155,12 @@ impl NamedFollower {
     /// Returns the errors of that call.
     pub async fn run_async<F: Future<Output = Reaction>>(
         &self,
-        handler: impl FnMut(OwnedEvent) -> F,
+        mut handler: impl FnMut(OwnedEvent) -> F,
     ) -> Result<(), StoreError> {
+        let handler = move |event| {
+            let call = handler(event);
+            async move { last_of(call.await) }
+        };
         self.run_with(handler, Waits::AsTask).await
     }
 
@@ -157,31 +191,34 @@ impl NamedFollower {
         self.closing.begin();
     }
 
-    async fn run_with<F: Future<Output = Reaction>>(
+    async fn run_with<F: Future<Output = Last>>(
         &self,
         handler: impl FnMut(OwnedEvent) -> F,
         waits: Waits,
     ) -> Result<(), StoreError> {
+        let mut host = self.host(handler, waits);
+        let run = async {
+            let result = named::run(&mut host, &self.settings()?, new_holder()).await;
+            result.map_err(|failure| host.error_of(failure))
+        };
+        self.logging_end(run).await
+    }
+
+    fn host<H>(&self, handler: H, waits: Waits) -> FollowerHost<'_, H> {
+        let mut host = FollowerHost::new(&self.store, &self.closing, handler, waits);
+        host.set_aside = self.set_aside.as_ref();
+        host
+    }
+
+    async fn logging_end(&self, run: impl Future<Output = Result<(), StoreError>>) -> Result<(), StoreError> {
         let _panic = PanicLog(&self.name);
-        let result = self.run_instance(handler, waits).await;
+        let result = run.await;
         match &result {
             Ok(()) => {}
             Err(error) if self.closing.has_begun() => tracing::warn!("{}: {error}", ended(&self.name)),
             Err(error) => tracing::error!("{}: {error}", ended(&self.name)),
         }
         result
-    }
-
-    async fn run_instance<F: Future<Output = Reaction>>(
-        &self,
-        handler: impl FnMut(OwnedEvent) -> F,
-        waits: Waits,
-    ) -> Result<(), StoreError> {
-        let settings = self.settings()?;
-        let holder = format!("{}:{}:{:016x}", host_name(), std::process::id(), random_seed());
-        let mut host = FollowerHost::new(&self.store, &self.closing, handler, waits);
-        let result = named::run(&mut host, &settings, holder).await;
-        result.map_err(|failure| host.error_of(failure))
     }
 
     async fn wait_with(&self, timeout: Duration, waits: Waits) -> Result<bool, StoreError> {
@@ -195,11 +232,19 @@ impl NamedFollower {
 
     fn settings(&self) -> Result<Settings, StoreError> {
         let settings = Settings::new(&self.name, self.read.query.clone(), self.read.after, self.patience_ms)?;
-        match self.checkpoint_every {
-            Some(matches) => Ok(settings.checkpoint_every(matches)?),
-            None => Ok(settings),
+        let mut settings = settings.delay(self.delay_ms);
+        if let Some(matches) = self.checkpoint_every {
+            settings = settings.checkpoint_every(matches)?;
         }
+        if let Some(set_aside) = &self.set_aside {
+            settings = settings.set_aside_after(set_aside.attempts)?;
+        }
+        Ok(settings)
     }
+}
+
+fn new_holder() -> String {
+    format!("{}:{}:{:016x}", host_name(), std::process::id(), random_seed())
 }
 
 fn ended(name: &str) -> String {
