@@ -1,26 +1,22 @@
-//! The connection, the clock and the handler of one process, with their faults.
+//! The connection and the clock of one process, with their faults.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::rc::Rc;
 
 use strandline_core::base::Monotonic;
-use strandline_core::storage::{Condition, Event, OwnedDraft, Position, Query};
-use strandline_core::store::erase::NOTICE_TYPE;
-use strandline_core::store::named::{
-    Deadline, Handled, Handler, Host, Last, LockId, Matches, Notice, Search, Store,
-};
+use strandline_core::storage::{Condition, OwnedDraft, Position, Query};
+use strandline_core::store::named::{Deadline, Host, LockId, Matches, Notice, Search, Store};
 use strandline_core::store::{Cause, Failure};
-use strandline_core::{EventFraming, Framing as _, ReadError, Seq};
+use strandline_core::{EventFraming, Framing as _, ReadError, Seq, Timestamp};
 
-use super::log::{Author, Entry, count_of, is_own_type};
-use super::oracle::Job;
+use super::handler::{Call, Completion};
+use super::log::{Author, count_of, is_own_type};
 use super::programs;
 use super::world::{Follower, NEVER, PATIENCE_MS, World, unless};
 
 /// The store refuses a longer payload.
-const PAYLOAD_BYTES_MAX: usize = 2000;
+pub(super) const PAYLOAD_BYTES_MAX: usize = 2000;
 
 /// The faults that the script sets for a process.
 #[derive(Default)]
@@ -66,23 +62,27 @@ pub(super) struct Experience {
     /// The end of the last call of the handler.
     pub(super) handled_at: Cell<u64>,
     /// The numbers of the replacements and of the entries of the log, at the last search that went forwards.
-    page_read_at: Cell<(u64, usize)>,
+    pub(super) page_read_at: Cell<(u64, usize)>,
+    /// The same for the last search that has returned each event.
+    pub(super) read_at: RefCell<BTreeMap<Seq, (u64, usize)>>,
     /// Whether the store has refused a group of returned events since the last call of the handler.
-    is_dividing_group: Cell<bool>,
+    pub(super) is_dividing_group: Cell<bool>,
     /// The number of the replacements before the last append that has succeeded. The run may not know of later ones.
-    stored_at: Cell<u64>,
-    /// For each event that the handler has completed, that number and the number of the entries at the call.
-    completed: RefCell<BTreeMap<Seq, (u64, usize)>>,
+    pub(super) stored_at: Cell<u64>,
+    pub(super) completed: RefCell<BTreeMap<Seq, Completion>>,
     /// The appends that the store has refused for their size, and that no repeated call has answered yet.
-    refusals: Cell<u64>,
+    pub(super) refusals: Cell<u64>,
     /// Whether the handler has returned an event that its own query matches.
     pub(super) has_fed_itself: Cell<bool>,
 }
 
 pub(super) struct SimHost {
-    world: Rc<World>,
-    process: Rc<Process>,
-    author: Author,
+    pub(super) world: Rc<World>,
+    pub(super) process: Rc<Process>,
+    pub(super) author: Author,
+    /// The most calls of the handler at once.
+    pub(super) limit: usize,
+    pub(super) running: Vec<Call>,
     deadline: Cell<Deadline>,
     pub(super) experience: Experience,
 }
@@ -93,6 +93,8 @@ impl SimHost {
             world: world.clone(),
             process,
             author,
+            limit: 1,
+            running: Vec::new(),
             deadline: Cell::default(),
             experience: Experience::default(),
         }
@@ -103,12 +105,12 @@ impl SimHost {
         Self::new(world, Rc::new(Process { follower, ..Process::default() }), author)
     }
 
-    fn follower(&self) -> &Follower {
+    pub(super) fn follower(&self) -> &Follower {
         &self.world.followers[self.process.follower]
     }
 
     /// Lets some time pass, and then any stall.
-    async fn spend(&self, ms: u64) {
+    pub(super) async fn spend(&self, ms: u64) {
         self.world.sleep(ms).await;
         self.world.outlast(&self.process.stalled_until).await;
     }
@@ -201,9 +203,9 @@ impl SimHost {
         self.note_problem();
         let search = &Search { query: self.as_served(&search.query), ..search.clone() };
         let answer = self.world.log.borrow_mut().read(&search.request());
+        let read_at = (self.world.log.borrow().replacements, self.world.log.borrow().entries.len());
         if !search.is_backwards {
-            let log = self.world.log.borrow();
-            self.experience.page_read_at.set((log.replacements, log.entries.len()));
+            self.experience.page_read_at.set(read_at);
         }
         self.travel().await?;
         if self.world.strikes(self.world.scenario.failed_calls / 3) {
@@ -220,6 +222,8 @@ impl SimHost {
             page.batch_ends.truncate(len);
             page.has_more = true;
         }
+        let numbers = page.frames.iter().filter_map(|frame| EventFraming::stated_seq(frame));
+        self.experience.read_at.borrow_mut().extend(numbers.map(|seq| (seq, read_at)));
         Ok(page)
     }
 
@@ -324,97 +328,6 @@ impl SimHost {
         world.until(deadline, || self.refusal_of_wrong_server().is_some() || has_news()).await;
         self.travel().await
     }
-
-    /// Checks that the page is not older than an erasure that a checkpoint of this instance has followed.
-    fn check_page(&self) {
-        let log = self.world.log.borrow();
-        let (replacements, len) = self.experience.page_read_at.get();
-        if replacements != log.replacements {
-            return;
-        }
-        let holder = self.process.holder.borrow();
-        let is_own = |entry: &Entry| {
-            let stated = entry.checkpoint.as_ref().and_then(|(_, checkpoint)| checkpoint.holder.as_ref());
-            entry.author.is_instance() && stated == Some(&holder)
-        };
-        let later = log.entries[len..].iter();
-        let mut since_notice = later.skip_while(|entry| entry.draft.as_draft().event_type != NOTICE_TYPE);
-        assert!(!since_notice.any(is_own), "W18: {holder} handles a page from before an erasure");
-    }
-
-    /// Checks that the run may call its handler with an event.
-    fn check_call(&self, seq: Seq) {
-        let Experience { completed, refusals, has_fed_itself, .. } = &self.experience;
-        let holder = self.process.holder.borrow();
-        assert!(!has_fed_itself.get(), "W20: {holder} continues after it has returned a match of its query");
-        let Some((replacements, len)) = completed.borrow_mut().remove(&seq) else { return };
-        let log = self.world.log.borrow();
-        if replacements == log.replacements && log.is_held_since(&self.follower().name, &holder, len) {
-            assert!(
-                refusals.get() > 0,
-                "W19: {holder} repeats event {seq}, for which its handler has succeeded"
-            );
-            refusals.set(refusals.get() - 1);
-        }
-    }
-
-    async fn call_handler(&self, event: &Event<'_>) -> Last {
-        let world = &self.world;
-        let follower = self.follower();
-        assert!(
-            !is_own_type(event.event_type),
-            "W4: {} handles event {} of a follower",
-            follower.name,
-            event.seq
-        );
-        world.say(format_args!("{} handles {}", self.process.holder.borrow(), event.seq));
-        self.check_call(event.seq);
-        let replacements = self.experience.stored_at.get();
-        let len = world.log.borrow().entries.len();
-        let job = Job::of(event.source);
-        if job.duration_ms > PATIENCE_MS {
-            world.count("slow calls");
-        }
-        self.spend(job.duration_ms).await;
-        self.experience.handled_at.set(world.now());
-        follower.calls.set(follower.calls.get() + 1);
-        if world.failure_period.get().is_some_and(|period| follower.calls.get().is_multiple_of(period)) {
-            world.count("periodic failures");
-            return Last::Failed("the provider has rejected the call".to_owned());
-        }
-        if world.strikes(world.scenario.failed_handlers) {
-            return self.misbehave();
-        }
-        world.count("handled events");
-        let key =
-            (follower.name.clone(), event.timestamp.as_millis().cast_unsigned(), event.source.to_owned());
-        let is_new = world.handled.borrow_mut().insert(key);
-        let may_repeat = world.failure_period.get().is_none();
-        assert!(is_new || may_repeat, "W15: a failure makes {} repeat event {}", follower.name, event.seq);
-        self.experience.completed.borrow_mut().insert(event.seq, (replacements, len));
-        Last::Returned(job.returned(follower))
-    }
-
-    fn misbehave(&self) -> Last {
-        let returning = |event_type: &str, len| {
-            Last::Returned(vec![OwnedDraft::new(event_type, "/bad", vec![b'x'; len])])
-        };
-        let (situation, last) = match self.world.below(5) {
-            0 => ("invalid events", returning(&"x".repeat(1 << 16), 0)),
-            1 if self.follower().follows_all() => {
-                self.experience.has_fed_itself.set(true);
-                ("self-matching events", returning("out", 0))
-            }
-            1 => ("oversized events", returning("out", PAYLOAD_BYTES_MAX + 1)),
-            2 => {
-                self.process.close(self.world.now());
-                ("interrupts", Last::Interrupted)
-            }
-            _ => ("handler errors", Last::Failed("the handler has a bug".to_owned())),
-        };
-        self.world.count(situation);
-        last
-    }
 }
 
 /// Whether several calls of a handler have returned these events.
@@ -480,6 +393,10 @@ impl Host for SimHost {
         Monotonic::default().after(self.world.now())
     }
 
+    fn time(&self) -> Timestamp {
+        self.world.time()
+    }
+
     fn is_closing(&self) -> bool {
         self.process.is_closing()
     }
@@ -508,25 +425,5 @@ impl Host for SimHost {
 
     fn log(&mut self, notice: Notice, message: &str) {
         self.world.say(format_args!("{} logs {notice:?}: {message}", self.process.holder.borrow()));
-    }
-}
-
-impl Handler for SimHost {
-    async fn handle(&mut self, matches: &Matches, indexes: Range<usize>, until: Monotonic) -> Handled {
-        self.check_page();
-        self.experience.is_dividing_group.set(false);
-        let mut count = 0;
-        for frame in &matches.frames[indexes] {
-            count += 1;
-            let event = EventFraming::decode(frame).expect("a page has valid frames");
-            match self.call_handler(&event).await {
-                Last::Returned(events) if events.is_empty() => {}
-                last => return Handled { count, last },
-            }
-            if self.is_closing() || self.now() >= until {
-                break;
-            }
-        }
-        Handled { count, last: Last::Returned(Vec::new()) }
     }
 }

@@ -42,6 +42,7 @@ impl Author {
 pub(super) struct Entry {
     pub(super) draft: OwnedDraft,
     pub(super) author: Author,
+    /// The time that the event states.
     pub(super) time: u64,
     /// The time on a clock that stands still while the store is frozen.
     pub(super) awake_ms: u64,
@@ -69,6 +70,10 @@ impl Entry {
 
 pub(super) fn is_own_type(event_type: &str) -> bool {
     [CHECKPOINT_TYPE, NAMES_TYPE].contains(&event_type)
+}
+
+pub(super) fn notice_payload(erased: Seq) -> String {
+    format!(r#"{{"events":[{erased}]}}"#)
 }
 
 /// Returns the number of the events up to a sequence number.
@@ -202,6 +207,13 @@ impl Log {
         let checkpoints =
             self.entries[current.unwrap_or(0)..].iter().filter_map(|entry| entry.checkpoint.as_ref());
         checkpoints.filter(|(owner, _)| owner == name).all(|(_, it)| it.holder.as_deref() == Some(holder))
+    }
+
+    /// Returns the index of the first notice of an erasure that names an event, from an index on.
+    pub(super) fn notice_of(&self, seq: Seq, from: usize) -> Option<usize> {
+        let payload = notice_payload(seq);
+        (from..self.entries.len())
+            .find(|index| self.entries[*index].draft.as_draft().payload == payload.as_bytes())
     }
 
     pub(super) fn check(&self, condition: &Condition) -> Result<(), Unmet> {

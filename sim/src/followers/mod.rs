@@ -9,7 +9,7 @@
 //! | W3 | only an instance with `checkpoint_every`, or an operator of its name, splits an atomic batch; the checkpoints before a visible event of the same batch have version 2 |
 //! | W4 | the handler gets no event of a follower |
 //! | W5 | idle followers append nothing |
-//! | W6 | without faults, each name catches up, even if its handler is slower than the patience |
+//! | W6 | without faults, each name catches up, even if its handler is slower than the patience, an event always fails, or its time is stray |
 //! | W7 | an instance fails only if its name needs an operator, and then with the right cause |
 //! | W8 | a takeover waits for the patience, unless a lock shows that the holder is dead, and the time of a frozen store does not count |
 //! | W9 | after a clean close, another instance works at once |
@@ -22,11 +22,15 @@
 //! | W16 | an instance that has reached its store outlasts a wrong server for 15 minutes; any other one ends at once |
 //! | W17 | a closed instance ends within `CLOSING_MS` of its close or its last call of the handler, unless it is stalled |
 //! | W18 | after its next checkpoint, a holder handles no page that it has read before the notice of an erasure |
-//! | W19 | while it holds its name, an instance repeats a successful call only if the store has refused returned events |
+//! | W19 | while it holds its name, an instance repeats a successful call only if the store has refused returned events, or the event was erased |
 //! | W20 | a run ends with an error if a returned event matches its query, unless that names the type |
 //! | W21 | the next process that locks a directory takes over at once from a holder that had locked it |
 //! | W22 | selections and conditions match bookkeeping only by its type, and the last visible event ends its batch |
+//! | W23 | a parallel instance keeps to its limit and its window, and starts an event only when the returned events of the earlier ones with its key are stored |
+//! | W24 | the handler gets no event before its delay has passed, and an event that is not due is neither lag nor a reason for a takeover |
+//! | W25 | an event is set aside only after all its attempts |
 
+mod handler;
 mod host;
 mod log;
 mod oracle;
@@ -91,12 +95,13 @@ mod tests {
         split batches, inherited splits, kept splits, moves into a batch, failures with the option, refused groups, \
         divided groups, renewals in divided groups, periodic failures, wrong servers, outlasted wrong servers, \
         refused starts, lasting wrong servers, silences, abandoned calls, expired closes, erasures, \
-        self-matching runs, lost locks, immediate takeovers, readers";
+        self-matching runs, lost locks, immediate takeovers, readers, overlapping calls, calls after their key, \
+        unknown keys, erased calls, delayed calls, stray calls, sightings, events set aside";
 
     #[test]
     fn followers_keep_their_promises_under_every_fault() {
         let mut total = Reach::default();
-        for seed in 0..40 {
+        for seed in 0..48 {
             let reach = run_followers(seed, true, &mut Trace::silent());
             total.add(&reach.unwrap_or_else(|broken| panic!("seed {seed}: {broken}")));
         }

@@ -9,7 +9,10 @@ use strandline_core::store::Cause;
 use strandline_core::store::named::{CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, State};
 
 use super::log::{Author, Entry, Log, count_of, is_own_type, seq_of};
-use super::world::{Follower, World};
+use super::world::{Follower, STRAY_MS, World};
+
+/// The source of an event with a stray time begins with this.
+pub(super) const STRAY: &str = "/stray/";
 
 /// The behaviour of a handler for one event. The event's source states it.
 #[derive(Default)]
@@ -32,6 +35,16 @@ impl Job {
         Self { id: next(), duration_ms: next(), results: next() }
     }
 
+    /// `None` if the function for keys fails.
+    pub(super) fn key(&self) -> Option<u64> {
+        (self.id % 23 != 22).then_some(self.id * self.id / 7 % 4)
+    }
+
+    /// Whether the handler always fails, in a run that can set events aside.
+    pub(super) const fn is_poisoned(&self) -> bool {
+        self.id % 11 == 10
+    }
+
     pub(super) fn returned(&self, follower: &Follower) -> Vec<OwnedDraft> {
         let result = |index| OwnedDraft::new("out", format!("/{}/{}/{index}", follower.name, self.id), "");
         let count = if follower.follows_all() { 0 } else { self.results };
@@ -51,7 +64,7 @@ impl World {
             Entry {
                 draft: draft.clone(),
                 author,
-                time: self.now(),
+                time: self.now() + if event.source.starts_with(STRAY) { STRAY_MS } else { 0 },
                 awake_ms: self.now() - self.frozen_ms.get(),
                 ends_batch: index + 1 == drafts.len(),
                 checkpoint,
@@ -90,6 +103,10 @@ impl World {
         let through = count_of(checkpoint.through);
         self.count("checkpoints");
         assert!(through <= log.entries.len(), "W1: {name} passes event {through}, which does not exist");
+        if self.is_sighting(log, follower, checkpoint) {
+            self.count("sightings");
+            return assert!(batch.len() == 1, "W2: a sighting of {name} comes with events");
+        }
         self.check_splitting(log, follower, through, batch.last().expect("a batch has a checkpoint"));
         if batch[0].author == Author::Operator {
             return;
@@ -133,6 +150,15 @@ impl World {
             assert!(count <= count_max, "W14: {name} passes {count} matches instead of at most {count_max}");
             self.check_failure(log, follower, checkpoint);
         }
+    }
+
+    /// Whether a checkpoint differs from the one before it only by its sighting. Any instance may store that.
+    fn is_sighting(&self, log: &Log, follower: &Follower, checkpoint: &Checkpoint) -> bool {
+        let Some((_, previous)) = log.newest(&follower.name) else { return false };
+        let landmarks = previous.landmarks.clone();
+        let rest = Checkpoint { delay: previous.delay, landmarks, ..checkpoint.clone() };
+        let has_same_delay = checkpoint.delay.is_some_and(|delay| delay.ms.get() == self.scenario.delay_ms);
+        has_same_delay && checkpoint.delay != previous.delay && rest == *previous
     }
 
     fn check_splitting(&self, log: &Log, follower: &Follower, through: usize, entry: &Entry) {
@@ -185,6 +211,8 @@ impl World {
             log.pending(follower).unwrap_or_else(|| panic!("W8: the idle name {name} is taken over"));
         let waited_ms = self.now() - self.frozen_ms.get() - log.entries[previous.max(pending)].awake_ms;
         assert!(waited_ms >= patience_ms, "W8: {name} is taken over after {waited_ms} of {patience_ms} ms");
+        let due_at = log.entries[pending].time % STRAY_MS + self.scenario.delay_ms;
+        assert!(self.now() >= due_at + patience_ms, "W24: the delay of {name} counts towards a takeover");
         self.count("takeovers");
     }
 }

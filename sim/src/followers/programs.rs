@@ -31,15 +31,28 @@ pub(super) async fn run_instance(world: &Rc<World>, process: &Rc<Process>, deadl
     let follower = &world.followers[process.follower];
     let holder = format!("{}-{}", follower.name, world.new_id());
     process.holder.replace(holder.clone());
-    let checkpoint_every = world.pick(world.scenario.checkpoint_every);
+    let limit = world.pick(world.scenario.limits);
+    let checkpoint_every = match limit {
+        Some(limit) => world.pick(&[None, Some(limit as u64), Some(limit as u64 + 3)]),
+        None => world.pick(world.scenario.checkpoint_every),
+    };
     let mut settings = follower.settings.clone();
     if let Some(matches) = checkpoint_every {
         settings = settings.checkpoint_every(matches).expect("the option is valid");
     }
-    let mut host = SimHost::new(world, process.clone(), Author::Instance { checkpoint_every });
+    let implied = limit.map(|limit| 10 * limit as u64).or((world.scenario.delay_ms > 0).then_some(1));
+    let author = Author::Instance { checkpoint_every: checkpoint_every.or(implied) };
+    let mut host = SimHost::new(world, process.clone(), author);
     world.running.borrow_mut().insert(holder.clone());
     let killed = world.until(deadline, || process.is_killed.get());
-    let result = unless(killed, named::run(&mut host, &settings, holder.clone())).await;
+    let result = match limit {
+        Some(limit) => {
+            host.limit = limit;
+            unless(killed, named::run_parallel(&mut host, &settings, holder.clone(), limit)).await
+        }
+        None => unless(killed, named::run(&mut host, &settings, holder.clone())).await,
+    };
+    assert!(result.is_none() || host.running.is_empty(), "W23: {holder} ends during a call of its handler");
     world.say(format_args!("{holder} ends with {result:?}"));
     world.running.borrow_mut().remove(&holder);
     check_closing_time(world, process, &host.experience);
@@ -136,7 +149,12 @@ pub(super) async fn list(world: &Rc<World>, names: &mut Names) -> bool {
     let start = Start::of(world);
     let first = world.log.borrow().first();
     let mut host = SimHost::of_command(world, 0, Author::Writer);
-    let Ok(statuses) = named::list(&mut host, names, first).await else { return false };
+    let now = world.time();
+    let Ok(statuses) = named::list(&mut host, names, first, now).await else { return false };
+    for pending in statuses.iter().filter_map(|status| status.pending) {
+        let is_due = world.scenario.delay_ms == 0 || pending.since <= now;
+        assert!(is_due, "W24: the list has event {} as lag, although it is not due", pending.oldest);
+    }
     let log = world.log.borrow();
     for Follower { name, .. } in
         world.followers.iter().filter(|follower| start.still_holds(&log, &follower.name))

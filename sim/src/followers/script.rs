@@ -9,8 +9,8 @@ use strandline_core::store::named::{CLOSING_MS, LockId, Names, State};
 use strandline_core::store::{Cause, Place};
 
 use super::host::Process;
-use super::log::Author;
-use super::oracle::Job;
+use super::log::{Author, notice_payload, seq_of};
+use super::oracle::{Job, STRAY};
 use super::programs::{self, WRONG_SERVER_MS, run_instance, trim_point};
 use super::readers::check_invisibility;
 use super::world::{Follower, PATIENCE_MS, TICK_MS, World};
@@ -75,6 +75,7 @@ impl Script {
         let world = &self.world;
         let index = world.index_below(world.followers.len());
         match world.below(100) {
+            0..2 if world.scenario.delay_ms > 0 => self.write_stray(),
             0..38 => self.write(),
             38..41 => self.announce_erasure(),
             41..58 => self.disturb_process(),
@@ -108,6 +109,12 @@ impl Script {
         world.store(Author::Writer, &Vec::from_iter((0..len).map(draft)), None);
     }
 
+    fn write_stray(&self) {
+        let world = &self.world;
+        let draft = OwnedDraft::new(world.pick(&["a", "b"]), format!("{STRAY}{}", world.new_id()), "");
+        world.store(Author::Writer, &[draft], None);
+    }
+
     /// Writes a short batch that has a match of each query.
     fn write_for_all(&self, source: &str) {
         let drafts = ["a", "b"].map(|event_type| OwnedDraft::new(event_type, source, "").tag("rare"));
@@ -120,7 +127,9 @@ impl Script {
         if world.log.borrow().entries.last().is_some_and(|entry| entry.time == world.now()) {
             return;
         }
-        let notice = OwnedDraft::new(NOTICE_TYPE, "strandline", r#"{"events":[]}"#);
+        let pending = world.log.borrow().pending(&world.followers[0]).unwrap_or(0);
+        let erased = seq_of(pending + 1 + world.index_below(4));
+        let notice = OwnedDraft::new(NOTICE_TYPE, "strandline", notice_payload(erased));
         world.store(Author::Writer, &[notice], None);
         world.count("erasures");
     }
@@ -273,6 +282,11 @@ impl Script {
         assert!(!has_grown, "W5: event {} is appended without any work", len + 1);
     }
 
+    /// Returns a time at which a new event is due, but the patience has not passed.
+    fn soon(&self) -> u64 {
+        self.world.now() + self.world.scenario.delay_ms + PATIENCE_MS / 2
+    }
+
     /// Closes the holder of a name, and gives the others work.
     async fn hand_over(&self) {
         let world = &self.world;
@@ -293,10 +307,7 @@ impl Script {
                 newest.state == State::Held && newest.holder.as_ref() != Some(&holder)
             })
         };
-        assert!(
-            world.until(world.now() + PATIENCE_MS / 2, is_claimed).await,
-            "W9: nobody follows {holder} at once"
-        );
+        assert!(world.until(self.soon(), is_claimed).await, "W9: nobody follows {holder} at once");
         world.count("handovers");
     }
 
@@ -308,7 +319,7 @@ impl Script {
         self.lose_lock();
         self.write_for_all("/after-crash");
         let new = Rc::new(Process { has_lock: true, ..Process::default() });
-        run_instance(world, &new, world.now() + PATIENCE_MS / 2).await;
+        run_instance(world, &new, self.soon()).await;
         let log = world.log.borrow();
         let (_, newest) = log.newest(&world.followers[0].name).expect("the name has had a holder");
         assert!(newest.holder != Some(holder), "W21: the name still waits for its dead holder");

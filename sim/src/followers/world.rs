@@ -1,7 +1,7 @@
 //! The virtual time, the tasks, and the state that they share.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -10,10 +10,10 @@ use std::task::{Context, Poll, Waker};
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::Seq;
 use strandline_core::storage::{Filter, Query};
 use strandline_core::store::named::{LockId, Name, Settings};
 use strandline_core::store::{After, Place};
+use strandline_core::{Seq, Timestamp};
 
 use super::Reach;
 use super::log::Log;
@@ -22,6 +22,8 @@ pub(super) const PATIENCE_MS: u64 = 1000;
 /// The pause of a standby with that patience.
 pub(super) const TICK_MS: u64 = 100;
 pub(super) const NEVER: u64 = u64::MAX;
+/// The time of a stray event is this far ahead, which no run reaches.
+pub(super) const STRAY_MS: u64 = 1 << 40;
 
 const CHECKPOINT_EVERY: [&[Option<u64>]; 5] = [
     &[None],
@@ -30,6 +32,9 @@ const CHECKPOINT_EVERY: [&[Option<u64>]; 5] = [
     &[Some(1), Some(3), Some(100)],
     &[Some(100)],
 ];
+
+const LIMITS: [&[Option<usize>]; 4] =
+    [&[None], &[None], &[None, Some(2), Some(4)], &[Some(1), Some(3), Some(8)]];
 
 /// The parameters that a seed decides.
 #[derive(Debug)]
@@ -49,6 +54,12 @@ pub(super) struct Scenario {
     pub(super) refused_groups: u64,
     /// The values of the option, from which each run of an instance draws one.
     pub(super) checkpoint_every: &'static [Option<u64>],
+    /// The same for the number of calls at once. With `None`, the run is not parallel.
+    pub(super) limits: &'static [Option<usize>],
+    /// The delay of all names.
+    pub(super) delay_ms: u64,
+    /// The attempts after which an event is set aside. With them, some events always fail.
+    pub(super) attempts: Option<u32>,
 }
 
 /// A name and its query.
@@ -66,6 +77,8 @@ pub(super) struct World {
     pub(super) log: RefCell<Log>,
     /// The name, the time and the source of each event for which a handler has succeeded.
     pub(super) handled: RefCell<BTreeSet<(Name, u64, String)>>,
+    /// The number of calls of the handler, for the same keys.
+    pub(super) attempts: RefCell<BTreeMap<(Name, u64, String), u32>>,
     /// The holders whose processes are alive.
     pub(super) running: RefCell<BTreeSet<String>>,
     /// The current lock of the directory.
@@ -108,17 +121,22 @@ impl World {
             failed_calls: pick(&mut random, &[0, 3, 15]),
             refused_groups: pick(&mut random, &[0, 50, 90]),
             checkpoint_every: pick(&mut random, &CHECKPOINT_EVERY),
+            limits: pick(&mut random, &LIMITS),
+            delay_ms: pick(&mut random, &[0, 0, 0, 0, PATIENCE_MS / 3, 3 * PATIENCE_MS]),
+            attempts: pick(&mut random, &[None, None, None, Some(1), Some(3)]),
         };
         let of_type = |event_type| Query::of(Filter::all().event_type(event_type));
         let all = Query::of(Filter::all());
         let mut queries =
             [of_type("a"), Query::tagged("rare"), of_type("b").or(of_type("out")), all.clone(), all];
         queries.shuffle(&mut random);
+        let follower = |(index, query)| Follower::new(index, query, &scenario);
         Self {
-            followers: queries.into_iter().take(scenario.names).enumerate().map(Follower::new).collect(),
+            followers: queries.into_iter().take(scenario.names).enumerate().map(follower).collect(),
             log: RefCell::new(Log::new(scenario.place)),
             scenario,
             handled: RefCell::default(),
+            attempts: RefCell::default(),
             running: RefCell::default(),
             lock: Cell::new(LockId::exclusive(0)),
             has_faults: Cell::new(true),
@@ -202,6 +220,10 @@ impl World {
         self.now.get()
     }
 
+    pub(super) fn time(&self) -> Timestamp {
+        Timestamp::from_millis(self.now().cast_signed())
+    }
+
     pub(super) fn new_id(&self) -> u64 {
         self.last_id.set(self.last_id.get() + 1);
         self.last_id.get()
@@ -239,10 +261,13 @@ impl Follower {
         self.query == Filter::all().into()
     }
 
-    fn new((index, query): (usize, Query)) -> Self {
+    fn new(index: usize, query: Query, scenario: &Scenario) -> Self {
         let name = format!("f{index}");
         let settings = Settings::new(&name, query.clone(), After::Number(Seq::ZERO), PATIENCE_MS);
-        let settings = settings.expect("the settings are valid");
+        let mut settings = settings.expect("the settings are valid").delay(scenario.delay_ms);
+        if let Some(attempts) = scenario.attempts {
+            settings = settings.set_aside_after(attempts).expect("the attempts are valid");
+        }
         Self { name: Name::new(&name).expect("the name is valid"), query, settings, calls: Cell::new(0) }
     }
 }
