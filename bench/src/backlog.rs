@@ -1,21 +1,28 @@
 //! The speed of a named follower on old events, compared with a plain feed and with a worker on SQLite.
 
+use std::cell::OnceCell;
 use std::hint::black_box;
 use std::path::Path;
-use std::time::Instant;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use strandline::{EventStore, Filter, OwnedDraft, OwnedEvent, Query};
 
 use crate::rounds::{Row, Sample};
-use crate::served::Setup;
 use crate::served::servers::Servers;
+use crate::served::{Setup, started};
 use crate::stores::{record, sqlite};
 
 const EVENTS: usize = 500_000;
 const BATCH_EVENTS: usize = 500;
 /// The backlog of a handler that returns events.
 const REACTIONS: usize = 3_000;
+/// The backlog of a slow handler, the time of each call, and the most calls at once.
+const SLOW_CALLS: usize = 100;
+const SLOW_CALL: Duration = Duration::from_millis(200);
+const LIMIT: usize = 32;
 
 type Reader = fn(&EventStore) -> Result<()>;
 
@@ -41,7 +48,46 @@ pub fn rows() -> Vec<Row> {
             .with("plain follow", on_server(plain)),
         reactions(1),
         reactions(100),
+        slow_calls("directory", None),
+        slow_calls("server", Some(Setup::Server)),
+        slow_calls("cluster", Some(Setup::Cluster)),
     ]
+}
+
+fn slow_calls(place: &str, setup: Option<Setup>) -> Row {
+    let servers = OnceCell::new();
+    let open = move |path: &Path| match setup {
+        Some(setup) => started(&servers, || Servers::start(setup))?.connect(),
+        None => Ok(EventStore::open(path)?),
+    };
+    let ideal = SLOW_CALL.mul_f64(SLOW_CALLS.div_ceil(LIMIT) as f64);
+    Row::new(format!("slow calls for a backlog, {place}"), "events/s")
+        .with("Strandline", move |path| call_slowly(&open(path)?))
+        .with("the ideal", move |_| Ok(Sample::new(SLOW_CALLS as f64, ideal, Vec::new())))
+}
+
+/// Runs until the events that all calls have returned are stored. Includes the claim and the release.
+fn call_slowly(store: &EventStore) -> Result<Sample> {
+    let before = store.select(Filter::all()).backwards().limit(0).load()?.position();
+    for _ in 0..SLOW_CALLS {
+        store.append(&[OwnedDraft::new("invoice", "/billing", record())])?;
+    }
+    let follower = store.named_follower(&format!("payer-{}", before.seq()), invoices().after(before));
+    let calls = AtomicUsize::new(0);
+    let start = Instant::now();
+    let pay = |_: &OwnedEvent| {
+        if calls.fetch_add(1, Ordering::Relaxed) + 1 == SLOW_CALLS {
+            follower.close();
+        }
+        thread::sleep(SLOW_CALL);
+        Ok(vec![OwnedDraft::new("paid", "/payer", "")])
+    };
+    follower.run_parallel(LIMIT, |event| Ok(event.seq()), pay)?;
+    let sample = Sample::new(SLOW_CALLS as f64, start.elapsed(), Vec::new());
+    let stored = store.select(Query::of(Filter::all().event_type("paid")).after(before)).count();
+    ensure!(stored == SLOW_CALLS, "the follower has not stored each payment once");
+    store.close()?;
+    Ok(sample)
 }
 
 fn measure(store: &EventStore, reader: Reader) -> Result<Sample> {
