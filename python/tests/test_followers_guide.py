@@ -201,10 +201,34 @@ def test_a_deployment_adds_a_type_and_repeats_no_mail(shop):
     assert shop.sent() == ["ticket-1", "welcome-8", "ticket-3"]
 
 
+def test_the_parallel_mailer_continues_beside_a_slow_mail(shop):
+    (hang := shop.folder / "hang-ticket-1").touch()
+    shop.append(sale(1), sale(2), sale(3, customer=8), customer(7), customer(8))
+    mailer = shop.start(block("parallel.py", "followers.md"))
+    until(lambda: {"ticket-1", "ticket-3"} <= set(shop.sent()))
+    assert "ticket-2" not in shop.sent()
+
+    hang.unlink()
+    shop.stop_after("ticket-2", mailer)
+    assert shop.tags_of("mail.sent") == ["cause:ticket-1", "cause:ticket-2", "cause:ticket-3"]
+
+
+def test_the_deadline_ends_only_an_unpaid_reservation(shop):
+    steps = [("made", 1), ("made", 2), ("paid", 1)]
+    shop.append(*(strandline.Event(f"reservation.{step}", "/shop", tags=[f"reservation:{n}"]) for step, n in steps))
+    deadline = shop.start(replace_once("15 * 60", "0.2", block("deadline.py", "followers.md")))
+    until(lambda: shop.tags_of("reservation.expired"))
+    deadline.terminate()
+    assert deadline.wait(LONG) == 0, shop.log()
+    assert shop.tags_of("reservation.expired") == ["reservation:2"]
+
+
 def test_an_event_is_set_aside_and_sent_later(shop):
     (reject := shop.folder / "reject-ticket-2").touch()
     shop.append(*tickets(1, 2, 3))
-    mailer = replace_once("from handlers import send", "from aside import send_or_set_aside as send", MAILER)
+    assert "`attempts=10, set_aside=set_aside`" in GUIDE
+    options = "checkpoint_every=1, attempts=2, set_aside=set_aside"
+    mailer = "from aside import set_aside\n" + replace_once("checkpoint_every=1", options, MAILER)
     shop.stop_after("ticket-3", shop.start(mailer))
     assert shop.tags_of("mail.set_aside") == ["cause:ticket-2"]
 
