@@ -238,7 +238,9 @@ fn no_cache_survives_a_restore_or_an_older_copy_of_the_files() {
                     store.append_async(&[OwnedDraft::new("other", "/shop", "")]).await.unwrap().start,
                     Seq::new(5)
                 );
+                tap.take_requests();
                 assert_eq!(sell(&store, &sales, 2).await.unwrap(), (2, true));
+                assert_eq!(tap.take_requests(), 3, "the refused state is not sent again");
                 assert_eq!(store.read_state_async(sales.of(Query::tagged("concert"))).await.unwrap().0, 2);
                 assert!(matches!(feed.next_batch_async().await, Err(StoreError::StalePosition { .. })));
             })

@@ -321,7 +321,12 @@ impl Steps for RemoteDecision<'_> {
             Some(Asked { answer, .. }) if answer.stored.is_some() => {
                 numbers(&answer, count).map(Offer::Stored)
             }
-            _ => Ok(Offer::Outdated),
+            Some(_) => Ok(Offer::Outdated),
+            None => {
+                // The states were discarded. Until a load replaces them, the cache would bring them back.
+                self.catch_up(Freshness::Optional).await?;
+                Ok(Offer::Outdated)
+            }
         }
     }
 
