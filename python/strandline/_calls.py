@@ -30,9 +30,7 @@ class InThreads:
 
     def start(self, seq: int, call: Call) -> None:
         if self._threads <= len(self.running):
-            context = contextvars.copy_context()
-            threading.Thread(target=context.run, args=[self._work], name="strandline-handler", daemon=True).start()
-            self._threads += 1
+            self._add_thread()
         future: concurrent.futures.Future[Result] = concurrent.futures.Future()
         self._jobs.put((call, future))
         self.running[seq] = future
@@ -46,6 +44,17 @@ class InThreads:
     def end(self) -> None:
         for _ in range(self._threads):
             self._jobs.put(None)
+
+    def _add_thread(self) -> None:
+        context = contextvars.copy_context()
+        try:
+            threading.Thread(target=context.run, args=[self._work], name="strandline-handler", daemon=True).start()
+        except RuntimeError:
+            # If the system allows no further thread, the call waits for one of the others.
+            if not self._threads:
+                raise
+        else:
+            self._threads += 1
 
     def _work(self) -> None:
         process = os.getpid()

@@ -99,8 +99,9 @@ class NamedFollower:
     def close(self) -> None:
         """Lets each run finish its atomic batch, release the name, and return. This call does not wait for that.
 
-        With `checkpoint_every`, a run finishes only its current event. It then waits at most 15 seconds for the store.
-        Any thread can call this, and so can the handler or a signal handler.
+        With `checkpoint_every`, a run finishes only its current event. A parallel run finishes all events up to the last
+        one that it has started. It then waits at most 15 seconds for the store. Any thread can call this, and so can the
+        handler or a signal handler.
         """
         self._is_closed = True
         for driver in self._runs.copy():

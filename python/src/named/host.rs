@@ -11,11 +11,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use pyo3::prelude::*;
 use strandline::core::base::Monotonic;
+use strandline::core::store::Failure;
 use strandline::core::store::named::{
     Deadline, Handled, Handler, HandlerError, Host, Last, LockId, Matches, Notice, ParallelHandler, Program,
     Search, Store,
 };
-use strandline::core::store::{Cause, Failure};
 use strandline::raw::Framing as _;
 use strandline::{EventFraming, OwnedDraft, Position, Query, Seq, Timestamp};
 
@@ -124,9 +124,9 @@ impl MailboxHost {
         kept: Option<u64>,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
-        let drafts = events.iter().map(Draft::of).collect();
-        match self.ask(Step::Append("append", drafts, condition, kept)).await {
-            Some(Reply::Done(is_stored)) => Ok(is_stored),
+        let step = || Step::Append("append", events.iter().map(Draft::of).collect(), condition.clone(), kept);
+        match self.insist(step).await {
+            Reply::Done(is_stored) => Ok(is_stored),
             other => Err(failure_in(other)),
         }
     }
@@ -138,6 +138,16 @@ impl MailboxHost {
     fn rows_of(&self, frame: &Bytes) -> Rows {
         let continues = EventFraming::continues(frame);
         Rows::new(vec![Placed { needs_digest: true, continues, ..Placed::unlinked(frame.clone(), self.end) }])
+    }
+
+    /// Repeats a call of the store after an interrupt, so that the core can still store the work that it has done. Each
+    /// append has a checkpoint, which breaks its own condition.
+    async fn insist(&self, step: impl Fn() -> Step) -> Reply {
+        loop {
+            if let Some(reply) = self.ask(step()).await {
+                return reply;
+            }
+        }
     }
 
     /// Returns `None` if the step was interrupted.
@@ -158,8 +168,9 @@ impl Store for MailboxHost {
         let anchor = search.anchor.map(|anchor| anchor.to_string());
         let scope = (items_of(&search.query), search.after.get(), anchor);
         let before = search.before.map(Seq::get);
-        match self.ask(Step::Search("search", scope, search.limit, before, search.is_backwards)).await {
-            Some(Reply::Page(matches)) => {
+        let step = || Step::Search("search", scope.clone(), search.limit, before, search.is_backwards);
+        match self.insist(step).await {
+            Reply::Page(matches) => {
                 self.end = matches.end;
                 Ok(matches)
             }
@@ -203,8 +214,8 @@ impl Host for MailboxHost {
     async fn wait(&mut self, query: &Query, after: Position, timeout_ms: Option<u64>) -> Result<(), Failure> {
         let timeout = timeout_ms.map_or(f64::INFINITY, seconds_of);
         match self.ask(Step::Wait("wait", scope_of(query, after), timeout)).await {
-            Some(Reply::Done(_)) => Ok(()),
-            other => Err(failure_in(other)),
+            Some(Reply::Done(_)) | None => Ok(()),
+            Some(other) => Err(failure_in(other)),
         }
     }
 
@@ -273,12 +284,11 @@ impl Handler for MailboxHost {
     }
 }
 
-/// The outcome of an interrupted call is unknown. This cause makes the core read the name again.
-fn failure_in(reply: Option<Reply>) -> Failure {
-    match reply {
-        Some(Reply::Failed(failure)) => failure,
-        _ => Failure::new(Cause::StalePosition, "the program has interrupted a call"),
-    }
+fn failure_in(reply: Reply) -> Failure {
+    let Reply::Failed(failure) = reply else {
+        unreachable!("the driver replies to the step that it has got")
+    };
+    failure
 }
 
 fn scope_of(query: &Query, after: Position) -> Scope {

@@ -39,18 +39,14 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Returns the time at which an event has become due. `None` if it is not due yet.
-    pub(super) fn due_since(self, seq: Seq, time: Timestamp) -> Option<Timestamp> {
-        self.due_at(seq, time).filter(|due| *due <= self.now)
-    }
-
     /// Returns how long to wait before the next look at an event. `None` if it needs a [`Sighting`] first.
     pub(super) fn wait_ms(self, seq: Seq, time: Timestamp) -> Option<u64> {
         let left_ms = self.due_at(seq, time)?.as_millis().saturating_sub(self.now.as_millis());
         Some(u64::try_from(left_ms).unwrap_or(0).min(WAIT_MS_MAX))
     }
 
-    fn due_at(self, seq: Seq, time: Timestamp) -> Option<Timestamp> {
+    /// `None` if the event needs a [`Sighting`] first.
+    pub(super) fn due_at(self, seq: Seq, time: Timestamp) -> Option<Timestamp> {
         let start = if self.is_stray(time) { self.seen_at(seq)? } else { time };
         Some(Timestamp::from_millis(start.as_millis().saturating_add_unsigned(self.delay.ms.get())))
     }

@@ -317,10 +317,14 @@ pub(super) async fn pending(
         let page = store.search(&search).await?;
         let mut has_more = search.continues_after(&page);
         for Event { seq, timestamp, .. } in page.events().filter(is_work) {
-            let Some(since) = schedule.map_or(Some(timestamp), |it| it.due_since(seq, timestamp)) else {
+            // Without a sighting, no instance waits for that event, so it must not hide the lag of the later ones.
+            let Some(since) = schedule.map_or(Some(timestamp), |it| it.due_at(seq, timestamp)) else {
+                continue;
+            };
+            if schedule.is_some_and(|schedule| since > schedule.now) {
                 has_more = false;
                 break;
-            };
+            }
             pending.get_or_insert(Pending { oldest: seq, since, count: 0 }).count += 1;
         }
         bytes += page.frames.iter().map(Bytes::len).sum::<usize>();

@@ -173,7 +173,15 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
             _ => Stage::Waiting,
         };
         let attempts = self.stored.checkpoint.attempts_at(seq);
-        let slot = Slot { seq, frame: frame.clone(), batch_end, key: key.ok(), attempts, stage };
+        let slot = Slot {
+            seq,
+            frame: frame.clone(),
+            batch_end,
+            key: key.ok(),
+            attempts,
+            is_set_aside: false,
+            stage,
+        };
         self.window.slots.push_back(slot);
     }
 
@@ -237,9 +245,15 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
 
     async fn note(&mut self, index: usize, mut outcome: Outcome) {
         let slot = &mut self.window.slots[index];
-        if let Outcome::Failed(error) = outcome {
+        // If the store has refused the events that set it aside, asking for them again at once could go on for ever.
+        let may_set_aside = !(slot.is_set_aside && matches!(slot.stage, Stage::Done { .. }));
+        slot.is_set_aside = false;
+        if matches!(outcome, Outcome::Failed(_) | Outcome::FeedsItself(_)) {
             slot.attempts = slot.attempts.saturating_add(1);
+        }
+        if may_set_aside && let Outcome::Failed(error) = outcome {
             outcome = self.store.after_failure(&slot.frame, slot.attempts, error).await;
+            slot.is_set_aside = matches!(outcome, Outcome::Succeeded { .. });
         }
         slot.stage = match outcome {
             Outcome::Succeeded { events, bytes } => Stage::Done { events, bytes },
@@ -248,7 +262,6 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
                 Stage::Pausing(self.store.host.now().after(pause_ms(slot.attempts)))
             }
             Outcome::FeedsItself(event_type) => {
-                slot.attempts = slot.attempts.saturating_add(1);
                 self.store.end_for_own_match(slot.seq, &event_type);
                 Stage::Abandoned
             }
@@ -307,17 +320,9 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
     async fn note_refusal(&mut self, count: usize, refusal: &Failure) {
         if count > 1 {
             self.alone_through = self.window.slots[count - 1].seq;
-            return;
+        } else {
+            self.note(0, Outcome::Failed(unstorable(refusal))).await;
         }
-        let slot = &mut self.window.slots[0];
-        if self.store.settings.sets_aside_after(slot.attempts) {
-            // These events may be those that set it aside, so asking for them again at once could go on for ever.
-            slot.attempts = slot.attempts.saturating_add(1);
-            self.store.log_failure(slot.seq, slot.attempts, &*unstorable(refusal), None);
-            slot.stage = Stage::Pausing(self.store.host.now().after(pause_ms(slot.attempts)));
-            return;
-        }
-        self.note(0, Outcome::Failed(unstorable(refusal))).await;
     }
 
     /// Reads the newest checkpoint, and returns whether it names this instance.

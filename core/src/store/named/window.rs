@@ -28,6 +28,8 @@ pub(super) struct Slot {
     pub(super) key: Option<u64>,
     /// The number of its failures.
     pub(super) attempts: u32,
+    /// Whether its last result has come from the function that sets events aside.
+    pub(super) is_set_aside: bool,
     pub(super) stage: Stage,
 }
 

@@ -78,3 +78,19 @@ fn a_result_that_the_store_refuses_is_set_aside_too() {
         assert_eq!((&world.handled[..], world.returned()), (&[1][..], vec!["aside".to_owned()]));
     }
 }
+
+#[test]
+fn refused_events_of_the_second_function_lead_to_another_attempt() {
+    let too_long = || Last::Returned(vec![OwnedDraft::new("t", "r", ""); 2]);
+    for (limit, pause_ms) in [(None, 100), (Some(2), 200)] {
+        let mut world = broken("a", 1, Some(1), limit);
+        world.append_max = 2;
+        world.next_aside = Some(too_long());
+        world.before("append failed", move |world| {
+            world.broken = None;
+            world.results.insert(1, too_long());
+        });
+        world.run().unwrap();
+        assert_eq!((world.now_ms, world.returned()), (pause_ms, vec!["aside".to_owned()]));
+    }
+}

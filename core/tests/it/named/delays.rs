@@ -126,3 +126,17 @@ fn a_checkpoint_stops_inside_a_batch_whose_next_event_is_not_due() {
         assert_eq!(world.written(), "name+held 0, held 1 inside, held 5, released 5");
     }
 }
+
+#[test]
+fn a_stray_time_does_not_hide_that_no_instance_runs() {
+    let mut world = delayed(&[]);
+    close_at_first_wait(&mut world);
+    for time in [YEAR_MS, 0] {
+        world.event_time_ms = time;
+        world.write("a");
+    }
+    let first = world.first();
+    let now = Timestamp::from_millis(DELAY_MS.cast_signed());
+    let statuses = finish(list(&mut world, &mut Names::default(), first, now)).unwrap();
+    assert_eq!(statuses[0].pending.map(|pending| pending.count), Some(1));
+}

@@ -134,7 +134,8 @@ fn a_holder_that_has_lost_its_name_starts_and_stores_nothing_more() {
     world.is_replying = true;
     world.before("finish", |world| world.put("mailer", &checkpoint(State::Held, 4)));
     world.run().unwrap();
-    assert_eq!((&world.handled[..], world.written().as_str()), (&[1, 2][..], "name+held 0"));
+    assert_eq!(world.handled, [1, 2]);
+    assert_eq!(world.written(), "name+held 0");
 }
 
 #[test]

@@ -30,17 +30,20 @@ fn the_kept_results_are_stored_with_the_end_of_their_batch() {
         assert_eq!(world.handled, [1, 2, 3, 3, 3, 4, 4, 5]);
         let attempts = "failed 0, held 0, ".repeat(3);
         assert_eq!(world.written(), format!("name+held 0, {attempts}second+fifth+held 13, released 13"));
-        assert_eq!(world.now_ms, 1_000 + 2_000 + 4_000);
+        assert_eq!(world.now_ms, 100 + 200 + 100);
     }
 }
 
 #[test]
-fn other_instances_wait_twice_as_long_only_if_the_holder_keeps_results() {
-    for (seq, patience_ms) in [(1, 1_000), (2, 2_000)] {
+fn other_instances_wait_for_a_long_pause_only_if_the_holder_keeps_results() {
+    for (seq, patience_ms) in [(1, 1_000), (2, 2 * 3_200)] {
         let mut world = failing("aa", seq);
+        for _ in 0..5 {
+            world.before("append failed", move |world| fail_on(world, seq));
+        }
         world.run().unwrap();
-        assert_eq!((world.patiences()[1], world.now_ms), (patience_ms, 1_000));
-        assert!(world.log[0].1.contains("tries again in 1000 ms"), "{:?}", world.log);
+        assert_eq!((world.patiences()[11], world.now_ms), (patience_ms, 6_300));
+        assert!(world.log[5].1.contains("tries again in 3200 ms"), "{:?}", world.log);
     }
 }
 

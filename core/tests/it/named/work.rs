@@ -99,7 +99,7 @@ fn after_a_failure_only_the_failed_event_is_handled_again_but_no_checkpoint_spli
     world.run().unwrap();
     assert_eq!(world.handled, [1, 2, 3, 3, 4]);
     assert_eq!(world.written(), "name+held 0, failed 1, held 1, held 8, released 8");
-    assert_eq!(world.now_ms, 1_000);
+    assert_eq!(world.now_ms, 100);
     let failed = Vec::from_iter(world.checkpoints().iter().map(|checkpoint| checkpoint.failed.map(Seq::get)));
     assert_eq!(failed, [None, Some(3), Some(3), None, None]);
 

@@ -185,8 +185,8 @@ impl NamedFollower {
     /// Lets the runs of this follower and its clones finish their atomic batch, release the name, and return. This call
     /// does not wait for that. Close the store only after they have returned.
     ///
-    /// With [`checkpoint_every`](Self::checkpoint_every), a run finishes only its current event. It then waits at most 15
-    /// seconds for the store.
+    /// With [`checkpoint_every`](Self::checkpoint_every), a run finishes only its current event. A parallel run
+    /// finishes all events up to the last one that it has started. It then waits at most 15 seconds for the store.
     pub fn close(&self) {
         self.closing.begin();
     }
