@@ -97,8 +97,12 @@ fn is_placeholder(frame: &[u8]) -> bool {
     EventFraming::decode(frame).is_some_and(|event| event.event_type == LOST_TYPE)
 }
 
-/// Implements [`Source::add_digest`].
-pub(super) fn add_digest(source: &mut (impl Source + ?Sized), position: Position) -> Result<Position, Stop> {
+/// Implements [`Source::add_digest`]. `frame` is the event at the position, if the caller has that.
+pub(super) fn add_digest(
+    source: &mut (impl Source + ?Sized),
+    position: Position,
+    frame: Option<&Bytes>,
+) -> Result<Position, Stop> {
     let seq = position.seq();
     if seq == Seq::ZERO || source.history().current() != Some(position.history()) {
         return Ok(position);
@@ -107,7 +111,11 @@ pub(super) fn add_digest(source: &mut (impl Source + ?Sized), position: Position
         return Ok(position.with_digest(Some(known.history())));
     }
 
-    let frame = match surviving_frame(source, seq) {
+    let found = match frame {
+        Some(frame) => Ok(Some(frame.clone())),
+        None => surviving_frame(source, seq),
+    };
+    let frame = match found {
         Ok(Some(frame)) => frame,
         Ok(None) | Err(Stop::Refused(_)) => return Ok(position),
         Err(Stop::NeedsDisk) => return Err(Stop::NeedsDisk),

@@ -6,7 +6,7 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::cursor::{blank_cursor, cursor_of, hash_of_changes, is_cursor, toggle_changes};
+use super::cursor::{add_digest, blank_cursor, cursor_of, hash_of_changes, is_cursor, toggle_changes};
 use super::{After, Append, EventPositions, Page, Read, Request, Source, Stop, StoreAnswer, StoreId};
 use crate::storage::published::repeat::repeats_appended;
 use crate::storage::{Event, Filter, Links, OPEN_END, Position, Query, SelectionCursor, SelectionEnd, Trims};
@@ -260,8 +260,9 @@ impl<S: Source> Lookup<'_, S> {
         }
         let position = self.position_before(end);
         match frame {
-            Some(frame) => Ok(position.with_event(frame)),
-            None => self.source.add_digest(position),
+            // Only the digest of the newest event is likely to be known.
+            Some(frame) if end < self.end => Ok(position.with_event(frame)),
+            _ => add_digest(self.source, position, frame),
         }
     }
 

@@ -76,7 +76,7 @@ pub trait Source {
     /// # Errors
     /// Fails only if the source declines the work.
     fn add_digest(&mut self, position: Position) -> Result<Position, Stop> {
-        add_digest(self, position)
+        add_digest(self, position, None)
     }
 
     /// Checks the history and the digest of a position of version 2, and returns it without the digest. Returns any

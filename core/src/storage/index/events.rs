@@ -336,9 +336,11 @@ impl EventIndex {
     /// Returns the bytes from the event at a position to the next one. The last event reaches up to `end`. Returns
     /// `None` if no event can have these bytes.
     pub(super) fn bytes_of(&self, at: usize, end: u64, fetched: FromFile<'_>) -> Option<Range<u64>> {
-        let offset = |at: usize| self.offsets.get_from(at, fetched).map(|offset| offset & !UNREADABLE);
-        let start = offset(at)?;
-        let next = if at + 1 < self.offsets.len() { offset(at + 1)? } else { end };
+        let [start, next] = if at + 1 < self.offsets.len() {
+            self.offsets.pair_from(at, fetched)?.map(|offset| offset & !UNREADABLE)
+        } else {
+            [self.offsets.get_from(at, fetched)? & !UNREADABLE, end]
+        };
         (start <= next && next <= end).then_some(start..next)
     }
 

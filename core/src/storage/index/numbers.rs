@@ -48,6 +48,14 @@ impl Numbers {
         }
     }
 
+    /// Returns a number and the next one, which must exist too.
+    pub(super) fn pair_from(&self, at: usize, fetched: FromFile<'_>) -> Option<[u64; 2]> {
+        match self {
+            Self::Growing(numbers) => numbers.get(at..)?.first_chunk().copied(),
+            Self::Packed(numbers) => numbers.pair(at, fetched),
+        }
+    }
+
     pub(super) fn last(&self) -> Option<u64> {
         self.get(self.len().checked_sub(1)?)
     }
@@ -209,6 +217,17 @@ impl Packed {
         self.line(at, fetched).map(|line| line.number(&self.bits, at % BLOCK, fetched))
     }
 
+    /// Decodes the line only once, unless the next number begins a block.
+    fn pair(&self, at: usize, fetched: FromFile<'_>) -> Option<[u64; 2]> {
+        let line = self.line(at, fetched)?;
+        let first = line.number(&self.bits, at % BLOCK, fetched);
+        let next = at + 1;
+        if next.is_multiple_of(BLOCK) || next >= self.len {
+            return Some([first, self.get(next, fetched)?]);
+        }
+        Some([first, line.number(&self.bits, next % BLOCK, fetched)])
+    }
+
     /// Iterates over the numbers of a range that is in one block.
     pub(super) fn part(&self, range: Range<usize>) -> impl Iterator<Item = u64> {
         let line = self.line(range.start, None).unwrap_or(BlockLine::ZERO);
@@ -269,6 +288,8 @@ mod tests {
                 let parts: Vec<_> =
                     blocks(0..numbers.len() + 9).flat_map(|range| packed.part(range)).collect();
                 assert_eq!(parts, numbers, "{len} numbers of {width} bits, step {step}");
+                let pairs = (0..=numbers.len()).map_while(|at| packed.pair(at, None));
+                assert!(pairs.eq(numbers.windows(2).map(|pair| [pair[0], pair[1]])));
                 assert!(Numbers::Packed(packed).iter().eq(numbers));
             }
         }

@@ -223,6 +223,7 @@ impl Search {
     }
 
     /// Returns what the search waits for.
+    #[inline]
     pub(crate) fn need(&self) -> Option<IndexNeed> {
         let Some(obstacle) = &self.obstacle else { return self.probes.need() };
         match obstacle {

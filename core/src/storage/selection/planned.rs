@@ -46,6 +46,7 @@ impl Planned {
     }
 
     /// Whether the event is read, and does not match after all.
+    #[inline]
     pub(super) fn is_mistaken(&self, query: &Query) -> bool {
         let Some(frame) = self.frame.as_ref().filter(|_| self.is_listed) else { return false };
         EventFraming::decode(frame).is_some_and(|event| !query.matches(&event))
@@ -53,6 +54,7 @@ impl Planned {
 
     /// Takes the frame, if it is read. A sparse one is copied, so that a caller who keeps it does not keep the events
     /// of other entities in memory.
+    #[inline]
     pub(super) fn hand_out(&mut self) -> Option<Bytes> {
         let frame = self.frame.take()?;
         if self.precedes_hidden_end {

@@ -158,6 +158,7 @@ impl Probes {
     }
 
     /// Returns what the current lookup waits for.
+    #[inline]
     pub(in crate::storage::index) fn need(&self) -> Option<IndexNeed> {
         let Probe { summary, stage, .. } = self.latest.last()?;
         match *stage {
