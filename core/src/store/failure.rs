@@ -54,6 +54,12 @@ pub enum Sender {
 }
 
 impl Cause {
+    /// Whether the same request can succeed later, without a change of the program or its settings.
+    #[must_use]
+    pub const fn is_transient(self) -> bool {
+        matches!(self, Self::Temporary | Self::Storage)
+    }
+
     /// Sorts the reason why a journal does not open.
     #[must_use]
     pub const fn of_refusal(refusal: &Refusal) -> Self {

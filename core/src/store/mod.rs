@@ -5,7 +5,9 @@
 //! | `message`, `failure`, `id` | the one request of a store, its answer, and how it can fail |
 //! | `look_up`, `source`, `cursor` | answering that request from a journal |
 //! | `forgery` | the events that only followers and erasures may write |
+//! | `once` | whether a decision repeats the request of a client |
 //! | `feed` | following a query in an open journal |
+//! | `model` | where the runner of a read model continues |
 //! | `named` | when a named follower claims, works and stores a checkpoint, and what a trim means for it |
 //! | `erase` | which payloads an erasure removes, from which files, and the new segments |
 //!
@@ -54,7 +56,9 @@ mod forgery;
 mod id;
 mod look_up;
 mod message;
+mod model;
 pub mod named;
+mod once;
 mod source;
 
 pub use cursor::{KnownCursors, is_cursor, position_beside, position_from_words, position_to_words};
@@ -65,4 +69,6 @@ pub use look_up::{LookedUp, Place, look_up};
 pub use message::{
     After, Append, EventPositions, InvalidRequest, Page, Read, Request, StoreAnswer, check_own_tags,
 };
+pub use model::ModelRun;
+pub use once::{RequestEvent, RequestId, ReusedId};
 pub use source::{Source, Stop};
