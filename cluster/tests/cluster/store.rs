@@ -1,8 +1,10 @@
 //! One suite for `EventStore`, which runs unchanged wherever the events are.
 
 mod deciding;
+mod models;
 mod moving;
 mod named;
+mod once;
 mod places;
 mod reacting;
 mod reading;
@@ -55,6 +57,12 @@ everywhere! {
     reacting::the_panic_of_a_parallel_call_ends_the_run,
     reacting::an_event_is_set_aside_with_its_own_error,
     reacting::a_delay_is_kept_and_refuses_an_instance_without_it,
+    once::duplicates_in_threads_and_tasks_get_the_same_events,
+    once::a_used_id_is_refused_unless_its_content_is_the_same,
+    once::a_refusal_and_an_empty_answer_leave_the_id_unused,
+    once::a_trimmed_store_needs_a_position,
+    models::a_thread_and_a_task_apply_each_atomic_batch_once,
+    models::a_run_ends_with_the_errors_of_its_position_and_its_functions,
     named::a_closed_follower_hands_over_at_once,
     named::a_standby_takes_over_from_a_stalled_holder,
     named::a_failing_handler_skips_nothing_and_splits_no_batch,

@@ -4,6 +4,7 @@ mod client;
 mod forms;
 mod groups;
 mod measuring;
+mod models;
 mod wire_tap;
 
 use futures_util::FutureExt as _;

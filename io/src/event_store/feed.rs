@@ -68,6 +68,17 @@ impl StoreFeed {
             FeedSource::Remote(feed) => feed.next_batch(None, Waits::AsTask).await,
         }
     }
+
+    /// Works like [`next_batch_async`](Self::next_batch_async), but an idle server sends an empty batch after `timeout`.
+    pub(super) async fn next_batch_as_task(
+        &mut self,
+        timeout: Duration,
+    ) -> Result<Option<Loaded>, StoreError> {
+        match &mut self.source {
+            FeedSource::Local(_) => self.next_batch_async().await,
+            FeedSource::Remote(feed) => feed.next_batch(Some(timeout), Waits::AsTask).await,
+        }
+    }
 }
 
 impl fmt::Debug for StoreFeed {

@@ -10,7 +10,9 @@
 pub(crate) mod error;
 pub(crate) mod feed;
 mod local;
+mod model;
 pub(crate) mod named;
+mod once;
 pub(crate) mod remote;
 pub(crate) mod selection;
 

@@ -104,6 +104,23 @@ fn calls_with_their_own_request_ids_share_a_load_and_an_append() {
 }
 
 #[test]
+fn calls_of_decide_once_share_their_appends() {
+    with_stopped_clock(async {
+        let (server, tap, store, sales) = warm().await;
+        let decide = async |number: u32| {
+            let id = (number % 20).to_string();
+            let sale = |_: &u32| Ok::<_, StoreError>(vec![ticket()]);
+            store.decide_once_async(&id, "a ticket", sales.of(concert()), sale).await.unwrap()
+        };
+        let answers = join_all((0..30).map(decide)).await;
+        assert_eq!(answers[..10], answers[20..]);
+        assert_eq!(stored(&server), 20);
+        // Each call reads its events back.
+        assert!(tap.take_requests() <= 4 + 30);
+    });
+}
+
+#[test]
 fn transfers_between_few_accounts_never_defeat_each_other() {
     with_stopped_clock(async {
         let (server, _tap, store, sales) = warm().await;
