@@ -12,8 +12,10 @@ mod failure;
 mod group;
 mod journals;
 mod matcher;
+mod model;
 mod named;
 mod notices;
+mod once;
 mod pages;
 mod progress;
 mod reader;
@@ -51,14 +53,18 @@ mod _native {
     use crate::events::{Copies, check_unforged, rounded_numbers};
     #[pymodule_export]
     use crate::exchange::Exchange;
-    use crate::failure::Failure;
+    use crate::failure::{Failure, Kind};
     #[pymodule_export]
     use crate::group::GroupRules;
     use crate::journals::{Settings, verify_of};
     #[pymodule_export]
     use crate::matcher::{Interests, Matcher};
     #[pymodule_export]
+    use crate::model::ModelRun;
+    #[pymodule_export]
     use crate::named::{FollowerSettings, FollowerTask};
+    #[pymodule_export]
+    use crate::once::RequestId;
     #[pymodule_export]
     use crate::progress::{DecisionProgress, Seen};
     #[pymodule_export]
@@ -92,6 +98,12 @@ mod _native {
     const RACE_MS: u64 = remote::RACE_MS;
     #[pymodule_export]
     const USER_AGENT: &str = remote::USER_AGENT;
+
+    /// Whether a retry can help after the exception with this name.
+    #[pyfunction]
+    fn is_transient(exception: &str) -> bool {
+        Kind::cause_of(exception).is_transient()
+    }
 
     /// Returns the address that a path is, without its credentials.
     #[pyfunction]

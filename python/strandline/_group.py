@@ -28,7 +28,7 @@ from operator import attrgetter
 from typing import Any, Generic, TypeVar, cast
 
 from . import _arguments as check
-from ._errors import Closed, Conflict, Error, kind_of, unconfirmed
+from ._errors import Closed, Error, contended, kind_of, unconfirmed
 from ._loading import Caught, Slot
 from ._native import DecisionProgress, GroupRules, Matcher, Rows
 from ._states import Entry, Folded, State
@@ -39,6 +39,14 @@ from ._values import drafts_in
 S = TypeVar("S", bound=Store)
 
 _since_of: Callable[[Call], float] = attrgetter("since")
+
+
+def states_in(states: object) -> Sequence[State[Any]]:
+    if isinstance(states, State):
+        return (states,)
+    if not isinstance(states, (list, tuple)) or not states:
+        raise check.wrong("states", "a result of States.of, or a list of at least one", states)
+    return [check.instance(f"states[{index}]", state, State) for index, state in enumerate(states)]
 
 
 class Call:
@@ -56,12 +64,7 @@ class Call:
     has_refused = False
 
     def __init__(self, store: Store, states: object, rule: Callable[..., object]) -> None:
-        if isinstance(states, State):
-            self.states: Sequence[State[Any]] = (states,)
-        elif isinstance(states, (list, tuple)) and states:
-            self.states = [check.instance(f"states[{index}]", state, State) for index, state in enumerate(states)]
-        else:
-            raise check.wrong("states", "a result of States.of, or a list of at least one", states)
+        self.states = states_in(states)
         if not callable(rule):
             raise check.wrong("rule", "a function", rule)
 
@@ -386,7 +389,7 @@ class Group(ABC, Generic[S]):
             if not progress.may_share:
                 call.is_alone = True
             if progress.is_defeated:
-                call.outcome = cause or Conflict(
+                call.outcome = cause or contended(
                     f"the state changed during {progress.defeats} attempts in a row, so nothing was appended; "
                     "use decide_on for all appends to this entity, or make the rule faster"
                 )

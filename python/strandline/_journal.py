@@ -18,8 +18,10 @@ from ._errors import Conflict
 from ._gathering import TaskLine, ThreadLine
 from ._group import Call
 from ._loading import Slot
+from ._model import run_model, wait_for_model
 from ._named import NamedFollower, SetAside
 from ._native import PATIENCE_MS, FollowerSettings, check_store_id
+from ._once import Once, reading_back
 from ._places import load_fresh, turn_of
 from ._reading import Feed, Selection
 from ._server import addresses
@@ -27,7 +29,8 @@ from ._server.store import ServerStore
 from ._states import State
 from ._store import Cursor, Draft, Scope, Store
 from ._turns import Turn
-from ._values import ANY_TAGS, Condition, Event, Query, Texts, drafts_in
+from ._values import ANY_TAGS, Condition, Event, Query, StoredEvent, Texts, drafts_in
+from ._waits import InTask, InThread, finish
 
 S = TypeVar("S")
 
@@ -179,6 +182,29 @@ class Journal:
         self._store.check_writable()
         return ThreadLine.decide_on(Call(self._store, states, rule))
 
+    def decide_once(
+        self,
+        id: str,
+        content: bytes | str,
+        states: State[Any] | Sequence[State[Any]],
+        rule: Callable[..., Events],
+        *,
+        after: int | str = 0,
+    ) -> list[StoredEvent]:
+        """Works like `decide_on`, but stores events at most once for the id of a request, and returns them.
+
+        A retry gets the same events, without a call of the rule. `content` is what the client has sent, without
+        generated ids or times. Other content under a used id raises `ReusedRequestId`. If the rule raises an exception
+        or returns no events, the id stays unused.
+
+        Each event gets the tag `request:ID`, and a tag with a digest of the content. On a trimmed store, pass a
+        position as `after`. Only the requests after it are then recognised.
+        """
+        once = Once(id, content, states, rule, after)
+        stored = self.decide_on(once.states, once.rule)
+        with reading_back(stored):
+            return once.answer(self._store, stored)
+
     def read_state(self, state: State[S]) -> tuple[S, str]:
         """Returns the current value of a state, and its position. You can save both, and pass them to `start_from`."""
         self._store.warn_if_absent()
@@ -208,6 +234,27 @@ class Journal:
         cursor = Cursor(self._store, scope)
         seconds = math.inf if timeout is None else check.seconds("timeout", timeout)
         return Feed(cursor, seconds)
+
+    def run_read_model(
+        self, query: Query, saved: Callable[[], str], apply: Callable[[list[StoredEvent], str, str], object]
+    ) -> None:
+        """Keeps a read model up to date until the journal is closed. Any number of instances can share its database.
+
+        `saved()` reads the model's position from the database. That of a new model is "". In one transaction,
+        `apply(events, old, new)` checks that the saved position is still `old`, applies the events, and saves `new`. If
+        the check fails, it changes nothing. The events never end inside an atomic batch, and can be none.
+
+        The call outlasts the same outages as a named follower. It raises any other error, such as `StalePosition`, and
+        every exception of the two functions.
+        """
+        finish(run_model(self._store, query, saved, apply, InThread()))
+
+    def wait_for_read_model(self, query: Query, saved: Callable[[], str], timeout: float) -> bool:
+        """Waits until a read model has all matches that were stored before this call, whichever instance applies them.
+
+        Returns false after `timeout` seconds. The call first reads once from the store, under the timeout of `open`.
+        """
+        return finish(wait_for_model(self._store, query, saved, timeout, InThread()))
 
     def named_follower(
         self,
@@ -285,6 +332,36 @@ class Journal:
         """Works like `decide_on` without blocking the loop. The rule runs in the loop, and cannot be `async`."""
         self._store.check_writable()
         return await TaskLine.decide_on(Call(self._store, states, rule))
+
+    async def decide_once_async(
+        self,
+        id: str,
+        content: bytes | str,
+        states: State[Any] | Sequence[State[Any]],
+        rule: Callable[..., Events],
+        *,
+        after: int | str = 0,
+    ) -> list[StoredEvent]:
+        """Works like `decide_once` without blocking the loop. The rule runs in the loop, and cannot be `async`."""
+        once = Once(id, content, states, rule, after)
+        stored = await self.decide_on_async(once.states, once.rule)
+        with reading_back(stored):
+            return await self._store.in_thread(partial(once.answer, self._store, stored))
+
+    async def run_read_model_async(
+        self,
+        query: Query,
+        saved: Callable[[], str | Awaitable[str]],
+        apply: Callable[[list[StoredEvent], str, str], object],
+    ) -> None:
+        """Works like `run_read_model` without blocking the loop. Both functions run in the task, and can be `async`."""
+        await run_model(self._store, query, saved, apply, InTask())
+
+    async def wait_for_read_model_async(
+        self, query: Query, saved: Callable[[], str | Awaitable[str]], timeout: float
+    ) -> bool:
+        """Works like `wait_for_read_model` without blocking the loop. `saved` can be `async`."""
+        return await wait_for_model(self._store, query, saved, timeout, InTask())
 
     async def read_state_async(self, state: State[S]) -> tuple[S, str]:
         """Works like `read_state` without blocking the loop."""
