@@ -3,7 +3,8 @@
 import sqlite3
 import subprocess
 import time
-from contextlib import closing
+from contextlib import closing, suppress
+from functools import partial
 
 from guides import sale
 from reader import PATIENCE_SECONDS, page, programs
@@ -23,8 +24,25 @@ SNAPSHOT = "select cast(position as integer), (select total(sold) from sales) fr
 
 
 def guide_program(name, language):
-    """Returns the first program of a page that follows events, because readers copy that one."""
-    return next(program for program in programs(page(name), language) if ".follow(" in program)
+    """Returns the first program of a page that runs a read model, because readers copy that one."""
+    return next(program for program in programs(page(name), language) if ".run_read_model(" in program)
+
+
+def catch_up(journal, query, db, apply):
+    """Applies the stored matches to a model with the table `progress`, and leaves the journal open."""
+
+    def saved():
+        (position,) = db.execute("select position from progress").fetchone()
+        if journal.wait_for_read_model(query, lambda: position, 0):
+            raise CaughtUp
+        return position
+
+    with suppress(CaughtUp):
+        journal.run_read_model(query, saved, partial(apply, db))
+
+
+class CaughtUp(Exception):
+    pass
 
 
 class Instances(Processes):

@@ -7,10 +7,12 @@ import re
 import subprocess
 import sys
 import textwrap
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 from guides import registration, run, sale
+from read_model import catch_up
 from reader import page
 from servers import Served
 
@@ -20,6 +22,7 @@ from strandline import Query
 SECRET = "ann@example.org"
 KEPT = "bob@example.org"
 ANN = Query(tags="customer:7")
+SAVED = "select position from progress"
 CLOUD_EVENT = {
     "specversion": "1.0",
     "id": "1",
@@ -110,9 +113,16 @@ def test_the_secret_leaves_the_directory_its_backup_and_the_read_model(tmp_path,
     monkeypatch.setenv("DATA", "data")
     model = program("addresses.py")
 
+    def close_when_modelled(journal):
+        with journal, contextlib.closing(model.open_model()) as db:
+            journal.wait_for_read_model(model.QUERY, lambda: db.execute(SAVED).fetchone()[0], 600)
+
     def modelled():
         with strandline.open("data") as journal, contextlib.closing(model.open_model()) as db:
-            model.apply_new(journal, db)
+            closing = threading.Thread(target=close_when_modelled, args=[journal])
+            closing.start()
+            model.keep_up(journal, db)
+            closing.join()
             return db.execute("select email from emails").fetchall()
 
     with strandline.open("data") as journal:
@@ -151,7 +161,7 @@ def test_the_read_model_learns_of_archived_events_and_ignores_a_forwarded_notice
     with strandline.open("data") as journal, contextlib.closing(model.open_model()) as db:
         # Only an earlier release has accepted such an event from a program.
         journal._store.append([(model.NOTICE, "strandline", json.dumps(forwarded).encode(), (), 1)], None)
-        model.apply_new(journal, db)
+        catch_up(journal, model.QUERY, db, model.apply_batch)
         assert db.execute("select email from emails").fetchall() == [(SECRET,), (KEPT,)]
         with strandline.open("archive", read_only=True) as archive:
             model.apply_archived(archive, db)

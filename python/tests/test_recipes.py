@@ -15,10 +15,11 @@ import strandline
 from strandline import Event, Query
 
 PROGRAMS = programs(page("recipes.md"), "python")
-BOOKING, NEW_SHAPE, BAD_EVENT, READ_MODEL, EARLIER, SAVED_STATE, _ = PROGRAMS
+NEW_SHAPE, BAD_EVENT, READ_MODEL, EARLIER, SAVED_STATE, _ = PROGRAMS
 ARCHIVE_FILE = ROOT / "examples/archive.py"
 ARCHIVE = ARCHIVE_FILE.read_text()
-NAMES = ["booking", "new shape", "bad event", "read model", "earlier", "saved state", "archive"]
+BOOKING = "from events import Order\nfrom sales import SoldOut, sell"
+NAMES = ["new shape", "bad event", "read model", "earlier", "saved state", "archive"]
 
 
 def definitions(program):
@@ -43,7 +44,7 @@ def stored_tickets(journal):
 
 def test_simultaneous_retries_get_the_same_booking(journal):
     # Each instance of the service has its own cache.
-    services = [definitions("from sales import SoldOut\n" + BOOKING) for _ in range(4)] * 4
+    services = [definitions(BOOKING) for _ in range(4)] * 4
     requests = ["web/a"] * 8 + ["web/b"] * 8
     with ThreadPoolExecutor(16) as pool:
         ids = list(pool.map(book, services, [journal] * 16, requests))

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import guides
 import pytest
 from mailers import LONG
+from read_model import catch_up
 from test_erasure_guide import KEPT, SECRET, block, holders, shell
 
 import strandline
@@ -40,8 +41,8 @@ def mail(shop, journal):
 def modelled(shop, journal):
     """Updates both read models, and returns their rows."""
     with shop.model.open_model() as sales, contextlib.closing(shop.addresses.open_model()) as addresses:
-        shop.model.apply_new(journal, sales)
-        shop.addresses.apply_new(journal, addresses)
+        catch_up(journal, shop.model.SALES, sales, shop.model.apply)
+        catch_up(journal, shop.addresses.QUERY, addresses, shop.addresses.apply_batch)
         emails = [email for (email,) in addresses.execute("select email from emails")]
         return dict(sales.execute("select * from sales")), emails
 
@@ -62,7 +63,7 @@ def test_sales_retries_mails_the_read_models_and_an_erasure_agree(shop, sent, tm
 
         assert sell("web/a1") == first
         for other in {"concert": 10}, {"customer": 8}, {"seats": 1}:
-            with pytest.raises(shop.sales.ReusedRequestId):
+            with pytest.raises(strandline.ReusedRequestId):
                 sell("web/a1", **other)
 
         # The mailer gets to these two sales only after the erasure.

@@ -14,7 +14,7 @@ use strandline::core::JournalName;
 use strandline::core::directory::EVENT_JOURNAL;
 use strandline::core::store::erase::Choice;
 use strandline::tools::ErasePreview;
-use strandline::{Config, Directory, EventStore, Filter, Query, TypedEvent};
+use strandline::{Config, Directory, EventStore, Filter, Query, StoreError, TypedEvent};
 
 // The unit test that the guide shows.
 include!(concat!(env!("OUT_DIR"), "/tests.rs"));
@@ -84,7 +84,7 @@ fn sales_retries_mails_the_read_model_and_an_erasure_agree() {
     assert_eq!(sales.sell(ANN, "web/a1", "clerk-3").unwrap(), first);
     for other in [Order { concert: 10, ..ANN }, Order { customer: 8, ..ANN }, Order { seats: 1, ..ANN }] {
         let refused = sales.sell(other, "web/a1", "clerk-3");
-        assert!(matches!(refused, Err(SaleError::ReusedRequestId)), "{refused:?}");
+        assert!(matches!(refused, Err(SaleError::Store(StoreError::ReusedRequestId { .. }))), "{refused:?}");
     }
 
     // The mailer gets to these two sales only after the erasure.
