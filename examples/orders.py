@@ -20,6 +20,7 @@ import time
 import traceback
 from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 import strandline
 from strandline import Event, Journal, Query, States, StoredEvent
@@ -64,9 +65,13 @@ ORDERS = Query(type=[Placed.TYPE, Paid.TYPE, Expired.TYPE])
 STOCK_SIGNS = {Stocked.TYPE: 1, Placed.TYPE: -1, Expired.TYPE: 1}
 
 
+def decoded(event: StoredEvent) -> Any:
+    return event.decode(Stocked | Placed | Paid | Expired | SetAside)
+
+
 def count(stock: tuple[str, int], event: StoredEvent) -> tuple[str, int]:
     product, left = stock
-    return product, left + STOCK_SIGNS[event.type] * event.decode(Stocked | Placed | Expired).items[product]
+    return product, left + STOCK_SIGNS[event.type] * decoded(event).items[product]
 
 
 stocks = States(("", 0), count)
@@ -121,17 +126,17 @@ class Service:
         return has_ended.of(Query(type=[Paid.TYPE, Expired.TYPE], tags=f"order:{order}"))
 
     def pay(self, event: StoredEvent) -> None:
-        due = event.decode(Placed | SetAside)
+        due = decoded(event)
         if not self.journal.read_state(self.ended(due.order))[0]:
             self.provider.charge(due.order)
             self.end(Paid(order=due.order, items=due.items))
 
     def set_aside(self, event: StoredEvent, _error: object) -> Event:
-        due = event.decode(Placed | SetAside)
+        due = decoded(event)
         return SetAside(order=due.order, items=due.items).encode()
 
     def expire(self, event: StoredEvent) -> None:
-        due = event.decode(Placed | SetAside)
+        due = decoded(event)
         self.end(Expired(order=due.order, items=due.items))
         # An earlier run of this handler may have stored the event, and crashed before the refund.
         if self.journal.select(type=Expired.TYPE, tags=f"order:{due.order}"):
@@ -182,7 +187,7 @@ def apply(db: sqlite3.Connection, events: list[StoredEvent], old: str, new: str)
 
 
 def order_of(event: StoredEvent) -> str:
-    return str(event.decode(Placed | Paid | Expired | SetAside).order)
+    return str(decoded(event).order)
 
 
 def spawn(work: Callable[[], None]) -> None:

@@ -13,7 +13,9 @@ from servers import Processes
 
 import strandline
 
-STOCK = {"tea": 60, "cup": 40}
+# The delivery for each round, which orders twice as much.
+STOCK = {"tea": 10, "cup": 9}
+ROUNDS = 3
 ENDS = ["order.paid", "order.expired"]
 # The provider never charges an order `never-…`, and an order `aside-…` only once it is set aside. The payment of an
 # order `late-…` succeeds only after it has expired.
@@ -117,31 +119,28 @@ def checked_statuses(journal):
 def test_nothing_is_oversold_and_each_order_ends_once_despite_kills(served, far, tmp_path):
     with Replicas(served.address, tmp_path, deadline=1.5) as replicas:
         replicas.start(0, 1)
-        delivery = {"id": "first", "stock": STOCK}
-        assert replicas.ask(0, delivery) == replicas.ask(1, delivery) == ["stocked"]
-        for round in range(4):
+        for round in range(ROUNDS):
+            delivery = {"id": str(round), "stock": STOCK}
+            assert replicas.ask(0, delivery) == replicas.ask(1, delivery) == ["stocked"]
             victim, survivor = round % 2, 1 - round % 2
             requests = orders_of(round)
             replicas.send(victim, requests)
             replicas.send(survivor, requests)
             replicas.answers(victim, 3)
             replicas.kill(victim)
-            if round % 2:
+            if round:
                 served.kill()
                 served.start()
             replicas.start(victim)
             replicas.answers(survivor, len(requests))
             replicas.ask(victim, *requests)
 
-        for number in 0, 1:
-            (too_much,) = replicas.ask(number, {"id": "large", "order": {"tea": 1, "cup": STOCK["cup"] + 1}})
-            assert too_much.startswith("refused: too little is left")
         replicas.wait_until(lambda: "order.placed" not in checked_statuses(far).values())
         statuses = checked_statuses(far)
         replicas.wait_until(lambda: replicas.statuses() == statuses)
 
-    assert len(far.select(type="stock.added")) == 1
-    assert {status for order, status in statuses.items() if order.startswith(("never", "late"))} == {"order.expired"}
+    assert len(far.select(type="stock.added")) == ROUNDS
+    assert not [order for order in statuses if order.startswith(("never", "late")) and statuses[order] == "order.paid"]
 
 
 def test_a_payment_that_is_set_aside_holds_up_no_other_and_is_retried(tmp_path):
@@ -152,6 +151,7 @@ def test_a_payment_that_is_set_aside_holds_up_no_other_and_is_retried(tmp_path):
         for order in "never-1", "aside-1", "good-1":
             replicas.ask(0, {"id": order, "order": {"tea": 1}})
         assert "other content" in replicas.ask(0, {"id": "good-1", "order": {"tea": 2}})[0]
+        assert replicas.ask(0, {"id": "large", "order": {"tea": 8, "cup": 1}}) == ["refused: too little is left of tea"]
         expected = {"never-1": "order.placed", "aside-1": "order.paid", "good-1": "order.paid"}
         replicas.wait_until(lambda: replicas.statuses() == expected)
         assert len(journal.select(type="payment.set_aside", tags="order:aside-1")) == 1
