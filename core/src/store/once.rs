@@ -90,16 +90,18 @@ impl RequestId {
     /// # Errors
     /// Fails if the id is used, unless the content is certainly the same.
     pub fn answer(&self, content: &[u8], events: &[RequestEvent<'_>]) -> Result<Vec<usize>, ReusedId> {
-        let has_digest = |index: &usize| events[*index].tags.iter().any(|tag| tag.starts_with(DIGEST_PREFIX));
-        let indexes: Vec<usize> = (0..events.len()).filter(has_digest).collect();
+        let has_digest =
+            |event: &RequestEvent<'_>| event.tags.iter().any(|tag| tag.starts_with(DIGEST_PREFIX));
+        let own = events.iter().enumerate().filter(|(_, event)| has_digest(event));
+        let (indexes, own): (Vec<usize>, Vec<&RequestEvent<'_>>) = own.unzip();
         if indexes.is_empty() && !events.is_empty() {
             return Err(self.incomparable("its events were stored without a digest of the content"));
         }
 
-        let payloads: Option<Vec<&[u8]>> = indexes.iter().map(|index| events[*index].payload).collect();
+        let payloads: Option<Vec<&[u8]>> = own.iter().map(|event| event.payload).collect();
         let payloads = payloads.ok_or_else(|| self.incomparable("one of its events is erased"))?;
         let digest = digest_tag(content, payloads.into_iter());
-        if indexes.iter().all(|index| events[*index].tags.contains(&digest.as_str())) {
+        if own.iter().all(|event| event.tags.contains(&digest.as_str())) {
             return Ok(indexes);
         }
         let message = format!(
@@ -142,7 +144,6 @@ fn digest_tag<'a>(content: &[u8], payloads: impl Iterator<Item = &'a [u8]>) -> S
         hasher.update(number.to_le_bytes());
         hasher.update(rest);
     }
-    let digest = hasher.finalize();
-    let start = u64::from_be_bytes(core::array::from_fn(|index| digest[index]));
+    let start = hasher.finalize().iter().take(8).fold(0_u64, |start, byte| start << 8 | u64::from(*byte));
     format!("{DIGEST_PREFIX}{start:016x}")
 }

@@ -14,7 +14,7 @@ use super::{BankError, numbers, posting};
 #[derive(Clone)]
 struct Model(Arc<Mutex<(Position, Vec<u64>)>>);
 
-#[expect(clippy::unnecessary_wraps, reason = "the runner takes functions that can fail")]
+#[allow(clippy::unnecessary_wraps, reason = "the runner takes functions that can fail")]
 impl Model {
     fn at(position: Position) -> Self {
         Self(Arc::new(Mutex::new((position, Vec::new()))))

@@ -11,7 +11,7 @@ fn never(_: &i64) -> Result<Vec<OwnedDraft>, StoreError> {
     panic!("the rule has run")
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "it is a rule")]
+#[allow(clippy::unnecessary_wraps, reason = "it is a rule")]
 fn deposit(_: &i64) -> Result<Vec<OwnedDraft>, StoreError> {
     Ok(vec![posting("a", 5), posting("b", -5)])
 }
