@@ -300,7 +300,9 @@ class Journal:
         if attempts is not None:
             attempts = check.number("attempts", attempts, least=1)
             check.function("set_aside", set_aside)
-        settings = FollowerSettings(name, scope, round(patience * 1000), checkpoint_every, round(delay * 1000), attempts)
+        settings = FollowerSettings(
+            name, scope, round(patience * 1000), checkpoint_every, round(delay * 1000), attempts
+        )
         return NamedFollower(self._store, name, settings, set_aside)
 
     async def append_async(self, events: Events, condition: Condition | None = None) -> range:

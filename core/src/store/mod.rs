@@ -8,6 +8,7 @@
 //! | `once` | whether a decision repeats the request of a client |
 //! | `feed` | following a query in an open journal |
 //! | `model` | where the runner of a read model continues |
+//! | `outage` | which failures of its store that runner and a named follower outlast |
 //! | `named` | when a named follower claims, works and stores a checkpoint, and what a trim means for it |
 //! | `erase` | which payloads an erasure removes, from which files, and the new segments |
 //!
@@ -59,6 +60,7 @@ mod message;
 mod model;
 pub mod named;
 mod once;
+mod outage;
 mod source;
 
 pub use cursor::{KnownCursors, is_cursor, position_beside, position_from_words, position_to_words};

@@ -6,14 +6,10 @@
 use alloc::format;
 use alloc::string::String;
 
+use super::outage::Outages;
 use super::{Cause, Failure};
 use crate::base::Monotonic;
 use crate::storage::Position;
-
-/// The time between two warnings of the same outage.
-const WARNING_MS: u64 = 60_000;
-/// The time in which an operator can correct a wrong volume, or renew a certificate.
-const WRONG_SERVER_MS: u64 = 15 * 60_000;
 
 /// One run of a read model. Its loop reads the saved position, waits for a batch, and lets the program apply it.
 #[derive(Debug, Default)]
@@ -21,10 +17,7 @@ pub struct ModelRun {
     saved: Option<Position>,
     /// The position of the batch that the program has got since the saved position was read.
     offered: Option<Position>,
-    has_reached_store: bool,
-    /// The time since which all reads have met a wrong server.
-    wrong_since: Option<Monotonic>,
-    next_warning: Monotonic,
+    outages: Outages,
 }
 
 impl ModelRun {
@@ -49,8 +42,7 @@ impl ModelRun {
 
     /// Takes the position of the feed's next batch. Returns whether the program gets that batch, even if it is empty.
     pub fn offers(&mut self, position: Position) -> bool {
-        self.has_reached_store = true;
-        self.wrong_since = None;
+        self.outages.note_answer();
         let is_ahead = self.saved.is_some_and(|saved| position.seq() > saved.seq());
         self.offered = is_ahead.then_some(position);
         is_ahead
@@ -58,21 +50,12 @@ impl ModelRun {
 
     /// Whether the run reads again after a failure. It outlasts the same failures as a named follower.
     pub fn outlasts(&mut self, cause: Cause, now: Monotonic) -> bool {
-        if !matches!(cause, Cause::Foreign | Cause::Untrusted) {
-            self.wrong_since = None;
-            return cause.is_transient();
-        }
-        let since = *self.wrong_since.get_or_insert(now);
-        self.has_reached_store && now.since(since) < WRONG_SERVER_MS
+        self.outages.outlasts(cause, now)
     }
 
     /// Returns the line for the log about a failure that the run outlasts, if one is due.
     pub fn warning(&mut self, error: &str, now: Monotonic) -> Option<String> {
-        if now < self.next_warning {
-            return None;
-        }
-        self.next_warning = now.after(WARNING_MS);
-        Some(format!("read model: it waits for the store, and tries again: {error}"))
+        self.outages.warning(error, now).map(|warning| format!("read model: {warning}"))
     }
 
     /// Returns how long a reader pauses before it reads the saved position again. `None` after its timeout.

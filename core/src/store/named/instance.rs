@@ -17,7 +17,7 @@ use super::look::{LatestCheckpoint, Stored, check_after, first_pending, may_be_o
 use super::names::NameList;
 use super::results::Results;
 use super::retry::pause_ms;
-use super::retrying_host::{RetryingHost, may_pass};
+use super::retrying_host::RetryingHost;
 use super::settings::Settings;
 use super::status::Pending;
 use super::store::{Handler, Host, Notice, ParallelHandler};
@@ -25,6 +25,7 @@ use super::{parallel, work};
 use crate::Seq;
 use crate::base::Monotonic;
 use crate::store::Failure;
+use crate::store::outage::may_pass;
 
 /// The most failures in a row after which an instance looks again. The text of a lasting one can change with each event.
 const DOUBTS_MAX: usize = 16;

@@ -193,7 +193,7 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
         let len = if is_closing { self.window.len_at_close() } else { self.window.slots.len() };
         let free = self.limit - self.window.running();
         for index in self.window.startable(len, free, self.store.host.now()) {
-            let slot = &mut self.window.slots[index];
+            let slot = self.window.slot_mut(index);
             slot.stage = Stage::Running { is_outdated: false };
             self.store.host.start(&slot.frame).await;
         }
@@ -230,11 +230,11 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
         while let Some((seq, last)) = self.store.host.next_finished(timeout_ms).await {
             timeout_ms = 0;
             let Some(index) = self.window.index_of(seq) else { continue };
-            let Stage::Running { is_outdated } = self.window.slots[index].stage else { continue };
+            let Stage::Running { is_outdated } = self.window.slot_mut(index).stage else { continue };
             let has_no_result = matches!(&last, Last::Returned(events) if events.is_empty());
             if is_outdated && !has_no_result {
                 // Returned events, and errors too, may have a copy of the erased payload.
-                self.window.slots[index].stage = Stage::Waiting;
+                self.window.slot_mut(index).stage = Stage::Waiting;
                 continue;
             }
             self.note(index, Outcome::of(last, &self.store.settings.query)).await;
@@ -244,7 +244,7 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
     }
 
     async fn note(&mut self, index: usize, mut outcome: Outcome) {
-        let slot = &mut self.window.slots[index];
+        let slot = self.window.slot_mut(index);
         // If the store has refused the events that set it aside, asking for them again at once could go on for ever.
         let may_set_aside = !(slot.is_set_aside && matches!(slot.stage, Stage::Done { .. }));
         slot.is_set_aside = false;
@@ -272,7 +272,7 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
     /// Tries to store the completed events at the start of the window, and the failure after them. Returns false if the
     /// newest checkpoint already states all that.
     async fn commit(&mut self) -> Result<bool, Failure> {
-        let is_alone = self.window.slots[0].seq <= self.alone_through;
+        let is_alone = self.window.slots.front().is_some_and(|slot| slot.seq <= self.alone_through);
         let (count, returned) = self.window.completed(if is_alone { 1 } else { usize::MAX });
         let Some(checkpoint) = self.checkpoint_after(count) else { return Ok(false) };
         assert!(checkpoint.through >= self.stored.checkpoint.through, "a holder never moves back");
@@ -282,7 +282,7 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
         self.since = self.store.host.now();
         match appended {
             Err(refusal) if has_returned && is_refusal_of_events(&refusal) => {
-                self.note_refusal(count, &refusal).await
+                self.note_refusal(count, &refusal).await;
             }
             result => _ = result?,
         }
@@ -319,7 +319,7 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
     /// Only events that the store refuses alone are a failure of the handler.
     async fn note_refusal(&mut self, count: usize, refusal: &Failure) {
         if count > 1 {
-            self.alone_through = self.window.slots[count - 1].seq;
+            self.alone_through = self.window.slot_mut(count - 1).seq;
         } else {
             self.note(0, Outcome::Failed(unstorable(refusal))).await;
         }
@@ -341,10 +341,10 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
             let erased = erased_between(self.store, self.erasures_known, end).await?;
             let indexes: Vec<_> = erased.into_iter().filter_map(|seq| self.window.index_of(seq)).collect();
             for index in indexes {
-                let slot = &mut self.window.slots[index];
+                let slot = self.window.slot_mut(index);
                 let page = self.store.search(&Search::event(slot.seq, end)).await?;
-                last_of(&page)?;
-                slot.erase(page.frames[0].clone());
+                let trimmed = || Failure::new(Cause::MissingEvents, "an erased event is gone");
+                slot.erase(page.frames.first().ok_or_else(trimmed)?.clone());
             }
         }
         self.erasures_known = end.seq();

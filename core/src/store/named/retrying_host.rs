@@ -1,34 +1,13 @@
-//! Decides which failures of its store an instance outlasts, and repeats its calls.
-//!
-//! | failure | the instance |
-//! |---|---|
-//! | an outage, an unknown outcome, or unusable files, as on a full disk | waits |
-//! | a wrong store, or a failed check of a certificate, after it has reached its store | waits for 15 minutes |
-//! | any other one | ends |
+//! Repeats the calls of an instance during the [outages](crate::store::outage) that it outlasts.
 
 use alloc::format;
-use alloc::string::String;
 
 use super::settings::Settings;
 use super::store::{Host, Matches, Notice, Search, Store};
 use crate::Seq;
-use crate::base::Monotonic;
 use crate::storage::{OwnedDraft, Position, Query};
-use crate::store::{Cause, Failure};
-
-/// The time between two warnings of the same outage.
-const WARNING_MS: u64 = 60_000;
-/// The time in which an operator can correct a wrong volume, or renew a certificate.
-const WRONG_SERVER_MINUTES: u64 = 15;
-
-/// Whether an instance that has reached its store waits for a failure to pass.
-pub(super) const fn may_pass(cause: Cause) -> bool {
-    is_wrong_server(cause) || matches!(cause, Cause::Temporary | Cause::Storage)
-}
-
-const fn is_wrong_server(cause: Cause) -> bool {
-    matches!(cause, Cause::Foreign | Cause::Untrusted)
-}
+use crate::store::Failure;
+use crate::store::outage::Outages;
 
 /// A host whose calls outlast the failures that may pass, until the follower is closed.
 pub(super) struct RetryingHost<'a, H> {
@@ -38,23 +17,12 @@ pub(super) struct RetryingHost<'a, H> {
     pub(super) was_disturbed: bool,
     /// The error with which the run ends, once it has released the name.
     pub(super) fatal: Option<Failure>,
-    next_warning: Monotonic,
-    has_reached_store: bool,
-    /// The time since which all calls have met a wrong server.
-    wrong_since: Option<Monotonic>,
+    outages: Outages,
 }
 
 impl<'a, H: Host> RetryingHost<'a, H> {
     pub(super) fn new(host: &'a mut H, settings: &'a Settings) -> Self {
-        Self {
-            host,
-            settings,
-            was_disturbed: false,
-            fatal: None,
-            next_warning: Monotonic::default(),
-            has_reached_store: false,
-            wrong_since: None,
-        }
+        Self { host, settings, was_disturbed: false, fatal: None, outages: Outages::default() }
     }
 
     pub(super) fn log(&mut self, notice: Notice, message: &str) {
@@ -79,8 +47,7 @@ impl<'a, H: Host> RetryingHost<'a, H> {
     }
 
     const fn answered<T>(&mut self, answer: T) -> T {
-        self.has_reached_store = true;
-        self.wrong_since = None;
+        self.outages.note_answer();
         answer
     }
 
@@ -90,28 +57,12 @@ impl<'a, H: Host> RetryingHost<'a, H> {
     }
 
     async fn outlast_unless(&mut self, gives_up: bool, failure: Failure) -> Result<(), Failure> {
-        if !may_pass(failure.cause) || gives_up {
+        let now = self.host.now();
+        if gives_up || !self.outages.outlasts(failure.cause, now) {
             return Err(failure);
         }
-        let now = self.host.now();
-        let mut how_long = String::new();
-        if is_wrong_server(failure.cause) {
-            let since = *self.wrong_since.get_or_insert(now);
-            if !self.has_reached_store || now.since(since) >= WRONG_SERVER_MINUTES * 60_000 {
-                return Err(failure);
-            }
-            if since == now {
-                self.next_warning = now;
-            }
-            how_long = format!(" for up to {WRONG_SERVER_MINUTES} minutes");
-        } else {
-            self.wrong_since = None;
-        }
-
-        if now >= self.next_warning {
-            self.next_warning = now.after(WARNING_MS);
-            let message = format!("it waits for the store, and tries again{how_long}: {}", failure.message);
-            self.log(Notice::Warning, &message);
+        if let Some(warning) = self.outages.warning(&failure.message, now) {
+            self.log(Notice::Warning, &warning);
         }
         self.was_disturbed = true;
         self.host.sleep(self.settings.tick_ms()).await;

@@ -79,6 +79,10 @@ impl Window {
         Self { slots: VecDeque::new(), read_through: through }
     }
 
+    pub(super) fn slot_mut(&mut self, index: usize) -> &mut Slot {
+        self.slots.get_mut(index).expect("the index is from this window")
+    }
+
     pub(super) fn index_of(&self, seq: Seq) -> Option<usize> {
         self.slots.binary_search_by_key(&seq, |slot| slot.seq).ok()
     }
@@ -149,7 +153,7 @@ impl Window {
 
     /// Returns the place after so many slots, in a store that ends at `end`. `None` for 0.
     pub(super) fn place_after(&self, count: usize, end: Seq) -> Option<Place> {
-        let last = &self.slots[count.checked_sub(1)?];
+        let last = self.slots.get(count.checked_sub(1)?)?;
         let next = self.slots.get(count).map_or(self.read_through.next(), |slot| slot.seq);
         if next <= last.batch_end {
             return Some(Place { through: last.seq, is_inside_batch: true });

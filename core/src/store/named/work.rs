@@ -191,7 +191,7 @@ impl<H: Handler> Work<'_, '_, H> {
             None => self.call_handler(indexes.clone(), until).await,
         };
         let seq = self.seq_at(indexes.start + count - 1);
-        let frame = self.page.frames[indexes.start + count - 1].clone();
+        let frame = self.page.frames.get(indexes.start + count - 1).cloned().expect("the page has the event");
         let mut outcome = Outcome::of(last, &self.store.settings.query);
         if let Outcome::Failed(error) = outcome {
             outcome = self.store.after_failure(&frame, self.attempts_at(seq), error).await;

@@ -125,7 +125,7 @@ impl<H> Store for FollowerHost<'_, H> {
 
 impl<H> Host for FollowerHost<'_, H> {
     fn now(&self) -> Monotonic {
-        now(self.calls.store)
+        self.calls.store.now()
     }
 
     fn time(&self) -> Timestamp {
@@ -140,7 +140,7 @@ impl<H> Host for FollowerHost<'_, H> {
         let store = self.calls.store;
         let timeout = async {
             match timeout_ms {
-                Some(ms) => sleep(store, ms).await,
+                Some(ms) => store.sleep(ms).await,
                 None => pending().await,
             }
         };
@@ -150,7 +150,7 @@ impl<H> Host for FollowerHost<'_, H> {
     }
 
     async fn sleep(&mut self, ms: u64) {
-        unless(self.closing.wait(), sleep(self.calls.store, ms)).await;
+        unless(self.closing.wait(), self.calls.store.sleep(ms)).await;
     }
 
     fn set_deadline(&mut self, deadline: Deadline) {
@@ -197,26 +197,12 @@ impl<H: FnMut(OwnedEvent) -> F, F: Future<Output = Last>> Handler for FollowerHo
     }
 }
 
-fn now(store: &EventStore) -> Monotonic {
-    match &store.backend {
-        Backend::Local(local) => local.journal.shared().clock.monotonic(),
-        Backend::Remote(remote) => remote.timer().now(),
-    }
-}
-
 async fn until(deadline: &mut Deadline, store: &EventStore, closing: &Closing) {
-    if deadline.left_ms(now(store)).is_none() {
+    if deadline.left_ms(store.now()).is_none() {
         closing.wait().await;
-        deadline.note_close(now(store));
+        deadline.note_close(store.now());
     }
-    sleep(store, deadline.left_ms(now(store)).unwrap_or_default()).await;
-}
-
-pub(super) async fn sleep(store: &EventStore, ms: u64) {
-    match &store.backend {
-        Backend::Local(local) => local.journal.shared().sleep(ms).await,
-        Backend::Remote(remote) => remote.timer().sleep(ms).await,
-    }
+    store.sleep(deadline.left_ms(store.now()).unwrap_or_default()).await;
 }
 
 async fn next_match(store: &EventStore, query: &Query, after: Position) -> Result<(), StoreError> {

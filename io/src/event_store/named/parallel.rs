@@ -13,7 +13,7 @@ use strandline_core::Seq;
 use strandline_core::store::named::{self, HandlerError, Last, ParallelHandler};
 
 use super::closing::unless;
-use super::host::{FollowerHost, last_of, sleep};
+use super::host::{FollowerHost, last_of};
 use super::{NamedFollower, Reaction, new_holder};
 use crate::event_store::error::StoreError;
 use crate::event_store::remote::block_on;
@@ -164,7 +164,7 @@ impl<K: FnMut(&OwnedEvent) -> Key, S: FnMut(OwnedEvent)> ParallelHandler
         let store = self.store();
         let timeout = async {
             if timeout_ms > 0 {
-                sleep(store, timeout_ms).await;
+                store.sleep(timeout_ms).await;
             }
         };
         unless(timeout, self.handler.finished.next()).await
