@@ -216,7 +216,7 @@ def test_the_parallel_mailer_continues_beside_a_slow_mail(shop):
 def test_the_deadline_ends_only_an_unpaid_reservation(shop):
     steps = [("made", 1), ("made", 2), ("paid", 1)]
     shop.append(*(strandline.Event(f"reservation.{step}", "/shop", tags=[f"reservation:{n}"]) for step, n in steps))
-    deadline = shop.start(replace_once("15 * 60", "0.2", block("deadline.py", "followers.md")))
+    deadline = shop.start(replace_once(r"15 \* 60", "0.2", block("deadline.py", "followers.md")))
     until(lambda: shop.tags_of("reservation.expired"))
     deadline.terminate()
     assert deadline.wait(LONG) == 0, shop.log()

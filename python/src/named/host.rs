@@ -11,11 +11,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use pyo3::prelude::*;
 use strandline::core::base::Monotonic;
-use strandline::core::store::Failure;
 use strandline::core::store::named::{
     Deadline, Handled, Handler, HandlerError, Host, Last, LockId, Matches, Notice, ParallelHandler, Program,
     Search, Store,
 };
+use strandline::core::store::{Failure, is_cursor, position_from_words, position_to_words};
 use strandline::raw::Framing as _;
 use strandline::{EventFraming, OwnedDraft, Position, Query, Seq, Timestamp};
 
@@ -49,7 +49,8 @@ impl Step {
 }
 
 pub enum Reply {
-    Page(Matches),
+    /// A page, and the position of one of its events.
+    Page(Matches, Option<Position>),
     Done(bool),
     Failed(Failure),
     /// The result of a call. The number is the count of the calls for `Handle`, and that of the event for `Finished`.
@@ -111,8 +112,8 @@ impl Mailbox {
 
 pub struct MailboxHost {
     mailbox: Arc<Mutex<Mailbox>>,
-    /// The end of the store in the last page.
-    end: Position,
+    /// The position of a recent event. It has the history of the store, or on a node only a digest.
+    sample: Position,
     /// The events whose calls an interrupt has kept from starting.
     unstarted: Vec<Seq>,
 }
@@ -132,12 +133,19 @@ impl MailboxHost {
     }
 
     pub const fn new(mailbox: Arc<Mutex<Mailbox>>) -> Self {
-        Self { mailbox, end: Position::START, unstarted: Vec::new() }
+        Self { mailbox, sample: Position::START, unstarted: Vec::new() }
     }
 
+    /// Returns an event with the position that its page has had.
     fn rows_of(&self, frame: &Bytes) -> Rows {
-        let continues = EventFraming::continues(frame);
-        Rows::new(vec![Placed { needs_digest: true, continues, ..Placed::unlinked(frame.clone(), self.end) }])
+        let mut placed = Placed::unlinked(frame.clone(), self.sample);
+        placed.position = placed.position.with_event(frame);
+        if is_cursor(self.sample) {
+            let [seq, _history, digest] = position_to_words(placed.position);
+            placed.position = position_from_words([seq, digest, 0]).unwrap_or(placed.position);
+        }
+        placed.continues = EventFraming::continues(frame);
+        Rows::new(vec![placed])
     }
 
     /// Repeats a call of the store after an interrupt, so that the core can still store the work that it has done. Each
@@ -170,8 +178,8 @@ impl Store for MailboxHost {
         let before = search.before.map(Seq::get);
         let step = || Step::Search("search", scope.clone(), search.limit, before, search.is_backwards);
         match self.insist(step).await {
-            Reply::Page(matches) => {
-                self.end = matches.end;
+            Reply::Page(matches, sample) => {
+                self.sample = sample.unwrap_or(self.sample);
                 Ok(matches)
             }
             other => Err(failure_in(other)),

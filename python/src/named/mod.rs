@@ -130,7 +130,8 @@ impl FollowerTask {
     fn note_page(&self, rows: &Rows, has_more: bool, end: &str) -> Result<(), Failure> {
         let frames = rows.events.iter().map(|placed| placed.frame.clone()).collect();
         let batch_ends = rows.events.iter().map(|placed| placed.batch_end).collect();
-        self.reply(Reply::Page(Matches { frames, batch_ends, has_more, end: parse_position(end)? }));
+        let matches = Matches { frames, batch_ends, has_more, end: parse_position(end)? };
+        self.reply(Reply::Page(matches, rows.events.first().map(|placed| placed.position)));
         Ok(())
     }
 
