@@ -57,7 +57,7 @@ def test_a_request_with_only_the_tag_is_refused_and_such_code_sees_new_requests(
 
     # The digest is that of core/tests/it/once.rs.
     (stored,) = journal.decide_once("new", "ann 2", counter(), lambda _: Event("t", "/", "to ann", "request:new"))
-    assert stored.tags == ("request:new", "strandline.content:f6e080afef0a0fc2")
+    assert stored.tags == ("request:new", "strandline.content:1:f6e080afef0a0fc2")
     assert list(journal.select(tags="request:new")) == [stored]
 
 

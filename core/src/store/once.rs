@@ -85,24 +85,27 @@ impl RequestId {
     }
 
     /// Takes all stored events with the tag of the id, and returns the indexes of those that answer this content. That
-    /// leaves out the events to which a program has added the tag itself.
+    /// leaves out the events to which a program has added the tag itself, or has copied both tags.
     ///
     /// # Errors
     /// Fails if the id is used, unless the content is certainly the same.
     pub fn answer(&self, content: &[u8], events: &[RequestEvent<'_>]) -> Result<Vec<usize>, ReusedId> {
-        let has_digest =
-            |event: &RequestEvent<'_>| event.tags.iter().any(|tag| tag.starts_with(DIGEST_PREFIX));
-        let own = events.iter().enumerate().filter(|(_, event)| has_digest(event));
-        let (indexes, own): (Vec<usize>, Vec<&RequestEvent<'_>>) = own.unzip();
-        if indexes.is_empty() && !events.is_empty() {
-            return Err(self.incomparable("its events were stored without a digest of the content"));
+        let count_of = |event: &RequestEvent<'_>| event.tags.iter().find_map(|tag| count_in(tag));
+        let Some(count) = events.iter().find_map(count_of) else {
+            let cause = "its events were stored without a digest of the content";
+            return if events.is_empty() { Ok(Vec::new()) } else { Err(self.incomparable(cause)) };
+        };
+        let has_digest = |(_, event): &(usize, &RequestEvent<'_>)| count_of(event).is_some();
+        let own: Vec<_> = events.iter().enumerate().filter(has_digest).take(count).collect();
+        if own.len() < count {
+            return Err(self.incomparable("some of its events are missing"));
         }
 
-        let payloads: Option<Vec<&[u8]>> = own.iter().map(|event| event.payload).collect();
+        let payloads: Option<Vec<&[u8]>> = own.iter().map(|(_, event)| event.payload).collect();
         let payloads = payloads.ok_or_else(|| self.incomparable("one of its events is erased"))?;
         let digest = digest_tag(content, payloads.into_iter());
-        if own.iter().all(|event| event.tags.contains(&digest.as_str())) {
-            return Ok(indexes);
+        if own.iter().all(|(_, event)| event.tags.contains(&digest.as_str())) {
+            return Ok(own.into_iter().map(|(index, _)| index).collect());
         }
         let message = format!(
             "{}: the id was used for other content, so nothing was stored; give each request a new id",
@@ -120,6 +123,12 @@ impl RequestId {
     }
 }
 
+/// Returns the number of events that the tag of a digest states.
+fn count_in(tag: &str) -> Option<usize> {
+    let (count, _digest) = tag.strip_prefix(DIGEST_PREFIX)?.split_once(':')?;
+    count.parse().ok().filter(|count| *count > 0)
+}
+
 /// Splits bytes into runs of letters and digits, and single other bytes.
 fn words(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || !byte.is_ascii();
@@ -127,8 +136,10 @@ fn words(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 fn digest_tag<'a>(content: &[u8], payloads: impl Iterator<Item = &'a [u8]>) -> String {
+    let payloads = Vec::from_iter(payloads);
+    let count = payloads.len();
     let mut places: BTreeMap<&[u8], Option<u64>> = words(content).map(|word| (word, None)).collect();
-    for (place, word) in (0..).zip(payloads.flat_map(words)) {
+    for (place, word) in (0..).zip(payloads.into_iter().flat_map(words)) {
         if let Some(first) = places.get_mut(word) {
             first.get_or_insert(place);
         }
@@ -145,5 +156,5 @@ fn digest_tag<'a>(content: &[u8], payloads: impl Iterator<Item = &'a [u8]>) -> S
         hasher.update(rest);
     }
     let start = hasher.finalize().iter().take(8).fold(0_u64, |start, byte| start << 8 | u64::from(*byte));
-    format!("{DIGEST_PREFIX}{start:016x}")
+    format!("{DIGEST_PREFIX}{count}:{start:016x}")
 }

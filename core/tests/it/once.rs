@@ -18,7 +18,7 @@ fn answer(content: &str, events: &[RequestEvent<'_>]) -> Result<Vec<usize>, bool
 
 #[test]
 fn the_digest_is_that_of_the_format() {
-    assert_eq!(tags("ann 2", &["to ann"]), ["request:a", "strandline.content:f6e080afef0a0fc2"]);
+    assert_eq!(tags("ann 2", &["to ann"]), ["request:a", "strandline.content:1:f6e080afef0a0fc2"]);
 }
 
 #[test]
@@ -37,6 +37,14 @@ fn only_events_with_a_digest_answer_a_request() {
         Ok(vec![0, 1])
     );
     assert_eq!(answer("x", &[plain]), Err(true));
+}
+
+#[test]
+fn a_later_copy_of_the_tags_is_not_a_part_of_the_request() {
+    let tags = tags("x z", &["x", "y"]);
+    let events = [event(&tags, Some("x")), event(&tags, Some("y")), event(&tags, Some("z"))];
+    assert_eq!(answer("x z", &events), Ok(vec![0, 1]));
+    assert_eq!(answer("x z", &events[1..2]), Err(true));
 }
 
 #[test]
