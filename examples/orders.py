@@ -206,8 +206,8 @@ def spawn(work: Callable[[], None]) -> None:
 def answer(service: Service, line: str) -> str:
     """Stands for the web layer."""
     request = json.loads(line)
-    items = request.get("order") or request["stock"]
-    if not all(type(amount) is int and amount > 0 for amount in items.values()):
+    items = request.get("order") or request.get("stock")
+    if not items or not all(type(amount) is int and amount > 0 for amount in items.values()):
         return "refused: each amount must be a positive integer"
     try:
         if "stock" in request:
@@ -215,8 +215,10 @@ def answer(service: Service, line: str) -> str:
             return "stocked"
         service.place(request["id"], items)
         return str(service.status(request["id"]))
-    except (SoldOut, strandline.ReusedRequestId) as error:
+    except (SoldOut, ValueError, strandline.ReusedRequestId) as error:
         return f"refused: {error}"
+    except TimeoutError as error:
+        return f"send it again: {error}"
     except strandline.Error as error:
         if not error.is_transient:
             raise

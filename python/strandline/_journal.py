@@ -281,7 +281,7 @@ class Journal:
         faster, but the handler then does not yet see its latest returned events in the journal.
 
         With a `delay` in seconds, the handler gets each event no earlier than that long after the event's time. The delay
-        is stored like the query, so an instance with another one is refused. `checkpoint_every` is then 1 by default.
+        is stored like the query, so an instance with another delay is refused. `checkpoint_every` is then 1 by default.
 
         When the handler has failed `attempts` times on an event, `set_aside(event, error)` returns the events to store in
         place of the handler's, and the follower continues. Without these two arguments, no event is ever skipped.

@@ -27,7 +27,10 @@ IsOverdue = Callable[[], bool]
 # The seconds between two looks at the deadline while a follower is idle.
 IDLE_SLICE = 1
 
-NEEDS_LOOP = "handler is async, so run cannot call it; use `await follower.run_async(handler)`"
+NEEDS_LOOP = (
+    "the handler or set_aside is async, so a blocking run cannot call it; "
+    "use `await follower.run_async(handler)`, or `run_parallel_async` instead of `run_parallel`"
+)
 
 
 class WrongHandler(BaseException):

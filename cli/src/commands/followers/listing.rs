@@ -86,6 +86,7 @@ impl Follower {
 
     fn row(&self) -> [String; 8] {
         let state = if self.problem.is_some() { Some("needs an operator") } else { self.state };
+        let delay = self.delay_ms.map(|ms| format!(" after {}", duration((ms / 1000).cast_signed())));
         let cells = [
             Some(self.name.clone()),
             state.map(str::to_string),
@@ -94,7 +95,7 @@ impl Follower {
             self.pending.map(|count| format!("{count}{}", if self.pending_may_be_more { "+" } else { "" })),
             self.lag_seconds.map(duration),
             self.failing.map(|seq| seq.to_string()),
-            self.query.as_ref().map(Value::to_string),
+            self.query.as_ref().map(|query| format!("{query}{}", delay.unwrap_or_default())),
         ];
         cells.map(|cell| cell.unwrap_or_else(|| NONE.to_string()))
     }

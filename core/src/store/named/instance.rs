@@ -318,7 +318,7 @@ impl<H: Host, W: Way<H>> Instance<'_, H, W> {
             // The holder has probably waited for the store too.
             standby.waited_ms = 0;
         }
-        let Checkpoint { state, ref holder, patience_ms, .. } = stored.checkpoint;
+        let Checkpoint { ref holder, patience_ms, .. } = stored.checkpoint;
         if standby.waited_ms < patience_ms {
             let tick_ms = self.settings.tick_ms();
             self.store.host.sleep(tick_ms).await;
@@ -326,14 +326,12 @@ impl<H: Host, W: Way<H>> Instance<'_, H, W> {
             return Ok(());
         }
 
-        if state == State::Held {
-            let message = format!(
-                "it takes over from {:?}, because event {} has been pending for {patience_ms} ms",
-                holder.as_deref().unwrap_or_default(),
-                standby.pending
-            );
-            self.store.log(Notice::Warning, &message);
-        }
+        let message = format!(
+            "it takes over from {:?}, because event {} has been pending for {patience_ms} ms",
+            holder.as_deref().unwrap_or_default(),
+            standby.pending
+        );
+        self.store.log(Notice::Warning, &message);
         // If the handler is only slow, all instances would otherwise take over from each other without progress.
         let longer_ms = self.settings.patience_near(2 * patience_ms);
         self.claim(latest, stored, longer_ms).await

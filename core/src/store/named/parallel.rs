@@ -15,7 +15,7 @@ use super::delay::WAIT_MS_MAX;
 use super::look::{LatestCheckpoint, Stored, last_of, read_work};
 use super::progress::Outcome;
 use super::results::{Results, erased_between};
-use super::retry::{describe, is_refusal_of_events, pause_ms, unstorable};
+use super::retry::{Skip, describe, is_refusal_of_events, pause_ms, unstorable};
 use super::retrying_host::RetryingHost;
 use super::store::{Last, Notice, ParallelHandler, Search, Store as _, decoded};
 use super::window::{Slot, Stage, Window};
@@ -199,7 +199,7 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
         }
     }
 
-    /// Waits until a call has finished, or until another one may be able to start.
+    /// Waits until a call has finished, or until another call may be able to start.
     async fn wait(&mut self) -> Result<(), Failure> {
         let settings = self.store.settings;
         let running = self.window.running();
@@ -258,7 +258,8 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
         slot.stage = match outcome {
             Outcome::Succeeded { events, bytes } => Stage::Done { events, bytes },
             Outcome::Failed(error) => {
-                self.store.log_failure(slot.seq, slot.attempts, &*error, None);
+                let skip = if index == 0 { Skip::Alone } else { Skip::NotYet };
+                self.store.log_failure(slot.seq, slot.attempts, &*error, skip);
                 Stage::Pausing(self.store.host.now().after(pause_ms(slot.attempts)))
             }
             Outcome::FeedsItself(event_type) => {
@@ -309,8 +310,8 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
         checkpoint.failed = None;
         if let Some(slot) = failed {
             checkpoint.note_failure(slot.seq, slot.attempts);
-            // Any other instance would repeat the window. After its pause, the event may wait for a call, and needs one.
-            let attempt_ms = pause_ms(slot.attempts) + 2 * settings.patience_ms;
+            // Any other instance would repeat the window, so the patience begins after the pause.
+            let attempt_ms = pause_ms(slot.attempts) + settings.patience_ms;
             checkpoint.patience_ms = checkpoint.patience_ms.max(attempt_ms);
         }
         Some(checkpoint)

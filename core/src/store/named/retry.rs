@@ -17,7 +17,17 @@ const PAUSE_MS_MIN: u64 = 100;
 /// This exceeds the default patience, so that another instance gets its turn if only the holder is broken.
 const PAUSE_MS_MAX: u64 = 60_000;
 
-/// Returns the pause after so many failed attempts at one event.
+/// How an operator can skip a failed event.
+#[derive(Clone, Copy)]
+pub(super) enum Skip {
+    Alone,
+    /// Only with its atomic batch, which ends with this number.
+    WithBatch(Seq),
+    /// That would also skip earlier events, whose results are not stored.
+    NotYet,
+}
+
+/// Returns the pause after this number of failed attempts at one event.
 pub(super) fn pause_ms(attempts: u32) -> u64 {
     let factor = 2_u64.saturating_pow(attempts.saturating_sub(1));
     PAUSE_MS_MIN.saturating_mul(factor).min(PAUSE_MS_MAX)
@@ -43,7 +53,7 @@ pub(super) fn describe(error: &dyn Error) -> String {
 }
 
 impl<H: Program> RetryingHost<'_, H> {
-    /// Returns what counts for an event that has now failed so many times: its failure, or the events that set it aside.
+    /// Returns the outcome of a failed attempt: the failure itself, or the events that set its event aside.
     pub(super) async fn after_failure(
         &mut self,
         frame: &Bytes,
@@ -74,17 +84,18 @@ impl<H: Program> RetryingHost<'_, H> {
         outcome
     }
 
-    /// Logs a failure after which the event is tried again. `batch_end` is `None` if an operator can skip it alone.
-    pub(super) fn log_failure(&mut self, seq: Seq, attempts: u32, error: &dyn Error, batch_end: Option<Seq>) {
+    /// Logs a failure after which the event is tried again.
+    pub(super) fn log_failure(&mut self, seq: Seq, attempts: u32, error: &dyn Error, skip: Skip) {
         let command = self.settings.name.move_command();
-        let way_out = match batch_end {
-            None => format!("`{command} --through {seq}` would skip it too"),
-            Some(batch_end) => format!(
-                "`{command} --through {batch_end}` would skip it too, but with every other match of its atomic batch, unless you set the option `checkpoint_every`"
+        let way_out = match skip {
+            Skip::Alone => format!(". `{command} --through {seq}` would skip it too"),
+            Skip::WithBatch(batch_end) => format!(
+                ". `{command} --through {batch_end}` would skip it too, but with every other match of its atomic batch, unless you set the option `checkpoint_every`"
             ),
+            Skip::NotYet => String::new(),
         };
         let message = format!(
-            "the handler has failed on event {seq}: {}; nothing is skipped, and an instance tries again in {} ms. If the event cannot be handled, set it aside, or let the handler ignore it. {way_out}",
+            "the handler has failed on event {seq}: {}; nothing is skipped, and an instance tries again in {} ms. If the event cannot be handled, set it aside, or let the handler ignore it{way_out}",
             describe(error),
             pause_ms(attempts),
         );

@@ -85,7 +85,7 @@ impl Settings {
         Self { delay_ms: NonZeroU64::new(ms), ..self }
     }
 
-    /// Lets [the program](super::Program::set_aside) set an event aside when it has failed so many times.
+    /// Lets [the program](super::Program::set_aside) set an event aside after this number of failed attempts.
     ///
     /// # Errors
     /// Fails if the number is 0.
@@ -96,7 +96,7 @@ impl Settings {
         Ok(Self { attempts_max: NonZeroU32::new(attempts), ..self })
     }
 
-    /// Returns the settings for so many calls at once. `checkpoint_every` is the size of their window.
+    /// Returns the settings for this number of calls at once. `checkpoint_every` is the size of their window.
     pub(super) fn for_parallel(&self, limit: usize) -> Result<Self, Failure> {
         if !(1..=LIMIT_MAX).contains(&limit) {
             return Err(

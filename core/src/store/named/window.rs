@@ -151,7 +151,7 @@ impl Window {
         (count, returned)
     }
 
-    /// Returns the place after so many slots, in a store that ends at `end`. `None` for 0.
+    /// Returns the place after `count` slots, in a store that ends at `end`. `None` for 0.
     pub(super) fn place_after(&self, count: usize, end: Seq) -> Option<Place> {
         let last = self.slots.get(count.checked_sub(1)?)?;
         let next = self.slots.get(count).map_or(self.read_through.next(), |slot| slot.seq);

@@ -19,7 +19,7 @@ use super::look::{
 };
 use super::progress::{Outcome, Progress, Reaction};
 use super::results::Results;
-use super::retry::{is_refusal_of_events, pause_ms, unstorable};
+use super::retry::{Skip, is_refusal_of_events, pause_ms, unstorable};
 use super::retrying_host::RetryingHost;
 use super::store::{Handled, Handler, HandlerError, Last, Matches, Search, Store as _};
 use crate::base::Monotonic;
@@ -402,8 +402,12 @@ impl<H: Handler> Work<'_, '_, H> {
     }
 
     fn log_failure(&mut self, seq: Seq, error: &HandlerError) {
-        let batch_end = (!self.store.settings.splits_batches()).then_some(self.progress.open);
-        self.store.log_failure(seq, self.attempts_at(seq), &**error, batch_end);
+        let skip = if self.store.settings.splits_batches() {
+            Skip::Alone
+        } else {
+            Skip::WithBatch(self.progress.open)
+        };
+        self.store.log_failure(seq, self.attempts_at(seq), &**error, skip);
     }
 
     fn checkpoint_at(&self, place: Place) -> Checkpoint {

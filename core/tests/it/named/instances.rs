@@ -129,7 +129,9 @@ fn the_patience_grows_to_sixteen_times_the_setting() {
     world.register("mailer", &Checkpoint { patience_ms: 9_000, ..checkpoint(State::Failed, 0) });
     world.run().unwrap();
     assert_eq!((world.now_ms, world.patiences()[1]), (9_000, 16_000));
-    assert_eq!(world.log, []);
+    let warning =
+        "follower mailer: it takes over from \"other\", because event 1 has been pending for 9000 ms";
+    assert_eq!(world.log, [(Notice::Warning, warning.into())]);
 }
 
 #[test]

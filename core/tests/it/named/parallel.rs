@@ -7,7 +7,7 @@ use strandline_core::store::named::{Last, State};
 
 use super::{World, assert_fails, checkpoint, failure};
 
-/// Returns a world with so many events, whose calls take 200 ms each.
+/// Returns a world with this number of events, whose calls take 200 ms each.
 fn parallel(events: usize, limit: usize) -> World {
     let mut world = World::new(&"a ".repeat(events));
     world.limit = Some(limit);
@@ -102,6 +102,8 @@ fn a_close_does_not_wait_for_a_failing_event() {
     world.run().unwrap();
     assert_eq!(world.handled, [1, 2, 3]);
     assert_eq!(world.written(), "name+held 0, failed 1, released 1");
+    assert_eq!(world.patiences()[1], 100 + 1_000, "a crash costs only the pause and the patience");
+    assert!(!world.log[0].1.contains("--through"), "that would have skipped the result of event 1");
 }
 
 #[test]

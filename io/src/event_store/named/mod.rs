@@ -118,12 +118,12 @@ impl NamedFollower {
     }
 
     /// Lets the handler get each event no earlier than this long after the event's time. The delay is stored like the
-    /// query, so an instance with another one is refused. `checkpoint_every` is then 1 unless you set it.
+    /// query, so an instance with another delay is refused. `checkpoint_every` is then 1 unless you set it.
     pub fn delay(self, delay: Duration) -> Self {
         Self { delay_ms: millis(delay), ..self }
     }
 
-    /// Calls `set_aside` with an event and its error when the handler has failed on it so many times. The events that it
+    /// Calls `set_aside` with an event and its error when the handler has failed on it `attempts` times. The events that it
     /// returns are stored in place of the handler's, and the follower continues. If it fails too, the attempts continue.
     pub fn set_aside_after(
         self,
