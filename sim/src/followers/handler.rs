@@ -64,6 +64,22 @@ impl SimHost {
         assert!(!is_outdated, "W18: {} handles a page from before an erasure", self.process.holder.borrow());
     }
 
+    /// Checks that a parallel run stores no result from before an erasure that one of its checkpoints has followed.
+    pub(super) fn check_returned(&self, events: &[OwnedDraft]) {
+        let log = self.world.log.borrow();
+        for (seq, Completion { replacements, len }) in self.experience.completed.borrow().iter() {
+            let is_comparable = self.limit > 1 && *replacements == log.replacements;
+            let Some(notice) = is_comparable.then(|| log.notice_of(*seq, *len)).flatten() else { continue };
+            let returned =
+                Job::of(log.entries[count_of(*seq) - 1].draft.as_draft().source).returned(self.follower());
+            let is_sent = returned.iter().any(|event| events.contains(event));
+            // An append with an unknown outcome is sent again, even after its own checkpoint.
+            let is_repeated = log.entries[notice..].iter().any(|entry| returned.contains(&entry.draft));
+            let is_outdated = is_sent && !is_repeated && self.has_own_checkpoint_from(&log, notice);
+            assert!(!is_outdated, "W18: the result of event {seq} is stored after its erasure");
+        }
+    }
+
     /// Checks that a parallel run may start an event.
     fn check_start(&self, event: &Event<'_>) {
         let holder = self.process.holder.borrow();

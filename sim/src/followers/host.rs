@@ -261,6 +261,7 @@ impl SimHost {
         previous: Option<Seq>,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
+        self.check_returned(events);
         self.connect().await?;
         let world = &self.world;
         if has_several_causes(events) && world.strikes(world.scenario.refused_groups) {

@@ -21,7 +21,7 @@
 //! | W15 | each name catches up, even if every few calls of its handler fail; no instance then repeats a successful call |
 //! | W16 | an instance that has reached its store outlasts a wrong server for 15 minutes; any other one ends at once |
 //! | W17 | a closed instance ends within `CLOSING_MS` of its close or its last call of the handler, unless it is stalled |
-//! | W18 | after its next checkpoint, a holder handles no page that it has read before the notice of an erasure |
+//! | W18 | after its next checkpoint, a holder handles no page that it has read before the notice of an erasure, and a parallel one stores no result for the erased event from before it |
 //! | W19 | while it holds its name, an instance repeats a successful call only if the store has refused returned events, or the event was erased |
 //! | W20 | a run ends with an error if a returned event matches its query, unless that names the type |
 //! | W21 | the next process that locks a directory takes over at once from a holder that had locked it |

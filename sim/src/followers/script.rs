@@ -78,6 +78,7 @@ impl Script {
             0..2 if world.scenario.delay_ms > 0 => self.write_stray(),
             0..38 => self.write(),
             38..41 => self.announce_erasure(),
+            93..97 => self.announce_erasure(),
             41..58 => self.disturb_process(),
             58..60 => self.lose_lock(),
             60..64 => self.freeze(),
@@ -127,11 +128,26 @@ impl Script {
         if world.log.borrow().entries.last().is_some_and(|entry| entry.time == world.now()) {
             return;
         }
-        let pending = world.log.borrow().pending(&world.followers[0]).unwrap_or(0);
-        let erased = seq_of(pending + 1 + world.index_below(4));
-        let notice = OwnedDraft::new(NOTICE_TYPE, "strandline", notice_payload(erased));
+        let notice = OwnedDraft::new(NOTICE_TYPE, "strandline", notice_payload(self.event_to_erase()));
         world.store(Author::Writer, &[notice], None);
         world.count("erasures");
+    }
+
+    /// Prefers an event whose returned events are not stored yet.
+    fn event_to_erase(&self) -> Seq {
+        let world = &self.world;
+        let log = world.log.borrow();
+        let unstored = world.followers.iter().find_map(|follower| {
+            (log.pending(follower)?..log.entries.len()).find(|index| {
+                let entry = &log.entries[*index];
+                let source = entry.draft.as_draft().source;
+                let is_handled =
+                    world.handled.borrow().contains(&(follower.name.clone(), entry.time, source.to_owned()));
+                is_handled && !Job::of(source).returned(follower).is_empty()
+            })
+        });
+        let pending = log.pending(&world.followers[0]).unwrap_or(0);
+        seq_of(unstored.unwrap_or_else(|| pending + world.index_below(4)) + 1)
     }
 
     fn disturb_process(&self) {
