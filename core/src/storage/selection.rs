@@ -101,6 +101,7 @@ pub struct SelectionCursor {
     span: ReadSpan,
     /// The number of events that the next read may cover besides the first.
     ahead: usize,
+    uses_cache: bool,
     /// The error of a read. A trim may explain it.
     failed: Option<(Seq, ReadError)>,
 }
@@ -138,6 +139,7 @@ impl SelectionCursor {
             search: Search::new(true),
             span: ReadSpan::QUERY,
             ahead: 0,
+            uses_cache: true,
             failed: None,
         }
     }
@@ -202,6 +204,17 @@ impl SelectionCursor {
     /// Leaves out trimmed events, instead of failing.
     pub const fn skip_trimmed(&mut self) {
         self.trims = Trims::Skipped;
+    }
+
+    /// Notes that nobody is likely to read these events again, so that an [`EventCache`] would only cost time.
+    pub const fn bypass_cache(&mut self) {
+        self.uses_cache = false;
+    }
+
+    /// Whether the caller should [ask a cache](Self::take_cached) for the events.
+    #[must_use]
+    pub const fn uses_cache(&self) -> bool {
+        self.uses_cache
     }
 
     /// Notes that the caller will take at most this many further events, so that no later ones are planned or read.

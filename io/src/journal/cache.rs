@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{PoisonError, RwLock};
 
 use bytes::Bytes;
-use strandline_core::storage::side::{EventCache, IndexHome, TierLoad};
+use strandline_core::storage::side::{EventCache, IndexHome, SummaryRead, TierLoad};
 use strandline_core::storage::{SelectionCursor, SelectionEnd};
 use strandline_core::{EventFraming, ReadRequest};
 
@@ -37,10 +37,14 @@ impl IndexMemory {
         })
     }
 
+    /// Whether the whole index has fitted into the budget when that was last divided.
+    fn has_room_for_index(&self) -> bool {
+        self.event_bytes_max.load(Ordering::Relaxed) > 0
+    }
+
     /// Returns the cache of events, unless it has no budget.
     fn events(&self) -> Option<&RwLock<EventCache>> {
-        let has_budget = self.event_bytes_max.load(Ordering::Relaxed) > 0;
-        has_budget.then_some(&self.events)
+        self.has_room_for_index().then_some(&self.events)
     }
 }
 
@@ -77,16 +81,29 @@ impl Shared<EventFraming> {
     /// Reads bytes of an index file. Now and then, it also loads more of the index into memory.
     pub(super) fn read_index_blocks(&self, request: ReadRequest) -> Bytes {
         let bytes = self.performer.read_index_blocks(request);
-        if let Some(memory) = &self.index_memory
-            && memory.index_reads.count()
-        {
-            self.limit_cached_events(memory);
-            self.load_due_tier(memory);
+        if let Some(memory) = &self.index_memory {
+            self.count_index_read(memory);
         }
         bytes
     }
 
-    fn load_due_tier(&self, memory: &IndexMemory) {
+    /// Reads bytes of a summary. Only a whole index in memory saves these reads, so they count only if it fits.
+    pub(super) fn read_summary(&self, read: SummaryRead) -> Bytes {
+        let bytes = self.performer.read_summary(read);
+        if let Some(memory) = &self.index_memory
+            && memory.has_room_for_index()
+        {
+            self.count_index_read(memory);
+        }
+        bytes
+    }
+
+    fn count_index_read(&self, memory: &IndexMemory) {
+        if !memory.index_reads.count() {
+            return;
+        }
+        self.limit_cached_events(memory);
+
         let bytes_max = memory.bytes_max.load(Ordering::Relaxed);
         let ReadCounter(reads) = &memory.index_reads;
         let next = ask(self, |core| core.plan_index_memory(bytes_max));
@@ -100,16 +117,20 @@ impl Shared<EventFraming> {
         }
     }
 
+    fn memory_for(&self, selection: &SelectionCursor) -> Option<&IndexMemory> {
+        if selection.uses_cache() { self.index_memory.as_ref() } else { None }
+    }
+
     /// Offers the cache to a selection that asks for a read. Returns whether that read is outdated now.
     pub(super) fn take_cached(&self, selection: &mut SelectionCursor, end: SelectionEnd) -> bool {
-        let Some(events) = self.index_memory.as_ref().and_then(IndexMemory::events) else { return false };
+        let Some(events) = self.memory_for(selection).and_then(IndexMemory::events) else { return false };
         let Ok(cache) = events.try_read() else { return false };
         selection.take_cached(end, &cache)
     }
 
     /// Offers the cache the events that a selection has just read from a file.
     pub(super) fn offer_read(&self, selection: &mut SelectionCursor, end: SelectionEnd) {
-        let Some(memory) = &self.index_memory else { return };
+        let Some(memory) = self.memory_for(selection) else { return };
         if memory.event_reads.count() {
             self.limit_cached_events(memory);
         }

@@ -101,7 +101,7 @@ impl Shared<EventFraming> {
     pub(crate) fn serve_index(&self, need: IndexNeed) -> Result<Bytes, ReadError> {
         match need {
             IndexNeed::Read(request) => return Ok(self.read_index_blocks(request)),
-            IndexNeed::ReadSummary(read) => return Ok(self.performer.read_summary(read)),
+            IndexNeed::ReadSummary(read) => return Ok(self.read_summary(read)),
             IndexNeed::Time(_) => return Ok(Bytes::new()),
             IndexNeed::Rebuild(_) | IndexNeed::DiscardSummary(_) => {}
         }

@@ -290,6 +290,27 @@ fn events_get_only_the_part_of_the_cache_that_the_index_leaves() {
 }
 
 #[test]
+fn only_a_state_that_may_be_evicted_leaves_its_events_in_the_cache() {
+    let bank = Bank::new();
+    let store = bank.open();
+    store.journal().unwrap().set_index_cache_bytes(1 << 20);
+    let bytes_of_second_fold = |capacity| {
+        for _ in 0..2 {
+            bank.take_bytes_read();
+            let counts = States::new(capacity, 0, |count, _| {
+                *count += 1;
+                Ok(())
+            });
+            let (count, _) = store.read_state(counts.of(account())).unwrap();
+            assert_eq!(count, 10);
+        }
+        bank.take_bytes_read()
+    };
+    assert!(bytes_of_second_fold(2) > 10_000);
+    assert!(bytes_of_second_fold(1) < 10_000);
+}
+
+#[test]
 fn threads_and_tasks_load_the_right_events_while_the_cache_changes_its_size() {
     let bank = Bank::new();
     let store = bank.open();

@@ -212,6 +212,11 @@ impl<S> Cache<S> {
         Self { entries: HashMap::new(), oldest_first: VecDeque::new() }
     }
 
+    /// Returns the number of queries.
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
     /// Returns the slot whose start is known to equal this one.
     pub(super) fn get(&mut self, key: &Key, start: &Arc<Start<S>>) -> Option<Arc<Slot<S>>> {
         let entry = self.entries.get_mut(key)?;

@@ -318,7 +318,10 @@ async fn load(
             let cursor = journal.core.select_unseen(member.state.query(), member.seen, end);
             Ok::<_, DecideError>((cursor, end))
         });
-        let (cursor, end) = select.await?.result?;
+        let (mut cursor, end) = select.await?.result?;
+        if member.state.stays_cached() {
+            cursor.bypass_cache();
+        }
         let (frames, is_complete) = turn.host.read(cursor).await?;
 
         let changes_cache = member.is_shared && !frames.is_empty();

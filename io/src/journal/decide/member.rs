@@ -152,6 +152,9 @@ pub(crate) trait AnyState: Send + Sync {
     /// Returns the flag [`Slot::is_loading`].
     fn is_loading(&self) -> &AtomicBool;
 
+    /// Whether its cache of states still has room, and so evicts none.
+    fn stays_cached(&self) -> bool;
+
     /// Whether the fetched value is the initial one.
     fn is_initial(&self) -> bool;
 
@@ -219,6 +222,10 @@ impl<S: Clone + Send + Sync + 'static> AnyState for TypedState<S> {
 
     fn is_loading(&self) -> &AtomicBool {
         &self.slot.is_loading
+    }
+
+    fn stays_cached(&self) -> bool {
+        self.kind.has_room()
     }
 
     fn is_initial(&self) -> bool {

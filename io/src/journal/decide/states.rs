@@ -99,6 +99,10 @@ impl<S> State<S> {
 }
 
 impl<S> Kind<S> {
+    pub(super) fn has_room(&self) -> bool {
+        self.cache.locked().len() < self.capacity
+    }
+
     /// Returns the cached slot of a query with an equal start, or else a new slot.
     fn slot(&self, key: Key, start: &Arc<Start<S>>) -> Arc<Slot<S>> {
         if self.capacity == 0 {

@@ -43,6 +43,20 @@ fn a_free_name_costs_a_writer_and_a_reader_a_few_blocks() {
 }
 
 #[test]
+fn an_index_that_fits_into_the_cache_replaces_the_reads_of_summaries() {
+    let bank = bank_with_summaries();
+    let store = bank.open();
+    store.journal().unwrap().set_index_cache_bytes(1 << 20);
+    let mut bytes_of_searches = std::iter::repeat_with(|| {
+        bank.take_bytes_read();
+        assert!(load(&store, Query::tagged("free")).is_empty());
+        bank.take_bytes_read()
+    });
+    assert!(bytes_of_searches.next() > Some(0));
+    assert!(bytes_of_searches.take(100_000).any(|bytes| bytes == 0));
+}
+
+#[test]
 fn a_corrupt_summary_is_written_again_and_a_trimmed_one_is_removed() {
     let bank = bank_with_summaries();
     let files = bank.files("summary-1");
