@@ -20,6 +20,7 @@ impl Clock {
     }
 
     /// Returns the milliseconds since this clock was created.
+    #[inline]
     pub(crate) fn monotonic(self) -> Monotonic {
         Monotonic::from_millis(u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX))
     }

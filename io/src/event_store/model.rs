@@ -152,6 +152,7 @@ impl EventStore {
         }
     }
 
+    #[inline]
     pub(super) fn now(&self) -> Monotonic {
         match &self.backend {
             Backend::Local(local) => local.journal.shared().clock.monotonic(),

@@ -142,6 +142,17 @@ impl EventFraming {
         matches!(frame.get(VERSION_AT), Some(&(ERASURE_VERSION | TAGGED_ERASURE_VERSION)))
     }
 
+    /// Returns the payload of a verified frame. This is faster than decoding the event, which checks its texts again.
+    #[inline]
+    #[must_use]
+    pub fn payload_of(frame: &[u8]) -> &[u8] {
+        if Self::is_erased(frame) {
+            return &[];
+        }
+        let payload = lengths(frame).and_then(|texts| frame.get(HEADER + texts.event_type + texts.source..));
+        payload.unwrap_or_default()
+    }
+
     /// Returns a copy of a verified frame, in which the event is the last of its atomic batch.
     pub(crate) fn ending_batch(frame: &[u8]) -> Bytes {
         let mut copy = frame.to_vec();

@@ -82,6 +82,7 @@ impl SegmentView {
     }
 
     /// Whether exactly one more record of the same batch follows `seq`.
+    #[inline]
     pub(super) fn is_last_but_one(&self, seq: Seq) -> bool {
         let next = self.first.until(seq).saturating_add(1);
         self.batches.is_linked(next) && !self.batches.is_linked(next.saturating_add(1))

@@ -335,6 +335,7 @@ impl EventIndex {
 
     /// Returns the bytes from the event at a position to the next one. The last event reaches up to `end`. Returns
     /// `None` if no event can have these bytes.
+    #[inline]
     pub(super) fn bytes_of(&self, at: usize, end: u64, fetched: FromFile<'_>) -> Option<Range<u64>> {
         let [start, next] = if at + 1 < self.offsets.len() {
             self.offsets.pair_from(at, fetched)?.map(|offset| offset & !UNREADABLE)

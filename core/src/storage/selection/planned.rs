@@ -29,6 +29,7 @@ pub(super) struct Planned {
 }
 
 impl Planned {
+    #[inline]
     pub(super) fn new(hit: Hit<'_>, view: &View<EventFraming>) -> Self {
         let Hit { seq, segment, bytes, precedes_hidden_end, is_listed } = hit;
         let frame = view.frame_in_memory(seq);

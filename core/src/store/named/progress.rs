@@ -2,6 +2,7 @@
 
 use alloc::format;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -33,7 +34,7 @@ pub(super) struct Reaction {
     pub(super) frame: Bytes,
     /// A place that passes all earlier matches.
     pub(super) before: Place,
-    pub(super) events: Vec<OwnedDraft>,
+    pub(super) events: Arc<[OwnedDraft]>,
     /// The size of these events.
     pub(super) bytes: usize,
 }
@@ -65,7 +66,7 @@ impl Progress {
 /// The checked result of one call of the handler.
 pub(super) enum Outcome {
     Succeeded {
-        events: Vec<OwnedDraft>,
+        events: Arc<[OwnedDraft]>,
         bytes: usize,
     },
     Failed(HandlerError),
@@ -84,7 +85,7 @@ impl Outcome {
         match (check_returned(&events), unintended_match(query, &events)) {
             (Err(error), _) => Self::Failed(format!("it has returned an invalid event: {error}").into()),
             (Ok(_), Some(event_type)) => Self::FeedsItself(event_type.into()),
-            (Ok(bytes), None) => Self::Succeeded { events, bytes },
+            (Ok(bytes), None) => Self::Succeeded { events: events.into(), bytes },
         }
     }
 }

@@ -4,6 +4,7 @@
 //! handler must get all events again, in their order.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::look::last_of;
@@ -29,17 +30,17 @@ pub(super) struct Results {
 pub(super) struct Run {
     pub(super) first: Seq,
     /// The events that it has returned for the last number. It has returned none for the others.
-    pub(super) returned: Vec<OwnedDraft>,
+    pub(super) returned: Arc<[OwnedDraft]>,
 }
 
 impl Results {
-    pub(super) fn add(&mut self, first: Seq, last: Seq, returned: Vec<OwnedDraft>) {
+    pub(super) fn add(&mut self, first: Seq, last: Seq, returned: Arc<[OwnedDraft]>) {
         self.runs.insert(last, Run { first, returned });
     }
 
     /// Removes the result of an event that has a run of its own, and returns its events.
     pub(super) fn take(&mut self, seq: Seq) -> Option<Vec<OwnedDraft>> {
-        self.runs.remove(&seq).map(|run| run.returned)
+        self.runs.remove(&seq).map(|run| run.returned.to_vec())
     }
 
     /// Takes back the result of an event, so that the handler gets it again.
@@ -47,7 +48,7 @@ impl Results {
         if let Some(Run { first, .. }) = self.runs.remove(&cause)
             && first < cause
         {
-            self.add(first, cause.previous(), Vec::new());
+            self.add(first, cause.previous(), Arc::default());
         }
     }
 

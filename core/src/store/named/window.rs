@@ -2,6 +2,7 @@
 //! how many a checkpoint may pass.
 
 use alloc::collections::{BTreeSet, VecDeque};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -42,7 +43,7 @@ pub(super) enum Stage {
     /// It has failed, and is tried again at this time.
     Pausing(Monotonic),
     Done {
-        events: Vec<OwnedDraft>,
+        events: Arc<[OwnedDraft]>,
         bytes: usize,
     },
     /// Its call has had no result, and the run is ending.
@@ -51,7 +52,7 @@ pub(super) enum Stage {
 
 impl Slot {
     /// Whether the next event of its key must wait.
-    const fn holds_its_key(&self) -> bool {
+    fn holds_its_key(&self) -> bool {
         !matches!(&self.stage, Stage::Done { events, .. } if events.is_empty())
     }
 

@@ -8,9 +8,11 @@
 //! | a checkpoint passes | only whole atomic batches | all handled events |
 //! | it also follows | each batch for which the handler has returned events | that many matches, or 64 KiB of returned events |
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::max_by_key;
 use core::ops::Range;
+use core::slice;
 
 use super::checkpoint::{Checkpoint, Landmark, Place, is_work, may_match_own_events};
 use super::deadline::Deadline;
@@ -23,7 +25,6 @@ use super::retry::{Skip, is_refusal_of_events, pause_ms, unstorable};
 use super::retrying_host::RetryingHost;
 use super::store::{Handled, Handler, HandlerError, Last, Matches, Search, Store as _};
 use crate::base::Monotonic;
-use crate::storage::OwnedDraft;
 use crate::store::erase::notices;
 use crate::store::{Cause, Failure};
 use crate::{EventFraming, Framing as _, Seq};
@@ -197,9 +198,9 @@ impl<H: Handler> Work<'_, '_, H> {
             outcome = self.store.after_failure(&frame, self.attempts_at(seq), error).await;
         }
         match &outcome {
-            Outcome::Succeeded { events, .. } if is_new => self.results.add(first, seq, events.clone()),
+            Outcome::Succeeded { events, .. } if is_new => self.results.add(first, seq, Arc::clone(events)),
             _ if is_new && first < seq => {
-                self.results.add(first, self.seq_at(indexes.start + count - 2), Vec::new());
+                self.results.add(first, self.seq_at(indexes.start + count - 2), Arc::default());
             }
             _ => {}
         }
@@ -230,7 +231,7 @@ impl<H: Handler> Work<'_, '_, H> {
         let first = self.seq_at(indexes.start);
         let (last, run) = self.results.run_from(first).filter(|(_, run)| run.first <= first)?;
         let end = indexes.end.min(self.index_after(last));
-        let returned = if self.seq_at(end - 1) == last { run.returned.clone() } else { Vec::new() };
+        let returned = if self.seq_at(end - 1) == last { run.returned.to_vec() } else { Vec::new() };
         Some(Handled { count: end - indexes.start, last: Last::Returned(returned) })
     }
 
@@ -251,7 +252,8 @@ impl<H: Handler> Work<'_, '_, H> {
     }
 
     fn seq_at(&self, index: usize) -> Seq {
-        self.page.get(index).expect("the page has the handled events").seq
+        let frame = self.page.frames.get(index).expect("the page has the handled events");
+        EventFraming::stated_seq(frame).expect("a store returns only valid frames")
     }
 
     fn index_after(&self, last: Seq) -> usize {
@@ -263,11 +265,11 @@ impl<H: Handler> Work<'_, '_, H> {
         if count == 0 {
             return Ok(());
         }
-        let first = self.page.get(self.index).expect("the page has the handled events");
+        let first = self.seq_at(self.index);
         self.index += count;
         let last = self.page.get(self.index - 1).expect("the page has the handled events");
         self.progress.count += count;
-        self.progress.first.get_or_insert(first.seq);
+        self.progress.first.get_or_insert(first);
         self.progress.last = Some(Landmark::of(&last));
         self.enter_batch(last.seq).await
     }
@@ -353,7 +355,7 @@ impl<H: Handler> Work<'_, '_, H> {
     async fn show_progress(&mut self) -> Result<Flow, Failure> {
         let closed = self.before_open_batch().await?;
         let checkpoint = self.checkpoint_at(closed);
-        self.commit(Vec::new(), &checkpoint).await
+        self.commit(&[], &checkpoint).await
     }
 
     /// Stores the progress before a failed event or its batch, and lets the instance pause.
@@ -420,8 +422,7 @@ impl<H: Handler> Work<'_, '_, H> {
     /// Stores the returned events with a checkpoint that passes their causes.
     async fn commit_reactions(&mut self, checkpoint: &Checkpoint) -> Result<Flow, Failure> {
         let reactions = core::mem::take(&mut self.progress.reactions);
-        let events = reactions.iter().flat_map(|reaction| &reaction.events).cloned().collect();
-        let refusal = match self.commit(events, checkpoint).await {
+        let refusal = match self.commit(&reactions, checkpoint).await {
             Err(failure) if is_refusal_of_events(&failure) && !reactions.is_empty() => failure,
             result => return result,
         };
@@ -450,7 +451,7 @@ impl<H: Handler> Work<'_, '_, H> {
             };
             checkpoint.failed.take_if(|failed| *failed <= cause);
             checkpoint.landmarks = self.checkpoint_at(before).landmarks;
-            match self.commit(reaction.events.clone(), &checkpoint).await {
+            match self.commit(slice::from_ref(&reaction), &checkpoint).await {
                 Ok(Flow::Continue) => {}
                 Err(failure) if is_refusal_of_events(&failure) => {
                     // A renewal can have passed that place in the meantime.
@@ -478,16 +479,18 @@ impl<H: Handler> Work<'_, '_, H> {
             Outcome::FeedsItself(event_type) => self.store.end_for_own_match(seq, &event_type),
             Outcome::Interrupted => {}
         }
-        self.commit(Vec::new(), &self.failure_at(seq, place)).await?;
+        self.commit(&[], &self.failure_at(seq, place)).await?;
         Ok(Flow::Stop)
     }
 
     /// Appends a checkpoint, and finds out whether this instance still holds the name at its place.
-    async fn commit(&mut self, returned: Vec<OwnedDraft>, checkpoint: &Checkpoint) -> Result<Flow, Failure> {
+    async fn commit(&mut self, reactions: &[Reaction], checkpoint: &Checkpoint) -> Result<Flow, Failure> {
         let name = &self.store.settings.name;
         assert!(checkpoint.through >= self.stored.checkpoint.through, "a holder never moves back");
         loop {
-            let is_stored = self.latest.append(self.store, name, returned.clone(), checkpoint).await?;
+            let returned = Vec::from_iter(reactions.iter().flat_map(|reaction| &*reaction.events).cloned());
+            let returned_count = returned.len() as u64;
+            let is_stored = self.latest.append(self.store, name, returned, checkpoint).await?;
             self.latest.renew(self.store, name).await?;
             self.since = self.store.host.now();
             let is_own = |newest: &Stored| newest.checkpoint.holder == checkpoint.holder;
@@ -497,7 +500,7 @@ impl<H: Handler> Work<'_, '_, H> {
             self.stored = newest;
             self.results.note_checkpoint(through, self.latest.end);
             if (through, state) == (checkpoint.through, checkpoint.state) {
-                let own_events = if is_stored { returned.len() as u64 + 1 } else { 0 };
+                let own_events = if is_stored { returned_count + 1 } else { 0 };
                 let known = core::mem::replace(&mut self.erasures_known, self.latest.end.seq());
                 if known.until(self.latest.end.seq()) > own_events {
                     self.drop_page_after_erasure(known).await?;

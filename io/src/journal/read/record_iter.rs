@@ -138,7 +138,7 @@ impl OwnedEvent {
     /// the whole CloudEvent; [`content`](Self::content) returns its data.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
-        self.fields().payload
+        EventFraming::payload_of(&self.frame)
     }
 
     /// Returns whether `strandline erase` has removed the payload. The payload and the content are then empty, and all other
