@@ -83,7 +83,7 @@ impl CompactRequest {
 
 impl CompactDocument {
     /// The cost of dropping events from a journal with tags.
-    pub const TAGS_WARNING: &str = "the journal has tags: queries and decisions that cover the dropped events will fail, even for a new entity; to archive safely, first make a backup, save every state and decide with `start_from`, as in docs/store-reference.md#archive-old-events";
+    pub const TAGS_WARNING: &str = "the journal has tags: queries and decisions that cover the dropped events will fail, even for a new entity; to archive safely, first make a backup, save every state and decide with `start_from`, as in docs/recipes.md#archive-old-events";
 
     fn new(dry_run: bool, plan: &RetentionPlan, last: Seq, subscriptions: &[SubscriptionStatus]) -> Self {
         let losses = plan.losses.iter().filter_map(|loss| {

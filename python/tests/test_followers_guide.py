@@ -257,7 +257,7 @@ def test_an_operator_skips_one_event_of_a_batch_after_stopping_the_mailer(shop):
     assert shop.sent() == ["ticket-1", "ticket-3"]
 
 
-def test_the_steps_for_going_back_leave_a_checkpoint_of_version_1(shop):
+def test_a_checkpoint_has_the_lowest_version_that_can_state_its_place(shop):
     def version():
         return json.loads(shell(block("Newest checkpoint", "upgrading.md"), DATA=shop.store, NAME="mailer"))["version"]
 

@@ -43,10 +43,8 @@
 //!
 //! # Tags and queries
 //!
-//! - **Tags are a separate value, `Tags`, and not a field of the event.** Programs build `Event` and
-//!   `EventDraft` as struct literals, so a new field would break those programs. Code that copies an event must
-//!   therefore pass the tags too. `Filter` has no tags either, because stored subscriptions would ignore them.
-//!   For the same reason, `Tags` carries the fact that an event is erased, so every such copy keeps it.
+//! - **Tags are a field of the event, but not of a `Filter`,** because stored subscriptions would ignore them.
+//!   `Tags` also carries the fact that an event is erased, so every copy of an event keeps it.
 //! - **Each segment has its own index.** For each source, type, domain and tag, the index lists the events that
 //!   have it. A query is a union of intersections of these lists (`index/positions.rs`). Selections, conditions
 //!   and subscriptions all use this search. A trim never has to edit an index, because the index is dropped
