@@ -90,7 +90,8 @@ impl RequestId {
     /// # Errors
     /// Fails if the id is used, unless the content is certainly the same.
     pub fn answer(&self, content: &[u8], events: &[RequestEvent<'_>]) -> Result<Vec<usize>, ReusedId> {
-        let count_of = |event: &RequestEvent<'_>| event.tags.iter().find_map(|tag| count_in(tag));
+        // The rule may have copied the tags of another request, which then come first.
+        let count_of = |event: &RequestEvent<'_>| event.tags.iter().rev().find_map(|tag| count_in(tag));
         let Some(count) = events.iter().find_map(count_of) else {
             let cause = "its events were stored without a digest of the content";
             return if events.is_empty() { Ok(Vec::new()) } else { Err(self.incomparable(cause)) };

@@ -48,6 +48,16 @@ fn a_later_copy_of_the_tags_is_not_a_part_of_the_request() {
 }
 
 #[test]
+fn the_copied_digest_of_another_request_does_not_hide_a_retry() {
+    let own = tags("x", &["x", "y"]);
+    for other_payloads in [&["p"][..], &["p", "q", "r"]] {
+        let [_, copied] = tags("other", other_payloads);
+        let first = [&[copied][..], &own].concat();
+        assert_eq!(answer("x", &[event(&first, Some("x")), event(&own, Some("y"))]), Ok(vec![0, 1]));
+    }
+}
+
+#[test]
 fn one_erased_event_prevents_the_comparison() {
     let tags = tags("x", &["x", "y"]);
     assert_eq!(answer("x", &[event(&tags, Some("x")), event(&tags, None)]), Err(true));
