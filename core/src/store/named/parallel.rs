@@ -310,8 +310,8 @@ impl<H: ParallelHandler> Work<'_, '_, H> {
         checkpoint.failed = None;
         if let Some(slot) = failed {
             checkpoint.note_failure(slot.seq, slot.attempts);
-            // Any other instance would repeat the window, so the patience begins after the pause.
-            let attempt_ms = pause_ms(slot.attempts) + settings.patience_ms;
+            // Any other instance would repeat the window. After its pause, the event may wait for a call, and needs one.
+            let attempt_ms = pause_ms(slot.attempts) + 2 * settings.patience_ms;
             checkpoint.patience_ms = checkpoint.patience_ms.max(attempt_ms);
         }
         Some(checkpoint)

@@ -102,7 +102,7 @@ fn a_close_does_not_wait_for_a_failing_event() {
     world.run().unwrap();
     assert_eq!(world.handled, [1, 2, 3]);
     assert_eq!(world.written(), "name+held 0, failed 1, released 1");
-    assert_eq!(world.patiences()[1], 100 + 1_000, "a crash costs only the pause and the patience");
+    assert_eq!(world.patiences()[1], 100 + 2 * 1_000, "the retry may first wait for another call");
     assert!(!world.log[0].1.contains("--through"), "that would have skipped the result of event 1");
 }
 
