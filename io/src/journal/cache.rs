@@ -62,7 +62,7 @@ impl ReadCounter {
 
 impl EventJournal {
     /// Sets how many bytes of its index files the journal may keep in memory. If the files are smaller, the rest
-    /// holds events that were loaded and verified. The default is 24 MiB. A larger cache makes the loads of a large
+    /// holds events that are likely to be loaded again. The default is 24 MiB. A larger cache makes the loads of a large
     /// store faster.
     ///
     /// This has an effect only in a bus, or with [`Verify::Quick`](crate::Verify::Quick). Otherwise, the whole index is in
@@ -87,7 +87,7 @@ impl Shared<EventFraming> {
         bytes
     }
 
-    /// Reads bytes of a summary. Only a whole index in memory saves these reads, so they count only if it fits.
+    /// Reads bytes of a summary. Only a whole index in memory saves most of these reads, so they count only if it fits.
     pub(super) fn read_summary(&self, read: SummaryRead) -> Bytes {
         let bytes = self.performer.read_summary(read);
         if let Some(memory) = &self.index_memory
