@@ -306,8 +306,10 @@ fn only_a_state_that_may_be_evicted_leaves_its_events_in_the_cache() {
         }
         bank.take_bytes_read()
     };
-    assert!(bytes_of_second_fold(2) > 10_000);
-    assert!(bytes_of_second_fold(1) < 10_000);
+    // Both read the same blocks of the index. The ten events have a little more than 1,000 bytes each.
+    let with_room = bytes_of_second_fold(2);
+    let without_room = bytes_of_second_fold(1);
+    assert_eq!((with_room - without_room) / 1_000, 10);
 }
 
 #[test]
