@@ -70,6 +70,8 @@ def test_an_interrupt_at_any_call_fails_only_its_own_thread(journal):
         finally:
             is_over.set()
     assert [other.exception() for other in others] == [None] * 3
+    # The event of an interrupted call can still be on its way. This decision follows it, or breaks its condition.
+    journal.decide_on(state, sell)
     assert_in_order(journal)
     assert journal.read_state(state)[0] == [event.data for event in journal.select()]
 
