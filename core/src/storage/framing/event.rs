@@ -533,6 +533,10 @@ pub(super) fn check_label(field: &'static str, text: &str, max: usize) -> Result
     if text.is_empty() || text.len() > max {
         return Err(DraftError::LabelLength { field, len: text.len(), max });
     }
+    // This runs under the journal's lock, and most labels need no decoding.
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return Ok(());
+    }
     match text.char_indices().find(|(_, c)| c.is_control()) {
         Some((at, _)) => Err(DraftError::LabelControl { field, at }),
         None => Ok(()),

@@ -259,7 +259,11 @@ impl OwnedDraft {
         self.tags.push(TAG_START);
         // `TAG_START` inside a tag would divide it into two. Replace it with another control character, so
         // that the append refuses the tag.
-        self.tags.extend(tag.chars().map(|c| if c == TAG_START { '\0' } else { c }));
+        if tag.bytes().any(starts_tag) {
+            self.tags.push_str(&tag.replace(TAG_START, "\0"));
+        } else {
+            self.tags.push_str(tag);
+        }
     }
 
     /// Adds several [tags](Self::tag), except those that the draft had before this call. So the copy of an event
