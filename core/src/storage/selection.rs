@@ -537,6 +537,9 @@ impl SelectionCursor {
             }
         };
         self.search.run(view, (&self.query).into(), sound, end, |hit| {
+            if plan.capacity() == 0 {
+                plan.reserve(first_count.min(count));
+            }
             plan.push_back(Planned::new(hit, view));
             if plan.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });

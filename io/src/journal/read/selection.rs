@@ -20,6 +20,8 @@ use crate::threads::fork::empty_view;
 
 /// Folds and feeds get their events in parts of about this size.
 pub(in crate::journal) const PART_BYTES: usize = 256 * 1024;
+/// Most entities have at most this many events, so a list of this capacity rarely has to grow.
+pub(in crate::journal) const USUAL_EVENTS: usize = 16;
 
 /// An iterator over the events that match a filter, oldest first. [`Journal::select`] and
 /// [`Journal::matching`] create it.
@@ -195,7 +197,7 @@ impl Selection {
 
     /// Returns the frames of the first events, and whether these are all.
     pub(crate) fn first_frames(self, part_bytes: usize) -> Result<(Vec<Bytes>, bool), ReadError> {
-        let mut frames = Vec::new();
+        let mut frames = Vec::with_capacity(USUAL_EVENTS);
         let mut bytes = 0;
         for event in self {
             let frame = event?.frame;
