@@ -41,15 +41,6 @@ pub enum SubscriptionState {
     Expired,
 }
 
-/// The cause of a state change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Actor {
-    /// The program that receives the events.
-    Subscriber,
-    /// The retention of the bus.
-    Retention,
-}
-
 /// An action that can change the state of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trigger {
@@ -65,102 +56,20 @@ pub enum Trigger {
     RetentionPasses,
 }
 
-/// One row of the table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Transition {
-    /// The state before the transition. `None` if the subscription does not exist.
-    pub from: Option<SubscriptionState>,
-    /// The actor that causes the transition.
-    pub by: Actor,
-    /// The action of this actor.
-    pub on: Trigger,
-    /// The state after the transition.
-    pub to: SubscriptionState,
-    /// The effects on the subscription and its events.
-    pub effect: &'static str,
-}
-
-use Actor::{Retention, Subscriber};
-use SubscriptionState::{Expired, Live, Replaying, Suspended};
-use Trigger::{AcknowledgeEnd, Leave, RetentionPasses, Subscribe, SubscribeBehind};
-
-const fn row(
-    from: Option<SubscriptionState>,
-    by: Actor,
-    on: Trigger,
-    to: SubscriptionState,
-    effect: &'static str,
-) -> Transition {
-    Transition { from, by, on, to, effect }
-}
-
-/// The transitions, in the order of the table above. All others are impossible.
-pub const TRANSITIONS: [Transition; 17] = [
-    row(None, Subscriber, Subscribe, Live, "the subscription is recorded, and new events are delivered"),
-    row(None, Subscriber, SubscribeBehind, Replaying, "the missed events or their gap are delivered"),
-    row(Some(Suspended), Subscriber, Subscribe, Live, "delivery continues at the resume position"),
-    row(
-        Some(Suspended),
-        Subscriber,
-        SubscribeBehind,
-        Replaying,
-        "the missed events or their gap are delivered",
-    ),
-    row(Some(Expired), Subscriber, SubscribeBehind, Replaying, "the gap is delivered, then new events"),
-    row(Some(Live), Subscriber, Subscribe, Live, "the older connection ends"),
-    row(
-        Some(Live),
-        Subscriber,
-        SubscribeBehind,
-        Replaying,
-        "the older connection ends, and unacknowledged events are delivered again",
-    ),
-    row(Some(Replaying), Subscriber, Subscribe, Live, "the older connection ends"),
-    row(
-        Some(Replaying),
-        Subscriber,
-        SubscribeBehind,
-        Replaying,
-        "the older connection ends, and the replay starts again",
-    ),
-    row(
-        Some(Replaying),
-        Subscriber,
-        AcknowledgeEnd,
-        Live,
-        "live delivery starts after the replay or the gap",
-    ),
-    row(Some(Live), Subscriber, Leave, Suspended, "its unacknowledged events are pinned"),
-    row(Some(Replaying), Subscriber, Leave, Suspended, "its unacknowledged events are pinned"),
-    row(
-        Some(Live),
-        Retention,
-        RetentionPasses,
-        Replaying,
-        "the gap is recorded, the events are dropped, the gap is delivered",
-    ),
-    row(
-        Some(Replaying),
-        Retention,
-        RetentionPasses,
-        Replaying,
-        "the gap is recorded, the events are dropped, the gap is delivered",
-    ),
-    row(
-        Some(Suspended),
-        Retention,
-        RetentionPasses,
-        Expired,
-        "the gap is recorded, then the events are dropped",
-    ),
-    row(Some(Expired), Retention, RetentionPasses, Expired, "the gap grows"),
-    row(Some(Expired), Subscriber, AcknowledgeEnd, Suspended, "the gap ends"),
-];
-
-/// Returns the next state, or `None` if the table has no such transition.
+/// Returns the next state, or `None` if the table has no such transition. `from` is `None` for a new subscription.
 #[must_use]
-pub fn next_state(from: Option<SubscriptionState>, on: Trigger) -> Option<SubscriptionState> {
-    TRANSITIONS.iter().find(|row| row.from == from && row.on == on).map(|row| row.to)
+pub const fn next_state(from: Option<SubscriptionState>, on: Trigger) -> Option<SubscriptionState> {
+    use SubscriptionState::{Expired, Live, Replaying, Suspended};
+    match (from, on) {
+        (None | Some(Suspended | Live | Replaying), Trigger::Subscribe) => Some(Live),
+        (_, Trigger::SubscribeBehind) => Some(Replaying),
+        (Some(Replaying), Trigger::AcknowledgeEnd) => Some(Live),
+        (Some(Expired), Trigger::AcknowledgeEnd) => Some(Suspended),
+        (Some(Live | Replaying), Trigger::Leave) => Some(Suspended),
+        (Some(Live | Replaying), Trigger::RetentionPasses) => Some(Replaying),
+        (Some(Suspended | Expired), Trigger::RetentionPasses) => Some(Expired),
+        _ => None,
+    }
 }
 
 impl SubscriptionState {
@@ -190,39 +99,33 @@ impl fmt::Display for SubscriptionState {
 
 #[cfg(test)]
 mod tests {
+    use alloc::collections::BTreeSet;
+    use alloc::format;
+    use alloc::vec::Vec;
+
+    use super::SubscriptionState::{Expired, Live, Replaying, Suspended};
     use super::*;
 
-    #[test]
-    fn documented_transitions_match_the_implementation() {
-        let state = |state: Option<SubscriptionState>| match state {
-            None => "-".into(),
-            Some(state) => alloc::format!("`{state}`"),
-        };
-        let rows = include_str!("lifecycle.rs").lines().filter_map(|line| line.strip_prefix("//! | "));
-        let mut rows = rows.skip_while(|row| !row.starts_with("- |"));
-        for row in TRANSITIONS {
-            let by = if row.by == Subscriber { "subscriber" } else { "retention" };
-            let on = match row.on {
-                Subscribe => "subscribes",
-                SubscribeBehind => "subscribes after missing events",
-                AcknowledgeEnd => "acknowledges the end",
-                Leave => "disconnects",
-                RetentionPasses => "drops needed events",
-            };
-            let (from, to) = (state(row.from), state(Some(row.to)));
-            let wanted = alloc::format!("{from} | {by} | {on} | {to} | {} |", row.effect);
-            assert_eq!(rows.next(), Some(wanted.as_str()));
-        }
-        assert_eq!(rows.next(), None);
-    }
+    const TRIGGERS: [(Trigger, &str); 5] = [
+        (Trigger::Subscribe, "subscriber | subscribes"),
+        (Trigger::SubscribeBehind, "subscriber | subscribes after missing events"),
+        (Trigger::AcknowledgeEnd, "subscriber | acknowledges the end"),
+        (Trigger::Leave, "subscriber | disconnects"),
+        (Trigger::RetentionPasses, "retention | drops needed events"),
+    ];
 
     #[test]
-    fn no_state_has_two_transitions_for_the_same_trigger() {
-        for (n, row) in TRANSITIONS.iter().enumerate() {
-            let same = |other: &&Transition| other.from == row.from && other.on == row.on;
-            assert_eq!(TRANSITIONS.iter().filter(same).count(), 1, "row {n}");
+    fn the_documented_transitions_are_exactly_the_possible_ones() {
+        let mut possible = BTreeSet::new();
+        for from in [None, Some(Live), Some(Suspended), Some(Replaying), Some(Expired)] {
+            let name = from.map_or("-".into(), |from| format!("`{from}`"));
+            for (on, words) in TRIGGERS {
+                possible.extend(next_state(from, on).map(|to| format!("{name} | {words} | `{to}`")));
+            }
         }
-        assert_eq!(next_state(Some(Expired), Subscribe), None, "an expired subscription always has a gap");
-        assert_eq!(next_state(Some(Suspended), Leave), None);
+        let rows = include_str!("lifecycle.rs").lines().filter_map(|line| line.strip_prefix("//! | "));
+        let mut documented = Vec::from_iter(rows.skip(1).map(|row| row.rsplit_once(" | ").unwrap().0));
+        documented.sort_unstable();
+        assert_eq!(documented, Vec::from_iter(possible));
     }
 }
