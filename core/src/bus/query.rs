@@ -157,12 +157,6 @@ impl QueryCursor {
         self.query.is_in_time(event) && self.by.matches(event)
     }
 
-    /// The query of this cursor.
-    #[must_use]
-    pub const fn query(&self) -> &EventQuery {
-        &self.query
-    }
-
     /// Returns the next events, or the read that is needed to get them.
     ///
     /// # Panics

@@ -204,25 +204,6 @@ impl EventBus {
         shared_end.map_or(first, |shared_end| shared_end.max(first))
     }
 
-    /// Adds a durable subscription without a connection, unless it exists. Its subscriber has processed all
-    /// events up to `after`, on another machine. If later events are no longer retained, it gets a gap.
-    ///
-    /// # Errors
-    /// Returns a [`SubscribeError`] and changes nothing if the name or filter is invalid, or if the durable
-    /// subscriptions would exceed their limit.
-    pub fn add_subscription(
-        &mut self,
-        wall: Timestamp,
-        request: &SubscribeRequest,
-        after: Seq,
-        events: &View<EventFraming>,
-    ) -> Result<(), SubscribeError> {
-        if self.check(request)?.is_none() {
-            self.create_suspended(wall, request, after, events);
-        }
-        Ok(())
-    }
-
     pub(super) fn create_suspended(
         &mut self,
         wall: Timestamp,

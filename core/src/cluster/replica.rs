@@ -146,12 +146,6 @@ impl Replica {
         matches!(&self.leader, Some((node, instance)) if *node == self.node && *instance == self.instance)
     }
 
-    /// The name of the leader. `None` if this node has not seen a leader yet.
-    #[must_use]
-    pub fn leader(&self) -> Option<&str> {
-        self.leader.as_ref().map(|(node, _)| &**node)
-    }
-
     /// The last record that this node has read, and the state of the log after it.
     #[must_use]
     pub const fn log_end(&self) -> LogEnd {

@@ -99,28 +99,7 @@ pub enum CheckError<E> {
     Execution(#[from] ExecutionError<E>),
 }
 
-impl<E: Engine> Default for ReplayCheck<E> {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl<E: Engine> ReplayCheck<E> {
-    /// Creates a check of a whole session. It starts the engine with the setup, which is record 0 of the
-    /// journal `input`.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::digested_by(EventDigest::default())
-    }
-}
-
 impl<E: Engine, D: Digester> ReplayCheck<E, D> {
-    /// Creates a check that passes its events to `digest`.
-    #[must_use]
-    pub fn digested_by(digest: D) -> Self {
-        Self::start_from(Origin::default(), digest)
-    }
-
     /// Creates a check that starts with the setup or with a restored engine. `digest` must already contain
     /// all earlier events.
     #[must_use]

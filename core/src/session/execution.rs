@@ -69,19 +69,7 @@ pub enum ExecutionStep {
     CaughtUp,
 }
 
-impl<E: Engine> Default for Execution<E> {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl<E: Engine> Execution<E> {
-    /// Creates an execution that starts with the setup.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::start_from(Origin::default())
-    }
-
     /// Creates an execution that starts with the setup or with a restored engine.
     #[must_use]
     pub fn start_from(origin: Origin<E>) -> Self {

@@ -51,19 +51,7 @@ pub enum SessionStep {
     CaughtUp,
 }
 
-impl<E: Engine> Default for Session<E> {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl<E: Engine> Session<E> {
-    /// Creates a session that starts with the setup and the recorded commands.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::start_from(Origin::default(), None)
-    }
-
     /// Creates a session that starts with the setup or with a restored engine. It continues with the later
     /// recorded commands. `skip` is a command that no engine gets from now on.
     #[must_use]

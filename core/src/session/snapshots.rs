@@ -270,7 +270,7 @@ impl<E: Engine> SnapshotMaker<E> {
         } else {
             // Drop this engine before another one is restored, to have only two of them in memory: one makes
             // snapshots, and one answers commands.
-            self.execution = Execution::new();
+            self.execution = Execution::start_from(Origin::default());
             self.stage = MakerStage::Saved(saved);
         }
         Ok(())

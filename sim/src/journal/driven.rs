@@ -139,7 +139,7 @@ impl Driven<EventFraming> {
         loop {
             let taken = match cursor.poll(self.journal.view()) {
                 QueryStep::Events(batch) => {
-                    let mut matching = batch.records().filter(|event| cursor.query().matches(event));
+                    let mut matching = batch.records().filter(|event| cursor.selects(event));
                     matching.try_for_each(|event| take(Found::Event(event)))
                 }
                 QueryStep::Missing(gap) => take(Found::Missing(gap)),

@@ -149,9 +149,11 @@ fn a_late_acknowledgement_from_the_old_history_is_refused() {
 fn a_stored_position_among_reused_numbers_gets_one_gap() {
     for (events, repeated) in [(5, None), (5, Some(6)), (50, None), (50, Some(6))] {
         let bus = Harness { events_disk: acknowledged(events).events_disk, ..acknowledged(40) };
-        let mut bus = reopen(reopen(bus, NEW, Some(6)), NEW, repeated);
+        let mut bus = reopen_with(reopen(bus, NEW, Some(6)), |restore| {
+            assert!(restore.events_end() <= Seq::new(events + 1));
+            restore.set_history(history(NEW), repeated.map(Seq::new));
+        });
         assert_eq!(bus.named("billing").acknowledged, Seq::new(5));
-        assert!(bus.bus.recorded_events_end() <= Seq::new(events + 1));
         let (connection, has_gap) = connect(&mut bus, billing(), None);
         assert!(has_gap);
         bus.acknowledge(connection, events).unwrap();

@@ -14,7 +14,7 @@ fn read(harness: &Harness, query: EventQuery) -> (Vec<Seen>, usize) {
     loop {
         match cursor.poll(harness.events.view()) {
             QueryStep::Events(batch) => {
-                let matching = batch.records().filter(|event| cursor.query().matches(event));
+                let matching = batch.records().filter(|event| cursor.selects(event));
                 seen.extend(matching.map(|event| Seen::Event(event.seq.get())));
             }
             QueryStep::Missing(gap) => seen.push(Seen::Gap(gap)),

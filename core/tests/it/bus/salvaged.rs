@@ -106,7 +106,7 @@ fn a_subscription_whose_removal_is_lost_does_not_return_beside_its_successor() {
         Vec::from_iter(bus.statuses(view).map(|status| status.acknowledged.get()))
     };
     let add = |bus: &mut EventBus, after| {
-        bus.add_subscription(wall(0), &SubscribeRequest::durable("a"), Seq::new(after), view).unwrap();
+        bus.subscribe(wall(0), SubscribeRequest::durable("a").after(after), view).unwrap();
     };
     assert_eq!(open(false, &|bus| add(bus, 8)), [8]);
     open(true, &|bus| {

@@ -92,12 +92,11 @@ fn only_a_position_after_the_waiting_events_lets_a_filter_leave_them_out() {
 }
 
 #[test]
-fn an_added_subscription_is_stored_with_its_first_position() {
+fn a_new_subscription_is_stored_with_its_first_position() {
     let (mut harness, request) = (Harness::new(settings()), SubscribeRequest::durable("a"));
     harness.publish(5);
-    for after in [2, 4] {
-        harness.bus.add_subscription(wall(0), &request, Seq::new(after), harness.events.view()).unwrap();
-    }
+    let connection = harness.subscribe(request.clone().after(2));
+    harness.bus.disconnect(Monotonic::default(), wall(0), connection);
     assert_eq!(harness.named("a").state, SubscriptionState::Suspended);
     harness.run();
     let mut harness =

@@ -102,7 +102,8 @@ impl Disks {
     }
 
     fn check_over_views(&self) -> Result<Checked, CheckError<<Adder as Engine>::Error>> {
-        let ([input, log], mut check) = (self.views(), ReplayCheck::<Adder>::new());
+        let [input, log] = self.views();
+        let mut check = ReplayCheck::<Adder>::start_from(Origin::default(), EventDigest::default());
         loop {
             match check.poll(&input, &log)? {
                 CheckStep::Read(side, read) => check.handle_read(side, Ok(self.slice(side, read))).unwrap(),
@@ -124,7 +125,13 @@ impl Harness {
         let log = Config { first_seq: Some(Seq::new(1)), ..config() };
         let (input, _) = open::<RecordFraming>(&mut disks.input, config()).unwrap();
         let (log, _) = open::<RecordFraming>(&mut disks.log, log).unwrap();
-        Self { disks, input, log, session: Session::new(), events_left: u64::MAX }
+        Self {
+            disks,
+            input,
+            log,
+            session: Session::start_from(Origin::default(), None),
+            events_left: u64::MAX,
+        }
     }
 
     /// Kills the process and opens the session again.
