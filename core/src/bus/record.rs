@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::gap::{GapReason, RecordedGap};
+use super::lifecycle::SubscriptionState;
 use super::subscription::SubscriptionId;
 use crate::base::sbe::{Fields, LEN_MAX, SbeError, Schema, Template, put_data};
 use crate::storage::{Filter, HistoryId};
@@ -45,14 +46,6 @@ pub struct LogPlace {
     pub first: Seq,
 }
 
-/// The recorded part of a subscription's state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Presence {
-    Connected,
-    Suspended,
-    Expired,
-}
-
 /// The full record of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recorded {
@@ -63,7 +56,7 @@ pub(crate) struct Recorded {
     pub(crate) acknowledged: Seq,
     /// The resume position: all events before it are acknowledged or do not match the filter.
     pub(crate) resume_from: Seq,
-    pub(crate) presence: Presence,
+    pub(crate) state: SubscriptionState,
     pub(crate) since: Timestamp,
     pub(crate) gap: Option<RecordedGap>,
     /// The history in which a subscriber last connected. `None` if it is unknown.
@@ -190,7 +183,7 @@ impl Recorded {
         out.put_u64_le(self.acknowledged.get());
         out.put_u64_le(self.resume_from.get());
         out.put_i64_le(self.since.as_millis());
-        out.put_u8(self.presence.value());
+        out.put_u8(presence_value(self.state));
         out.put_u8(reason_value(self.gap.map(|gap| gap.reason)));
         out.put_u64_le(self.gap.map_or(0, |gap| gap.from.get()));
         out.put_u64_le(self.gap.map_or(0, |gap| gap.end.get()));
@@ -209,7 +202,7 @@ impl Recorded {
         let acknowledged = seq(block, "acknowledged")?;
         let resume_from = seq(block, "resume_from")?;
         let since = Timestamp::from_millis(block.i64("since")?);
-        let presence = Presence::of(block.u8("presence")?)?;
+        let state = state_of(block.u8("presence")?)?;
 
         let reason = reason_of(block.u8("gapReason")?)?;
         let from = seq(block, "gapFrom")?;
@@ -220,24 +213,23 @@ impl Recorded {
         let history = block.u64("history").ok().and_then(non_null).map(HistoryId);
         let dropped_end = block.u64("droppedEnd").ok().and_then(non_null).map(Seq::new);
         let (name, filter) = get_filter(rest)?;
-        Ok(Self { id, name, filter, acknowledged, resume_from, presence, since, gap, history, dropped_end })
+        Ok(Self { id, name, filter, acknowledged, resume_from, state, since, gap, history, dropped_end })
     }
 }
 
-impl Presence {
-    pub(crate) const fn value(self) -> u8 {
-        match self {
-            Self::Connected => 1,
-            Self::Suspended => 2,
-            Self::Expired => 3,
-        }
+/// Returns the field `presence`, which does not tell the states of a connected subscriber apart.
+pub(crate) const fn presence_value(state: SubscriptionState) -> u8 {
+    match state {
+        SubscriptionState::Live | SubscriptionState::Replaying => 1,
+        SubscriptionState::Suspended => 2,
+        SubscriptionState::Expired => 3,
     }
+}
 
-    fn of(value: u8) -> Result<Self, SbeError> {
-        let all = [Self::Connected, Self::Suspended, Self::Expired];
-        let field = "presence";
-        all.into_iter().find(|known| known.value() == value).ok_or(SbeError::Value { field, value })
-    }
+fn state_of(value: u8) -> Result<SubscriptionState, SbeError> {
+    let all = [SubscriptionState::Live, SubscriptionState::Suspended, SubscriptionState::Expired];
+    let field = "presence";
+    all.into_iter().find(|known| presence_value(*known) == value).ok_or(SbeError::Value { field, value })
 }
 
 pub(crate) const fn reason_value(reason: Option<GapReason>) -> u8 {

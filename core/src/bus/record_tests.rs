@@ -25,7 +25,7 @@ fn recorded() -> Recorded {
         filter: Filter::all().domain(1).domain(9).source("audio").source("größer").event_type("opened"),
         acknowledged: Seq::new(4_782),
         resume_from: Seq::new(4_800),
-        presence: Presence::Expired,
+        state: SubscriptionState::Expired,
         since: Timestamp::from_millis(-5),
         gap: Some(RecordedGap {
             from: Seq::new(4_783),
@@ -42,7 +42,7 @@ fn records() -> Vec<Record> {
     let (id, acknowledged, resume_from) = (SubscriptionId::new(3), Seq::new(1), Seq::new(2));
     let recorded =
         || Recorded { history: Some(HistoryId(0xfeed)), dropped_end: Some(Seq::new(9)), ..recorded() };
-    let plain = Recorded { filter: Filter::all(), gap: None, presence: Presence::Connected, ..recorded() };
+    let plain = Recorded { filter: Filter::all(), gap: None, state: SubscriptionState::Live, ..recorded() };
     vec![
         Record::NextId(7),
         Record::Subscription(recorded()),
@@ -105,7 +105,7 @@ fn fields(record: &Record) -> (&'static str, BTreeMap<&'static str, Vec<u8>>) {
                 ("acknowledged", le(of.acknowledged.get())),
                 ("resume_from", le(of.resume_from.get())),
                 ("since", of.since.as_millis().to_le_bytes().to_vec()),
-                ("presence", vec![of.presence.value()]),
+                ("presence", vec![presence_value(of.state)]),
                 ("gapReason", vec![reason_value(gap.map(|gap| gap.reason))]),
                 ("gapFrom", le(gap.map_or(0, |gap| gap.from.get()))),
                 ("gapEnd", le(gap.map_or(0, |gap| gap.end.get()))),
@@ -209,11 +209,12 @@ fn enum_values_match_the_schema() {
             .collect()
     };
     let presence = [
-        ("CONNECTED", Presence::Connected),
-        ("SUSPENDED", Presence::Suspended),
-        ("EXPIRED", Presence::Expired),
+        ("CONNECTED", SubscriptionState::Live),
+        ("SUSPENDED", SubscriptionState::Suspended),
+        ("EXPIRED", SubscriptionState::Expired),
     ];
-    assert_eq!(values("Presence"), presence.map(|(name, value)| (name.to_string(), value.value())));
+    assert_eq!(values("Presence"), presence.map(|(name, value)| (name.to_string(), presence_value(value))));
+    assert_eq!(presence_value(SubscriptionState::Replaying), presence_value(SubscriptionState::Live));
     let reasons = [
         ("NONE", None),
         ("TOO_MANY", Some(GapReason::TooMany)),

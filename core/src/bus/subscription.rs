@@ -10,7 +10,7 @@ use super::event_cursor::EventCursor;
 use super::gap::{GapReason, RecordedGap, SubscriptionGap};
 use super::lifecycle::{SubscriptionState, Trigger, next_state};
 use super::position::{Passed, ResumePoint};
-use super::record::{Presence, Record, Recorded};
+use super::record::{Record, Recorded};
 use super::{Acknowledged, RecordId};
 use crate::storage::{Filter, HistoryId};
 use crate::{EventFraming, Seq, Timestamp, View};
@@ -171,23 +171,10 @@ impl Subscription {
     }
 
     pub(super) fn restored(recorded: Recorded) -> Self {
-        let Recorded {
-            id,
-            name,
-            filter,
-            acknowledged,
-            resume_from,
-            presence,
-            since,
-            gap,
-            history,
-            dropped_end,
-        } = recorded;
-        let state = match presence {
-            Presence::Expired => SubscriptionState::Expired,
-            // Connected subscribers lost their connections when the earlier process ended.
-            Presence::Connected | Presence::Suspended => SubscriptionState::Suspended,
-        };
+        let Recorded { id, name, filter, acknowledged, resume_from, state, since, gap, history, dropped_end } =
+            recorded;
+        // Connected subscribers lost their connections when the earlier process ended.
+        let state = if state.is_connected() { SubscriptionState::Suspended } else { state };
         let new = Self::new(id, Some(name), filter, resume_from, since);
         Self { acknowledged, delivered: acknowledged, state, gap, dropped_end, history, ..new }
     }
@@ -211,11 +198,7 @@ impl Subscription {
                 filter: Filter::clone(&self.filter),
                 acknowledged: self.acknowledged,
                 resume_from: self.resume_from.get(),
-                presence: match self.state {
-                    SubscriptionState::Live | SubscriptionState::Replaying => Presence::Connected,
-                    SubscriptionState::Suspended => Presence::Suspended,
-                    SubscriptionState::Expired => Presence::Expired,
-                },
+                state: self.state,
                 since: self.since,
                 gap: self.gap,
                 history: self.history,
