@@ -3,10 +3,9 @@
 //! Any other expired gap ends at the newest event. This one covers only the dropped events, and delivery continues
 //! with the retained ones at once. So it is separate from the recorded gap, at which delivery stops.
 
-use super::gap::{GapReason, SubscriptionGap};
 use super::subscription::Unrecorded;
-use super::{SubscribeRequest, Subscription};
-use crate::{EventFraming, Framing as _, Seq, View};
+use super::{SubscribeRequest, Subscription, SubscriptionGap};
+use crate::{EventFraming, Seq, View};
 
 impl Subscription {
     /// Lets a new connection begin with this gap, if it starts over, or if an earlier one has not acknowledged the gap.
@@ -54,15 +53,5 @@ impl Subscription {
         if !is_due && self.dropped_end.take_if(|end| last.next() >= *end).is_some() {
             self.touch(Unrecorded::Everything);
         }
-    }
-}
-
-impl SubscriptionGap {
-    /// Returns the gap for the events before `end` in a journal that began with `origin`. `None` if it had none.
-    #[must_use]
-    pub fn of_dropped(origin: Seq, end: Seq) -> Option<Self> {
-        let from = origin.max(EventFraming::FIRST_SEQ);
-        let to = end.previous();
-        (from < end).then_some(Self { from, to, count: None, reason: GapReason::Expired, resume_after: to })
     }
 }

@@ -5,7 +5,7 @@ use core::fmt;
 use core::ops::Range;
 
 use crate::storage::{EventPlace, Filter};
-use crate::{EventFraming, Seq, View};
+use crate::{EventFraming, Framing as _, Seq, View};
 
 /// The reason for not delivering a range of events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -62,6 +62,21 @@ pub struct SubscriptionGap {
     pub reason: GapReason,
     /// The number to acknowledge. Delivery then continues with the event after it.
     pub resume_after: Seq,
+}
+
+impl SubscriptionGap {
+    /// Returns the report of a range, after which delivery continues.
+    pub(super) const fn of(reason: GapReason, range: Range<Seq>, count: Option<u64>) -> Self {
+        let to = range.end.previous();
+        Self { from: range.start, to, count, reason, resume_after: to }
+    }
+
+    /// Returns the gap for the events before `end` in a journal that began with `origin`. `None` if it had none.
+    #[must_use]
+    pub fn of_dropped(origin: Seq, end: Seq) -> Option<Self> {
+        let from = origin.max(EventFraming::FIRST_SEQ);
+        (from < end).then_some(Self::of(GapReason::Expired, from..end, None))
+    }
 }
 
 impl fmt::Display for SubscriptionGap {
@@ -121,8 +136,7 @@ impl RecordedGap {
     /// Returns the report of the gap, extended to the journal's `end`.
     pub(crate) fn report(self, end: Seq, more: Option<u64>) -> SubscriptionGap {
         let Self { from, end, count, reason } = self.grown(end, more);
-        let last = end.previous();
-        SubscriptionGap { from, to: last, count, reason, resume_after: last }
+        SubscriptionGap::of(reason, from..end, count)
     }
 }
 

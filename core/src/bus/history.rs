@@ -125,20 +125,13 @@ impl Subscription {
             && !is_current
         {
             let from = self.gap.map_or(first, |gap| gap.from.min(first));
-            self.gap = Some(RecordedGap { from, end, count: None, reason: GapReason::PastEnd });
+            self.set_past_end_gap(from, end);
             self.resume_from.rewind(reused.max(first));
             self.acknowledged = self.acknowledged.min(reused.previous());
             self.delivered = self.acknowledged;
-            self.touch(Unrecorded::Everything);
         } else if history.has_new_loss && !is_current && self.expects_all_events(first) {
             // New events take the lost numbers, so the gap cannot wait until the subscriber reaches them.
-            self.gap = Some(RecordedGap {
-                from: self.resume_from.get(),
-                end,
-                count: None,
-                reason: GapReason::PastEnd,
-            });
-            self.touch(Unrecorded::Everything);
+            self.set_past_end_gap(self.resume_from.get(), end);
         }
 
         // Deliveries are not recorded. So the subscriber may have any event of the history that it followed.

@@ -89,7 +89,7 @@ impl Subscription {
 
     /// Returns whether the subscriber gets events before it has confirmed its gap.
     fn is_receiving(&self) -> bool {
-        let phase = self.connection.as_ref().map(|connection| connection.phase);
+        let phase = self.phase();
         !matches!(phase, None | Some(DeliveryPhase::GapDue | DeliveryPhase::AwaitingAck { gap: true, .. }))
     }
 

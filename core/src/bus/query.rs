@@ -101,11 +101,8 @@ impl QueryCursor {
         let requested = query.after.map_or(events.trimmed(), Seq::next);
         let from = requested.max(events.origin());
         let end = query.before.map_or(durable_end, |before| before.min(durable_end));
-        let past_end = if from > durable_end {
-            Some(gap(GapReason::PastEnd, events.first()..durable_end, None))
-        } else {
-            None
-        };
+        let retained = events.first()..durable_end;
+        let past_end = (from > durable_end).then(|| SubscriptionGap::of(GapReason::PastEnd, retained, None));
         let by = query.filter.clone().into();
         let cursor = EventCursor::for_query(from);
         Self {
@@ -183,15 +180,15 @@ impl QueryCursor {
                     } else {
                         Some(events.matching(&self.by, lost.start, lost.end).count() as u64)
                     };
-                    return QueryStep::Missing(gap(GapReason::Corrupt, lost, count));
+                    return QueryStep::Missing(SubscriptionGap::of(GapReason::Corrupt, lost, count));
                 }
                 EventStep::Dropped(dropped) => {
                     self.cursor.skip_before(dropped.end);
-                    return QueryStep::Missing(gap(GapReason::Expired, dropped, None));
+                    return QueryStep::Missing(SubscriptionGap::of(GapReason::Expired, dropped, None));
                 }
                 EventStep::Lost(lost) => {
                     let count = events.is_accepted(&lost).then_some(0);
-                    return QueryStep::Missing(gap(GapReason::Corrupt, lost, count));
+                    return QueryStep::Missing(SubscriptionGap::of(GapReason::Corrupt, lost, count));
                 }
                 EventStep::End if pause.is_some() => {
                     return QueryStep::Events(Batch::new(Bytes::new(), from, from));
@@ -281,10 +278,4 @@ impl QueryCursor {
     ) -> Result<Option<ReadError>, ReadError> {
         self.cursor.handle_read(answer, events)
     }
-}
-
-/// Creates the report of a range that is not returned.
-const fn gap(reason: GapReason, range: Range<Seq>, count: Option<u64>) -> SubscriptionGap {
-    let to = range.end.previous();
-    SubscriptionGap { from: range.start, to, count, reason, resume_after: to }
 }

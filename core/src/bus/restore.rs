@@ -3,7 +3,6 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 
-use super::gap::{GapReason, RecordedGap};
 use super::position::Passed;
 use super::record::{Record, Recorded};
 use super::retention::{Ages, SnapshotProgress};
@@ -252,11 +251,10 @@ impl Subscription {
             // The journal lost events and reuses their numbers. The subscriber must not skip the new events
             // with these numbers.
             let from = self.gap.map_or(first, |gap| gap.from.min(first));
-            self.gap = Some(RecordedGap { from, end, count: None, reason: GapReason::PastEnd });
+            self.set_past_end_gap(from, end);
             self.resume_from.rewind(end);
             self.acknowledged = end.previous();
             self.delivered = self.acknowledged;
-            self.touch(Unrecorded::Everything);
         }
 
         self.move_to(first, Passed::Dropped(events, wall));

@@ -8,13 +8,10 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::gap::{GapReason, RecordedGap};
 use super::lifecycle::Trigger;
 use super::record::{LogPlace, Record};
 use super::subscribe::{check_request, record_bytes};
-use super::{
-    AckMode, AcknowledgeError, EventBus, SubscribeError, SubscribeRequest, Subscription, Unrecorded,
-};
+use super::{AckMode, AcknowledgeError, EventBus, SubscribeError, SubscribeRequest, Subscription};
 use crate::storage::{Filter, History, HistoryId};
 use crate::{EventFraming, Seq, Timestamp, View};
 
@@ -23,7 +20,7 @@ const UNRECORDED_RECORDS_MAX: usize = 32;
 /// The same limit for the total size of these records, in bytes.
 const UNRECORDED_BYTES_MAX: usize = 4 << 20;
 
-/// A position that gives a subscriber a [`GapReason::PastEnd`] gap on each node.
+/// A position that gives a subscriber a `PastEnd` gap on each node.
 const PAST_END: Seq = Seq::new(1 << 62);
 
 /// One change of one subscription.
@@ -160,7 +157,7 @@ impl EventBus {
     }
 
     /// Notes that the log has more events than the bus. While the bus ran alone, it may have recorded a
-    /// [`GapReason::PastEnd`] gap only because it lacked these events. So another node's version replaces each
+    /// `PastEnd` gap only because it lacked these events. So another node's version replaces each
     /// subscription that has such a gap and that the cluster may know. Returns whether there is one.
     pub(crate) fn doubt_past_ends(&mut self) -> bool {
         let is_known = |name: &str| self.shared.outside.get(name) == Some(&true);
@@ -236,7 +233,7 @@ impl EventBus {
         }
     }
 
-    /// Returns whether a subscription has a [`GapReason::PastEnd`] gap.
+    /// Returns whether a subscription has a `PastEnd` gap.
     pub(crate) fn is_past_end(&self, name: &str) -> bool {
         let own = self.find(name).and_then(|id| self.subscriptions.get(&id));
         own.is_some_and(Subscription::has_past_end_gap)
@@ -429,9 +426,8 @@ impl EventBus {
         own.enter_history(current);
         if after >= end {
             let from = at.events.first().min(own.gap.map_or(end, |gap| gap.from));
-            own.gap = Some(RecordedGap { from, end, count: None, reason: GapReason::PastEnd });
+            own.set_past_end_gap(from, end);
             own.reported_gap = None;
-            own.touch(Unrecorded::Everything);
         }
         Ok(())
     }

@@ -166,10 +166,7 @@ impl EventBus {
         subscription.connect(number, awaits_acks, missed, end, from.unwrap_or(end));
         subscription.plan_dropped(&request, first, events);
 
-        let is_live = subscription
-            .connection
-            .as_ref()
-            .is_some_and(|connection| connection.phase == DeliveryPhase::Live);
+        let is_live = subscription.phase() == Some(DeliveryPhase::Live);
         let trigger = if is_live { Trigger::Subscribe } else { Trigger::SubscribeBehind };
         if known.is_some() {
             subscription.change(trigger, wall);

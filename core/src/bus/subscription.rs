@@ -271,6 +271,17 @@ impl Subscription {
         self.gap.is_some_and(|gap| gap.reason == GapReason::PastEnd)
     }
 
+    /// Replaces the recorded gap with one that has the reason [`GapReason::PastEnd`].
+    pub(super) fn set_past_end_gap(&mut self, from: Seq, end: Seq) {
+        self.gap = Some(RecordedGap { from, end, count: None, reason: GapReason::PastEnd });
+        self.touch(Unrecorded::Everything);
+    }
+
+    /// Returns the phase of the current connection.
+    pub(super) fn phase(&self) -> Option<DeliveryPhase> {
+        self.connection.as_ref().map(|connection| connection.phase)
+    }
+
     /// Returns the last event of the gap that was reported on the current connection.
     fn reported_end(&self) -> Option<Seq> {
         self.connection.as_ref()?.undelivered?.reported
@@ -281,8 +292,8 @@ impl Subscription {
     /// If the gap has grown since its report, the bus ignores the acknowledgement and reports the whole gap
     /// again.
     pub(super) fn acknowledge(&mut self, sequence: Seq, now: Timestamp) -> Acknowledged {
-        let is_due = |connection: &Connection| connection.phase == DeliveryPhase::GapDue;
-        if sequence > self.delivered && self.connection.as_ref().is_some_and(is_due) {
+        let phase = self.phase();
+        if sequence > self.delivered && phase == Some(DeliveryPhase::GapDue) {
             return Acknowledged::Stored;
         }
 
@@ -297,7 +308,6 @@ impl Subscription {
         );
         debug_assert!(self.resume_from.get() >= sequence.next(), "an acknowledged event is no longer needed");
 
-        let phase = self.connection.as_ref().map(|connection| connection.phase);
         let covers_gap = self.gap.is_some_and(|gap| self.has_passed(gap, sequence));
         let settles_gap = match phase {
             Some(DeliveryPhase::GapDue) => false,
