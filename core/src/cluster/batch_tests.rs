@@ -8,6 +8,7 @@ use super::super::{
 };
 use super::*;
 
+use crate::bus::record::LogPlace;
 use crate::bus::{BusConfig, Restore};
 use crate::storage::{CallId, DraftError, EventDraft, Filter, OwnedDraft, Query};
 use crate::{ReadError, Timestamp};

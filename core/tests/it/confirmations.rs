@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use strandline_core::base::Monotonic;
 use strandline_core::cluster::{
-    BusReplica, BusStep, LogEnd, RecordId, Replica, ReplicaError, ReplicaStep, encode_event,
+    BusMember, BusReplica, LogEnd, MemberStep, RecordId, Replica, ReplicaError, ReplicaStep, encode_event,
 };
 use strandline_core::storage::EventDraft;
 use strandline_core::{Seq, Timestamp};
@@ -17,10 +17,14 @@ const SENT: Monotonic = Monotonic::from_millis(10_000);
 const CASES: [(u64, Seq); 4] =
     [(0, APPENDED), (300, APPENDED), (301, START.position), (1_800, START.position)];
 
-fn append_event(node: &mut BusReplica, payload: &[u8]) -> (RecordId, Vec<Bytes>) {
-    node.publish(1, encode_event(EventDraft::new("t", "s", payload), Timestamp::from_millis(0)));
+fn bus_node(name: &str) -> BusMember {
+    BusMember::new(BusReplica::new((name, 1), |_| None, START, START.next_command, Monotonic::default()))
+}
+
+fn append_event(node: &mut BusMember, payload: &[u8]) -> (RecordId, Vec<Bytes>) {
+    node.publish(encode_event(EventDraft::new("t", "s", payload), Timestamp::from_millis(0)));
     loop {
-        if let BusStep::Append { after, records } = node.poll(SENT).unwrap() {
+        if let MemberStep::Append(after, records) = node.poll(SENT).unwrap() {
             return (after, records);
         }
     }
@@ -37,8 +41,9 @@ fn poll_append(node: &mut Replica) -> (RecordId, Vec<Bytes>) {
 #[test]
 fn a_bus_reads_an_event_whose_confirmation_is_late() {
     for (delay, position) in CASES {
-        let mut node = BusReplica::new(("a", 1), |_| None, START, START.next_command, Monotonic::default());
-        let (after, records) = append_event(&mut node, b"");
+        let mut member = bus_node("a");
+        let (after, records) = append_event(&mut member, b"");
+        let node = &mut member.replica;
         node.handle_appended(SENT.after(delay), (after, &records), &Ok(())).unwrap();
         assert_eq!(node.log_end().position, position, "after {delay} ms");
 
@@ -64,17 +69,17 @@ fn a_session_reads_a_record_whose_confirmation_is_late() {
 
 #[test]
 fn a_node_notices_that_its_confirmed_record_was_replaced() {
-    let mut first = BusReplica::new(("a", 1), |_| None, START, START.next_command, Monotonic::default());
+    let mut first = bus_node("a");
     let (after, lost) = append_event(&mut first, b"lost");
-    first.handle_appended(SENT, (after, &lost), &Ok(())).unwrap();
+    first.replica.handle_appended(SENT, (after, &lost), &Ok(())).unwrap();
 
     // The replacement has one event too, so only the checksum in the next record shows the difference.
-    let mut second = BusReplica::new(("b", 1), |_| None, START, START.next_command, Monotonic::default());
+    let mut second = bus_node("b");
     let (after, replacement) = append_event(&mut second, b"replacement");
-    second.handle_appended(SENT, (after, &replacement), &Ok(())).unwrap();
+    second.replica.handle_appended(SENT, (after, &replacement), &Ok(())).unwrap();
     let (_, next) = append_event(&mut second, b"next");
 
-    let outcome = first.handle_record(SENT, APPENDED.next(), &next[0]);
+    let outcome = first.replica.handle_record(SENT, APPENDED.next(), &next[0]);
     assert!(matches!(outcome, Err(ReplicaError::Lost(APPENDED))), "{outcome:?}");
-    assert_eq!(first.log_end().position, APPENDED);
+    assert_eq!(first.replica.log_end().position, APPENDED);
 }
