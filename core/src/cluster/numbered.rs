@@ -119,14 +119,10 @@ impl<E> Numbered<E> {
     }
 
     fn encode_clients(&self) -> Bytes {
-        let (hash, len, rest) = self.events.state();
         let mut out = BytesMut::new();
         SCHEMA.put_header(CLIENTS, &mut out);
         out.put_u64_le(self.next_event.get());
-        for word in hash {
-            out.put_u32_le(word);
-        }
-        out.put_u64_le(len);
+        self.events.put_fields(&mut out);
 
         out.put_u16_le(CLIENT_LEN);
         out.put_u16_le(u16::try_from(self.clients.len()).unwrap_or_default());
@@ -138,18 +134,14 @@ impl<E> Numbered<E> {
             }
             put_data(name.as_bytes(), &mut out);
         }
-        put_data(rest, &mut out);
+        self.events.put_rest(&mut out);
         out.freeze()
     }
 
     fn restore_clients(&mut self, piece: &[u8]) -> Result<(), SbeError> {
         let (_, mut block, mut rest) = SCHEMA.open(piece, &[CLIENTS])?;
         self.next_event = Seq::new(block.u64("next event")?);
-        let mut hash = [0; 8];
-        for word in &mut hash {
-            *word = block.u32("digest")?;
-        }
-        let len = block.u64("length of the digest")?;
+        let digest = EventDigest::from_fields(&mut block)?;
 
         let (entry_len, count) = rest.group("clients")?;
         for _ in 0..count {
@@ -160,8 +152,7 @@ impl<E> Numbered<E> {
             let events = entry.u64("events")?;
             self.clients.insert(rest.text("client")?, Applied { number, command, first_event, events });
         }
-        let restored = EventDigest::restore(hash, len, rest.data("digest")?);
-        self.events = restored.ok_or(SbeError::Short("digest"))?;
+        self.events = digest.with_rest(&mut rest)?;
         Ok(())
     }
 }

@@ -3,9 +3,11 @@
 
 use core::slice;
 
+use bytes::BufMut;
 use sha2::block_api::compress256;
 
 use crate::Seq;
+use crate::base::sbe::{Fields, SbeError, put_data};
 
 /// The SHA-256 digest of a sequence of events. It covers the length (4 bytes), number (8 bytes) and payload
 /// of each event, with little-endian integers. It does not depend on the segments that contain the events.
@@ -121,21 +123,36 @@ impl EventDigest {
         u64::from_be_bytes([a, b, c, d, e, f, g, h])
     }
 
-    /// Returns the state for [`restore`](Self::restore): the hash of all complete blocks, the number of
-    /// bytes, and the bytes after the last complete block.
-    pub(crate) fn state(&self) -> ([u32; 8], u64, &[u8]) {
-        (self.hash, self.len, self.rest.get(..self.rest_len()).unwrap_or_default())
+    /// Writes the fixed fields of a stored digest: the hash of all complete blocks, and the number of bytes.
+    pub(crate) fn put_fields(&self, out: &mut impl BufMut) {
+        for word in self.hash {
+            out.put_u32_le(word);
+        }
+        out.put_u64_le(self.len);
     }
 
-    /// Continues a digest. Returns `None` if `rest` does not have the length that `len` requires.
-    pub(crate) fn restore(hash: [u32; 8], len: u64, rest: &[u8]) -> Option<Self> {
-        let mut digest = Self { hash, len, rest: [0; BLOCK_LEN] };
-        let held = digest.rest_len();
-        if rest.len() != held {
-            return None;
+    /// Writes its variable data: the bytes after the last complete block.
+    pub(crate) fn put_rest(&self, out: &mut impl BufMut) {
+        put_data(self.rest.get(..self.rest_len()).unwrap_or_default(), out);
+    }
+
+    /// Reads the fixed fields of a stored digest. It is incomplete without [`with_rest`](Self::with_rest).
+    pub(crate) fn from_fields(block: &mut Fields<'_>) -> Result<Self, SbeError> {
+        let mut hash = [0; 8];
+        for word in &mut hash {
+            *word = block.u32("digest")?;
         }
-        digest.rest.get_mut(..held)?.copy_from_slice(rest);
-        Some(digest)
+        Ok(Self { hash, len: block.u64("length of the digest")?, rest: [0; BLOCK_LEN] })
+    }
+
+    /// Reads the variable data, which must have the length that the fixed fields require.
+    pub(crate) fn with_rest(mut self, data: &mut Fields<'_>) -> Result<Self, SbeError> {
+        let rest = data.data("digest")?;
+        if rest.len() != self.rest_len() {
+            return Err(SbeError::Short("digest"));
+        }
+        self.hold(0, rest);
+        Ok(self)
     }
 }
 
@@ -157,6 +174,18 @@ mod tests {
 
     use super::*;
 
+    fn stored(digest: &EventDigest) -> Vec<u8> {
+        let mut out = Vec::new();
+        digest.put_fields(&mut out);
+        digest.put_rest(&mut out);
+        out
+    }
+
+    fn restore(stored: &[u8]) -> Result<EventDigest, SbeError> {
+        let mut fields = Fields { rest: stored, is_older: false };
+        EventDigest::from_fields(&mut fields)?.with_rest(&mut fields)
+    }
+
     #[test]
     fn a_stored_and_restored_digest_equals_sha_256() {
         let bytes: Vec<u8> = (0..300_u16).map(|n| (n % 251) as u8).collect();
@@ -165,19 +194,19 @@ mod tests {
             for first in [0, 1, 63, 64, 65, 200].map(|first| len.min(first)) {
                 let mut digest = EventDigest::default();
                 digest.update_encoded(&bytes[..first]);
-                let (hash, so_far, rest) = digest.state();
-                let mut digest = EventDigest::restore(hash, so_far, rest).unwrap();
+                let mut digest = restore(&stored(&digest)).unwrap();
                 digest.update_encoded(&bytes[first..len]);
                 assert_eq!(digest.finish(), expected, "{len} bytes, stored after {first}");
             }
         }
-        assert_eq!(EventDigest::restore(START, 3, b"ab"), None);
+        let too_short = [&[0; 32][..], &3_u64.to_le_bytes(), &[2, 0], b"ab"].concat();
+        assert_eq!(restore(&too_short), Err(SbeError::Short("digest")));
     }
 
     #[test]
     fn a_restored_length_wraps_around() {
-        let mut digest = EventDigest::restore([1; 8], u64::MAX - 63, &[]).unwrap();
+        let mut digest = restore(&[&[1; 32][..], &(u64::MAX - 63).to_le_bytes(), &[0, 0]].concat()).unwrap();
         digest.update_encoded(&[7; 65]);
-        assert!(matches!(digest.state(), (_, 1, [7])));
+        assert_eq!(stored(&digest)[32..], [1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 7]);
     }
 }

@@ -77,17 +77,13 @@ impl Handover {
 
     fn put_entry(&self, out: &mut BytesMut) {
         let Position { command, next_event, digest } = &self.position;
-        let (hash, len, rest) = digest.state();
         for number in [command.get(), next_event.get(), self.from.get(), self.differing] {
             out.put_u64_le(number);
         }
-        for word in hash {
-            out.put_u32_le(word);
-        }
-        out.put_u64_le(len);
+        digest.put_fields(out);
         out.put_slice(&self.computed);
 
-        put_data(rest, out);
+        digest.put_rest(out);
         put_data(self.previous.as_bytes(), out);
         put_data(self.engine.as_bytes(), out);
     }
@@ -118,11 +114,7 @@ impl Handover {
         let next_event = Seq::new(entry.u64("next event")?);
         let from = Seq::new(entry.u64("start")?);
         let differing = entry.u64("differing commands")?;
-        let mut hash = [0; 8];
-        for word in &mut hash {
-            *word = entry.u32("digest")?;
-        }
-        let len = entry.u64("length of the digest")?;
+        let digest = EventDigest::from_fields(&mut entry)?;
         let computed = entry.array("digest of the computed events")?;
         if from > command {
             return Err(SbeError::TooHigh("start of a handover"));
@@ -131,8 +123,7 @@ impl Handover {
             return Err(SbeError::TooHigh("boundary of a handover"));
         }
 
-        let digest =
-            EventDigest::restore(hash, len, rest.data("digest")?).ok_or(SbeError::Short("digest"))?;
+        let digest = digest.with_rest(rest)?;
         let previous = rest.text("earlier engine")?.into();
         let engine = rest.text("engine")?.into();
         let position = Position { command, next_event, digest };

@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::digest::EventDigest;
 use crate::Seq;
-use crate::base::sbe::{Fields, LEN_MAX, SbeError, Schema, Template, put_data, put_long_data};
+use crate::base::sbe::{Fields, LEN_MAX, SbeError, Schema, Template, put_long_data};
 
 /// The messages of the journal `state` exist since version 1. The [`Setup`](super::Setup) has not changed, so
 /// its records still state version 0.
@@ -132,7 +132,6 @@ impl Snapshot {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let Position { command, next_event, digest } = &self.position;
-        let (hash, len, rest) = digest.state();
         let mut out = BytesMut::new();
         match self.format {
             0 => SCHEMA.put_header(SNAPSHOT, &mut out),
@@ -141,10 +140,7 @@ impl Snapshot {
         for number in [self.pieces.start, self.pieces.end, *command, *next_event] {
             out.put_u64_le(number.get());
         }
-        for word in hash {
-            out.put_u32_le(word);
-        }
-        out.put_u64_le(len);
+        digest.put_fields(&mut out);
         if self.format != 0 {
             out.put_u32_le(self.format);
         }
@@ -156,7 +152,7 @@ impl Snapshot {
             out.put_u64_le(command.get());
         }
 
-        put_data(rest, &mut out);
+        digest.put_rest(&mut out);
         put_long_data(&self.setup, &mut out);
         out.freeze()
     }
@@ -166,11 +162,7 @@ impl Snapshot {
         let pieces = number("first piece")?..number("end of the pieces")?;
         let command = number("command")?;
         let next_event = number("next event")?;
-        let mut hash = [0; 8];
-        for word in &mut hash {
-            *word = block.u32("digest")?;
-        }
-        let len = block.u64("length of the digest")?;
+        let digest = EventDigest::from_fields(&mut block)?;
         let format = if block.rest.is_empty() { 0 } else { block.u32("format")? };
 
         let (entry_len, count) = rest.group("skipped commands")?;
@@ -184,8 +176,7 @@ impl Snapshot {
             skipped.push(Seq::new(entry.u64("skipped command")?));
         }
 
-        let partial_block = rest.data("digest")?;
-        let digest = EventDigest::restore(hash, len, partial_block).ok_or(SbeError::Short("digest"))?;
+        let digest = digest.with_rest(&mut rest)?;
         let setup = Bytes::copy_from_slice(rest.long_data("setup")?);
         Ok(Self { pieces, position: Position { command, next_event, digest }, skipped, setup, format })
     }
