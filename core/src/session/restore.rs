@@ -8,7 +8,7 @@ use siphasher::sip::SipHasher13;
 
 use super::error::ExecutionError;
 use super::setup::Setup;
-use super::state::{Position, Snapshot, StateRecord, Withdrawal};
+use super::state::{Position, Snapshot, StateRecord};
 use crate::base::sbe::SbeError;
 use crate::{Engine, Seq};
 
@@ -65,31 +65,6 @@ impl<E> Default for Origin<E> {
 }
 
 impl SavedState {
-    /// Adds the next record of the journal `state`. Ignores an empty record, which replaces a lost one.
-    ///
-    /// # Errors
-    /// Returns an [`SbeError`] if the record does not belong to this journal.
-    pub fn add(&mut self, payload: &[u8]) -> Result<(), SbeError> {
-        if payload.is_empty() {
-            return Ok(());
-        }
-        if Withdrawal::decode(payload).is_some() {
-            self.snapshot = None;
-            return Ok(());
-        }
-        match StateRecord::decode(payload)? {
-            StateRecord::Pieces(_) => {}
-            StateRecord::Snapshot(snapshot) => {
-                for command in &snapshot.skipped {
-                    self.skip(*command);
-                }
-                self.snapshot = Some(snapshot);
-            }
-            StateRecord::Skipped(command) => self.skip(command),
-        }
-        Ok(())
-    }
-
     /// Adds a command that no engine gets.
     pub fn skip(&mut self, command: Seq) {
         if let Err(at) = self.skipped.binary_search(&command) {

@@ -42,8 +42,7 @@ pub enum StateRecord<'a> {
     Skipped(Seq),
 }
 
-/// A record of the journal `state` that withdraws all earlier snapshots. It is not a [`StateRecord`], because
-/// programs match that type exhaustively.
+/// A record of the journal `state` that withdraws all earlier snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Withdrawal {
     /// The command up to which the session had run when a snapshot proved wrong.
@@ -103,7 +102,7 @@ impl<'a> StateRecord<'a> {
     /// Decodes the payload of a record.
     ///
     /// # Errors
-    /// Returns an [`SbeError`] if the payload is none of these records. [`SavedState`](super::SavedState)
+    /// Returns an [`SbeError`] if the payload is none of these records. [`StoredState`](super::StoredState)
     /// also reads the record that withdraws a snapshot.
     pub fn decode(payload: &'a [u8]) -> Result<Self, SbeError> {
         let (template, mut block, mut rest) = SCHEMA.open(payload, &[PIECES, SNAPSHOT, SKIPPED])?;

@@ -10,11 +10,10 @@ use super::error::ExecutionError;
 use super::handover::{Handover, setup_for};
 use super::restore::SavedState;
 use super::setup::Setup;
-use super::state::{Snapshot, Withdrawal};
+use super::state::{Snapshot, StateRecord, Withdrawal};
 use crate::Seq;
 
-/// The contents of the journal `state`. Unlike a [`SavedState`] alone, it knows the numbers of the records,
-/// so it also rejects a snapshot that has lost a piece.
+/// The contents of the journal `state`, without the snapshots that have lost a piece.
 #[derive(Clone, Debug, Default)]
 pub struct StoredState {
     /// The newest usable snapshot, and the skipped commands.
@@ -38,32 +37,33 @@ impl StoredState {
     /// Returns an [`ExecutionError`] if the record does not belong to this journal.
     pub fn add<X>(&mut self, record: Seq, payload: &[u8]) -> Result<(), ExecutionError<X>> {
         let first = *self.first.get_or_insert(record);
+        let invalid = |error| ExecutionError::State { record, error };
         if payload.is_empty() {
             self.lost.push(record);
-        }
-        if let Some(withdrawal) = Withdrawal::decode(payload) {
+        } else if let Some(withdrawal) = Withdrawal::decode(payload) {
             self.withdraw(withdrawal);
-            return Ok(());
+        } else if Handover::is_record(payload) {
+            self.add_handovers(Handover::decode(payload).map_err(invalid)?);
+        } else {
+            match StateRecord::decode(payload).map_err(invalid)? {
+                StateRecord::Pieces(_) => {}
+                StateRecord::Snapshot(snapshot) => self.add_snapshot(snapshot, first),
+                StateRecord::Skipped(command) => self.saved.skip(command),
+            }
         }
-        if Handover::is_record(payload) {
-            let handovers = Handover::decode(payload);
-            self.add_handovers(handovers.map_err(|error| ExecutionError::State { record, error })?);
-            return Ok(());
-        }
+        Ok(())
+    }
 
-        // The older snapshot stays, unless this record is a snapshot that has all its pieces.
-        let older = self.saved.snapshot.take();
-        let added = self.saved.add(payload);
-        let is_complete = self.saved.snapshot.as_ref().is_some_and(|Snapshot { pieces, .. }| {
-            pieces.start >= first && !self.lost.iter().any(|lost| pieces.contains(lost))
-        });
-        if is_complete {
+    /// The older snapshot stays, unless this one has all its pieces. `first` is the oldest retained record.
+    fn add_snapshot(&mut self, snapshot: Snapshot, first: Seq) {
+        for command in &snapshot.skipped {
+            self.saved.skip(*command);
+        }
+        if snapshot.pieces.start >= first && !self.lost.iter().any(|lost| snapshot.pieces.contains(lost)) {
+            self.saved.snapshot = Some(snapshot);
             self.withdrawn = None;
             self.withdrawal = None;
-        } else {
-            self.saved.snapshot = older;
         }
-        added.map_err(|error| ExecutionError::State { record, error })
     }
 
     /// Returns the newest complete snapshot, even if it was withdrawn. A trimmed session has no other start.

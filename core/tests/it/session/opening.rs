@@ -7,8 +7,7 @@ use bytes::Bytes;
 use strandline_core::Seq;
 use strandline_core::session::{
     CheckError, CheckScope, CheckStep, Checked, EventDigest, ExecutionError, OpenRefusal, OpenRequest,
-    Opening, Origin, Position, Provenance, ReplayCheck, SavedState, Setup, Snapshot, StateRecord,
-    StoredState, TrimLimit,
+    Opening, Origin, Position, Provenance, ReplayCheck, Setup, Snapshot, StateRecord, StoredState, TrimLimit,
 };
 
 use super::harness::{Adder, Disks};
@@ -84,9 +83,7 @@ fn a_withdrawal_ends_all_trims_until_the_next_snapshot() {
     assert_eq!(limit.first_kept(Seq::LAST), None);
     let records =
         [PIECES, snapshot(0, 50).encode(), LOST, withdrawal.clone(), PIECES, snapshot(4, 80).encode()];
-    let mut saved = SavedState::default();
-    let usable =
-        records.each_ref().map(|record| saved.add(record).map(|()| saved.snapshot.is_some()).unwrap());
+    let usable = [1, 2, 3, 4, 5, 6].map(|len| stored(0, &records[..len]).saved.snapshot.is_some());
     assert_eq!(usable, [false, true, true, false, false, true]);
     let finish = |first| {
         let opening = Opening::new::<()>(
@@ -133,9 +130,9 @@ fn lost_commands_after_the_start_stop_the_opening_until_they_are_skipped() {
 fn skipping_a_command_in_an_unused_snapshot_withdraws_the_snapshot_first() {
     let mut opening = open(salvaged(&[(5, 6), (60, 61)], Some(60)), 9);
     assert_eq!(lost(&opening), Some((5, 60)));
-    let mut saved = snapshot_after_50().saved;
-    saved.add(&opening.check_skip().unwrap()[0]).unwrap();
-    assert_eq!((saved.snapshot, lost(&opening)), (None, None));
+    let mut stored = snapshot_after_50();
+    stored.add::<()>(Seq::new(2), &opening.check_skip().unwrap()[0]).unwrap();
+    assert_eq!((stored.saved.snapshot, lost(&opening)), (None, None));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use strandline_core::session::{
     CheckStep, EventDigest, Execution, ExecutionError, ExecutionStep, Origin, ReplayCheck, Restorer,
-    SavedState, Setup, SnapshotError, SnapshotMaker, SnapshotStep, StateRecord,
+    SavedState, Setup, SnapshotError, SnapshotMaker, SnapshotStep, StateRecord, StoredState,
 };
 use strandline_core::{Engine, Events, RecordFraming, Seq, View};
 
@@ -146,10 +146,17 @@ fn slice<'a>(state: &'a [Bytes], records: &Range<Seq>) -> &'a [Bytes] {
     &state[index(records.start)..index(records.end)]
 }
 
+fn saved_in(state: &[Bytes]) -> SavedState {
+    let mut stored = StoredState::default();
+    for (record, seq) in state.iter().zip(0..) {
+        stored.add::<()>(Seq::new(seq), record).unwrap();
+    }
+    stored.saved
+}
+
 /// Restores the engine of the newest snapshot.
 fn restore(state: &[Bytes]) -> Origin<Sum<NONE>> {
-    let mut saved = SavedState::default();
-    state.iter().for_each(|record| saved.add(record).unwrap());
+    let saved = saved_in(state);
     let mut restorer = Restorer::new(saved.snapshot.unwrap()).unwrap();
     for record in slice(state, &restorer.missing()) {
         restorer.add(record).unwrap();
@@ -292,9 +299,7 @@ fn a_state_of_several_records_is_restored_completely_or_not_at_all() {
     let input: Vec<&[u8]> = std::iter::once(&setup[..]).chain([&b"x"[..]; 40]).collect();
     let recorded = Recorded { disks: Disks::of(&input, &[]), events: Vec::new(), setup };
     let (state, _) = recorded.make::<Large>(20, 40, &[]).unwrap();
-    let mut saved = SavedState::default();
-    state.iter().for_each(|record| saved.add(record).unwrap());
-    let snapshot = saved.snapshot.unwrap();
+    let snapshot = saved_in(&state).snapshot.unwrap();
     let pieces = slice(&state, &snapshot.pieces);
     assert_eq!(pieces.len(), 4);
     for count in 0..=pieces.len() {
