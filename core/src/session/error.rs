@@ -234,21 +234,19 @@ impl fmt::Display for Difference {
             None => write!(f, "event {} differs: ", self.event)?,
         }
 
-        match (&self.recorded, &self.replayed) {
+        let recorded =
+            self.recorded.as_ref().map(|bytes| Shown { bytes, from, text: &self.described.recorded });
+        let replayed =
+            self.replayed.as_ref().map(|bytes| Shown { bytes, from, text: &self.described.replayed });
+        match (recorded, replayed) {
             (Some(recorded), Some(replayed)) => {
-                let recorded = Shown { bytes: recorded, from, text: &self.described.recorded };
-                let replayed = Shown { bytes: replayed, from, text: &self.described.replayed };
                 write!(f, "the log has {recorded}, the engine emits {replayed}")?;
             }
             (None, Some(replayed)) => {
-                let replayed = Shown { bytes: replayed, from, text: &self.described.replayed };
                 write!(f, "the log does not have it, the engine emits {replayed}")?;
                 f.write_str(" (all earlier events are the same; if a crash stopped the session, opening it appends the missing events)")?;
             }
-            (Some(recorded), None) => {
-                let recorded = Shown { bytes: recorded, from, text: &self.described.recorded };
-                write!(f, "the log has {recorded}, but no command causes it")?;
-            }
+            (Some(recorded), None) => write!(f, "the log has {recorded}, but no command causes it")?,
             (None, None) => write!(f, "the log does not have it, and the engine does not emit it")?,
         }
 

@@ -21,14 +21,9 @@ use crate::{Engine, Listing, ReadRequest, RecordFraming, Report, View};
 #[derive(Debug)]
 pub struct ScanningCheck<E: Engine, D> {
     check: ReplayCheck<E, D, FromScan>,
-    /// How the check ended. `None` while it is running.
-    ended: Option<Ended<E>>,
-}
-
-#[derive(Debug)]
-enum Ended<E: Engine> {
-    Completed(Result<Checked, CheckError<E::Error>>),
-    GivenUp,
+    is_running: bool,
+    /// `None` while the check is running, and after it was given up.
+    result: Option<Result<Checked, CheckError<E::Error>>>,
 }
 
 /// The result of a [`ScanningCheck`].
@@ -51,7 +46,7 @@ impl<E: Engine, D: Digester> ScanningCheck<E, D> {
         let needs = FirstRecords::of(&origin);
         let commands = FromScan::new(input, needs.input);
         let execution = Execution::of(origin, commands, FromScan::new(events, needs.log));
-        Self { check: ReplayCheck::of(execution, digest), ended: None }
+        Self { check: ReplayCheck::of(execution, digest), is_running: true, result: None }
     }
 
     /// Extends the check. Call this before the first poll.
@@ -66,20 +61,17 @@ impl<E: Engine, D: Digester> ScanningCheck<E, D> {
     /// # Panics
     /// Panics if the engine panics.
     pub fn poll(&mut self) -> Option<(SessionJournal, ReadRequest)> {
-        if self.ended.is_none() {
-            match self.check.poll_step(|execution| execution.poll_from(|source, _| Ok(source.poll()))) {
-                Ok(CheckStep::Read(side, request)) => return Some((side, request)),
-                Ok(CheckStep::Same(checked)) => self.ended = Some(Ended::Completed(Ok(checked))),
-                Err(error) => self.ended = Some(Ended::Completed(Err(error))),
-            }
+        if self.is_running {
+            self.result =
+                match self.check.poll_step(|execution| execution.poll_from(|source, _| Ok(source.poll()))) {
+                    Ok(CheckStep::Read(side, request)) => return Some((side, request)),
+                    Ok(CheckStep::Same(checked)) => Some(Ok(checked)),
+                    Err(error) => Some(Err(error)),
+                };
+            self.is_running = false;
         }
-        let execution = &self.check.execution;
-        for side in [SessionJournal::Events, SessionJournal::Input] {
-            if let Some(request) = execution.source(side).next_read() {
-                return Some((side, request));
-            }
-        }
-        None
+        let next_read = |side| Some((side, self.check.execution.source(side).next_read()?));
+        next_read(SessionJournal::Events).or_else(|| next_read(SessionJournal::Input))
     }
 
     /// Takes the result of a read. If the read failed, the verdict of the scan reports it.
@@ -92,7 +84,8 @@ impl<E: Engine, D: Digester> ScanningCheck<E, D> {
 
     /// Stops the check after a panic of the engine. The scans continue.
     pub fn give_up(&mut self) {
-        self.ended = Some(Ended::GivenUp);
+        self.is_running = false;
+        self.result = None;
     }
 
     /// Returns the number of applied commands and the number of all commands. The latter is an estimate until
@@ -115,13 +108,9 @@ impl<E: Engine, D: Digester> ScanningCheck<E, D> {
         let input = input.with_trimmed();
         let events = events.with_trimmed();
 
-        let checked = match self.ended? {
-            Ended::Completed(result) => match needs.check(&input, &events) {
-                Ok(()) => Some(result),
-                Err(error) => Some(Err(error.into())),
-            },
-            Ended::GivenUp => None,
-        };
-        Some(Found { input: (input, input_report), events: (events, events_report), checked })
+        let checked =
+            self.result.map(|result| needs.check(&input, &events).map_err(CheckError::from).and(result));
+        let found = Found { input: (input, input_report), events: (events, events_report), checked };
+        (!self.is_running).then_some(found)
     }
 }

@@ -31,14 +31,8 @@ pub struct FromScan {
     /// The state of the scan. `None` only while `handle_read` runs.
     step: Option<ScanStep<RecordFraming>>,
     batch: Option<Batch<RecordFraming>>,
-    progress: ScanProgress,
-}
-
-/// The progress of a scan.
-#[derive(Clone, Copy, Debug)]
-struct ScanProgress {
-    records: u64,
-    bytes: u64,
+    read_records: u64,
+    read_bytes: u64,
     bytes_in_all: u64,
 }
 
@@ -77,9 +71,10 @@ impl FromView {
 impl FromScan {
     /// Creates a source of the records in these files, starting at `from`.
     pub(super) fn new(files: Listing, from: Seq) -> Self {
-        let progress = ScanProgress { records: 0, bytes: 0, bytes_in_all: files.bytes() };
+        let bytes_in_all = files.bytes();
         let options = ScanOptions { has_writer: true, ..ScanOptions::default() };
-        Self { from, step: Some(Scan::start(files, options)), batch: None, progress }
+        let step = Some(Scan::start(files, options));
+        Self { from, step, batch: None, read_records: 0, read_bytes: 0, bytes_in_all }
     }
 
     /// Returns the next read of the scan, or `None` at its end.
@@ -110,19 +105,22 @@ impl FromScan {
         let is_asked = matches!(step, Some(ScanStep::Read(..)));
         assert!(is_asked, "handle_read is only called after the scan requested a read");
         let Some(ScanStep::Read(_, scan)) = step else { return };
-        self.progress.bytes += answer.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        self.read_bytes += answer.as_ref().map_or(0, |bytes| bytes.len() as u64);
         let (step, batch) = scan.resume_with_records(answer);
-        self.progress.records += batch.as_ref().map_or(0, Batch::len);
+        self.read_records += batch.as_ref().map_or(0, Batch::len);
         self.batch = batch.map(|batch| batch.since(self.from));
         self.step = Some(step);
     }
 
     /// Returns the number of records. This is an estimate until the scan ends.
     pub(super) fn records(&self) -> u64 {
-        match &self.step {
-            Some(ScanStep::Done(_, report)) => report.records(),
-            _ => self.progress.guess(),
+        if let Some(ScanStep::Done(_, report)) = &self.step {
+            return report.records();
         }
+        // Assume that the unread bytes contain as many records per byte as the read ones.
+        let guess = u128::from(self.read_records) * u128::from(self.bytes_in_all)
+            / u128::from(self.read_bytes.max(1));
+        u64::try_from(guess).map_or(u64::MAX, |guess| guess.max(self.read_records))
     }
 
     /// Returns the result of the scan once it has ended.
@@ -131,14 +129,5 @@ impl FromScan {
             Some(ScanStep::Done(view, report)) => Some((*view, *report)),
             Some(ScanStep::Read(..)) | None => None,
         }
-    }
-}
-
-impl ScanProgress {
-    /// Estimates the number of all records. Assumes that the unread bytes contain as many records per byte as
-    /// the read ones.
-    fn guess(self) -> u64 {
-        let guess = u128::from(self.records) * u128::from(self.bytes_in_all) / u128::from(self.bytes.max(1));
-        u64::try_from(guess).map_or(u64::MAX, |guess| guess.max(self.records))
     }
 }
