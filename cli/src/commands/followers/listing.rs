@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use strandline_core::store::named::{Checkpoint, Listed, Status};
+use strandline_core::store::named::{Checkpoint, Status};
 use strandline_core::{Seq, Timestamp};
 use strandline_http::tools::lag_seconds;
 
@@ -39,7 +39,7 @@ struct Follower {
     problem: Option<String>,
 }
 
-pub(super) fn print(listed: &[Listed], task: &Task) -> Result<Outcome, Failure> {
+pub(super) fn print(listed: &[Status], task: &Task) -> Result<Outcome, Failure> {
     let now = strandline::timestamp();
     let followers = listed.iter().map(|listed| Follower::new(listed, now, &task.store)).collect();
     let document = Document { followers };
@@ -63,8 +63,8 @@ pub(super) fn print(listed: &[Listed], task: &Task) -> Result<Outcome, Failure> 
 }
 
 impl Follower {
-    fn new(listed: &Listed, now: Timestamp, store: &str) -> Self {
-        let Status { name, checkpoint, pending, problem } = &listed.status;
+    fn new(listed: &Status, now: Timestamp, store: &str) -> Self {
+        let Status { name, checkpoint, pending, problem } = listed;
         let checkpoint = checkpoint.as_ref();
         let query = checkpoint.and_then(query_of);
         let is_lag_known = problem.is_none() && query.is_some();
@@ -74,7 +74,7 @@ impl Follower {
             holder: checkpoint.and_then(|checkpoint| checkpoint.holder.clone()),
             through: checkpoint.map(|checkpoint| checkpoint.through.get()),
             pending: is_lag_known.then(|| pending.map_or(0, |pending| pending.count)),
-            pending_may_be_more: listed.may_have_more,
+            pending_may_be_more: pending.is_some_and(|pending| pending.may_be_more),
             oldest_pending: pending.map(|pending| pending.oldest.get()),
             lag_seconds: is_lag_known.then(|| pending.map_or(0, |pending| lag_seconds(pending.since, now))),
             failing: checkpoint.and_then(|checkpoint| checkpoint.failed).map(Seq::get),

@@ -152,7 +152,7 @@ impl Task {
     fn perform(&self, store: &mut impl Store, first: Seq) -> Result<Outcome, Failure> {
         let runtime = runtime()?;
         let listed =
-            runtime.block_on(named::survey(store, &mut Names::default(), first, strandline::timestamp()));
+            runtime.block_on(named::list(store, &mut Names::default(), first, strandline::timestamp()));
         let Some(order) = &self.order else {
             return match listed {
                 Ok(listed) => listing::print(&listed, self),

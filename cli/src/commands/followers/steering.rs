@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::io::Write as _;
 
 use serde::Serialize;
-use strandline_core::store::named::{self, Listed, Name, State, Steered, Store};
+use strandline_core::store::named::{self, Name, State, Status, Steered, Store};
 use strandline_core::{Seq, store};
 
 use crate::outcome::{Failure, Outcome};
@@ -33,13 +33,13 @@ impl Order {
     pub(super) async fn perform(
         &self,
         store: &mut impl Store,
-        listed: Option<&[Listed]>,
+        listed: Option<&[Status]>,
     ) -> Result<Change, store::Failure> {
         let (name, steered) = match self {
             Self::Move(name, through) => (name, named::move_name(store, name, *through).await?),
             Self::Retire(name) => (name, named::retire(store, name).await?),
         };
-        let is_unlisted = listed.is_some_and(|listed| listed.iter().all(|other| other.status.name != *name));
+        let is_unlisted = listed.is_some_and(|listed| listed.iter().all(|other| other.name != *name));
         let is_new = steered.before.is_none() && is_unlisted;
         Ok(Change {
             name: name.to_string(),

@@ -47,14 +47,6 @@ pub(super) struct Start {
     pub(super) landmark: Option<Landmark>,
 }
 
-/// The result of counting the pending events.
-#[derive(Clone, Copy)]
-pub(super) struct Counted {
-    pub(super) pending: Pending,
-    /// Whether the count has ended early.
-    pub(super) may_be_more: bool,
-}
-
 /// The first match that is not due.
 #[derive(Clone, Copy)]
 pub(super) struct Waiting {
@@ -309,7 +301,7 @@ pub(super) async fn pending(
     mut search: Search,
     count_max: usize,
     schedule: Option<Schedule>,
-) -> Result<Option<Counted>, Failure> {
+) -> Result<Option<Pending>, Failure> {
     let mut pending: Option<Pending> = None;
     let mut bytes = 0;
     search.limit = Some(count_max.max(PROBE_EVENTS));
@@ -325,24 +317,21 @@ pub(super) async fn pending(
                 has_more = false;
                 break;
             }
-            pending.get_or_insert(Pending { oldest: seq, since, count: 0 }).count += 1;
+            pending.get_or_insert(Pending { oldest: seq, since, count: 0, may_be_more: true }).count += 1;
         }
         bytes += page.frames.iter().map(Bytes::len).sum::<usize>();
         match pending {
             Some(pending) if pending.count >= count_max => {
-                let pending = Pending { count: count_max, ..pending };
-                return Ok(Some(Counted { pending, may_be_more: true }));
+                return Ok(Some(Pending { count: count_max, ..pending }));
             }
             Some(pending) if bytes >= COUNTED_BYTES || !has_more => {
-                return Ok(Some(Counted { pending, may_be_more: has_more }));
+                return Ok(Some(Pending { may_be_more: has_more, ..pending }));
             }
             None if !has_more => return Ok(None),
             // Only a count can end without a result. It assumes that the next event is pending.
             None if bytes >= COUNTED_BYTES && count_max > 1 => {
-                let unread =
-                    |last: Event<'_>| Pending { oldest: last.seq.next(), since: last.timestamp, count: 0 };
-                if let Some(pending) = page.events().next_back().map(unread) {
-                    return Ok(Some(Counted { pending, may_be_more: true }));
+                if let Some(Event { seq, timestamp: since, .. }) = page.events().next_back() {
+                    return Ok(Some(Pending { oldest: seq.next(), since, count: 0, may_be_more: true }));
                 }
             }
             _ => {}
@@ -358,8 +347,7 @@ pub(super) async fn first_pending(
     through: Seq,
     end: Position,
 ) -> Result<Option<Pending>, Failure> {
-    let found = pending(store, Search::between(query.clone(), through, end), 1, None).await?;
-    Ok(found.map(|counted| counted.pending))
+    pending(store, Search::between(query.clone(), through, end), 1, None).await
 }
 
 /// Returns the number at which the search continues after a page that has more.

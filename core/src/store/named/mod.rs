@@ -11,7 +11,7 @@
 //! |---|---|
 //! | claim a name, work, and release it | [`run`], [`run_parallel`] |
 //! | wait until a name has caught up | [`wait_caught_up`] |
-//! | show all names | [`survey`], [`list`] |
+//! | show all names | [`list`] |
 //! | change a name | [`move_name`], [`retire`] |
 //! | keep names usable across a trim | [`TrimPlan`] |
 
@@ -47,7 +47,7 @@ pub use instance::{run, run_parallel};
 pub use lock::LockId;
 pub use names::{NameList, Names};
 pub use settings::{PATIENCE_MS, Settings};
-pub use status::{Listed, PENDING_MAX, Pending, Status, list, survey};
+pub use status::{PENDING_MAX, Pending, Status, list};
 pub use steer::{Steered, move_name, retire};
 pub use store::{
     Handled, Handler, HandlerError, Host, Last, Matches, Notice, ParallelHandler, Program, Search, Store,

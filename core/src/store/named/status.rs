@@ -22,6 +22,8 @@ pub struct Pending {
     pub since: Timestamp,
     /// Their number, up to [`PENDING_MAX`]. Of large events, fewer are counted.
     pub count: usize,
+    /// Whether the count has ended early.
+    pub may_be_more: bool,
 }
 
 /// One name of a store.
@@ -42,41 +44,23 @@ pub struct Status {
 ///
 /// # Errors
 /// Fails if the store does, or if the list could be incomplete.
-pub async fn survey(
-    store: &mut impl Store,
-    names: &mut Names,
-    first: Seq,
-    now: Timestamp,
-) -> Result<Vec<Listed>, Failure> {
-    names.update(store, first).await?;
-    let mut listed = Vec::new();
-    for name in &names.all {
-        listed.extend(inspect(store, name, PENDING_MAX, Some(now)).await?);
-    }
-    Ok(listed)
-}
-
-/// Returns only the statuses of a [`survey`].
-///
-/// # Errors
-/// Returns the errors of that call.
 pub async fn list(
     store: &mut impl Store,
     names: &mut Names,
     first: Seq,
     now: Timestamp,
 ) -> Result<Vec<Status>, Failure> {
-    let listed = survey(store, names, first, now).await?;
-    Ok(listed.into_iter().map(|listed| listed.status).collect())
+    names.update(store, first).await?;
+    let mut listed = Vec::new();
+    for name in &names.all {
+        listed.extend(inspect(store, name, PENDING_MAX, Some(now)).await?.map(|listed| listed.status));
+    }
+    Ok(listed)
 }
 
-/// A name in a [`survey`].
-#[derive(Clone, Debug)]
-pub struct Listed {
-    /// Its state and its lag.
-    pub status: Status,
-    /// Whether more events may be pending than were counted.
-    pub may_have_more: bool,
+/// A name, and the checkpoint from which its status comes.
+pub(super) struct Listed {
+    pub(super) status: Status,
     /// `None` if the checkpoint is missing or unusable.
     pub(super) latest: Option<LatestCheckpoint>,
 }
@@ -109,7 +93,7 @@ async fn inspect_once(
         Ok(latest) => latest,
         Err(failure) => {
             status.problem = Some(problem_of_name(failure)?);
-            return Ok(Some(Listed { status, may_have_more: false, latest: None }));
+            return Ok(Some(Listed { status, latest: None }));
         }
     };
     let checkpoint = latest.newest.as_ref().map(|stored| &stored.checkpoint);
@@ -117,21 +101,18 @@ async fn inspect_once(
         return Ok(None);
     };
 
-    let mut counted = None;
     if let Some(query) = &checkpoint.query {
         let search = Search::between(query.clone(), checkpoint.through, latest.end);
         let schedule = checkpoint.delay.zip(now).map(|(delay, now)| Schedule { delay, now });
         match pending(store, search, count_max, schedule).await {
-            Ok(found) => counted = found,
+            Ok(found) => status.pending = found,
             Err(failure) => {
                 status.problem = Some(stranded(name, checkpoint.through, problem_of_name(failure)?));
             }
         }
     }
     status.checkpoint = Some(checkpoint.clone());
-    status.pending = counted.map(|counted| counted.pending);
-    let may_have_more = counted.is_some_and(|counted| counted.may_be_more);
-    Ok(Some(Listed { status, may_have_more, latest: Some(latest) }))
+    Ok(Some(Listed { status, latest: Some(latest) }))
 }
 
 /// Returns a failure that concerns one name as a value, and one that concerns the store as an error. A store that refuses

@@ -121,7 +121,7 @@ impl TrimPlan {
 
     /// Decides what the trim means for one name. Returns false if it is retired.
     async fn add(&mut self, store: &mut impl Store, name: &Name) -> Result<bool, Failure> {
-        let Some(Listed { status, latest, .. }) = inspect(store, name, 1, None).await? else {
+        let Some(Listed { status, latest }) = inspect(store, name, 1, None).await? else {
             return Ok(false);
         };
         let stored = latest.as_ref().and_then(|latest| latest.newest.clone());

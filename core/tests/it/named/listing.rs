@@ -3,7 +3,7 @@
 use strandline_core::Seq;
 use strandline_core::storage::{Filter, OwnedDraft};
 use strandline_core::store::named::{
-    CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, NameList, Names, Pending, State, Status, list, survey,
+    CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, NameList, Names, Pending, State, Status, list,
 };
 use strandline_core::store::{Cause, Failure};
 
@@ -50,7 +50,10 @@ fn the_lag_counts_the_matches_after_the_place_but_no_events_of_followers() {
         world.write("a a");
         world.page_max = page_max;
         let status = only_status(&mut world);
-        assert_eq!(status.pending, Some(Pending { oldest: Seq::new(2), since: at(1), count: 3 }));
+        assert_eq!(
+            status.pending,
+            Some(Pending { oldest: Seq::new(2), since: at(1), count: 3, may_be_more: false })
+        );
         assert_eq!((status.checkpoint, status.problem), (Some(all), None));
     }
 }
@@ -62,7 +65,7 @@ fn a_page_with_only_events_of_followers_does_not_end_the_count() {
     world.write("a");
     world.page_max = 1;
     let pending = only_status(&mut world).pending;
-    assert_eq!(pending, Some(Pending { oldest: Seq::new(3), since: at(1), count: 1 }));
+    assert_eq!(pending, Some(Pending { oldest: Seq::new(3), since: at(1), count: 1, may_be_more: false }));
 }
 
 #[test]
@@ -180,9 +183,9 @@ fn counting_large_events_ends_early_and_says_so() {
             world.append(vec![event((1 << 18) - overhead)]);
         }
         let first = world.first();
-        let listed = finish(survey(&mut world, &mut Names::default(), first, at(1)));
-        let listed = listed.unwrap().remove(0);
-        (listed.status.pending.unwrap().count, listed.may_have_more)
+        let listed = finish(list(&mut world, &mut Names::default(), first, at(1)));
+        let pending = listed.unwrap().remove(0).pending.unwrap();
+        (pending.count, pending.may_be_more)
     };
     assert_eq!([7, 20].map(survey_of), [(7, false), (8, true)]);
 }
@@ -199,7 +202,7 @@ fn counting_also_ends_among_the_events_of_followers() {
         world.append(vec![audit((1 << 18) - overhead)]);
     }
     let first = world.first();
-    let listed = finish(survey(&mut world, &mut Names::default(), first, at(1))).unwrap().remove(0);
-    let pending = listed.status.pending.unwrap();
-    assert_eq!((pending.oldest.get(), pending.count, listed.may_have_more), (11, 0, true));
+    let listed = finish(list(&mut world, &mut Names::default(), first, at(1))).unwrap().remove(0);
+    let pending = listed.pending.unwrap();
+    assert_eq!((pending.oldest.get(), pending.count, pending.may_be_more), (11, 0, true));
 }
