@@ -159,7 +159,7 @@ impl Landmark {
 
     fn parse(json: Value<'_>) -> Option<Self> {
         let [seq, checksum] = json.items()?[..] else { return None };
-        Some(Self { seq: seq_of(seq)?, checksum: number_of(checksum)? })
+        Some(Self { seq: seq_of(seq)?, checksum: scalar_of(checksum)? })
     }
 }
 
@@ -272,15 +272,15 @@ impl Checkpoint {
     pub fn parse(payload: &[u8]) -> Result<Self, Malformed> {
         let text = str::from_utf8(payload).ok().filter(|text| text.len() <= PAYLOAD_BYTES_MAX);
         let object = Object(text.and_then(members_of).ok_or(Malformed::NoObject)?);
-        let version = object.required("version", number_of)?;
+        let version = object.required("version", scalar_of)?;
         let (is_inside_batch, delay) = match version {
             VERSION => (false, None),
             VERSION_INSIDE_BATCH => (true, None),
-            VERSION_DELAYED => (object.required("inside_batch", flag_of)?, Some(object.delay()?)),
+            VERSION_DELAYED => (object.required("inside_batch", scalar_of)?, Some(object.delay()?)),
             _ => return Err(Malformed::Version(version)),
         };
         let failed = object.optional("failed", seq_of)?;
-        let attempts = object.optional("attempts", number_of).unwrap_or_default();
+        let attempts = object.optional("attempts", scalar_of).unwrap_or_default();
         Ok(Self {
             state: object.required("state", state_of)?,
             through: object.required("through", seq_of)?,
@@ -289,7 +289,7 @@ impl Checkpoint {
             lock: object.optional("lock", |lock| LockId::parse(&lock.text()?)).unwrap_or_default(),
             patience_ms: object.required("patience_ms", patience_of)?,
             // Version 1 has always allowed any value in a member that it did not know.
-            checkpoint_every: object.optional("checkpoint_every", number_of).unwrap_or_default(),
+            checkpoint_every: object.optional("checkpoint_every", scalar_of).unwrap_or_default(),
             failed,
             attempts: failed.and(attempts).unwrap_or(0),
             delay,
@@ -340,25 +340,21 @@ impl<'a> Object<'a> {
     }
 
     fn delay(&self) -> Result<Delay, Malformed> {
-        Ok(Delay { ms: self.required("delay_ms", number_of)?, seen: self.optional("seen", sighting_of)? })
+        Ok(Delay { ms: self.required("delay_ms", scalar_of)?, seen: self.optional("seen", sighting_of)? })
     }
 }
 
-fn number_of<T: FromStr>(json: Value<'_>) -> Option<T> {
-    json.json().parse().ok()
-}
-
-fn flag_of(json: Value<'_>) -> Option<bool> {
+fn scalar_of<T: FromStr>(json: Value<'_>) -> Option<T> {
     json.json().parse().ok()
 }
 
 fn seq_of(json: Value<'_>) -> Option<Seq> {
-    number_of(json).map(Seq::new).filter(|seq| *seq <= Seq::LAST)
+    scalar_of(json).map(Seq::new).filter(|seq| *seq <= Seq::LAST)
 }
 
 fn sighting_of(json: Value<'_>) -> Option<Sighting> {
     let [through, time] = json.items()?[..] else { return None };
-    Some(Sighting { through: seq_of(through)?, time: Timestamp::from_millis(number_of(time)?) })
+    Some(Sighting { through: seq_of(through)?, time: Timestamp::from_millis(scalar_of(time)?) })
 }
 
 fn state_of(json: Value<'_>) -> Option<State> {
@@ -367,7 +363,7 @@ fn state_of(json: Value<'_>) -> Option<State> {
 }
 
 fn patience_of(json: Value<'_>) -> Option<u64> {
-    number_of(json).filter(|ms| *ms <= GROWTH_MAX * PATIENCE_MS_MAX)
+    scalar_of(json).filter(|ms| *ms <= GROWTH_MAX * PATIENCE_MS_MAX)
 }
 
 fn landmarks_of(json: Value<'_>) -> Option<Vec<Landmark>> {

@@ -1,7 +1,6 @@
 //! Reads the newest checkpoint of a name, and the matches that it has not passed.
 
 use alloc::format;
-use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -384,45 +383,37 @@ fn renumbered(name: &Name, seq: Seq) -> Failure {
 }
 
 fn too_early(through: Seq, failure: Failure) -> Failure {
-    if failure.cause != Cause::MissingEvents {
-        return failure;
-    }
-    let missing = missing_in(&failure);
-    let message =
-        format_args!("the events after {through} were trimmed or lost; start after a later one. {missing}");
-    Failure::new(Cause::MissingEvents, message)
+    explain_missing(
+        failure,
+        &format!("the events after {through} were trimmed or lost; start after a later one"),
+    )
 }
 
 fn without_checkpoint(name: &Name, failure: Failure) -> Failure {
-    if failure.cause != Cause::MissingEvents {
-        return failure;
-    }
-    let message = format!(
-        "its newest checkpoint may be among the trimmed or lost events, so it does not start as a new name; choose the event after which it starts ({REPEATS}), and run `{} --through NUMBER`. {}",
-        name.move_command(),
-        missing_in(&failure)
+    let advice = format!(
+        "its newest checkpoint may be among the trimmed or lost events, so it does not start as a new name; choose the event after which it starts ({REPEATS}), and run `{} --through NUMBER`",
+        name.move_command()
     );
-    Failure::new(Cause::MissingEvents, message)
+    explain_missing(failure, &advice)
 }
 
 /// Adds the next step to a failure to read the work of a name.
 pub(super) fn stranded(name: &Name, through: Seq, failure: Failure) -> Failure {
+    let advice = format!(
+        "some events after its checkpoint at {through} were trimmed or lost, and any of them may have matched; restore a backup, which repeats the handler's effects since then, or give them up with `{} --through NUMBER`",
+        name.move_command()
+    );
+    explain_missing(failure, &advice)
+}
+
+/// If events are missing, replaces the store's advice for a selection. Returns any other failure unchanged.
+fn explain_missing(failure: Failure, advice: &str) -> Failure {
     if failure.cause != Cause::MissingEvents {
         return failure;
     }
-    let message = format!(
-        "some events after its checkpoint at {through} were trimmed or lost, and any of them may have matched; restore a backup, which repeats the handler's effects since then, or give them up with `{} --through NUMBER`. {}",
-        name.move_command(),
-        missing_in(&failure)
-    );
-    Failure::new(Cause::MissingEvents, message)
-}
-
-/// Returns the store's words for the missing events, without its advice for a selection.
-fn missing_in(failure: &Failure) -> String {
-    let trimmed = failure.message.split_once(" were trimmed, and").map(|(events, _)| events);
-    match trimmed {
-        Some(events) => format!("The store lacks {}", events.rsplit(": ").next().unwrap_or(events)),
+    let missing = match failure.message.split_once(" were trimmed, and") {
+        Some((events, _)) => format!("The store lacks {}", events.rsplit(": ").next().unwrap_or(events)),
         None => format!("The store reports: {}", failure.message),
-    }
+    };
+    Failure::new(Cause::MissingEvents, format_args!("{advice}. {missing}"))
 }
