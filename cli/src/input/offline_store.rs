@@ -62,7 +62,13 @@ impl Store for InspectedStore {
         Ok(matches_in(self.indexed.look_up(&self.history, &search.request())?))
     }
 
-    async fn append_if(&mut self, _: &Query, _: Position, _: &[OwnedDraft]) -> Result<bool, store::Failure> {
+    async fn append_if(
+        &mut self,
+        _: &Query,
+        _: Position,
+        _: Option<Seq>,
+        _: &[OwnedDraft],
+    ) -> Result<bool, store::Failure> {
         Err(store::Failure::new(Cause::Refused, "the directory is open only for reading"))
     }
 }
@@ -124,6 +130,7 @@ impl Store for OpenStore {
         &mut self,
         unmatched: &Query,
         after: Position,
+        _: Option<Seq>,
         events: &[OwnedDraft],
     ) -> Result<bool, store::Failure> {
         // The lock keeps every restore out, so the number is enough.

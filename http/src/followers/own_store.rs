@@ -57,6 +57,7 @@ impl<S: Backend> Store for OwnStore<S> {
         &mut self,
         unmatched: &Query,
         after: Position,
+        _: Option<Seq>,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
         // No restore can replace the events of an open journal, so the number is enough.

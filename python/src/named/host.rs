@@ -190,19 +190,10 @@ impl Store for MailboxHost {
         &mut self,
         unmatched: &Query,
         after: Position,
+        previous: Option<Seq>,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
-        self.append(scope_of(unmatched, after), None, events).await
-    }
-
-    async fn append_successor(
-        &mut self,
-        unmatched: &Query,
-        after: Position,
-        previous: Seq,
-        events: &[OwnedDraft],
-    ) -> Result<bool, Failure> {
-        self.append(scope_of(unmatched, after), Some(previous.get()), events).await
+        self.append(scope_of(unmatched, after), previous.map(Seq::get), events).await
     }
 }
 

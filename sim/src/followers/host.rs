@@ -373,19 +373,10 @@ impl Store for SimHost {
         &mut self,
         unmatched: &Query,
         after: Position,
+        previous: Option<Seq>,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
-        self.ask(self.append(unmatched, after, None, events)).await
-    }
-
-    async fn append_successor(
-        &mut self,
-        unmatched: &Query,
-        after: Position,
-        previous: Seq,
-        events: &[OwnedDraft],
-    ) -> Result<bool, Failure> {
-        self.ask(self.append(unmatched, after, Some(previous), events)).await
+        self.ask(self.append(unmatched, after, previous, events)).await
     }
 }
 

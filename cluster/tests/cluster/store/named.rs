@@ -394,7 +394,10 @@ pub(super) fn a_malformed_checkpoint_stops_the_name_until_it_is_moved(place: &Pl
     let end = store.position(last(&store)).unwrap();
     let calls = &mut StoreCalls::new(&store);
     assert!(
-        place.runtime().block_on(named::Store::append_if(calls, &of_type("other"), end, &[bad])).unwrap()
+        place
+            .runtime()
+            .block_on(named::Store::append_if(calls, &of_type("other"), end, None, &[bad]))
+            .unwrap()
     );
     let seq = last(&store);
     store.append(&[invoice(2)]).unwrap();

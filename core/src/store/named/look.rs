@@ -148,13 +148,8 @@ impl LatestCheckpoint {
         let through = checkpoint.through;
         assert!(through <= self.end.seq(), "the condition covers all events that are passed");
         events.push(checkpoint.draft(name));
-        let unmatched = name.checkpoints();
-        match &self.newest {
-            Some(previous) => {
-                store.append_successor(&unmatched, self.end, previous.landmark.seq, &events).await
-            }
-            None => store.append_if(&unmatched, self.end, &events).await,
-        }
+        let previous = self.newest.as_ref().map(|stored| stored.landmark.seq);
+        store.append_if(&name.checkpoints(), self.end, previous, &events).await
     }
 
     /// Repeats a checkpoint that was just appended, unless one of its landmarks is a checkpoint after its place. Other

@@ -87,27 +87,12 @@ impl<H: Host> Store for RetryingHost<'_, H> {
         &mut self,
         unmatched: &Query,
         after: Position,
+        previous: Option<Seq>,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
         loop {
             let is_last_attempt = self.host.is_closing();
-            match self.host.append_if(unmatched, after, events).await {
-                Ok(is_stored) => return Ok(self.answered(is_stored)),
-                Err(failure) => self.outlast_unless(is_last_attempt, failure).await?,
-            }
-        }
-    }
-
-    async fn append_successor(
-        &mut self,
-        unmatched: &Query,
-        after: Position,
-        previous: Seq,
-        events: &[OwnedDraft],
-    ) -> Result<bool, Failure> {
-        loop {
-            let is_last_attempt = self.host.is_closing();
-            match self.host.append_successor(unmatched, after, previous, events).await {
+            match self.host.append_if(unmatched, after, previous, events).await {
                 Ok(is_stored) => return Ok(self.answered(is_stored)),
                 Err(failure) => self.outlast_unless(is_last_attempt, failure).await?,
             }

@@ -24,26 +24,17 @@ pub trait Store {
     fn search(&mut self, search: &Search) -> impl Future<Output = Result<Matches, Failure>>;
 
     /// Appends an atomic batch, unless an event after the position matches. Returns whether it has.
+    ///
+    /// `previous` is the checkpoint that a new one follows. A server accepts any digest for its last trimmed event, so it
+    /// would overlook a restore if a trim then ended at the position. Its clients therefore also require that it still
+    /// has `previous`. A position with a history is enough.
     fn append_if(
         &mut self,
         unmatched: &Query,
         after: Position,
+        previous: Option<Seq>,
         events: &[OwnedDraft],
     ) -> impl Future<Output = Result<bool, Failure>>;
-
-    /// Works like [`append_if`](Self::append_if) for a checkpoint that follows the event `previous`.
-    ///
-    /// A server accepts any digest for its last trimmed event, so it would overlook a restore if a trim then ended at the
-    /// position. Its clients therefore also require that it still has `previous`. A position with a history is enough.
-    fn append_successor(
-        &mut self,
-        unmatched: &Query,
-        after: Position,
-        _previous: Seq,
-        events: &[OwnedDraft],
-    ) -> impl Future<Output = Result<bool, Failure>> {
-        self.append_if(unmatched, after, events)
-    }
 }
 
 /// A store, and the clock and the log of a program. Its waits end early when the follower is closed.

@@ -157,7 +157,13 @@ impl Store for Trimmed {
         Ok(Matches { frames: Vec::new(), batch_ends: Vec::new(), has_more: false, end })
     }
 
-    async fn append_if(&mut self, _: &Query, _: Position, _: &[OwnedDraft]) -> Result<bool, Failure> {
+    async fn append_if(
+        &mut self,
+        _: &Query,
+        _: Position,
+        _: Option<Seq>,
+        _: &[OwnedDraft],
+    ) -> Result<bool, Failure> {
         unreachable!("a list only reads")
     }
 }

@@ -95,7 +95,7 @@ impl TrimPlan {
             }
 
             let Some((list, end)) = &self.list else { return Ok(()) };
-            if store.append_if(&NameList::query(), *end, &[list.draft()]).await? {
+            if store.append_if(&NameList::query(), *end, None, &[list.draft()]).await? {
                 self.list = None;
             } else {
                 self.add_new_names(store).await?;

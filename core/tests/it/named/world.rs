@@ -351,6 +351,7 @@ impl named::Store for World {
         &mut self,
         unmatched: &Query,
         after: Position,
+        _: Option<Seq>,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
         let batch = Vec::from_iter(events.iter().map(describe_event)).join("+");

@@ -58,6 +58,7 @@ impl Store for StoreCalls<'_> {
         &mut self,
         unmatched: &Query,
         after: Position,
+        _: Option<Seq>,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
         self.append(unmatched, after, None, events).await.map_err(|error| failure_of(&error))

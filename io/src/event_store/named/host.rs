@@ -105,21 +105,11 @@ impl<H> Store for FollowerHost<'_, H> {
         &mut self,
         unmatched: &Query,
         after: Position,
+        previous: Option<Seq>,
         events: &[OwnedDraft],
     ) -> Result<bool, Failure> {
         let calls = self.calls;
-        self.in_time(Call::Append, calls.append(unmatched, after, None, events)).await
-    }
-
-    async fn append_successor(
-        &mut self,
-        unmatched: &Query,
-        after: Position,
-        previous: Seq,
-        events: &[OwnedDraft],
-    ) -> Result<bool, Failure> {
-        let calls = self.calls;
-        self.in_time(Call::Append, calls.append(unmatched, after, Some(previous), events)).await
+        self.in_time(Call::Append, calls.append(unmatched, after, previous, events)).await
     }
 }
 
