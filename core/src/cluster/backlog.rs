@@ -37,7 +37,7 @@ pub enum GroupStep {
 }
 
 /// The unapplied records, oldest first.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Backlog {
     records: VecDeque<Unapplied>,
     /// The number of records in the group that is being recorded.
@@ -56,10 +56,6 @@ pub(super) struct Unapplied {
 }
 
 impl Backlog {
-    pub(super) const fn new() -> Self {
-        Self { records: VecDeque::new(), recording: 0, bytes: 0 }
-    }
-
     pub(super) fn push(&mut self, now: Monotonic, read: ReadBlock, publishers: Vec<Token>) {
         let bytes = len_in_record(read.block.events.iter().chain(&read.block.changes));
         let removed = read.block.removed();

@@ -38,7 +38,7 @@ pub(super) struct Silence {
 impl Silence {
     pub(super) fn handle_connection(&mut self, now: Monotonic, connection: LogConnection) {
         // A node that does not run sends no reports, so a pause of its own counts only as one of them.
-        let passed_ms = now.as_millis().saturating_sub(self.observed.as_millis()).min(STATUS_EVERY);
+        let passed_ms = now.since(self.observed).min(STATUS_EVERY);
         self.length_ms =
             if connection == self.connection { self.length_ms.saturating_add(passed_ms) } else { 0 };
         self.connection = connection;

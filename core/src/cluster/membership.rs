@@ -71,9 +71,9 @@ impl Membership {
 
     /// Returns the membership of a node that has joined a cluster.
     #[must_use]
-    pub const fn new(address: ClusterAddress) -> Self {
-        let lineage = Lineage { identity: None, restored_end: None };
-        Self { address, left_at: None, lineage, stored_seat: StoredSeat::NONE, is_outside: false }
+    pub fn new(address: ClusterAddress) -> Self {
+        let lineage = Lineage::default();
+        Self { address, left_at: None, lineage, stored_seat: StoredSeat::default(), is_outside: false }
     }
 
     /// Whether the log of a cluster numbers the records of this journal.
@@ -209,7 +209,7 @@ impl Membership {
             put_group(addresses.iter().map(String::as_str), &mut out);
         }
         put_data(self.address.name.as_bytes(), &mut out);
-        let has_stored_seat = self.stored_seat != StoredSeat::NONE;
+        let has_stored_seat = self.stored_seat != StoredSeat::default();
         if has_stored_seat || self.lineage != Lineage::default() {
             self.lineage.encode(&mut out);
         }
@@ -241,7 +241,7 @@ impl Membership {
         let name = rest.text("name").ok()?.into();
         let (lineage, rest) = Lineage::decode(rest.rest).ok()?;
         let (stored_seat, rest) =
-            if rest.is_empty() { (StoredSeat::NONE, rest) } else { StoredSeat::decode(rest).ok()? };
+            if rest.is_empty() { (StoredSeat::default(), rest) } else { StoredSeat::decode(rest).ok()? };
         let is_outside = SCHEMA.open(rest, &[OUTSIDE]).is_ok();
         Some(Self {
             address: ClusterAddress { name, servers, monitors },

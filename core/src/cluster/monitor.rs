@@ -3,7 +3,6 @@
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString as _};
-use alloc::vec::Vec;
 
 use super::connection::{LogConnection, Silence};
 use super::health::{CUT_OFF, Condition, Health};
@@ -89,7 +88,7 @@ struct Pace {
 impl Pace {
     fn observe(&mut self, now: Monotonic, end: Seq, read_end: Seq) {
         let mut since = self.waiting_since.unwrap_or(now);
-        self.wait_ms = now.as_millis().saturating_sub(since.as_millis());
+        self.wait_ms = now.since(since);
         if end > self.end {
             self.last_wait_ms = core::mem::take(&mut self.wait_ms);
             since = now;
@@ -229,12 +228,10 @@ impl Monitor {
 
         let warning = self.state.as_ref().and_then(|state| state.warning.clone());
         Health {
-            condition,
-            reason: reason.into(),
             warning,
             behind: own.journal_end.until(end),
-            missing: Vec::new(),
             log_covered_ms: self.state.as_ref().and_then(|state| state.covered_ms),
+            ..Health::new(condition, &reason)
         }
     }
 

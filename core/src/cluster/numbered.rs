@@ -255,22 +255,14 @@ impl<E: Engine> Engine for Numbered<E> {
 }
 
 /// Joins two texts. Returns a buffer that begins with them, and their total length.
-#[allow(clippy::indexing_slicing, reason = "the compiler runs this function, and reports a wrong index")]
 const fn join(first: &str, second: &str) -> ([u8; 256], usize) {
     let mut joined = [0; 256];
-    let mut len = 0;
-    let parts = [first.as_bytes(), second.as_bytes()];
-    let mut part = 0;
-    while part < parts.len() {
-        let mut rest = parts[part];
-        while let [byte, later @ ..] = rest {
-            assert!(len < joined.len(), "the ID of the engine is too long");
-            joined[len] = *byte;
-            len += 1;
-            rest = later;
-        }
-        part += 1;
-    }
+    let len = first.len() + second.len();
+    assert!(len <= joined.len(), "the ID of the engine is too long");
+    let (used, _) = joined.split_at_mut(len);
+    let (start, end) = used.split_at_mut(first.len());
+    start.copy_from_slice(first.as_bytes());
+    end.copy_from_slice(second.as_bytes());
     (joined, len)
 }
 

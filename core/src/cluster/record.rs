@@ -244,16 +244,8 @@ pub enum Role {
 }
 
 impl Role {
+    /// All roles, in the order of their values in messages.
     const ALL: [Self; 4] = [Self::Follower, Self::Leader, Self::Peer, Self::WaitingPeer];
-
-    const fn value(self) -> u8 {
-        match self {
-            Self::Follower => 0,
-            Self::Leader => 1,
-            Self::Peer => 2,
-            Self::WaitingPeer => 3,
-        }
-    }
 }
 
 /// A message that each node sends to all others several times a second. Nothing stores it.
@@ -286,7 +278,7 @@ impl Status {
         out.put_u64_le(self.position.get());
         out.put_u64_le(self.journal_end.get());
         self.checked.encode(&mut out);
-        out.put_u8(self.role.value());
+        out.put_u8(self.role as u8);
         put_data(self.node.as_bytes(), &mut out);
         out.freeze()
     }
@@ -303,8 +295,7 @@ impl Status {
         let journal_end = Seq::new(block.u64("end of the journal")?);
         let checked = Checked::decode(&mut block)?;
         let value = block.u8("role")?;
-        let role = Role::ALL.into_iter().find(|role| role.value() == value);
-        let role = role.ok_or(SbeError::Value { field: "role", value })?;
+        let role = *Role::ALL.get(usize::from(value)).ok_or(SbeError::Value { field: "role", value })?;
         let node = rest.text("node")?.into();
         Ok(Self { node, instance, epoch, role, position, journal_end, checked })
     }

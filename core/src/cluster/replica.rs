@@ -315,7 +315,7 @@ impl Replica {
     }
 
     fn change_leader(&mut self, now: Monotonic, node: &str, instance: u64) {
-        let silence = self.heard.map_or(0, |heard| now.as_millis().saturating_sub(heard.as_millis()));
+        let silence = self.heard.map_or(0, |heard| now.since(heard));
         let former = self.leader.take().map(|(former, _)| (former, silence));
         self.leader = Some((node.into(), instance));
         self.heard = Some(now);

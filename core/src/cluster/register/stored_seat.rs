@@ -1,13 +1,10 @@
 //! The stored place of a directory in a cluster, and the permissions that follow from it.
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-
 use bytes::{BufMut as _, BytesMut};
 
 use super::chain::{Chain, Epoch, Origin};
 use super::messages::{Register, SERVED, STORED_SEAT};
-use super::roster::{Roster, Seat};
+use super::roster::Seat;
 use crate::Seq;
 use crate::base::sbe::SbeError;
 use crate::cluster::membership::Membership;
@@ -42,12 +39,6 @@ pub struct StoredSeat {
 }
 
 impl StoredSeat {
-    pub(in crate::cluster) const NONE: Self = Self {
-        seat: 0,
-        register: Register { chain: Chain(Vec::new()), roster: Roster(BTreeMap::new()) },
-        served: None,
-    };
-
     /// Returns that of a directory which has a past, but no seat.
     pub(super) fn unseated(chain: Chain) -> Self {
         Self { seat: 0, register: Register { chain, ..Register::default() }, served: Some(0) }
