@@ -6,7 +6,7 @@ use crate::Seq;
 use crate::base::Monotonic;
 use crate::storage::{Condition, Position, Query};
 use crate::store::feed::PROGRESS_MS;
-use crate::store::{Failure, LookedUp, Place, Request, StoreAnswer, StoreId};
+use crate::store::{Failure, LookedUp, Place, Request, StoreAnswer};
 
 /// The progress of one request on a server.
 #[derive(Debug)]
@@ -102,7 +102,10 @@ impl Serving {
                 self.has_offered = true;
                 return Step::Append(condition(request, last));
             }
-            (Err(_), Some(first)) => only_stored(first),
+            // The failure of the reads must not hide that the append is stored.
+            (Err(_), stored @ Some(_)) => {
+                StoreAnswer { stored, ..StoreAnswer::new(Vec::new(), Position::START) }
+            }
             // A node sends a record again if the log has not confirmed it. So an append that seemed to conflict may
             // have met its own first copy, and its events may be stored.
             (Err(failure), None) if self.has_offered && self.place == Place::Node => {
@@ -168,17 +171,4 @@ fn condition(request: &Request, last: Seq) -> Condition {
         None => own_tag,
     };
     Condition::unmatched(query, last)
-}
-
-/// Returns the answer to a stored append whose reads have failed. The failure must not hide that it is stored.
-const fn only_stored(first: Seq) -> StoreAnswer {
-    StoreAnswer {
-        pages: Vec::new(),
-        cursor: Position::START,
-        is_fresh: true,
-        stored: Some(first),
-        conflict: None,
-        has_turn: false,
-        store: StoreId::Unknown,
-    }
 }

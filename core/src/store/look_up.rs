@@ -7,7 +7,7 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::cursor::{add_digest, blank_cursor, cursor_of, hash_of_changes, is_cursor, toggle_changes};
-use super::{After, Append, EventPositions, Page, Read, Request, Source, Stop, StoreAnswer, StoreId};
+use super::{After, Append, EventPositions, Page, Read, Request, Source, Stop, StoreAnswer};
 use crate::storage::published::repeat::repeats_appended;
 use crate::storage::{Event, Filter, Links, OPEN_END, Position, Query, SelectionCursor, SelectionEnd, Trims};
 use crate::store::feed::Part;
@@ -113,16 +113,7 @@ struct PageMatches {
 
 impl<S: Source> Lookup<'_, S> {
     fn answer(&mut self, pages: Vec<Page>) -> Result<StoreAnswer, Stop> {
-        let cursor = self.cursor_before(self.end)?;
-        Ok(StoreAnswer {
-            pages,
-            cursor,
-            is_fresh: true,
-            stored: None,
-            conflict: None,
-            has_turn: false,
-            store: StoreId::Unknown,
-        })
+        Ok(StoreAnswer::new(pages, self.cursor_before(self.end)?))
     }
 
     /// Returns the stored event that has the id of the append.

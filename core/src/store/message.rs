@@ -362,6 +362,12 @@ impl Page {
 }
 
 impl StoreAnswer {
+    /// Returns a fresh answer that reports no append.
+    pub(crate) const fn new(pages: Vec<Page>, cursor: Position) -> Self {
+        let store = StoreId::Unknown;
+        Self { pages, cursor, is_fresh: true, stored: None, conflict: None, has_turn: false, store }
+    }
+
     /// Whether the answer has the shape that the request asks for. A client must believe no other answer, because a
     /// missing page would look like a state without events.
     #[must_use]
