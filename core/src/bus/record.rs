@@ -22,7 +22,7 @@ const SCHEMA_2: Schema = Schema { version: 2, ..SCHEMA };
 /// The version that added the end of the dropped events. Only records with such an end have this version.
 const SCHEMA_3: Schema = Schema { version: 3, ..SCHEMA };
 /// The value of an optional unsigned field that is absent.
-const NULL: u64 = u64::MAX;
+pub(crate) const NULL: u64 = u64::MAX;
 
 pub(crate) const NEXT_ID: Template = Template { id: 1, block_len: 8 };
 pub(crate) const SUBSCRIPTION: Template = Template { id: 2, block_len: 58 };
@@ -284,7 +284,7 @@ pub(crate) fn put_group<'a>(texts: impl ExactSizeIterator<Item = &'a str>, out: 
     }
 }
 
-const fn non_null(value: u64) -> Option<u64> {
+pub(crate) const fn non_null(value: u64) -> Option<u64> {
     if value == NULL { None } else { Some(value) }
 }
 

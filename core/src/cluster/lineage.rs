@@ -16,6 +16,7 @@ use super::register::{Label, OTHER_CLUSTER};
 use super::{JoinError, Joining, PositionError};
 use crate::Seq;
 use crate::base::sbe::{SbeError, Template};
+use crate::bus::record::{NULL, non_null};
 use crate::remote::{StoreHost, StoreIdentity};
 use crate::storage::{History, HistoryId};
 
@@ -43,7 +44,7 @@ impl Lineage {
         for number in identity {
             out.put_u64_le(number);
         }
-        out.put_u64_le(self.restored_end.map_or(u64::MAX, Seq::get));
+        out.put_u64_le(self.restored_end.map_or(NULL, Seq::get));
     }
 
     /// Decodes the bytes after another message. Also returns those that follow.
@@ -56,12 +57,9 @@ impl Lineage {
         let history = HistoryId(block.u64("history")?);
         let run = block.u64("run")?;
         let host = StoreHost::Node(block.u64("cluster")?);
-        let restored_end = block.u64("restored end")?;
-        let lineage = Self {
-            identity: (store.0 != 0).then_some(StoreIdentity { store, history, run, host }),
-            restored_end: (restored_end != u64::MAX).then_some(Seq::new(restored_end)),
-        };
-        Ok((lineage, rest.rest))
+        let identity = (store.0 != 0).then_some(StoreIdentity { store, history, run, host });
+        let restored_end = non_null(block.u64("restored end")?).map(Seq::new);
+        Ok((Self { identity, restored_end }, rest.rest))
     }
 
     /// Returns the id of the store in a directory that has this lineage and this history.

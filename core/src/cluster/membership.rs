@@ -11,7 +11,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use super::record::{SCHEMA, checksum};
 use super::{Label, Lineage, StoredSeat};
 use crate::base::sbe::{Template, put_data};
-use crate::bus::record::{group, put_group};
+use crate::bus::record::{NULL, group, non_null, put_group};
 use crate::directory::{EVENT_JOURNAL, INPUT};
 use crate::{JournalName, Seq};
 
@@ -204,7 +204,7 @@ impl Membership {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         SCHEMA.put_header(MEMBERSHIP, &mut out);
-        out.put_u64_le(self.left_at.map_or(u64::MAX, Seq::get));
+        out.put_u64_le(self.left_at.map_or(NULL, Seq::get));
         for addresses in [&self.address.servers, &self.address.monitors] {
             put_group(addresses.iter().map(String::as_str), &mut out);
         }
@@ -232,10 +232,7 @@ impl Membership {
         }
 
         let (_, mut block, mut rest) = SCHEMA.open(bytes, &[MEMBERSHIP]).ok()?;
-        let left_at = match block.u64("left at").ok()? {
-            u64::MAX => None,
-            number => Some(Seq::new(number)),
-        };
+        let left_at = non_null(block.u64("left at").ok()?).map(Seq::new);
         let servers = group(&mut rest, "servers").ok()?;
         let monitors = group(&mut rest, "monitors").ok()?;
         let name = rest.text("name").ok()?.into();
