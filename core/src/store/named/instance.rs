@@ -52,7 +52,8 @@ pub async fn run_parallel(
     run_instance(host, &settings.for_parallel(limit)?, holder, AtOnce { limit }).await
 }
 
-/// The way in which a holder calls its handler.
+/// The way in which a holder calls its handler. With an async closure instead, the compiler cannot prove that a run is
+/// `Send`.
 trait Way<H> {
     /// Returns whether there was anything to do.
     async fn work(
