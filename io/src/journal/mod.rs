@@ -141,25 +141,6 @@ impl<F: Framing> Journal<F> {
         &self.handle.name
     }
 
-    /// Whether the housekeeping thread sleeps without a deadline.
-    #[cfg(test)]
-    pub(crate) fn is_asleep(&self) -> bool {
-        self.shared().lock().parked == shared::Parked::Forever
-    }
-
-    /// Whether no thread does the housekeeping.
-    #[cfg(test)]
-    pub(crate) fn is_retired(&self) -> bool {
-        self.shared().lock().housekeeping.is_retired
-    }
-
-    /// Whether the journal is closing and only background work of the housekeeping thread is left.
-    #[cfg(test)]
-    pub(crate) fn close_waits_for_background(&self) -> bool {
-        let state = self.shared().lock();
-        state.closing && !state.leading && !state.has_work()
-    }
-
     /// Whether the calling thread can wait for this journal. The housekeeping thread and the leader, which
     /// writes the current commit, cannot: they would wait for themselves. They can get here when they wake a
     /// task, because the task's waker may use the journal.

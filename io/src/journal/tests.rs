@@ -10,14 +10,33 @@ use std::thread;
 use std::time::Duration;
 
 use strandline_core::base::{IoOperation, SyncPolicy};
-use strandline_core::{Config, ReadError, ReadUpTo, RecordFraming, Seq};
+use strandline_core::{Config, Framing, ReadError, ReadUpTo, RecordFraming, Seq};
 use strandline_testkit::wait_until;
 
 use crate::disk::test_disk::{EIO, EMFILE, ENOSPC, Fault, TestDisk};
+use crate::journal::shared::Parked;
 use crate::raw::FlushError;
 use crate::{AppendError, Directory, Journal, OpenError, Poisoned, ReadStep, Reader, RecordJournal};
 
 type TestJournal = Journal<RecordFraming>;
+
+impl<F: Framing> Journal<F> {
+    /// Whether the housekeeping thread sleeps without a deadline.
+    fn is_asleep(&self) -> bool {
+        self.shared().lock().parked == Parked::Forever
+    }
+
+    /// Whether no thread does the housekeeping.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.shared().lock().housekeeping.is_retired
+    }
+
+    /// Whether the journal is closing and only background work of the housekeeping thread is left.
+    fn close_waits_for_background(&self) -> bool {
+        let state = self.shared().lock();
+        state.closing && !state.leading && !state.has_work()
+    }
+}
 
 /// Returns settings with small segments, so that tests fill them quickly. An idle journal writes no mark,
 /// which could come between any two steps of a test.

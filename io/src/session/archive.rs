@@ -1,13 +1,11 @@
 //! A session together with its trimmed segments, so that its whole history can be checked.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
 use strandline_core::storage::names::FileName;
 
 use crate::disk::layer::DiskLayer;
-use crate::disk::std_disk::StdDisk;
 use crate::disk::{Access, Disk, DiskFile, Entry};
 use crate::session::{EVENTS, INPUT};
 
@@ -18,22 +16,12 @@ struct Archive {
     archive: Arc<dyn Disk>,
 }
 
-/// Opens the directory of a session together with `archive`, the directory of its trimmed segments. A session
-/// keeps trimmed segments only with [`Config::keeps_old`]. If you have not moved them, pass the directory of
-/// the session twice.
+/// Joins the directory of a session with `archive`, the directory of its trimmed segments. A session keeps
+/// trimmed segments only with [`Config::keeps_old`](strandline_core::Config::keeps_old). If you have not moved
+/// them, pass the directory of the session twice. Both disks must have the same type, because `session` also
+/// reads the files that `archive` opens.
 ///
 /// Pass the result to [`replay_check_on`](super::replay_check_on) to check the whole history.
-///
-/// # Errors
-/// Returns the error if a directory cannot be opened.
-///
-/// [`Config::keeps_old`]: strandline_core::Config::keeps_old
-pub fn open_with_archive(session: impl AsRef<Path>, archive: impl AsRef<Path>) -> io::Result<Arc<dyn Disk>> {
-    Ok(with_archive(Arc::new(StdDisk::open(session)?), Arc::new(StdDisk::open(archive)?)))
-}
-
-/// Works like [`open_with_archive`], but on the given disks. Both must have the same type, because `session`
-/// also reads the files that `archive` opens.
 #[must_use]
 pub fn with_archive(session: Arc<dyn Disk>, archive: Arc<dyn Disk>) -> Arc<dyn Disk> {
     Arc::new(Archive { session, archive })

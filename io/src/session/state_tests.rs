@@ -7,6 +7,7 @@ use strandline_testkit::wait_until;
 
 use super::*;
 use crate::directory::files::directory::Directory;
+use crate::disk::StdDisk;
 use crate::disk::test_disk::TestDisk;
 use crate::session::SessionOpenError;
 use crate::{Config, Events};
@@ -221,8 +222,9 @@ fn the_whole_history_of_a_trimmed_session_can_be_checked_with_its_archive() {
 
     // First the old segments are still in the directory, then they are moved to another one.
     let archive = tempfile::tempdir().unwrap();
+    let read = |path: &std::path::Path| Arc::new(StdDisk::open(path).unwrap());
     for place in [disk.path(), archive.path()] {
-        let joined = open_with_archive(disk.path(), place).unwrap();
+        let joined = with_archive(read(disk.path()), read(place));
         let checked = replay_check_on::<Sum<CORRECTED>>(Arc::clone(&joined), |_, _| {}).unwrap();
         assert_eq!((checked.after, checked.commands, checked.events), (Seq::ZERO, 950, 950));
         assert_eq!((checked.sha256, &checked.skipped), (whole.sha256, &whole.skipped));
@@ -241,7 +243,7 @@ fn the_whole_history_of_a_trimmed_session_can_be_checked_with_its_archive() {
     assert!(std::fs::read_dir(archive.path()).unwrap().count() > 5);
     let oldest = archive.path().join("input-00000000000000000000.seg.old");
     std::fs::remove_file(oldest).unwrap();
-    let joined = open_with_archive(disk.path(), archive.path()).unwrap();
+    let joined = with_archive(read(disk.path()), read(archive.path()));
     assert_eq!(replay_check_on::<Sum<CORRECTED>>(joined, |_, _| {}).unwrap().after, newest);
 }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use strandline::session::{
-    EventDigest, FIRST_EVENT, Session, SessionSettings, open_with_archive, replay_check_on,
+    CheckOptions, EventDigest, FIRST_EVENT, Session, SessionSettings, replay_check_with,
 };
 use strandline::{Config, Directory, Engine, Events, Seq};
 use strandline_testkit::wait_until;
@@ -95,8 +95,9 @@ fn a_killed_session_opens_from_its_snapshot_and_its_whole_history_can_be_checked
     session.close().unwrap();
 
     let begun = Instant::now();
-    let whole = open_with_archive(root.path(), root.path()).unwrap();
-    let checked = replay_check_on::<Engine1>(whole, |_, _| {}).unwrap();
+    let mut whole = CheckOptions::default();
+    whole.archive = Some(root.path().into());
+    let checked = replay_check_with::<Engine1>(root.path(), &whole, |_, _| {}).unwrap();
     let replayed = begun.elapsed();
     let setup = variable("STRANDLINE_YEARS_ACCOUNTS", 1_000).to_string();
     let (mut engine, mut digest) = (Engine1::start(setup.as_bytes()).unwrap(), EventDigest::default());

@@ -10,6 +10,14 @@ use strandline_core::{Effect, JournalName, ReadRequest, SegmentId, Seq};
 
 use crate::directory::files::perform::Performer;
 use crate::disk::test_disk::{EIO, ENOSPC, Fault, TestDisk};
+use crate::sync::Locked as _;
+
+impl Performer {
+    /// Returns the length of the spare file in bytes, or 0 if there is none.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        self.spare.locked().as_ref().map_or(0, |spare| spare.len)
+    }
+}
 
 const SEGMENT: SegmentId = SegmentId(Seq::new(7));
 const FILE: &str = "a-00000000000000000007.seg";

@@ -57,12 +57,6 @@ impl Performer {
         Ok(())
     }
 
-    /// Returns the length of the spare file in bytes, or 0 if there is none.
-    #[must_use]
-    pub fn spare_bytes(&self) -> u64 {
-        self.spare.locked().as_ref().map_or(0, |spare| spare.len)
-    }
-
     /// Removes the spare file if possible. Returns whether there was one.
     pub fn discard_spare(&self) -> bool {
         let spare = self.take_spare();

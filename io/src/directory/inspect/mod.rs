@@ -147,19 +147,6 @@ pub fn inspect<F: Framing>(
     inspect_on(open_to_read(path)?, Target::Journal(journal.clone()), options)
 }
 
-/// Reads and verifies a single file. The file is a segment, or a file of events without a sequence number in
-/// its name, such as `event-journal.bin`.
-///
-/// # Errors
-/// Returns an [`InspectError`] under the same conditions as [`inspect`].
-pub fn inspect_file<F: Framing>(
-    path: impl AsRef<Path>,
-    options: ScanOptions,
-) -> Result<Inspection<F>, InspectError> {
-    let (disk, target) = open_file(path.as_ref())?;
-    inspect_on(Arc::new(disk), target, options)
-}
-
 /// Reads and verifies files that have no active writer, such as a copy, or a journal whose directory the
 /// caller has locked. It scans the files only once, so [`in_flight`](Inspection::in_flight) is always false.
 ///
@@ -173,7 +160,7 @@ pub fn inspect_at_rest<F: Framing>(
     inspect_within(disk, target, options, 1)
 }
 
-/// Works like [`inspect`] or [`inspect_file`], but on the disk that the caller passes.
+/// Works like [`inspect`], but on the disk that the caller passes, and also for a single file.
 ///
 /// # Errors
 /// Returns an [`InspectError`] under the same conditions as [`inspect`].
@@ -236,8 +223,14 @@ pub fn detect(path: impl AsRef<Path>, journal: &JournalName) -> Result<Option<Fr
 /// # Errors
 /// Returns an [`InspectError`] if the file cannot be read.
 pub fn detect_file(path: impl AsRef<Path>) -> Result<Option<FramingKind>, InspectError> {
-    let (disk, target) = open_file(path.as_ref())?;
-    detect_on(Arc::new(disk), target)
+    let path = path.as_ref();
+    refuse_address(path)?;
+    let not_a_file = || InspectError::NotAFile { path: path.to_path_buf() };
+    let path = std::path::absolute(path).map_err(|_| not_a_file())?;
+    let name = path.file_name().and_then(|name| name.to_str()).ok_or_else(not_a_file)?;
+    // Files are read through their directory.
+    let directory = open_directory(path.parent().ok_or_else(not_a_file)?)?;
+    detect_on(Arc::new(directory), Target::File(name.to_string()))
 }
 
 pub(crate) fn detect_on(disk: Arc<dyn Disk>, target: Target) -> Result<Option<FramingKind>, InspectError> {
@@ -434,16 +427,6 @@ pub(crate) fn open_directory(path: &Path) -> Result<StdDisk, InspectError> {
         let failure = io_failure(IoOperation::Open, &error);
         InspectError::Io { path: path.to_path_buf(), failure }
     })
-}
-
-/// Opens the directory of a file, because files are read through their directory.
-fn open_file(path: &Path) -> Result<(StdDisk, Target), InspectError> {
-    refuse_address(path)?;
-    let not_a_file = || InspectError::NotAFile { path: path.to_path_buf() };
-    let path = std::path::absolute(path).map_err(|_| not_a_file())?;
-    let name = path.file_name().and_then(|name| name.to_str()).ok_or_else(not_a_file)?;
-    let directory = path.parent().ok_or_else(not_a_file)?;
-    Ok((open_directory(directory)?, Target::File(name.to_string())))
 }
 
 impl Target {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use strandline_core::storage::{EventDraft, FramingKind, Refusal, ScanOptions, Verdict};
 use strandline_core::{Config, EventFraming, Framing, JournalName, ReadUpTo, RecordFraming, Seq};
 
-use crate::directory::inspect::{detect, detect_file, inspect_at_rest, inspect_file, inspect_on};
+use crate::directory::inspect::{detect, detect_file, inspect_at_rest, inspect_on};
 use crate::disk::{Disk, DiskLayer, Entry, StdDisk};
 use crate::maintenance::{BackupError, Inspection, Target};
 use crate::{Directory, EventJournal, InspectError, Journal, ReadStep, RecordJournal, inspect};
@@ -42,6 +42,12 @@ fn closed_journal(path: &Path) {
 
 fn look<F: Framing>(path: &Path) -> Inspection<F> {
     inspect(path, &name(), ScanOptions::default()).unwrap()
+}
+
+fn inspect_file<F: Framing>(path: &Path) -> Result<Inspection<F>, InspectError> {
+    let disk = StdDisk::open(path.parent().unwrap()).unwrap();
+    let name = path.file_name().unwrap().to_str().unwrap();
+    inspect_on(Arc::new(disk), Target::File(name.into()), ScanOptions::default())
 }
 
 fn count(inspection: &Inspection<RecordFraming>, from: u64) -> u64 {
@@ -135,11 +141,11 @@ fn single_files_can_be_inspected() {
     let mut names: Vec<_> = files(root.path()).into_iter().map(|(name, _)| name).collect();
     names.retain(|name| name.ends_with(".seg"));
     let last = root.path().join(names.pop().unwrap());
-    let inspection = inspect_file::<RecordFraming>(&last, ScanOptions::default()).unwrap();
+    let inspection = inspect_file::<RecordFraming>(&last).unwrap();
     assert!(inspection.is_sound());
     assert_eq!(inspection.report.end, Seq::new(100));
     assert!(count(&inspection, 0) > 0);
-    let error = inspect_file::<RecordFraming>(root.path(), ScanOptions::default()).err();
+    let error = detect_file(root.path()).err();
     assert!(matches!(error, Some(InspectError::NotAFile { .. })), "{error:?}");
 
     let (journal, _) =
@@ -151,7 +157,7 @@ fn single_files_can_be_inspected() {
     let bare = root.path().join("event-journal.bin");
     fs::copy(root.path().join("events-00000000000000000001.seg"), &bare).unwrap();
     assert_eq!(detect_file(&bare), Ok(Some(FramingKind::Event)));
-    let inspection = inspect_file::<EventFraming>(&bare, ScanOptions::default()).unwrap();
+    let inspection = inspect_file::<EventFraming>(&bare).unwrap();
     assert_eq!((inspection.is_sound(), inspection.report.end), (true, Seq::new(3)));
     let mut reader = inspection.reader(Seq::ZERO, ReadUpTo::Written);
     let Ok(ReadStep::Records(batch)) = reader.next_batch() else { panic!("no records in the file") };

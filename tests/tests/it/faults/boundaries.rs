@@ -8,7 +8,8 @@ use strandline::ScanOptions;
 use strandline::core::storage::{AppendError, Verdict};
 use strandline::core::verdict::Diagnosis;
 use strandline::core::{Config, Cursor, CursorStep, ReadUpTo, RecordFraming, Seq};
-use strandline::tools::inspect_file;
+use strandline::maintenance::Target;
+use strandline::tools::{inspect_on, open_to_read};
 
 use super::lab::{Lab, config, file};
 
@@ -123,7 +124,9 @@ fn fault_100_a_segment_of_more_than_4_gib_is_read_to_its_end() {
     out.write_all(&record(count + 1, b"after")).unwrap();
     let len = fs::metadata(&path).unwrap().len();
     assert!(len > 4 << 30);
-    let found = inspect_file::<RecordFraming>(&path, ScanOptions::default()).unwrap();
+    let disk = open_to_read(path.parent().unwrap()).unwrap();
+    let target = Target::File(path.file_name().unwrap().to_str().unwrap().into());
+    let found = inspect_on::<RecordFraming>(disk, target, ScanOptions::default()).unwrap();
     assert_eq!((found.report.verdict.clone(), found.report.end.get()), (Verdict::Sound, count + 2));
     assert_eq!(found.report.segments[0].bytes, len);
     let mut reader = found.reader(Seq::new(count + 1), ReadUpTo::Written);
