@@ -8,7 +8,7 @@ use super::tests::{draft, open_with, receive};
 use super::{BusSettings, EventBus, Received, SubscribeRequest};
 use crate::SyncPolicy;
 use crate::disk::test_disk::TestDisk;
-use crate::test_log::warnings_of;
+use crate::test_util::warnings_of;
 
 fn open(disk: &TestDisk, sync: SyncPolicy) -> EventBus {
     let mut settings = BusSettings::default();

@@ -321,7 +321,7 @@ fn the_close_logs_a_noticed_difference_once_and_succeeds() {
     let (_disk, session) = record::<SAVES_NO_FEE>(&[5]);
     submit(&session, b"charge", 15);
     wait_for(&session, |snapshots| snapshots.failed.is_some());
-    let logged = crate::test_log::warnings_of(|| {
+    let logged = crate::test_util::warnings_of(|| {
         session.close().unwrap();
         drop(session);
     });
