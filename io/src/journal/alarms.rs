@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::mem::DropGuard;
 use std::task::{Poll, Waker};
 
 use strandline_core::Framing;
@@ -20,12 +21,6 @@ pub(crate) struct Alarms {
 struct AlarmId {
     deadline: Monotonic,
     number: u64,
-}
-
-/// Removes the alarm of a cancelled sleep.
-struct Alarm<'a, F: Framing> {
-    shared: &'a Shared<F>,
-    id: AlarmId,
 }
 
 impl Alarms {
@@ -49,15 +44,20 @@ impl Alarms {
 impl<F: Framing> Shared<F> {
     /// Waits for some milliseconds, or until the journal is closed or poisoned.
     pub(crate) async fn sleep(&self, ms: u64) {
-        let Some(alarm) = self.new_alarm(ms) else { return };
+        let Some(id) = self.new_alarm(ms) else { return };
+        // Removes the alarm of a cancelled sleep.
+        let _alarm = DropGuard::new(id, |id| {
+            // Dropping a waker runs foreign code, so the lock is released first.
+            let _waker = self.try_lock().map(|mut state| state.alarms.wakers.remove(&id));
+        });
         let rung = poll_fn(|context| {
             // Declared before the lock, so that the old waker is dropped without it.
             let _replaced;
             let mut state = self.lock();
-            if state.is_over() || self.clock.monotonic() >= alarm.id.deadline {
+            if state.is_over() || self.clock.monotonic() >= id.deadline {
                 return Poll::Ready(());
             }
-            _replaced = state.alarms.wakers.insert(alarm.id, context.waker().clone());
+            _replaced = state.alarms.wakers.insert(id, context.waker().clone());
             self.watch_deadline(&mut state);
             Poll::Pending
         });
@@ -65,19 +65,9 @@ impl<F: Framing> Shared<F> {
     }
 
     /// Returns `None` in a forked process.
-    fn new_alarm(&self, ms: u64) -> Option<Alarm<'_, F>> {
+    fn new_alarm(&self, ms: u64) -> Option<AlarmId> {
         let mut state = self.try_lock().ok()?;
         state.alarms.last_number += 1;
-        let id = AlarmId { deadline: self.clock.monotonic().after(ms), number: state.alarms.last_number };
-        Some(Alarm { shared: self, id })
-    }
-}
-
-impl<F: Framing> Drop for Alarm<'_, F> {
-    fn drop(&mut self) {
-        let Ok(mut state) = self.shared.try_lock() else { return };
-        let _waker = state.alarms.wakers.remove(&self.id);
-        // Dropping a waker runs foreign code, so the lock is released first.
-        drop(state);
+        Some(AlarmId { deadline: self.clock.monotonic().after(ms), number: state.alarms.last_number })
     }
 }

@@ -14,6 +14,7 @@
 //! out of space, other records get its numbers.
 
 use std::collections::VecDeque;
+use std::mem::DropGuard;
 use std::sync::{Arc, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
@@ -366,7 +367,7 @@ impl<F: Framing> Shared<F> {
 
     /// Performs the effects of the commit path. The caller has set [`JournalState::leading`] or received the lead.
     pub(crate) fn lead(&self, state: MutexGuard<'_, JournalState<F>>, until: LeadUntil<'_>) {
-        let mut guard = PoisonOnUnwind { shared: self, leads: true, wakes: Wakes::default() };
+        let mut wakes = DropGuard::new(Wakes::default(), |wakes| self.poison_after_panic(wakes, true));
         // Declared after the guard. So if this thread panics, it releases the lock before the guard takes it.
         let mut state = state;
         state.leader = Some(thread::current().id());
@@ -374,13 +375,13 @@ impl<F: Framing> Shared<F> {
         let oldest = state.commits.oldest().cloned();
         let began = Instant::now();
 
-        while let LeaderStep::Perform(id, effect) = self.next(&mut state, until, &mut guard.wakes) {
+        while let LeaderStep::Perform(id, effect) = self.next(&mut state, until, &mut wakes) {
             if !state.background.is_empty() {
                 self.wake_housekeeping(&mut state);
             }
             self.last_ends.note(state.view());
             drop(state);
-            self.wake(&mut guard.wakes);
+            self.wake(&mut wakes);
             let result = self.performer.perform(&effect);
             drop(effect);
             state = self.lock_as_leader();
@@ -393,8 +394,7 @@ impl<F: Framing> Shared<F> {
         }
         self.hand_over_lead(&mut state);
         drop(state);
-        let mut wakes = guard.disarm();
-        self.wake(&mut wakes);
+        self.wake(&mut DropGuard::dismiss(wakes));
     }
 
     /// Performs a background effect. The caller does not lead.
@@ -405,12 +405,26 @@ impl<F: Framing> Shared<F> {
         effect: Effect,
     ) -> MutexGuard<'a, JournalState<F>> {
         drop(state);
-        let guard = PoisonOnUnwind { shared: self, leads: false, wakes: Wakes::default() };
+        let guard = DropGuard::new(Wakes::default(), |wakes| self.poison_after_panic(wakes, false));
         let result = self.performer.perform(&effect);
         let mut state = self.lock();
         complete(&mut state, Completion { id, result });
-        guard.disarm();
+        DropGuard::dismiss(guard);
         state
+    }
+
+    /// Poisons the journal after a thread has panicked while it performed an effect, because the state of the disk is
+    /// then unknown. `wakes` has the waiters of finished commits that have not been woken yet.
+    fn poison_after_panic(&self, mut wakes: Wakes, leads: bool) {
+        let mut state = self.lock();
+        state.poison(Poisoned::Panicked, &mut wakes);
+        if leads {
+            state.leading = false;
+            state.leader = None;
+        }
+        self.wake_housekeeping(&mut state);
+        drop(state);
+        self.wake(&mut wakes);
     }
 
     fn next(&self, state: &mut JournalState<F>, until: LeadUntil<'_>, wakes: &mut Wakes) -> LeaderStep {
@@ -482,37 +496,6 @@ fn complete<F: Framing>(state: &mut JournalState<F>, completion: Completion) {
     state.dirty = true;
     if let Ok(core) = state.core() {
         core.handle_completion(completion);
-    }
-}
-
-/// Poisons the journal if a thread panics while it performs an effect, because the state of the disk is then
-/// unknown.
-struct PoisonOnUnwind<'a, F: Framing> {
-    shared: &'a Shared<F>,
-    leads: bool,
-    /// The waiters of finished commits that have not been woken yet.
-    wakes: Wakes,
-}
-
-impl<F: Framing> PoisonOnUnwind<'_, F> {
-    fn disarm(mut self) -> Wakes {
-        let wakes = std::mem::take(&mut self.wakes);
-        std::mem::forget(self);
-        wakes
-    }
-}
-
-impl<F: Framing> Drop for PoisonOnUnwind<'_, F> {
-    fn drop(&mut self) {
-        let mut state = self.shared.lock();
-        state.poison(Poisoned::Panicked, &mut self.wakes);
-        if self.leads {
-            state.leading = false;
-            state.leader = None;
-        }
-        self.shared.wake_housekeeping(&mut state);
-        drop(state);
-        self.shared.wake(&mut self.wakes);
     }
 }
 

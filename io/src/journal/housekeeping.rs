@@ -13,6 +13,7 @@
 //! without a deadline it retires, and the next wake-up starts a new one. So an idle journal has no thread. If
 //! the system refuses a thread, the [`Standby`] thread does the work.
 
+use std::mem::DropGuard;
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
@@ -110,15 +111,6 @@ impl<F: Framing> Duty for Shared<F> {
     }
 }
 
-/// When the housekeeping ends, reports a failure that stopped the journal, even if the thread panicked.
-struct ReportStopOnDrop<'a, F: Framing>(&'a Shared<F>);
-
-impl<F: Framing> Drop for ReportStopOnDrop<'_, F> {
-    fn drop(&mut self) {
-        self.0.report_stop();
-    }
-}
-
 impl<F: Framing> Shared<F> {
     /// Starts the housekeeping of a journal that has no thread.
     #[cold]
@@ -159,7 +151,8 @@ impl<F: Framing> Shared<F> {
         state: MutexGuard<'a, JournalState<F>>,
         progress: &mut Progress,
     ) -> Option<(MutexGuard<'a, JournalState<F>>, Parked)> {
-        let report = ReportStopOnDrop(self);
+        // When the housekeeping ends, this reports a failure that stopped the journal, even after a panic.
+        let report = DropGuard::new(self, Self::report_stop);
         // Declared after the guard. So if this thread panics, it releases the lock before the guard takes it.
         let mut state = state;
         let mut parked = Parked::No;
@@ -223,7 +216,7 @@ impl<F: Framing> Shared<F> {
             parked = self.until_deadline(&mut state, &mut progress.led_at);
         }
 
-        std::mem::forget(report);
+        DropGuard::dismiss(report);
         Some((state, parked))
     }
 

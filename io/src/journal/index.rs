@@ -1,5 +1,6 @@
 //! The index of events, which conditions and selections need. A missing one is built on first use.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -132,7 +133,13 @@ impl Shared<EventFraming> {
     /// Indexes one segment after the other. After an error, the next call continues with the same segment.
     pub(crate) fn ensure_index(self: &Arc<Self>) -> Result<(), ReadError> {
         while let Some(builder) = self.next_builder()? {
-            let _wake = WakeOnDrop(self);
+            // Wakes the threads that wait for this builder, also after an error or a panic.
+            let _wake = DropGuard::new(self, |shared| {
+                // Another thread may have seen that a builder exists, but not be waiting yet. It holds the lock until
+                // it waits, so taking the lock first ensures that it gets the notification.
+                drop(shared.lock());
+                shared.progress.notify_all();
+            });
             self.build(builder)?;
         }
         Ok(())
@@ -172,17 +179,5 @@ impl JournalState<EventFraming> {
     fn sealed_copy(&mut self) -> Arc<View<EventFraming>> {
         let shared = self.core().ok().and_then(|core| core.view_to_search().shared_sealed().cloned());
         shared.unwrap_or_else(|| Arc::new(self.view().detached()))
-    }
-}
-
-/// Wakes the threads that wait for a builder to end, also after an error or a panic.
-struct WakeOnDrop<'a>(&'a Shared<EventFraming>);
-
-impl Drop for WakeOnDrop<'_> {
-    fn drop(&mut self) {
-        // Another thread may have seen that a builder exists, but not be waiting yet. It holds the lock until it
-        // waits, so taking the lock first ensures that it gets the notification.
-        drop(self.0.lock());
-        self.0.progress.notify_all();
     }
 }

@@ -1,5 +1,6 @@
 //! The engine's thread. It applies durable commands, commits their events, and then answers the commands.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use super::files::SessionFiles;
 use super::shared_engine::SharedEngine;
 use super::{SessionStopped, SharedSession};
 use crate::journal::error::AppendError;
+use crate::poisoned::Poisoned;
 use crate::sync::Instant;
 
 /// Events are committed once they take this many bytes, even if more commands are waiting.
@@ -107,7 +109,10 @@ impl<E: Engine> EngineThread<E> {
 
     /// Answers commands until the session is closed or stops.
     pub(super) fn run(mut self) {
-        let mut stop_on_unwind = StopOnUnwind { inner: Arc::clone(&self.inner), is_done: false };
+        // Stops the session if this thread panics outside of the engine.
+        let stop_on_unwind = DropGuard::new(Arc::clone(&self.inner), |inner| {
+            inner.stop(SessionStopped::Poisoned(Poisoned::Panicked));
+        });
         let stopped = loop {
             let done = match self.next(WhenIdle::Wait) {
                 Ok(EngineStep::End) => break self.end(),
@@ -122,8 +127,7 @@ impl<E: Engine> EngineThread<E> {
                 }
             }
         };
-        stop_on_unwind.is_done = true;
-        self.inner.stop(stopped);
+        DropGuard::dismiss(stop_on_unwind).stop(stopped);
     }
 
     /// Returns the reason why no more commands will come, and records it if it is a clean close.
@@ -288,20 +292,6 @@ impl<E: Engine> EngineThread<E> {
         self.gathered_first = Seq::new(self.gathered_first.get() + done as u64);
         self.gathered_appended -= done;
         Ok(())
-    }
-}
-
-/// Stops the session if the engine's thread panics outside of the engine.
-struct StopOnUnwind {
-    inner: Arc<SharedSession>,
-    is_done: bool,
-}
-
-impl Drop for StopOnUnwind {
-    fn drop(&mut self) {
-        if !self.is_done {
-            self.inner.stop(SessionStopped::Poisoned(crate::poisoned::Poisoned::Panicked));
-        }
     }
 }
 

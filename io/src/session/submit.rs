@@ -1,8 +1,9 @@
 //! Submitting a command, and waiting for room among the commands in flight, as a thread or as a task.
 
 use std::future::poll_fn;
+use std::mem::DropGuard;
 use std::sync::{Arc, PoisonError};
-use std::task::{Poll, Waker};
+use std::task::Poll;
 
 use strandline_core::RecordFraming;
 
@@ -13,13 +14,6 @@ use crate::journal::error::AppendError;
 use crate::raw::Ticket;
 
 type Appended = Result<Ticket<RecordFraming>, AppendError>;
-
-/// The place of a task among those that wait for room. A cancelled task gives it up.
-struct WaitingTask<'a> {
-    session: &'a SharedSession,
-    /// The key of its waker in the queue. `None` until it has to wait.
-    key: Option<u64>,
-}
 
 impl SharedSession {
     pub(super) fn submit(
@@ -36,8 +30,25 @@ impl SharedSession {
     }
 
     pub(super) async fn submit_async(&self, command: &[u8]) -> Result<SessionTicket, SubmitError> {
-        let mut task = WaitingTask { session: self, key: None };
-        poll_fn(|context| task.poll(command, context.waker())).await
+        // The key of this task among those that wait for room, once it has to wait. A cancelled task gives it up.
+        let mut key = DropGuard::new(None, |key| {
+            let Some(key) = key else { return };
+            // The waker is dropped after the lock is released.
+            let _removed = self.try_lock().map(|mut queue| queue.waiting_tasks.remove(&key));
+        });
+        let submitted = poll_fn(|context| {
+            // Declared before the lock, because dropping a waker runs foreign code.
+            let _replaced;
+            let mut queue = self.try_lock().map_err(SessionStopped::Poisoned)?;
+            if let Some(ticket) = self.try_submit(&mut queue, |input| input.append_nowait(command))? {
+                return Poll::Ready(Ok(ticket));
+            }
+            let key = *key.get_or_insert(queue.next_task);
+            queue.next_task += 1;
+            _replaced = queue.waiting_tasks.insert(key, context.waker().clone());
+            Poll::Pending
+        });
+        submitted.await
     }
 
     /// Returns `None` if there is no room for the command.
@@ -85,28 +96,5 @@ impl CommandQueue {
             slot: Arc::clone(&slot),
         });
         SessionTicket::new(ticket, slot)
-    }
-}
-
-impl WaitingTask<'_> {
-    fn poll(&mut self, command: &[u8], waker: &Waker) -> Poll<Result<SessionTicket, SubmitError>> {
-        // Declared before the lock, because dropping a waker runs foreign code.
-        let _replaced;
-        let mut queue = self.session.try_lock().map_err(SessionStopped::Poisoned)?;
-        if let Some(ticket) = self.session.try_submit(&mut queue, |input| input.append_nowait(command))? {
-            return Poll::Ready(Ok(ticket));
-        }
-        let key = *self.key.get_or_insert(queue.next_task);
-        queue.next_task += 1;
-        _replaced = queue.waiting_tasks.insert(key, waker.clone());
-        Poll::Pending
-    }
-}
-
-impl Drop for WaitingTask<'_> {
-    fn drop(&mut self) {
-        let Some(key) = self.key else { return };
-        // The waker is dropped after the lock is released.
-        let _removed = self.session.try_lock().map(|mut queue| queue.waiting_tasks.remove(&key));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Poll, Waker};
@@ -17,11 +18,6 @@ pub(super) struct Closing {
     next_number: AtomicU64,
 }
 
-struct Wait<'a> {
-    closing: &'a Closing,
-    number: u64,
-}
-
 impl Closing {
     pub(super) fn begin(&self) {
         self.has_begun.store(true, Ordering::SeqCst);
@@ -35,18 +31,14 @@ impl Closing {
 
     /// Waits until the follower is closed.
     pub(super) async fn wait(&self) {
-        let wait = Wait { closing: self, number: self.next_number.fetch_add(1, Ordering::Relaxed) };
+        let number = DropGuard::new(self.next_number.fetch_add(1, Ordering::Relaxed), |number| {
+            let _waker = self.waits.locked().remove(&number);
+        });
         let closed = poll_fn(|context| {
-            let _replaced = self.waits.locked().insert(wait.number, context.waker().clone());
+            let _replaced = self.waits.locked().insert(*number, context.waker().clone());
             if self.has_begun() { Poll::Ready(()) } else { Poll::Pending }
         });
         closed.await;
-    }
-}
-
-impl Drop for Wait<'_> {
-    fn drop(&mut self) {
-        let _waker = self.closing.waits.locked().remove(&self.number);
     }
 }
 

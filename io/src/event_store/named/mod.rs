@@ -8,6 +8,7 @@ mod parallel;
 use std::error::Error;
 use std::fmt;
 use std::future::ready;
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -211,7 +212,12 @@ impl NamedFollower {
     }
 
     async fn logging_end(&self, run: impl Future<Output = Result<(), StoreError>>) -> Result<(), StoreError> {
-        let _panic = PanicLog(&self.name);
+        // Logs a panic of the handler, because nobody may be waiting for its thread or task.
+        let _panic = DropGuard::new(&self.name, |name| {
+            if std::thread::panicking() {
+                tracing::error!("{} with a panic; correct the handler, and start it again", ended(name));
+            }
+        });
         let result = run.await;
         match &result {
             Ok(()) => {}
@@ -249,17 +255,6 @@ fn new_holder() -> String {
 
 fn ended(name: &str) -> String {
     format!("a run of the follower {} has ended", name.escape_debug())
-}
-
-/// Logs a panic of the handler, because nobody may be waiting for its thread or task.
-struct PanicLog<'a>(&'a str);
-
-impl Drop for PanicLog<'_> {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            tracing::error!("{} with a panic; correct the handler, and start it again", ended(self.0));
-        }
-    }
 }
 
 impl fmt::Debug for NamedFollower {
