@@ -3,6 +3,9 @@
 //! Normally they come from the standard library. With `--cfg strandline_shuttle`, they come from a model
 //! checker, which runs the same code through many interleavings. See `thread_tests` and `io/threads.sh`.
 
+use std::sync::PoisonError;
+use std::time::Duration;
+
 /// In tests, the system refuses to start a thread for a journal with this name, or a bus in such a directory.
 #[cfg(any(test, strandline_shuttle))]
 pub(crate) const THREADLESS: &str = "threadless";
@@ -15,8 +18,23 @@ pub(crate) trait Locked<'a, Guard> {
 #[allow(unused_qualifications)] // With the model checker, these names differ from those of this module.
 impl<'a, T> Locked<'a, std::sync::MutexGuard<'a, T>> for std::sync::Mutex<T> {
     fn locked(&'a self) -> std::sync::MutexGuard<'a, T> {
-        self.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Sleeps while `condition` holds, at most for `timeout`. Like [`Locked`], it ignores the panic of another thread.
+pub(crate) fn wait_while<'a, T>(
+    condvar: &Condvar,
+    guard: MutexGuard<'a, T>,
+    timeout: Option<Duration>,
+    condition: impl FnMut(&mut T) -> bool,
+) -> MutexGuard<'a, T> {
+    let Some(timeout) = timeout else {
+        return condvar.wait_while(guard, condition).unwrap_or_else(PoisonError::into_inner);
+    };
+    let waited = condvar.wait_timeout_while(guard, timeout, condition);
+    let (guard, _) = waited.unwrap_or_else(PoisonError::into_inner);
+    guard
 }
 
 #[cfg(not(strandline_shuttle))]

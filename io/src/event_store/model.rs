@@ -1,8 +1,6 @@
 //! Keeps a read model up to date, and lets its readers wait for it. [`ModelRun`] has the rules.
 
-use std::future::{poll_fn, ready};
-use std::pin::pin;
-use std::task::Poll;
+use std::future::ready;
 use std::time::Duration;
 
 use strandline_core::base::Monotonic;
@@ -11,6 +9,7 @@ use strandline_core::store::ModelRun;
 
 use super::error::StoreError;
 use super::feed::StoreFeed;
+use super::named::closing::unless;
 use super::remote::{block_on, millis};
 use super::{Backend, EventStore};
 use crate::journal::read::loaded::Loaded;
@@ -122,14 +121,9 @@ impl EventStore {
 
     /// Returns `None` after a timeout, which also ends the wait for a silent server.
     async fn next_batch_in_time(&self, feed: &mut StoreFeed) -> Result<Option<Loaded>, StoreError> {
-        let mut batch = pin!(feed.next_batch_as_task(Duration::from_millis(ModelRun::WAIT_MS)));
-        let mut timeout = pin!(self.sleep(2 * ModelRun::WAIT_MS));
-        let first = poll_fn(|context| match batch.as_mut().poll(context) {
-            Poll::Ready(Ok(None)) => Poll::Ready(Err(StoreError::Closed)),
-            Poll::Ready(result) => Poll::Ready(result),
-            Poll::Pending => timeout.as_mut().poll(context).map(|()| Ok(None)),
-        });
-        first.await
+        let batch = feed.next_batch_as_task(Duration::from_millis(ModelRun::WAIT_MS));
+        let in_time = unless(self.sleep(2 * ModelRun::WAIT_MS), batch).await;
+        in_time.map(|batch| batch?.ok_or(StoreError::Closed)).transpose()
     }
 
     /// Pauses after a failure that may pass, and returns any other.

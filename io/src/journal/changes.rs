@@ -1,14 +1,12 @@
 //! Waiting for changes of a journal, such as new durable records or notifications by other threads.
 
-use std::sync::PoisonError;
-
 use strandline_core::base::Monotonic;
 use strandline_core::{Framing, Seq, View};
 
 use crate::journal::Journal;
 use crate::journal::shared::{JournalState, Shared};
 use crate::poisoned::Poisoned;
-use crate::sync::{Instant, Locked};
+use crate::sync::{Instant, Locked, wait_while};
 use crate::threads::shifts::{IDLE, Shifts};
 use crate::threads::standby::TaskStep;
 
@@ -144,8 +142,7 @@ impl<F: Framing> Journal<F> {
         let left = deadline.map(|deadline| shared.clock.until(deadline));
         if may_block && !has_news {
             let has_no_work = |state: &mut JournalState<F>| !state.retention.requested;
-            let waited = shared.retention_wakeup.wait_timeout_while(state, left.unwrap_or(IDLE), has_no_work);
-            (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            state = wait_while(&shared.retention_wakeup, state, left.or(Some(IDLE)), has_no_work);
         }
 
         // A thread that may block has slept until its deadline, unless it has other work.

@@ -27,7 +27,7 @@ use crate::journal::gather::Writer;
 use crate::journal::shared::{JournalState, Parked, Shared, Wakes};
 use crate::poisoned::Poisoned;
 use crate::sync::atomic::{AtomicUsize, Ordering};
-use crate::sync::{Condvar, Instant, Locked, Mutex, MutexGuard, thread};
+use crate::sync::{Condvar, Instant, Locked, Mutex, MutexGuard, thread, wait_while};
 use crate::threads::fork::Process;
 
 /// The outcome of a commit.
@@ -134,9 +134,7 @@ impl SharedOutcome {
     fn times_out(&self, time: Duration) -> bool {
         let mut inner = self.inner();
         inner.has_sleepers = true;
-        let waited = self.changed.wait_timeout_while(inner, time, |inner| inner.is_pending());
-        let (inner, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        inner.is_pending()
+        wait_while(&self.changed, inner, Some(time), |inner| inner.is_pending()).is_pending()
     }
 
     /// Blocks until the commit has ended or this thread receives the lead.

@@ -14,7 +14,7 @@
 //! the system refuses a thread, the [`Standby`] thread does the work.
 
 use std::mem::DropGuard;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use strandline_core::base::{CommitId, Monotonic};
@@ -27,7 +27,7 @@ use crate::journal::shared::{JournalState, Parked, Shared};
 use crate::journal::side_files::{ask, store_last_index, tend_index};
 use crate::journal::summaries::store_summaries;
 use crate::sync::thread::{self, ThreadId};
-use crate::sync::{Locked, MutexGuard};
+use crate::sync::{Locked, MutexGuard, wait_while};
 use crate::threads::shifts::{Duty, IDLE, Shifts};
 use crate::threads::standby::{Standby, TaskStep};
 
@@ -325,10 +325,8 @@ impl<F: Framing> Shared<F> {
             Parked::Forever if state.counted.counts.commits == 0 && !state.leading => Duration::ZERO,
             Parked::Forever => IDLE,
         };
-        let waited = self.work.wait_timeout_while(state, timeout, |state| state.parked != Parked::No);
-        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        let must_stay = |state: &mut JournalState<F>| state.parked == Parked::Forever && !state.may_retire();
-        self.work.wait_while(state, must_stay).unwrap_or_else(PoisonError::into_inner)
+        let state = wait_while(&self.work, state, Some(timeout), |state| state.parked != Parked::No);
+        wait_while(&self.work, state, None, |state| state.parked == Parked::Forever && !state.may_retire())
     }
 }
 

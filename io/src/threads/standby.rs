@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex as StdMutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex as StdMutex, Weak};
 use std::time::Duration;
 
 use crate::sync::thread::{self, ThreadId};
-use crate::sync::{Condvar, Instant, Locked, Mutex, MutexGuard};
+use crate::sync::{Condvar, Instant, Locked, Mutex, MutexGuard, wait_while};
 
 /// How long the thread sleeps when all its tasks wait.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -155,8 +155,7 @@ impl Inbox {
             if tasks.is_empty() {
                 mail = self.sleep(mail);
             } else if !has_worked {
-                let waited = self.changed.wait_timeout_while(mail, PAUSE, |mail| mail.tasks.is_empty());
-                (mail, _) = waited.unwrap_or_else(PoisonError::into_inner);
+                mail = wait_while(&self.changed, mail, Some(PAUSE), |mail| mail.tasks.is_empty());
             }
             tasks.append(&mut mail.tasks);
             // A wait on a poisoned lock returns at any wake-up, so it does not prove the end.
@@ -178,15 +177,7 @@ impl Inbox {
         let next = mail.next_timer();
         let is_unchanged =
             |mail: &mut Mail| mail.tasks.is_empty() && !mail.is_last && mail.next_timer() == next;
-        let Some(due) = next else {
-            return self.changed.wait_while(mail, is_unchanged).unwrap_or_else(PoisonError::into_inner);
-        };
-        let waited = self.changed.wait_timeout_while(
-            mail,
-            due.saturating_duration_since(Instant::now()),
-            is_unchanged,
-        );
-        let (mail, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        mail
+        let left = next.map(|due| due.saturating_duration_since(Instant::now()));
+        wait_while(&self.changed, mail, left, is_unchanged)
     }
 }

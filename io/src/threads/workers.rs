@@ -8,11 +8,11 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use crate::sync::{Condvar, Locked, Mutex, thread};
+use crate::sync::{Condvar, Locked, Mutex, thread, wait_while};
 
 /// The most workers of one journal. This also limits the reads in progress, each of which can need 16 MiB.
 const THREADS_MAX: usize = 4;
@@ -175,8 +175,7 @@ impl Workers {
         let mut queue = self.queue.locked();
         loop {
             queue.idle += 1;
-            let waited = self.has_work.wait_timeout_while(queue, IDLE, |queue| queue.waiting.is_empty());
-            (queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            queue = wait_while(&self.has_work, queue, Some(IDLE), |queue| queue.waiting.is_empty());
             queue.idle -= 1;
 
             let Some(work) = queue.waiting.pop_front() else { break };
@@ -186,6 +185,19 @@ impl Workers {
             queue = self.queue.locked();
         }
         queue.threads -= 1;
+    }
+}
+
+impl<T> Job<T> {
+    /// Polls the job in `slot`, if there is one. The job stays there only while it is pending. So if its work has
+    /// panicked, the next call does not wait for it again.
+    pub(crate) fn poll_in(slot: &mut Option<Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
+        let Some(mut job) = slot.take() else { return Poll::Ready(None) };
+        let polled = Pin::new(&mut job).poll(context);
+        if polled.is_pending() {
+            *slot = Some(job);
+        }
+        polled.map(Some)
     }
 }
 

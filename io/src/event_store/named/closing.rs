@@ -43,7 +43,7 @@ impl Closing {
 }
 
 /// Returns the result of `work`, or `None` if `limit` ends first.
-pub(super) async fn unless<T>(limit: impl Future<Output = ()>, work: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn unless<T>(limit: impl Future<Output = ()>, work: impl Future<Output = T>) -> Option<T> {
     let mut limit = pin!(limit);
     let mut work = pin!(work);
     let first = poll_fn(|context| match work.as_mut().poll(context) {

@@ -1,7 +1,7 @@
 //! Runs a named follower on a store. [`strandline_core::store::named`] makes all its decisions.
 
 pub(crate) mod calls;
-mod closing;
+pub(super) mod closing;
 mod host;
 mod parallel;
 

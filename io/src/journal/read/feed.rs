@@ -3,7 +3,7 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::journal::read::selection::PART_BYTES;
 use crate::journal::read::source::OpenJournal;
 use crate::journal::shared::{JournalState, Shared};
 use crate::poisoned::Poisoned;
-use crate::sync::{Condvar, Instant, Locked as _, Mutex};
+use crate::sync::{Condvar, Instant, Locked as _, Mutex, wait_while};
 use crate::threads::effort::Effort;
 use crate::threads::workers::Job;
 
@@ -170,17 +170,14 @@ impl Feed {
     fn poll_start(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ReadError>> {
         let Some((_, position)) = self.unchecked else { return Poll::Ready(Ok(())) };
         self.shared.process.check().map_err(|_| forked(Seq::ZERO))?;
-        let mut check = self.check.take().unwrap_or_else(|| {
+        if self.check.is_none() {
             let shared = Arc::clone(&self.shared);
             // The check may have to build the index.
-            self.shared.workers.run_in_turn(move || shared.own_position(position))
-        });
-
-        let Poll::Ready(checked) = Pin::new(&mut check).poll(context) else {
-            self.check = Some(check);
-            return Poll::Pending;
-        };
-        self.start_after(checked?);
+            self.check = Some(self.shared.workers.run_in_turn(move || shared.own_position(position)));
+        }
+        if let Some(checked) = ready!(Job::poll_in(&mut self.check, context)) {
+            self.start_after(checked?);
+        }
         Poll::Ready(Ok(()))
     }
 
@@ -193,40 +190,29 @@ impl Feed {
 
     fn poll_batch(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Loaded>, ReadError>> {
         let id = self.id()?;
-        // If the read has panicked, so does the poll. The next call must not wait for the same job.
-        let mut job = match self.job.take() {
-            Some(job) => job,
-            None => match self.step(id, context.waker()) {
+        loop {
+            if let Some(part) = ready!(Job::poll_in(&mut self.job, context)) {
+                return Poll::Ready(Ok(Some(self.finish(id, part?))));
+            }
+            let mut part = match self.step(id, context.waker()) {
                 BatchStep::Return(result) => return Poll::Ready(result),
                 BatchStep::Wait => return Poll::Pending,
-                BatchStep::Read(mut part) => {
-                    let is_indexed = self.shared.lock().view().is_indexed();
-                    if is_indexed {
-                        match fill(&self.shared, Effort::OF_TASK, &mut part) {
-                            Ok(()) => return Poll::Ready(Ok(Some(self.finish(id, part)))),
-                            Err(Stop::Refused(error)) => return Poll::Ready(Err(error)),
-                            Err(Stop::NeedsDisk) => {}
-                        }
-                    }
-                    let shared = Arc::clone(&self.shared);
-                    let work = move || read(&shared, part);
-                    // While the index is built, all feeds together occupy only one worker.
-                    if is_indexed {
-                        self.shared.workers.run(work)
-                    } else {
-                        self.shared.workers.run_in_turn(work)
-                    }
+                BatchStep::Read(part) => part,
+            };
+            let is_indexed = self.shared.lock().view().is_indexed();
+            if is_indexed {
+                match fill(&self.shared, Effort::OF_TASK, &mut part) {
+                    Ok(()) => return Poll::Ready(Ok(Some(self.finish(id, part)))),
+                    Err(Stop::Refused(error)) => return Poll::Ready(Err(error)),
+                    Err(Stop::NeedsDisk) => {}
                 }
-            },
-        };
-
-        let Poll::Ready(part) = Pin::new(&mut job).poll(context) else {
-            self.job = Some(job);
-            return Poll::Pending;
-        };
-        drop(job);
-        let batch = self.finish(id, part?);
-        Poll::Ready(Ok(Some(batch)))
+            }
+            let shared = Arc::clone(&self.shared);
+            let work = move || read(&shared, part);
+            let workers = &self.shared.workers;
+            // While the index is built, all feeds together occupy only one worker.
+            self.job = Some(if is_indexed { workers.run(work) } else { workers.run_in_turn(work) });
+        }
     }
 
     fn id(&self) -> Result<FeedId, ReadError> {
@@ -315,17 +301,9 @@ struct Signal {
 impl Signal {
     /// Returns whether the signal came before the deadline.
     fn wait(&self, deadline: Option<Instant>) -> bool {
-        let guard = self.is_set.locked();
-        let is_unset = |is_set: &mut bool| !*is_set;
-        let mut is_set = match deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())) {
-            Some(left) => {
-                let waited = self.changed.wait_timeout_while(guard, left, is_unset);
-                let (guard, _) = waited.unwrap_or_else(PoisonError::into_inner);
-                guard
-            }
-            None => self.changed.wait_while(guard, is_unset).unwrap_or_else(PoisonError::into_inner),
-        };
-        std::mem::take(&mut is_set)
+        let is_set = self.is_set.locked();
+        let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        std::mem::take(&mut wait_while(&self.changed, is_set, left, |is_set| !*is_set))
     }
 }
 
