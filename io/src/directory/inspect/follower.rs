@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use crate::directory::inspect::segment_reader::{SegmentReader, Target};
 use crate::directory::inspect::step::ReadStep;
 use crate::directory::inspect::{InspectError, list, open_directory};
 use crate::disk::Disk;
+use crate::sync::Locked as _;
 
 /// The first pause between two checks of the files. Each one without news doubles it.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -204,7 +205,7 @@ impl<F: Framing> Follower<F> {
 
     /// Returns a frame of the last result. Ascending calls pass each record only once.
     fn returned_frame(&self, seq: Seq) -> Option<Bytes> {
-        let mut returned = self.returned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut returned = self.returned.locked();
         let batch = returned.as_mut().filter(|batch| (batch.first()..batch.end()).contains(&seq))?;
         while batch.first() < seq {
             batch.pop_frame()?;
@@ -289,13 +290,7 @@ impl FollowedFiles {
 
 impl Files for FollowedFiles {
     fn list(&mut self) -> Option<Listing> {
-        match self.try_list() {
-            Ok(listing) => Some(listing),
-            Err(error) => {
-                self.unlisted = Some(error);
-                None
-            }
-        }
+        self.try_list().map_err(|error| self.unlisted = Some(error)).ok()
     }
 
     fn manifest(&mut self) -> Option<Manifest> {

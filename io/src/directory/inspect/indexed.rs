@@ -94,8 +94,7 @@ impl IndexedInspection {
         let target = Target::Journal(name.clone());
         // One scan is enough although a writer may be active, because the caller continues it.
         let mut scanner = Scanner { options, ..Scanner::new(disk, target, options, 1) };
-        let scanned = scanner.scan()?;
-        Ok(Self { inspection: scanner.settle(scanned)?, is_continued: false, name, options }.with_summaries())
+        Ok(Self { inspection: scanner.scan()?, is_continued: false, name, options }.with_summaries())
     }
 
     /// Takes the summaries that a writer has stored.

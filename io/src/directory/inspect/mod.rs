@@ -37,14 +37,14 @@ use strandline_core::storage::side::{IndexHome, SideFile};
 use strandline_core::storage::{FramingKind, ScanOptions, ScanStep, Verdict};
 use strandline_core::{Framing, JournalName, Listing, ReadRequest, Report, Scan, SegmentFile, View};
 
-use crate::directory::files::listing::{ListingError, ListingWarning, files_of};
+use crate::directory::files::listing::{ListingError, ListingWarning, entries, files_of};
 use crate::directory::files::manifest::{manifest_of, read_manifest};
 use crate::directory::files::perform::Performer;
 use crate::directory::inspect::as_opened::open_to_read;
 use crate::directory::inspect::reread::reread;
 use crate::directory::inspect::segment_reader::{SegmentReader, Target};
 use crate::disk::address::{NEXT_STEP, address_in};
-use crate::disk::failure::{failed, io_failure};
+use crate::disk::failure::io_failure;
 use crate::disk::std_disk::StdDisk;
 use crate::disk::{Access, Disk, Entry};
 
@@ -179,21 +179,7 @@ pub(crate) fn inspect_within<F: Framing>(
     options: ScanOptions,
     tries: usize,
 ) -> Result<Inspection<F>, InspectError> {
-    inspect_except(disk, target, options, tries, &Skipped::new())
-}
-
-/// Works like [`inspect_within`], but skips some segments.
-fn inspect_except<F: Framing>(
-    disk: Arc<dyn Disk>,
-    target: Target,
-    options: ScanOptions,
-    tries: usize,
-    skipped: &Skipped,
-) -> Result<Inspection<F>, InspectError> {
-    let mut scanner = Scanner::new(disk, target, options, tries);
-    scanner.skipped.clone_from(skipped);
-    let first = scanner.scan()?;
-    scanner.settle(first)
+    Scanner::new(disk, target, options, tries).inspect()
 }
 
 /// Completes an inspection whose first scan the caller has already done. The result contains no warnings.
@@ -205,8 +191,16 @@ pub(crate) fn inspect_after<F: Framing>(
     options: ScanOptions,
     tries: usize,
 ) -> Result<Inspection<F>, InspectError> {
-    let first = ScanResult { view, report, warnings: Vec::new(), survey: None };
-    Scanner::new(disk, target, options, tries).settle(first)
+    let scanner = Scanner::new(Arc::clone(&disk), target.clone(), options, tries);
+    scanner.settle(Inspection {
+        view,
+        report,
+        in_flight: false,
+        warnings: Vec::new(),
+        disk,
+        target,
+        survey: None,
+    })
 }
 
 /// Detects the framing of a journal from the first bytes of its oldest sound segment. Returns `None` if no
@@ -252,10 +246,7 @@ fn detect_once(disk: &Arc<dyn Disk>, target: &Target) -> Result<Option<FramingKi
             Err(failure) => unreadable = unreadable.or(Some(failure)),
         }
     }
-    match unreadable {
-        Some(failure) => Err(InspectError::Io { path: target.path(), failure }),
-        None => Ok(None),
-    }
+    unreadable.map_or(Ok(None), |failure| Err(InspectError::Io { path: target.path(), failure }))
 }
 
 /// The files and the manifest with which a scan begins.
@@ -283,14 +274,6 @@ impl ScanInput {
     }
 }
 
-/// The result of one scan of the whole journal.
-struct ScanResult<F: Framing> {
-    view: View<F>,
-    report: Report,
-    warnings: Vec<ListingWarning>,
-    survey: Option<Survey>,
-}
-
 /// Scans a journal repeatedly.
 struct Scanner {
     disk: Arc<dyn Disk>,
@@ -309,19 +292,21 @@ impl Scanner {
         Self { disk, target, options, tries, reader, skipped: Skipped::new() }
     }
 
-    fn settle<F: Framing>(mut self, first: ScanResult<F>) -> Result<Inspection<F>, InspectError> {
-        let verdict = first.report.verdict.clone();
-        let mut latest = first;
-        let in_flight = settle(verdict, self.tries, || {
+    fn inspect<F: Framing>(mut self) -> Result<Inspection<F>, InspectError> {
+        let first = self.scan()?;
+        self.settle(first)
+    }
+
+    fn settle<F: Framing>(mut self, mut latest: Inspection<F>) -> Result<Inspection<F>, InspectError> {
+        let in_flight = settle(latest.report.verdict.clone(), self.tries, || {
             self.reader.close_files();
             latest = self.scan()?;
             Ok(latest.report.verdict.clone())
         })?;
-        let ScanResult { view, report, warnings, survey } = latest;
-        Ok(Inspection { view, report, in_flight, warnings, survey, disk: self.disk, target: self.target })
+        Ok(Inspection { in_flight, ..latest })
     }
 
-    fn scan<F: Framing>(&mut self) -> Result<ScanResult<F>, InspectError> {
+    fn scan<F: Framing>(&mut self) -> Result<Inspection<F>, InspectError> {
         let ScanInput { listing, warnings, mut survey } = ScanInput::now(&*self.disk, &self.target)?;
         let mut options = self.options;
         // Without an index of its own, a quick scan still uses that of the last segment, to skip its events.
@@ -354,7 +339,8 @@ impl Scanner {
             survey.is_backup = survey.manifest.is_none() && survey::is_backup(&*self.disk);
             survey.add_scan(&mut view, &mut report, verify);
         }
-        Ok(ScanResult { view, report, warnings, survey })
+        let disk = Arc::clone(&self.disk);
+        Ok(Inspection { view, report, in_flight: false, warnings, disk, target: self.target.clone(), survey })
     }
 
     fn has_last_index(&self, survey: &Survey) -> bool {
@@ -399,7 +385,7 @@ pub fn list(disk: &dyn Disk, target: &Target) -> Result<(Listing, Vec<ListingWar
             Ok((files.listing, files.warnings))
         }
         Target::File(name) => {
-            let entries = disk.list().map_err(failed(IoOperation::List)).map_err(ListingError::Io)?;
+            let entries = entries(disk).map_err(ListingError::Io)?;
             let entry = entries.into_iter().find(|entry| entry.is_file && entry.name == *name);
             let Entry { len, .. } = entry.ok_or_else(|| InspectError::NotAFile { path: target.path() })?;
             let listing = match FileName::of(name) {
@@ -412,10 +398,7 @@ pub fn list(disk: &dyn Disk, target: &Target) -> Result<(Listing, Vec<ListingWar
 }
 
 fn refuse_address(path: &Path) -> Result<(), InspectError> {
-    match address_in(path) {
-        Some(address) => Err(InspectError::Address { address }),
-        None => Ok(()),
-    }
+    address_in(path).map_or(Ok(()), |address| Err(InspectError::Address { address }))
 }
 
 pub(crate) fn open_directory(path: &Path) -> Result<StdDisk, InspectError> {

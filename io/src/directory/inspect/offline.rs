@@ -42,11 +42,8 @@ impl<F: Framing> Inspection<F> {
     /// With [`ReadUpTo::Durable`] it reads only those that a mark or a later segment proves to be durable.
     #[must_use]
     pub fn reader(&self, from: Seq, until: ReadUpTo) -> OfflineReader<F> {
-        OfflineReader {
-            view: self.view.clone(),
-            cursor: Cursor::new(from, until),
-            files: SegmentReader::new(Arc::clone(&self.disk), self.target.clone()),
-        }
+        let files = SegmentReader::new(Arc::clone(&self.disk), self.target.clone());
+        OfflineReader { view: self.view.clone(), cursor: Cursor::new(from, until), files }
     }
 }
 

@@ -18,7 +18,7 @@ use crate::directory::files::manifest::{manifest_of, read_manifest};
 use crate::directory::inspect::reread::reread;
 use crate::directory::inspect::segment_reader::Target;
 use crate::directory::inspect::step::ReadStep;
-use crate::directory::inspect::{InspectError, Inspection, Skipped, detect_once, inspect_except};
+use crate::directory::inspect::{InspectError, Inspection, Scanner, Skipped, detect_once};
 use crate::disk::{Access, Disk, Entry};
 
 /// The inspection of a journal with any framing.
@@ -141,14 +141,16 @@ fn survey_except(
     }
 
     let target = Target::Journal(name.clone());
+    let mut scanner =
+        Scanner { skipped: skipped.clone(), ..Scanner::new(Arc::clone(disk), target, options, tries) };
     if kind_now(&once, name)? == FramingKind::Event {
-        let mut inspection = inspect_except(Arc::clone(disk), target, options, tries, skipped)?;
+        let mut inspection = scanner.inspect()?;
         let survey = inspection.survey.take().unwrap_or(listed);
         return Ok((survey, Some(Scanned::Events(inspection))));
     }
 
-    let options = ScanOptions { index_events: None, ..options };
-    let mut inspection = inspect_except(Arc::clone(disk), target, options, tries, skipped)?;
+    scanner.options.index_events = None;
+    let mut inspection = scanner.inspect()?;
     let mut survey = inspection.survey.take().unwrap_or(listed);
     let unreadable = |failure| InspectError::Io { path: name.as_str().into(), failure };
     survey.references = references(name, &inspection).map_err(unreadable)?;
