@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::storage::{Batch, RecoveryError, ScanOptions, Verdict};
+use strandline_core::storage::{Batch, ScanOptions};
 use strandline_core::{Config, JournalName, RecordFraming, Report, Seq, View};
 
 use super::SessionStopped;
@@ -14,7 +14,7 @@ use crate::directory::files::directory::Directory;
 use crate::directory::inspect::inspect_within;
 use crate::directory::inspect::offline::OfflineReader;
 use crate::directory::inspect::step::ReadStep;
-use crate::directory::open::error::OpenError;
+use crate::directory::open::error::{OpenError, unless_refused};
 use crate::disk::Disk;
 use crate::journal::error::AppendError;
 
@@ -37,11 +37,8 @@ impl BlockingJournal for Inspected {
         let found =
             inspect_within::<RecordFraming>(Arc::clone(&disk), target(name), ScanOptions::default(), 1)?;
         let name = JournalName::own(name);
-        if let Verdict::Refused(refusal) = found.report.verdict.clone() {
-            let source = RecoveryError::Refused { refusal, report: Box::new(found.report) };
-            return Err(OpenError::Recovery { journal: name, source });
-        }
-        Ok((Self { disk, name, view: found.view.as_recovered() }, found.report))
+        let report = unless_refused(&name, found.report)?;
+        Ok((Self { disk, name, view: found.view.as_recovered() }, report))
     }
 
     fn retained(&self) -> Range<Seq> {

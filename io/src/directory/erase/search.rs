@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use strandline_core::directory::SUBSCRIPTIONS;
 use strandline_core::storage::names::FileName;
-use strandline_core::storage::{Batch, FramingKind, RecoveryError, Refusal, ScanOptions, ScanStep, Verdict};
+use strandline_core::storage::{Batch, FramingKind, Refusal, ScanOptions, ScanStep, Verdict};
 use strandline_core::store::erase::{Choice, Contents, OldSegment, Plan, Planner, Unerasable};
 use strandline_core::{EventFraming, JournalName, Report, Scan, Seq};
 
@@ -19,7 +19,7 @@ use crate::directory::inspect::as_opened::as_opened;
 use crate::directory::inspect::list;
 use crate::directory::inspect::segment_reader::{SegmentReader, Target};
 use crate::directory::inspect::survey::{faults_of, is_backup, kind_of};
-use crate::directory::open::error::OpenError;
+use crate::directory::open::error::{OpenError, unless_refused};
 use crate::disk::Disk;
 
 /// An erasure that is planned, and has changed nothing yet.
@@ -103,10 +103,7 @@ impl ErasePreview {
         let mut planner = Planner::new(choice);
         let mut files = scan_kept(&disk, journal, &mut planner)?;
         let report = scan(&disk, Target::Journal(journal.clone()), |batch| planner.add(batch))?;
-        if let Verdict::Refused(refusal) = report.verdict {
-            let source = RecoveryError::Refused { refusal, report: Box::new(report) };
-            return Err(OpenError::Recovery { journal: journal.clone(), source }.into());
-        }
+        let report = unless_refused(journal, report)?;
         files.extend(report.segments.iter().map(|segment| ScannedFile {
             name: journal.segment_file(segment.id),
             segment: segment.into(),

@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use strandline_core::directory::{Accepts, Fault, Intent};
+use strandline_core::directory::{Accepts, EVENTS, Fault, Intent, Opening};
 use strandline_core::storage::manifest::Manifest;
-use strandline_core::storage::{FramingKind, Poison, RecoveryError, ScanOptions, Verdict};
+use strandline_core::storage::{FramingKind, Poison, ScanOptions};
 use strandline_core::{Config, EventFraming, Framing, JournalName, RecordFraming, Seq};
 
 use crate::directory::files::listing::{ListingError, entries};
@@ -14,8 +14,8 @@ use crate::directory::files::switch::finish_switch;
 use crate::directory::inspect::segment_reader::Target;
 use crate::directory::inspect::survey::{Scanned, faults_of, kind_of, known_journals, manifests, survey};
 use crate::directory::inspect::{InspectError, inspect_on};
-use crate::directory::open::error::OpenError;
-use crate::directory::open::{Examined, Opened, step_failed};
+use crate::directory::open::error::{OpenError, unless_refused};
+use crate::directory::open::{Examined, step_failed};
 use crate::disk::Disk;
 
 /// Lets a directory continue without the records that are missing. Returns the faults that it had.
@@ -23,22 +23,6 @@ use crate::disk::Disk;
 /// # Errors
 /// Returns an [`OpenError`] if a journal is corrupt, or a fault cannot be accepted.
 pub fn accept_faults(disk: &Arc<dyn Disk>, config: &Config) -> Result<Vec<Fault>, OpenError> {
-    fn accept<F: Framing>(
-        disk: &Arc<dyn Disk>,
-        name: &JournalName,
-        config: &Config,
-    ) -> Result<(), OpenError> {
-        let first_seq =
-            (name.as_str() == strandline_core::directory::EVENTS).then_some(EventFraming::FIRST_SEQ);
-        let config = Config { preallocate_bytes: 0, first_seq, ..config.clone() };
-        let examined = Examined::<F>::new(disk, name, config)?;
-        let mut opening = examined.plan(Intent::new(Accepts::Everything))?;
-        // The journals of a backup no longer come from one update.
-        opening.manifest.part = None;
-        let opening = examined.store(opening)?;
-        close(name, examined.recover(opening)?)
-    }
-
     // The faults of a journal are unknown while its files are refused.
     for journal in known_journals(&**disk)? {
         let (_, scan) = survey(disk, &journal, ScanOptions::default(), 1)?;
@@ -47,10 +31,7 @@ pub fn accept_faults(disk: &Arc<dyn Disk>, config: &Config) -> Result<Vec<Fault>
             Some(Scanned::Events(found)) => found.report,
             None => continue,
         };
-        if let Verdict::Refused(refusal) = report.verdict {
-            let source = RecoveryError::Refused { refusal, report: Box::new(report) };
-            return Err(OpenError::Recovery { journal, source });
-        }
+        unless_refused(&journal, report)?;
     }
 
     let mut faults = faults_of(disk)?;
@@ -99,8 +80,7 @@ pub fn accept_lost_events(
         opening.accept_lost(&examined.view);
         // The manifest has room for a limited number of ranges.
         lost.retain(|lost| opening.manifest.is_accepted(lost));
-        let opening = examined.store(opening)?;
-        close(name, examined.recover(opening)?)?;
+        store_and_close(name, examined, opening)?;
     }
     Ok(lost)
 }
@@ -126,6 +106,22 @@ pub fn lost_events(
     Ok(found.view.all_lost().into_iter().filter(|lost| !manifest.is_accepted(lost)).collect())
 }
 
-fn close<F: Framing>(name: &JournalName, mut opened: Opened<F>) -> Result<(), OpenError> {
-    opened.close().map_err(|Poison { segment, failure }| step_failed(name, "close", segment)(failure))
+fn accept<F: Framing>(disk: &Arc<dyn Disk>, name: &JournalName, config: &Config) -> Result<(), OpenError> {
+    let first_seq = (name.as_str() == EVENTS).then_some(EventFraming::FIRST_SEQ);
+    let config = Config { preallocate_bytes: 0, first_seq, ..config.clone() };
+    let examined = Examined::<F>::new(disk, name, config)?;
+    let mut opening = examined.plan(Intent::new(Accepts::Everything))?;
+    // The journals of a backup no longer come from one update.
+    opening.manifest.part = None;
+    store_and_close(name, examined, opening)
+}
+
+fn store_and_close<F: Framing>(
+    name: &JournalName,
+    found: Examined<F>,
+    plan: Opening,
+) -> Result<(), OpenError> {
+    let opening = found.store(plan)?;
+    let closed = found.recover(opening)?.close();
+    closed.map_err(|Poison { segment, failure }| step_failed(name, "close", segment)(failure))
 }

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use strandline_core::base::IoOperation;
-use strandline_core::storage::{RecoveryError, ScanOptions, Verdict};
+use strandline_core::storage::ScanOptions;
 use strandline_core::{Framing, JournalName, SegmentId};
 
 use crate::directory::files::listing::{JournalFiles, ListingError, files_to_write, unnumbered_file};
 use crate::directory::inspect::segment_reader::Target;
 use crate::directory::inspect::{InspectError, inspect_at_rest};
-use crate::directory::open::error::OpenError;
+use crate::directory::open::error::{OpenError, unless_refused};
 use crate::disk::Disk;
 use crate::disk::failure::failed;
 
@@ -28,15 +28,11 @@ pub(crate) fn files_to_open<F: Framing>(
     let file = unnumbered_file(journal);
     let found = inspect_at_rest::<F>(Arc::clone(disk), Target::File(file.clone()), ScanOptions::default());
     let report = match found {
-        Ok(inspection) => inspection.report,
+        Ok(inspection) => unless_refused(journal, inspection.report)?,
         Err(InspectError::Listing(error)) => return Err(error.into()),
         // The file was removed in the meantime.
         Err(_) => return Ok(files),
     };
-    if let Verdict::Refused(refusal) = report.verdict {
-        let source = RecoveryError::Refused { refusal, report: Box::new(report) };
-        return Err(OpenError::Recovery { journal: journal.clone(), source });
-    }
 
     let first = report.segments.first().map_or(report.first, |segment| segment.first).max(F::FIRST_SEQ);
     let renamed = disk.rename(&file, &journal.segment_file(SegmentId(first)));

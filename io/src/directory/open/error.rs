@@ -1,8 +1,8 @@
 //! The error of opening a journal.
 
-use strandline_core::JournalName;
 use strandline_core::directory::{BackupRefusal, Fault};
-use strandline_core::storage::{InvalidName, RecoveryError};
+use strandline_core::storage::{InvalidName, RecoveryError, Verdict};
+use strandline_core::{JournalName, Report};
 
 use crate::directory::files::directory::{AlreadyOpen, DirectoryError};
 use crate::directory::files::listing::ListingError;
@@ -44,4 +44,11 @@ pub enum OpenError {
     /// The directory is a backup, and the caller would write to it or add a journal.
     #[error(transparent)]
     Backup(#[from] BackupRefusal),
+}
+
+/// Returns the report of a scan, unless its verdict keeps the journal closed.
+pub(crate) fn unless_refused(journal: &JournalName, report: Report) -> Result<Report, OpenError> {
+    let Verdict::Refused(refusal) = report.verdict else { return Ok(report) };
+    let source = RecoveryError::Refused { refusal, report: Box::new(report) };
+    Err(OpenError::Recovery { journal: journal.clone(), source })
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use strandline_core::base::{IoFailure, IoOperation, Verify};
 use strandline_core::directory::{DirectoryUse, Fault, Intent, ManifestState, Opening, Survey, partners};
 use strandline_core::storage::manifest::ManifestFile;
-use strandline_core::storage::{History, Poison, RecoveryError, ScanOptions, ScanStep, SegmentView, Verdict};
+use strandline_core::storage::{History, Poison, RecoveryError, ScanOptions, ScanStep, SegmentView};
 use strandline_core::{
     Completion, Config, Framing, Journal as Core, JournalName, Output, ReadError, ReadRequest, Report, Scan,
     SegmentId, View,
@@ -29,7 +29,7 @@ use crate::directory::files::switch::finish_switch;
 use crate::directory::inspect::InspectError;
 use crate::directory::inspect::survey::{directory_use, fault_of_parts, glance, is_backup, survey};
 use crate::directory::open::adopt::files_to_open;
-use crate::directory::open::error::OpenError;
+use crate::directory::open::error::{OpenError, unless_refused};
 use crate::directory::open::recovery::run_recovery;
 use crate::disk::Disk;
 use crate::disk::failure::failed;
@@ -113,18 +113,13 @@ impl<F: Framing> Examined<F> {
                 verify_ahead(&performer, scan, checks, &indexes);
             }
         }
-        let (mut view, mut report) = loop {
+        let (mut view, report) = loop {
             step = match step {
                 ScanStep::Read(request, scan) => scan.resume(read(&performer, request, &mut buffer)),
-                ScanStep::Done(view, report) => break (*view, report),
+                ScanStep::Done(view, report) => break (*view, *report),
             }
         };
-        if let Verdict::Refused(refusal) = report.verdict {
-            return Err(OpenError::Recovery {
-                journal: name.clone(),
-                source: RecoveryError::Refused { refusal, report },
-            });
-        }
+        let mut report = unless_refused(name, report)?;
         match indexes.complete(&mut view, config.salt_seed) {
             Err(ReadError::Failed { segment, failure, .. }) => {
                 return Err(step_failed(name, "index", segment)(failure));
@@ -143,7 +138,7 @@ impl<F: Framing> Examined<F> {
         let verified = if has_read_all { Verify::All } else { options.verify };
         survey.add_scan(&mut view, &mut report, verified);
         let file = file.and_then(Result::ok);
-        Ok(Self { performer, config, file, survey, view, report: *report, policy, indexes })
+        Ok(Self { performer, config, file, survey, view, report, policy, indexes })
     }
 
     pub(crate) fn open(self, intent: Intent) -> Result<Opened<F>, OpenError> {

@@ -32,20 +32,15 @@ pub(super) fn run_recovery<F: Framing>(
     loop {
         step = match step {
             RecoveryStep::Perform(Effect::Read(request), recovery) => {
-                match read(performer, request, &mut buffer) {
-                    Ok(bytes) => recovery.resume(Answer::Bytes(bytes))?,
-                    Err(failure) => recovery.resume(Answer::Failed(failure))?,
-                }
+                let bytes = read(performer, request, &mut buffer);
+                recovery.resume(bytes.map_or_else(Answer::Failed, Answer::Bytes))?
             }
             RecoveryStep::Perform(effect, recovery) => {
                 let performed = match effect {
                     Effect::Open { segment } => performer.open_to_recover(segment, recovery.unproven_bytes()),
                     _ => performer.perform(&effect),
                 };
-                match performed {
-                    Ok(()) => recovery.resume(Answer::Done)?,
-                    Err(failure) => recovery.resume(Answer::Failed(failure))?,
-                }
+                recovery.resume(performed.map_or_else(Answer::Failed, |()| Answer::Done))?
             }
             RecoveryStep::Done(journal, mut report) => {
                 report.repair.copies_removed = performer.copies_removed();
