@@ -17,16 +17,17 @@ pub(crate) fn write_all(
     file: &DiskFile,
     mut offset: u64,
     mut data: &[u8],
-) -> io::Result<()> {
+) -> Result<(), IoFailure> {
+    let failed = failed(IoOperation::Write);
     while !data.is_empty() {
         match disk.write_at(file, offset, data) {
-            Ok(0) => return Err(ErrorKind::WriteZero.into()),
+            Ok(0) => return Err(failed(ErrorKind::WriteZero.into())),
             Ok(n) => {
-                data = data.get(n..).ok_or(ErrorKind::InvalidInput)?;
+                data = data.get(n..).ok_or_else(|| failed(ErrorKind::InvalidInput.into()))?;
                 offset += n as u64;
             }
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
+            Err(error) => return Err(failed(error)),
         }
     }
     Ok(())
@@ -34,7 +35,7 @@ pub(crate) fn write_all(
 
 /// Writes zeros to `from..to`. Space that is allocated without writing zeros would make later writes slower,
 /// not faster.
-pub(crate) fn write_zeros(disk: &dyn Disk, file: &DiskFile, from: u64, to: u64) -> io::Result<()> {
+pub(crate) fn write_zeros(disk: &dyn Disk, file: &DiskFile, from: u64, to: u64) -> Result<(), IoFailure> {
     let mut offset = from;
     while offset < to {
         let len = usize::try_from(to - offset).unwrap_or(usize::MAX).min(ZEROS.len());
@@ -85,7 +86,7 @@ impl FileRange<'_> {
         let mut bytes = Vec::new();
         for at in (0..self.len).step_by(ReadRequest::LEN_MAX) {
             self.read(at, &mut bytes)?;
-            write_all(to, copy, at, &bytes).map_err(failed(IoOperation::Write))?;
+            write_all(to, copy, at, &bytes)?;
         }
         Ok(())
     }

@@ -45,7 +45,7 @@ pub(crate) fn write_synced(
     offset: u64,
     bytes: &[u8],
 ) -> Result<(), IoFailure> {
-    write_all(disk, file, offset, bytes).map_err(failed(IoOperation::Write))?;
+    write_all(disk, file, offset, bytes)?;
     disk.sync(file).map_err(failed(IoOperation::Sync))
 }
 
@@ -72,11 +72,8 @@ pub(crate) fn replace_open(
         }
         renamed
     });
-    if let Err(failure) = placed {
-        // A remaining file only costs space until the next attempt.
-        let _ = disk.remove(&temporary);
-        return Err(failure);
-    }
+    // A remaining file only costs space until the next attempt.
+    placed.inspect_err(|_| _ = disk.remove(&temporary))?;
 
     sync_directory(disk)?;
     *open = Some(file);

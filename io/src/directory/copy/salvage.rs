@@ -174,11 +174,7 @@ impl SalvageSource {
             return Err(BackupError::Exists { path: to.path.clone(), journal });
         }
 
-        let filled = self.fill(to, config, notes);
-        if filled.is_err() {
-            to.abandon(&found, AfterFailure::StayRefused);
-        }
-        filled
+        self.fill(to, config, notes).inspect_err(|_| to.abandon(&found, AfterFailure::StayRefused))
     }
 
     fn fill(&self, to: &Destination, config: &Config, notes: Notes<'_>) -> Result<Vec<Fault>, BackupError> {

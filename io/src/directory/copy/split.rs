@@ -36,10 +36,7 @@ pub(crate) fn split_segments(
         // open file.
         journal.performer.close_files();
         let switched = staged.and_then(|()| staging.commit(&switch));
-        if let Err(failure) = switched {
-            let _ = staging.clear();
-            return Err(failure);
-        }
+        switched.inspect_err(|_| _ = staging.clear())?;
     }
     if !splits.is_empty() {
         journal.performer.release_manifest();
@@ -82,7 +79,7 @@ pub fn split_at(
         // A trim can remove the newest segment only after it has created another. Check that there is space.
         let staging = Staging(Arc::clone(disk));
         let tried = create_anew(&staging, &name.segment_file(SegmentId(first)))
-            .and_then(|file| write_all(&staging, &file, 0, &[0; 4_096]).map_err(failed(IoOperation::Write)));
+            .and_then(|file| write_all(&staging, &file, 0, &[0; 4_096]));
         staging.clear().and(tried).map_err(not_split)?;
     }
     journal.close().map_err(|Poison { segment, failure }| step_failed(&name, "close", segment)(failure))
@@ -102,7 +99,7 @@ fn stage(journal: &Opened<EventFraming>, split: &Split, seed: u64, to: &dyn Disk
         let file = create_anew(to, &name.segment_file(SegmentId(piece.start)))?;
         while writer.piece() == index {
             if let Some((offset, bytes)) = batch.as_mut().and_then(|batch| writer.encode(batch)) {
-                write_all(to, &file, offset, &bytes).map_err(failed(IoOperation::Write))?;
+                write_all(to, &file, offset, &bytes)?;
                 continue;
             }
             batch = match reader.next_batch() {

@@ -57,11 +57,7 @@ impl ErasePreview {
         let (manifest, view) = self.recover(disk, config)?;
         let files = self.recovered_files(&**disk, &view)?;
         let stamp = Stamp::new(manifest, config.salt_seed, config.opened_at, identify);
-        let erased = self.stage_and_switch(&staging, &files, stamp);
-        if erased.is_err() {
-            let _ = staging.clear();
-        }
-        erased
+        self.stage_and_switch(&staging, &files, stamp).inspect_err(|_| _ = staging.clear())
     }
 
     /// Opens and closes the journal, and returns its manifest and its segments.
@@ -151,19 +147,16 @@ impl ErasePreview {
         let target = Target::File(old.name.clone());
         let mut reader = SegmentReader::new(Arc::clone(&staging.0), target.clone());
         let file = create_anew(staging, &old.name)?;
-        let write = |offset, bytes: &[u8]| {
-            write_all(staging, &file, offset, bytes).map_err(failed(IoOperation::Write))
-        };
 
         let mut rewriter = Rewriter::new(&self.plan, stamp, &old.segment);
         while let Some(request) = rewriter.next_read() {
             let (offset, bytes) = rewriter.rewrite(reader.peek(request)?)?;
-            write(offset, bytes)?;
+            write_all(staging, &file, offset, bytes)?;
         }
         while old.is_newest
             && let Some((offset, bytes)) = rewriter.next_notice()?
         {
-            write(offset, bytes)?;
+            write_all(staging, &file, offset, bytes)?;
         }
 
         // The disk writes the last bytes during this scan.

@@ -15,32 +15,24 @@ use strandline_core::storage::names::{FileName, TornCopy};
 use crate::directory::files::perform::Performer;
 use crate::disk::failure::failed;
 use crate::disk::transfer::FileRange;
-use crate::disk::{Access, Disk, DiskFile, Entry};
-use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::disk::{Access, DiskFile, Entry};
+use crate::sync::atomic::Ordering;
 
-/// Generates the temporary names of one journal.
-#[derive(Debug, Default)]
-pub(crate) struct Temporaries {
-    next: AtomicU64,
-}
-
-impl Temporaries {
+impl Performer {
     /// Creates a file with a temporary name for `target`. Skips the names of files that an earlier run has
     /// left.
-    pub(crate) fn create(&self, disk: &dyn Disk, target: &str) -> Result<(String, DiskFile), IoFailure> {
+    pub(crate) fn create_temporary(&self, target: &str) -> Result<(String, DiskFile), IoFailure> {
         loop {
-            let n = self.next.fetch_add(1, Ordering::Relaxed);
+            let n = self.next_temporary.fetch_add(1, Ordering::Relaxed);
             let name = FileName::Temporary(target, n).to_string();
-            match disk.create(&name) {
+            match self.disk.create(&name) {
                 Ok(file) => return Ok((name, file)),
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(failed(IoOperation::Open)(error)),
             }
         }
     }
-}
 
-impl Performer {
     /// Copies bytes of a segment into a separate file, before recovery truncates them. If a crash prevents
     /// the truncation, the next recovery requests the same copy again. So an identical copy is reused. A copy
     /// with other bytes comes from an earlier torn tail at the same offset, and is retained.
@@ -107,22 +99,16 @@ impl Performer {
 
     /// Makes a durable copy under a temporary name for `name`, and returns that name.
     fn copy_range(&self, range: &FileRange<'_>, name: &str) -> Result<String, IoFailure> {
-        let (temporary, copy) = self.temporaries.create(&*self.disk, name)?;
+        let (temporary, copy) = self.create_temporary(name)?;
         let copied = range.copy_to(&*self.disk, &copy);
         let synced = copied.and_then(|()| self.disk.sync(&copy).map_err(failed(IoOperation::Sync)));
-        if let Err(failure) = synced {
-            self.remove_leftover(&temporary);
-            return Err(failure);
-        }
+        synced.inspect_err(|_| self.remove_leftover(&temporary))?;
         Ok(temporary)
     }
 
     fn place_copy(&self, temporary: &str, name: &str) -> Result<(), IoFailure> {
         let renamed = self.disk.rename(temporary, name).map_err(failed(IoOperation::Rename));
-        if let Err(failure) = renamed {
-            self.remove_leftover(temporary);
-            return Err(failure);
-        }
+        renamed.inspect_err(|_| self.remove_leftover(temporary))?;
         self.sync_directory()
     }
 

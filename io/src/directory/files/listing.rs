@@ -4,8 +4,8 @@
 //! name, is an error. Files that clearly do not belong to the journal are ignored.
 
 use std::cell::LazyCell;
+use std::io;
 use std::sync::{Arc, OnceLock};
-use std::{fmt, io};
 
 use strandline_core::base::{IoFailure, IoOperation};
 use strandline_core::storage::names::{self, FileName, Role};
@@ -37,29 +37,20 @@ pub(crate) fn unnumbered_file(journal: &JournalName) -> String {
 }
 
 /// An ignored entry of the directory that the user may want to check.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListingWarning {
     /// A directory, socket or other special file with the name of a segment.
+    #[error("ignored {name:?}, which has the name of a segment but is not a file")]
     NotAFile {
         /// The name of the entry.
         name: String,
     },
     /// A file whose name starts like that of a segment, such as a manual copy.
+    #[error("ignored {name:?}, which is not a file of the journal")]
     Unknown {
         /// The name of the file.
         name: String,
     },
-}
-
-impl fmt::Display for ListingWarning {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotAFile { name } => {
-                write!(f, "ignored {name:?}, which has the name of a segment but is not a file")
-            }
-            Self::Unknown { name } => write!(f, "ignored {name:?}, which is not a file of the journal"),
-        }
-    }
 }
 
 /// The error of finding the files of a journal.

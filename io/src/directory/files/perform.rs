@@ -12,7 +12,6 @@ use strandline_core::directory::ManifestState;
 use strandline_core::storage::names::FileName;
 use strandline_core::{Effect, JournalName, ReadRequest, SegmentId};
 
-use crate::directory::files::extra_files::Temporaries;
 use crate::directory::files::manifest::{OpenManifest, unless_short};
 use crate::directory::files::read_files::ReadFiles;
 use crate::directory::files::side_files::SideFiles;
@@ -20,7 +19,7 @@ use crate::directory::files::spare::Spare;
 use crate::disk::failure::failed;
 use crate::disk::transfer::{read_full, write_all, write_zeros};
 use crate::disk::{Access, Disk, DiskFile, Named};
-use crate::sync::atomic::AtomicU32;
+use crate::sync::atomic::{AtomicU32, AtomicU64};
 use crate::sync::{Locked, Mutex};
 
 /// Performs the effects of one journal on a disk.
@@ -30,7 +29,8 @@ use crate::sync::{Locked, Mutex};
 pub struct Performer {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) journal: JournalName,
-    pub(crate) temporaries: Temporaries,
+    /// The number in the next temporary name.
+    pub(crate) next_temporary: AtomicU64,
     /// A file of zeros that was prepared in advance and can become the next segment.
     pub(crate) spare: Mutex<Option<Spare>>,
     files: Mutex<OpenFiles>,
@@ -49,10 +49,10 @@ impl Performer {
         Self {
             disk,
             journal,
-            temporaries: Temporaries::default(),
+            next_temporary: AtomicU64::new(0),
             spare: Mutex::new(None),
             manifest: Mutex::new(None),
-            files: Mutex::new(OpenFiles::new()),
+            files: Mutex::default(),
             read_files: Mutex::default(),
             side_files: Mutex::new(SideFiles::default()),
             copies_removed: AtomicU32::new(0),
@@ -138,7 +138,7 @@ impl Performer {
 
     /// Closes all files. They are opened again when needed, but those of selections no longer stay open.
     pub fn close_files(&self) {
-        *self.files.locked() = OpenFiles::new();
+        *self.files.locked() = OpenFiles::default();
         self.end_read_files();
     }
 
@@ -217,18 +217,14 @@ impl Performer {
         let (temporary, file, zeros_to) = match self.take_spare().filter(is_sound) {
             Some(spare) => (spare.name, spare.file, spare.len),
             None => {
-                let (name, file) = self.temporaries.create(&*self.disk, &target)?;
+                let (name, file) = self.create_temporary(&target)?;
                 (name, file, 0)
             }
         };
 
-        let placed = self
-            .fill_head(&file, head, zeros_to, file_len)
-            .and_then(|()| self.place(segment, &temporary, &target));
-        if let Err(failure) = placed {
-            self.remove_leftover(&temporary);
-            return Err(failure);
-        }
+        let filled = self.fill_head(&file, head, zeros_to, file_len);
+        let placed = filled.and_then(|()| self.place(segment, &temporary, &target));
+        placed.inspect_err(|_| self.remove_leftover(&temporary))?;
         // The file now has its final name, so it must not be removed after a later failure.
         self.files.locked().insert(OpenFile { segment, access: Access::ReadWrite, name: target, file });
         self.sync_directory()
@@ -270,10 +266,10 @@ impl Performer {
         let disk = &*self.disk;
         let head_end = head.len() as u64;
         let file_end = file_len.max(head_end);
-        write_all(disk, file, 0, head).map_err(failed(IoOperation::Write))?;
+        write_all(disk, file, 0, head)?;
 
         let zeros_from = zeros_to.max(head_end);
-        let zeros = write_zeros(disk, file, zeros_from, file_end).map_err(failed(IoOperation::Write));
+        let zeros = write_zeros(disk, file, zeros_from, file_end);
         let end = match zeros {
             Err(failure) if failure.is_no_space() => head_end,
             zeros => zeros.map(|()| file_end)?,
@@ -288,12 +284,12 @@ impl Performer {
         // Do not check the length: the file may end before `from`, because earlier zeros did not fit on the
         // disk.
         let open = self.open_to_change(IoOperation::Write, segment, 0)?;
-        write_zeros(&*self.disk, &open.file, from, to).map_err(failed(IoOperation::Write))
+        write_zeros(&*self.disk, &open.file, from, to)
     }
 
     fn write(&self, segment: SegmentId, offset: u64, data: &[u8]) -> Result<(), IoFailure> {
         let open = self.open_to_change(IoOperation::Write, segment, offset)?;
-        write_all(&*self.disk, &open.file, offset, data).map_err(failed(IoOperation::Write))
+        write_all(&*self.disk, &open.file, offset, data)
     }
 
     fn sync(&self, segment: SegmentId) -> Result<(), IoFailure> {
@@ -364,6 +360,7 @@ const OPEN_FILES_MAX: usize = 4;
 
 /// A small cache of open segment files, so that the journal does not open the active segment for each write.
 /// The most recently used file is last.
+#[derive(Default)]
 pub(crate) struct OpenFiles {
     files: Vec<Arc<OpenFile>>,
 }
@@ -377,10 +374,6 @@ pub(crate) struct OpenFile {
 }
 
 impl OpenFiles {
-    pub(crate) const fn new() -> Self {
-        Self { files: Vec::new() }
-    }
-
     /// Returns the segment's file if it is open with at least this access. Do not open a written file a
     /// second time. If the system later fails to store the written bytes, it reports this only through
     /// handles that were already open.

@@ -260,7 +260,7 @@ fn write_parts(
             waiting.extend(part);
         }
         if waiting.len() >= WRITE_LEN || parts.peek().is_none() {
-            write_all(disk, file, offset, &waiting).map_err(failed(IoOperation::Write))?;
+            write_all(disk, file, offset, &waiting)?;
             offset += waiting.len() as u64;
             waiting.clear();
         }

@@ -33,15 +33,10 @@ impl Performer {
             return Ok(());
         }
         let disk = &*self.disk;
-        let (name, file) =
-            self.temporaries.create(disk, &FileName::Spare(self.journal.clone()).to_string())?;
-        let filled = write_zeros(disk, &file, 0, len)
-            .map_err(failed(IoOperation::Write))
-            .and_then(|()| disk.sync(&file).map_err(failed(IoOperation::Sync)));
-        if let Err(failure) = filled {
-            self.remove_leftover(&name);
-            return Err(failure);
-        }
+        let (name, file) = self.create_temporary(&FileName::Spare(self.journal.clone()).to_string())?;
+        let filled = write_zeros(disk, &file, 0, len);
+        let synced = filled.and_then(|()| disk.sync(&file).map_err(failed(IoOperation::Sync)));
+        synced.inspect_err(|_| self.remove_leftover(&name))?;
         // The spare was not locked while the zeros were written, because the creation of a segment must not
         // wait for them. So another thread may have prepared a spare meanwhile.
         let superfluous = match &mut *self.spare.locked() {
@@ -59,11 +54,7 @@ impl Performer {
 
     /// Removes the spare file if possible. Returns whether there was one.
     pub fn discard_spare(&self) -> bool {
-        let spare = self.take_spare();
-        if let Some(spare) = &spare {
-            self.remove_leftover(&spare.name);
-        }
-        spare.is_some()
+        self.take_spare().inspect(|spare| self.remove_leftover(&spare.name)).is_some()
     }
 
     pub(crate) fn take_spare(&self) -> Option<Spare> {

@@ -37,7 +37,7 @@ pub(crate) struct SegmentReader {
 
 impl SegmentReader {
     pub(crate) fn new(disk: Arc<dyn Disk>, target: Target) -> Self {
-        Self { disk, target, files: OpenFiles::new(), buffers: Default::default() }
+        Self { disk, target, files: OpenFiles::default(), buffers: Default::default() }
     }
 
     /// Returns a reader of the performer's journal.
@@ -102,7 +102,7 @@ impl SegmentReader {
 
     /// Closes all files. The next read opens them again by name, in case they were replaced.
     pub(crate) fn close_files(&mut self) {
-        self.files = OpenFiles::new();
+        self.files = OpenFiles::default();
     }
 
     /// Leaves this reader without files and buffers, and returns a reader that has them.
@@ -113,7 +113,7 @@ impl SegmentReader {
 
     /// Closes all files and frees the buffers, because the reader may be idle for long.
     pub(crate) fn release(&mut self) {
-        self.files = OpenFiles::new();
+        self.files = OpenFiles::default();
         self.buffers = Default::default();
     }
 }
