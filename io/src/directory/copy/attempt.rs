@@ -10,12 +10,12 @@ use strandline_core::directory::{EVENT_JOURNAL, Survey, judge_parts, tie};
 use strandline_core::storage::names;
 
 use crate::directory::copy::alongside::Alongside;
-use crate::directory::copy::backup::{CopyKind, CopyOutcome, CopyRequest, JournalBackup};
+use crate::directory::copy::backup::{CopyOutcome, CopyRequest, JournalBackup};
 use crate::directory::copy::destination::Destination;
 use crate::directory::copy::early_end;
 use crate::directory::copy::error::BackupError;
 use crate::directory::copy::membership::{Wanted, stage_membership};
-use crate::directory::copy::opaque::OpaqueEnds;
+use crate::directory::copy::opaque;
 use crate::directory::copy::plan::plan_journals;
 use crate::directory::copy::quick::already_copied;
 use crate::directory::copy::read_back::{self, Written};
@@ -71,16 +71,15 @@ impl CopyAttempt<'_> {
 
         // Scan the original, and compare it with the earlier backup in the same pass.
         let alongside = Arc::new(Alongside::new(Arc::clone(&from), Arc::clone(&to.disk)));
-        let opaque_before = request.may_have_other_writer().then(|| OpaqueEnds::read(&from, &names, request));
+        let opaque_before = request.may_have_other_writer().then(|| opaque::ends(&from, &names, request));
         let skipped =
             if request.is_quick() { already_copied(&from, &to.disk, &names) } else { Skipped::new() };
         let scanner =
             OriginalScanner { request, from: &from, alongside: alongside.clone(), skipped: &skipped };
         let original = scanner.scan(names)?;
-        let mut notes = match opaque_before {
-            Some(before) => before.notes_on_changes(&from, &original.names, request),
-            None => Vec::new(),
-        };
+        let mut notes = opaque_before.map_or_default(|before| {
+            opaque::notes_on_changes(&before, &opaque::ends(&from, &original.names, request))
+        });
 
         // Plan the copy. Corruption and lost files are reported before a missing moment, which they can cause.
         let surveys = Vec::from_iter(&original.surveys);
@@ -141,13 +140,10 @@ impl CopyAttempt<'_> {
     ) -> Result<(), BackupError> {
         let is_updated = |name: &JournalName| surveys.iter().any(|survey| survey.name == *name);
         if self.request.is_backup() && self.earlier.iter().all(is_updated) {
-            let mut manifests = Vec::new();
-            for (survey, plan) in surveys.iter().zip(plans) {
-                if let Some(plan) = plan {
-                    manifests.push((&survey.name, &mut plan.manifest));
-                }
-            }
-            tie(&mut manifests);
+            let planned = surveys.iter().zip(plans);
+            let manifests =
+                planned.filter_map(|(survey, plan)| Some((&survey.name, &mut plan.as_mut()?.manifest)));
+            tie(&mut Vec::from_iter(manifests));
         }
 
         let left_out = self.earlier.iter().filter(|name| !is_updated(name));
@@ -168,7 +164,7 @@ impl CopyAttempt<'_> {
         let mut journals = Vec::new();
         for ((source, scan), plan) in surveys.into_iter().zip(&mut scans).zip(plans) {
             let Some(mut plan) = plan else { continue };
-            if matches!(self.request.kind, CopyKind::Restore(Some(_)) | CopyKind::RestoreBefore(_)) {
+            if self.request.is_cut() {
                 plan.branch_if_cut(&source);
             }
             if let Some(id) = self.request.separate_as {
@@ -207,15 +203,12 @@ impl CopyAttempt<'_> {
     }
 
     fn add_membership(&self, names: &[JournalName], stage: &mut Stage<'_>) -> Result<(), BackupError> {
-        let wanted = match self.request.kind {
-            CopyKind::Backup | CopyKind::Restore(None) => Wanted::All,
-            // A session is always restored whole.
-            _ if names.iter().all(|name| name.as_str() != EVENT_JOURNAL) => Wanted::All,
-            CopyKind::Restore(Some(_)) | CopyKind::RestoreBefore(_) => Wanted::Earlier,
-        };
+        // A session is always restored whole.
+        let is_cut = self.request.is_cut() && names.iter().any(|name| name.as_str() == EVENT_JOURNAL);
+        let wanted = if is_cut { Wanted::Earlier } else { Wanted::All };
         let staged = stage_membership(&*stage.from, self.to, names, wanted, &mut stage.switch);
         if let Some(membership) = staged.map_err(self.to.failed())?
-            && wanted == Wanted::Earlier
+            && is_cut
         {
             stage.notes.push(format!(
                 "the stream of the cluster `{}` may still have later events, so this copy cannot join it; stop all nodes, run `strandline cluster takeover DIR --force` on this copy, and start it first, with a new name (`--cluster`)",

@@ -143,11 +143,9 @@ impl CopyRequest {
             return Err(BackupError::NoJournal { path: from.to_path_buf() });
         }
 
-        let destination = match Destination::open(to, Some(from.to_path_buf())) {
-            Ok(destination) => destination,
-            Err(error) if self.is_backup() => return Err(error),
-            Err(error) => return Err(error.or_exists(to)),
-        };
+        let opened = Destination::open(to, Some(from.to_path_buf()));
+        let destination =
+            opened.map_err(|error| if self.is_backup() { error } else { error.or_exists(to) })?;
         self.run(&disk, &destination.through(layer))
     }
 
@@ -247,6 +245,11 @@ impl CopyRequest {
     /// Whether this is a backup that compares only the ends of the sealed segments that it already has.
     pub(super) fn is_quick(&self) -> bool {
         self.is_backup() && self.verify != Verify::All
+    }
+
+    /// Whether this is a restore up to an event or a time.
+    pub(super) const fn is_cut(&self) -> bool {
+        matches!(self.kind, CopyKind::Restore(Some(_)) | CopyKind::RestoreBefore(_))
     }
 
     /// The event before which a restore is to end.

@@ -14,44 +14,27 @@ use crate::directory::copy::moment::{has_events, scan_end};
 use crate::directory::files::listing::listed_once;
 use crate::disk::Disk;
 
-/// The ends of the journals that a backup cannot keep consistent with the others.
-pub(super) struct OpaqueEnds {
-    /// An end is `None` if it could not be read.
-    ends: BTreeMap<JournalName, Option<Seq>>,
+/// The ends of the journals that a backup cannot keep consistent with the others. An end is `None` if it could not
+/// be read.
+type OpaqueEnds = BTreeMap<JournalName, Option<Seq>>;
+
+pub(super) fn ends(disk: &Arc<dyn Disk>, names: &[JournalName], request: &CopyRequest) -> OpaqueEnds {
+    let listed = listed_once(disk);
+    let opaque =
+        names.iter().filter(|name| !is_consistent_by_order(name, names) && !has_events(&listed, name));
+    let end_of = |name| scan_end::<RecordFraming>(&listed, name, request).map(|report| report.end);
+    opaque.map(|name| (name.clone(), end_of(name))).collect()
 }
 
-impl OpaqueEnds {
-    pub(super) fn read(disk: &Arc<dyn Disk>, names: &[JournalName], request: &CopyRequest) -> Self {
-        let listed = listed_once(disk);
-        let mut ends = BTreeMap::new();
-        for name in names {
-            if is_consistent_by_order(name, names) || has_events(&listed, name) {
-                continue;
-            }
-            let report = scan_end::<RecordFraming>(&listed, name, request);
-            ends.insert(name.clone(), report.map(|report| report.end));
-        }
-        Self { ends }
-    }
-
-    /// Reads the ends again, and returns a warning for each journal that is new or has another end.
-    pub(super) fn notes_on_changes(
-        &self,
-        disk: &Arc<dyn Disk>,
-        names: &[JournalName],
-        request: &CopyRequest,
-    ) -> Vec<String> {
-        let now = Self::read(disk, names, request);
-        let mut notes = Vec::new();
-        for (name, end) in &now.ends {
-            if self.ends.get(name) != Some(end) {
-                notes.push(format!(
-                    "the journal {name} was written during the backup, and its records have no times, so its copy can be ahead of the other journals or behind them; if they refer to each other, pause the writer and repeat the backup"
-                ));
-            }
-        }
-        notes
-    }
+/// Returns a warning for each journal that is new or has another end.
+pub(super) fn notes_on_changes(before: &OpaqueEnds, now: &OpaqueEnds) -> Vec<String> {
+    let changed = now.iter().filter(|(name, end)| before.get(*name) != Some(*end));
+    let note = |(name, _)| {
+        format!(
+            "the journal {name} was written during the backup, and its records have no times, so its copy can be ahead of the other journals or behind them; if they refer to each other, pause the writer and repeat the backup"
+        )
+    };
+    changed.map(note).collect()
 }
 
 /// Whether the order of the scans keeps this journal consistent with all others. The subscriptions are read

@@ -35,11 +35,7 @@ pub(super) fn plan_journals(
             requested: end_of(&survey.name, &planner.surveys, request.until()),
             by_time: original.ends.as_ref().and_then(|ends| ends.get(&survey.name).copied()),
         };
-        let plan = match scan {
-            Some(scan) => Some(planner.plan_with_notes(survey, scan, end)?),
-            None => None,
-        };
-        plans.push(plan);
+        plans.push(scan.as_ref().map(|scan| planner.plan_with_notes(survey, scan, end)).transpose()?);
     }
     Ok(plans)
 }

@@ -1,7 +1,6 @@
 //! Checks a written copy before its switch.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 
 use strandline_core::directory::copy::{CopyPlan, Switch, blocking_fault};
@@ -10,12 +9,10 @@ use strandline_core::storage::ScanOptions;
 
 use crate::directory::copy::destination::Destination;
 use crate::directory::copy::error::BackupError;
-use crate::directory::files::listing::listed_once;
+use crate::directory::files::listing::{entries, listed_once, listing_only};
 use crate::directory::files::switch::Switched;
 use crate::directory::inspect::Skipped;
 use crate::directory::inspect::survey::{glance, survey_all};
-use crate::disk::layer::DiskLayer;
-use crate::disk::{Disk, Entry};
 
 /// The written copy of one journal.
 pub(super) struct Written {
@@ -23,22 +20,6 @@ pub(super) struct Written {
     pub(super) plan: CopyPlan,
     /// The number of oldest segments that the backup already had.
     pub(super) unchanged_segments: usize,
-}
-
-/// A directory that does not list some of its files.
-struct Without {
-    disk: Switched,
-    files: BTreeSet<String>,
-}
-
-impl DiskLayer for Without {
-    fn below(&self) -> &dyn Disk {
-        &self.disk
-    }
-
-    fn list(&self) -> io::Result<Vec<Entry>> {
-        Ok(Disk::list(&self.disk)?.into_iter().filter(|entry| !self.files.contains(&entry.name)).collect())
-    }
 }
 
 /// Reads the destination as it will be after the switch, and checks that it opens as a whole. It skips the
@@ -49,19 +30,21 @@ pub(super) fn verify(
     written: Vec<Written>,
     skipped: &Skipped,
 ) -> Result<(), BackupError> {
-    let mut copy =
-        Without { disk: Switched::new(listed_once(&to.disk), switch.clone()), files: BTreeSet::new() };
+    let copy = Switched::new(listed_once(&to.disk), switch.clone());
+    let mut proven_names = BTreeSet::new();
     let names: Vec<_> = written.iter().map(|journal| journal.source.name.clone()).collect();
     let mut proven = Vec::new();
     for (name, journal) in names.iter().zip(&written) {
-        let listed = glance(&copy.disk, name)?;
+        let listed = glance(&copy, name)?;
         let files = journal.plan.proven_files(&listed, journal.unchanged_segments);
-        copy.files.extend(files.iter().map(|file| name.segment_file(file.id)));
+        proven_names.extend(files.iter().map(|file| name.segment_file(file.id)));
         proven.push(files);
     }
 
-    let copy: Arc<dyn Disk> = Arc::new(copy);
-    let mut all = survey_all(&listed_once(&copy), &names, ScanOptions::default(), 1, skipped)?;
+    let mut unproven = entries(&copy).map_err(to.failed())?;
+    unproven.retain(|entry| !proven_names.contains(&entry.name));
+    let copy = listing_only(Arc::new(copy), unproven);
+    let mut all = survey_all(&copy, &names, ScanOptions::default(), 1, skipped)?;
     for ((Written { source, plan, .. }, proven), (survey, _)) in written.into_iter().zip(proven).zip(&mut all)
     {
         plan.add_proven(survey, &proven, source);

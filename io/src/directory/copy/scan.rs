@@ -75,10 +75,7 @@ impl OriginalScanner<'_> {
 
     /// Scans journals that need no search for a moment.
     fn scan_in_order(&self, names: Vec<JournalName>) -> Result<Original, BackupError> {
-        let options = match self.request.kind {
-            CopyKind::Backup | CopyKind::Restore(None) => ScanOptions::default(),
-            CopyKind::Restore(Some(_)) | CopyKind::RestoreBefore(_) => options_for_cutting(),
-        };
+        let options = if self.request.is_cut() { options_for_cutting() } else { ScanOptions::default() };
         let mut original = self.scan_journals(names, options)?;
         let ends = match self.request.kind {
             CopyKind::RestoreBefore(time) => ends_at(&original.surveys, &original.scans, time)?,

@@ -240,6 +240,11 @@ pub(crate) fn listed_once(disk: &Arc<dyn Disk>) -> Arc<dyn Disk> {
     Arc::new(ListedOnce { disk: Arc::clone(disk), entries: OnceLock::new() })
 }
 
+/// Returns a disk that lists these entries.
+pub(crate) fn listing_only(disk: Arc<dyn Disk>, entries: Vec<Entry>) -> Arc<dyn Disk> {
+    Arc::new(ListedOnce { disk, entries: entries.into() })
+}
+
 struct ListedOnce {
     disk: Arc<dyn Disk>,
     entries: OnceLock<Vec<Entry>>,

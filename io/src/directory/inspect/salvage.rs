@@ -311,13 +311,15 @@ fn kind_of(disk: &dyn Disk, heads: &[(Entry, Vec<u8>)]) -> FramingKind {
 
 /// Returns the number of valid records that the files have in a framing.
 fn records<F: Framing>(disk: &dyn Disk, heads: &[(Entry, Vec<u8>)]) -> u64 {
-    let count = |(entry, _): &(Entry, Vec<u8>)| {
-        let id = SegmentId(identify(entry.clone(), &[], FramingKind::Event).first());
-        let segment = SegmentFile { id, len: entry.len };
-        let read = read_segment::<F, InspectError>(disk, &entry.name, segment, None, |_, _| Ok(()));
-        read.map_or(0, |(found, _)| found.records)
-    };
-    heads.iter().map(count).sum()
+    let files = heads.iter().map(|(entry, _)| identify(entry.clone(), &[], FramingKind::Event));
+    files.filter_map(|file| summary::<F>(disk, &file)).map(|found| found.records).sum()
+}
+
+/// Reads a file only to count its valid frames. Returns `None` if it cannot be opened.
+fn summary<F: Framing>(disk: &dyn Disk, file: &SalvageFile) -> Option<SalvagedSegment> {
+    let segment = SegmentFile { id: SegmentId(file.first()), len: file.len };
+    let (found, _) = read_segment::<F, InspectError>(disk, &file.name, segment, None, |_, _| Ok(())).ok()?;
+    Some(found)
 }
 
 fn identify(entry: Entry, head: &[u8], kind: FramingKind) -> SalvageFile {
@@ -340,11 +342,7 @@ fn confirm_firsts(disk: &dyn Disk, files: &mut [SalvageFile]) -> Result<(), Insp
     let is_doubtful =
         |file: &SalvageFile| file.proven_first.is_some() && file.proven_first != file.named_first;
     let others: Vec<_> = files.iter().filter(|file| !is_doubtful(file)).cloned().collect();
-    let end_of = |file: &SalvageFile| {
-        let segment = SegmentFile { id: SegmentId(file.first()), len: file.len };
-        let read = read_segment::<EventFraming, InspectError>(disk, &file.name, segment, None, |_, _| Ok(()));
-        read.ok().map(|(found, _)| found.end)
-    };
+    let end_of = |file: &SalvageFile| summary::<EventFraming>(disk, file).map(|found| found.end);
     let mut adjoins = |first, end| {
         let before = others.iter().filter(|file| file.first() < first).max_by_key(|file| file.first());
         others.iter().any(|file| file.first() == end) || before.and_then(end_of) == Some(first)
