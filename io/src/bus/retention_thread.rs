@@ -180,12 +180,12 @@ impl SharedBus {
             let closer = thread::spawn("strandline-close".into(), move || drop(inner.close()));
             if closer.is_err() {
                 // The retention completes the close, and refuses the events that wait for room.
-                self.events.close_later();
+                self.events.shared().close_later();
                 self.events.wake_retention();
             }
             return Ok(());
         }
-        if !self.events.can_be_waited_for() || !self.records.can_be_waited_for() {
+        if !self.events.shared().can_be_waited_for() || !self.records.shared().can_be_waited_for() {
             // This thread leads a commit or does the housekeeping of a journal, so it cannot wait for that
             // journal. The journal closes after this work, and the retention thread completes the close of
             // the bus.

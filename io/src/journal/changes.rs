@@ -4,7 +4,7 @@ use strandline_core::base::Monotonic;
 use strandline_core::{Framing, Seq, View};
 
 use crate::journal::Journal;
-use crate::journal::shared::{JournalState, Shared};
+use crate::journal::shared::{JournalState, Shared, Wakes};
 use crate::poisoned::Poisoned;
 use crate::sync::{Instant, Locked, wait_while};
 use crate::threads::shifts::{IDLE, Shifts};
@@ -14,7 +14,7 @@ use crate::threads::standby::TaskStep;
 /// returns at once if the journal has changed since then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Observed {
-    durable_end: Seq,
+    pub(crate) durable_end: Seq,
     notifications: u64,
 }
 
@@ -72,12 +72,6 @@ pub(crate) enum RetentionThread {
     Standby,
 }
 
-impl Observed {
-    pub(crate) const fn durable_end(self) -> Seq {
-        self.durable_end
-    }
-}
-
 impl<F: Framing> JournalState<F> {
     pub(crate) fn observed(&self) -> Observed {
         Observed { durable_end: self.view().durable_end(), notifications: self.notifications }
@@ -117,7 +111,12 @@ impl<F: Framing> Journal<F> {
     /// Wakes the journal's readers after a change outside of the journal, such as an acknowledgement in its
     /// bus.
     pub(crate) fn notify_readers(&self) {
-        self.shared().notify_readers();
+        let mut wakes = Wakes::default();
+        let mut state = self.shared().lock();
+        state.notifications += 1;
+        state.wake_readers(&mut wakes);
+        drop(state);
+        self.shared().wake(&mut wakes);
     }
 
     /// Blocks the retention thread, which drops old events, until it has work or `alarm` is due.
@@ -235,21 +234,12 @@ impl<F: Framing> Shared<F> {
 
     /// Stops the journal because another journal that it depends on has stopped.
     pub(crate) fn stop(&self, reason: Poisoned) {
-        let mut wakes = crate::journal::shared::Wakes::default();
+        let mut wakes = Wakes::default();
         let mut state = self.lock();
         if state.poisoned().is_none() && !state.closed {
             state.poison(reason, &mut wakes);
             self.wake_housekeeping(&mut state);
         }
-        drop(state);
-        self.wake(&mut wakes);
-    }
-
-    fn notify_readers(&self) {
-        let mut wakes = crate::journal::shared::Wakes::default();
-        let mut state = self.lock();
-        state.notifications += 1;
-        state.wake_readers(&mut wakes);
         drop(state);
         self.wake(&mut wakes);
     }

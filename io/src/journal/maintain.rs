@@ -82,7 +82,7 @@ impl<F: Framing> Journal<F> {
     /// # Errors
     /// Returns [`Poisoned`] if the journal stopped after a failure. The journal is closed in this case too.
     pub fn close(&self) -> Result<(), Poisoned> {
-        self.handle.close()
+        self.shared().close()
     }
 
     /// Works like [`close`](Self::close) without blocking the thread. The close continues if the future is

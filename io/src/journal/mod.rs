@@ -80,13 +80,14 @@ use crate::threads::fork::empty_view;
 /// Dropping the last handle closes the journal like [`close`](Self::close), but ignores a failure. Durable
 /// records survive such a failure. A clean close also makes the next open faster and the last file shorter.
 /// The drop blocks until all accepted records are written and synced.
+#[derive(Clone)]
 pub struct Journal<F: Framing> {
     handle: Arc<Handle<F>>,
 }
 
+/// Closes the journal when the last handle is dropped.
 struct Handle<F: Framing> {
     shared: Arc<Shared<F>>,
-    name: JournalName,
 }
 
 /// A journal of events.
@@ -129,28 +130,13 @@ impl<F: Framing> Journal<F> {
     /// Returns the failure that stopped the journal, if any.
     #[must_use]
     pub fn poisoned(&self) -> Option<Poisoned> {
-        match self.shared().process.check() {
-            Ok(()) => self.shared().lock().poisoned(),
-            Err(forked) => Some(forked),
-        }
+        self.shared().process.check().err().or_else(|| self.shared().lock().poisoned())
     }
 
     /// Returns the name of the journal.
     #[must_use]
     pub fn name(&self) -> &JournalName {
-        &self.handle.name
-    }
-
-    /// Whether the calling thread can wait for this journal. The housekeeping thread and the leader, which
-    /// writes the current commit, cannot: they would wait for themselves. They can get here when they wake a
-    /// task, because the task's waker may use the journal.
-    pub(crate) fn can_be_waited_for(&self) -> bool {
-        !self.handle.is_housekeeping() && !self.handle.is_led_by_us()
-    }
-
-    /// Begins to close the journal, and waits for nothing.
-    pub(crate) fn close_later(&self) {
-        self.handle.close_later();
+        self.shared().performer.journal()
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared<F>> {
@@ -163,60 +149,49 @@ impl<F: Framing> fmt::Debug for Journal<F> {
         let first = self.first();
         let durable_end = self.durable_end();
         let mut out = f.debug_struct("Journal");
-        out.field("name", &self.handle.name).field("first", &first).field("durable_end", &durable_end);
+        out.field("name", self.name()).field("first", &first).field("durable_end", &durable_end);
         out.finish_non_exhaustive()
     }
 }
 
-impl<F: Framing> Clone for Journal<F> {
-    fn clone(&self) -> Self {
-        Self { handle: Arc::clone(&self.handle) }
-    }
-}
-
-impl<F: Framing> Handle<F> {
+impl<F: Framing> Shared<F> {
     fn close(&self) -> Result<(), Poisoned> {
-        if self.shared.is_forked() {
+        if self.is_forked() {
             return Err(Poisoned::Forked);
         }
-        if self.is_housekeeping() || self.is_led_by_us() {
+        if !self.can_be_waited_for() {
             self.close_later();
             return Ok(());
         }
         let result = self.finish();
         // If the journal is already closed, the caller still waits here until the housekeeping thread has
         // ended and the journal's name is free.
-        self.shared.await_housekeeping();
-        self.shared.end_lease();
+        self.await_housekeeping();
+        self.end_lease();
         result
     }
 
-    /// Whether the caller runs on the housekeeping thread or the standby thread. These wake tasks, and a
-    /// task's waker may drop the last handle. The close must then not wait, because the thread would wait for
-    /// itself, or for a close that already waits for it.
-    fn is_housekeeping(&self) -> bool {
-        self.shared.lock().housekeeping.needs_this_thread()
-    }
-
-    /// Whether the caller's thread is the leader. The leader wakes tasks too, so a waker can also drop the
-    /// last handle there.
-    fn is_led_by_us(&self) -> bool {
-        self.shared.lock().leader == Some(thread::current().id())
+    /// Whether the calling thread can wait for this journal. The housekeeping thread, the standby thread and the
+    /// leader cannot: they would wait for themselves, or for a close that already waits for them. They get here
+    /// when they wake a task, because its waker may use the journal, or drop the last handle.
+    pub(crate) fn can_be_waited_for(&self) -> bool {
+        let state = self.lock();
+        !state.housekeeping.needs_this_thread() && state.leader != Some(thread::current().id())
     }
 
     /// Lets the housekeeping thread close the journal after its current work.
-    fn close_later(&self) {
-        let mut state = self.shared.lock();
+    pub(crate) fn close_later(&self) {
+        let mut state = self.lock();
         state.closing = true;
         state.dirty = true;
         if let Ok(core) = state.core() {
             core.close();
         }
-        self.shared.wake_housekeeping(&mut state);
+        self.wake_housekeeping(&mut state);
     }
 
     fn finish(&self) -> Result<(), Poisoned> {
-        let mut state = self.shared.lock();
+        let mut state = self.lock();
         state.check_poison()?;
         if state.closed {
             return Ok(());
@@ -224,7 +199,7 @@ impl<F: Framing> Handle<F> {
         state.closing = true;
         state.core()?.close();
         let closed = state.watch(Watch::Closed);
-        match self.shared.wait(state, &closed) {
+        match self.wait(state, &closed) {
             Outcome::Poisoned(poisoned) => Err(poisoned),
             Outcome::Acknowledged | Outcome::RolledBack(_) => Ok(()),
         }
@@ -238,6 +213,6 @@ impl<F: Framing> Drop for Handle<F> {
             return std::mem::forget(Arc::clone(&self.shared));
         }
         // There is no caller that could receive an error.
-        let _ = self.close();
+        let _ = self.shared.close();
     }
 }

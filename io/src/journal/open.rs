@@ -126,7 +126,7 @@ impl<F: Framing> Journal<F> {
         index_files: IndexPolicy,
     ) -> Result<(Self, Report), OpenError> {
         let Opened { core, performer, report, history, .. } = opened;
-        let name = performer.journal().clone();
+        let name = performer.journal();
         if report.repair.copies_removed > 0 {
             tracing::info!("{name}: removed {} old copies of torn tails", report.repair.copies_removed);
         }
@@ -138,7 +138,7 @@ impl<F: Framing> Journal<F> {
         });
         shared.scrub_after(Scrubber::<F>::START_MS);
         shared.wake_housekeeping(&mut shared.lock());
-        let journal = Self { handle: Arc::new(Handle { shared, name }) };
+        let journal = Self { handle: Arc::new(Handle { shared }) };
         // Each node writes the setup of its session itself, as record 0.
         if journal.durable_end().get() > 0 {
             journal.shared().check_membership();
