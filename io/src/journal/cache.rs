@@ -16,6 +16,7 @@ use crate::journal::side_files::{ask, load_tier};
 const CACHE_BYTES: usize = 24 << 20;
 
 /// The budget, and the cached events. The cached parts of the index are in the journal's view.
+#[derive(Default)]
 pub(crate) struct IndexMemory {
     bytes_max: AtomicUsize,
     index_reads: ReadCounter,
@@ -28,13 +29,7 @@ pub(crate) struct IndexMemory {
 
 impl IndexMemory {
     pub(crate) fn of(home: IndexHome) -> Option<Self> {
-        (home != IndexHome::Memory).then(|| Self {
-            bytes_max: AtomicUsize::new(CACHE_BYTES),
-            index_reads: ReadCounter::default(),
-            event_reads: ReadCounter::default(),
-            event_bytes_max: AtomicUsize::new(0),
-            events: RwLock::default(),
-        })
+        (home != IndexHome::Memory).then(|| Self { bytes_max: CACHE_BYTES.into(), ..Self::default() })
     }
 
     /// Whether the whole index has fitted into the budget when that was last divided.

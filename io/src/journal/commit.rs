@@ -243,8 +243,7 @@ impl Commits {
 
     /// Removes and returns the oldest commit if it is `id` or older.
     pub(crate) fn pop_up_to(&mut self, id: CommitId) -> Option<Arc<SharedOutcome>> {
-        let (oldest, _) = self.open.front()?;
-        if *oldest <= id { self.open.pop_front().map(|(_, state)| state) } else { None }
+        self.open.pop_front_if(|(oldest, _)| *oldest <= id).map(|(_, state)| state)
     }
 
     pub(crate) fn pop(&mut self) -> Option<Arc<SharedOutcome>> {
@@ -263,13 +262,6 @@ pub(crate) enum LeadUntil<'a> {
     Settled(&'a SharedOutcome),
     /// Any commit has ended, or no work is left.
     OneCommit,
-}
-
-/// The next step of the leader.
-enum LeaderStep {
-    Perform(EffectId, Effect),
-    /// The condition of [`LeadUntil`] is met, or there is no work on the commit path.
-    Stop,
 }
 
 impl<F: Framing> Shared<F> {
@@ -373,7 +365,7 @@ impl<F: Framing> Shared<F> {
         let oldest = state.commits.oldest().cloned();
         let began = Instant::now();
 
-        while let LeaderStep::Perform(id, effect) = self.next(&mut state, until, &mut wakes) {
+        while let Some((id, effect)) = self.next(&mut state, until, &mut wakes) {
             if !state.background.is_empty() {
                 self.wake_housekeeping(&mut state);
             }
@@ -425,13 +417,18 @@ impl<F: Framing> Shared<F> {
         self.wake(&mut wakes);
     }
 
-    fn next(&self, state: &mut JournalState<F>, until: LeadUntil<'_>, wakes: &mut Wakes) -> LeaderStep {
-        if let Some((id, effect)) = state.in_hand.take() {
-            return LeaderStep::Perform(id, effect);
+    /// Returns the next effect of the commit path, or `None` if the leader stops.
+    fn next(
+        &self,
+        state: &mut JournalState<F>,
+        until: LeadUntil<'_>,
+        wakes: &mut Wakes,
+    ) -> Option<(EffectId, Effect)> {
+        if state.in_hand.is_some() {
+            return state.in_hand.take();
         }
         let now = self.clock.monotonic();
-        let Ok(core) = state.core() else { return LeaderStep::Stop };
-        core.tick(now);
+        state.core().ok()?.tick(now);
         state.tick_callers(now, wakes);
 
         let oldest = state.commits.oldest().map(Arc::as_ptr);
@@ -443,16 +440,15 @@ impl<F: Framing> Shared<F> {
             // Polling the core for more output starts the next commit. Leave that to the thread that will
             // perform it, so that more records can join the commit until then.
             if done && !state.commits.is_empty() {
-                return LeaderStep::Stop;
+                return None;
             }
-            let Ok(core) = state.core() else { return LeaderStep::Stop };
-            let Some(output) = core.poll_output() else { break };
+            let Some(output) = state.core().ok()?.poll_output() else { break };
             if let Some((id, effect)) = state.apply_output(output, wakes) {
                 if !done {
-                    return LeaderStep::Perform(id, effect);
+                    return Some((id, effect));
                 }
                 state.in_hand = Some((id, effect));
-                return LeaderStep::Stop;
+                return None;
             }
         }
 
@@ -460,7 +456,7 @@ impl<F: Framing> Shared<F> {
         if state.core().is_ok_and(|core| core.needs_trim()) {
             state.request_retention(wakes);
         }
-        LeaderStep::Stop
+        None
     }
 
     /// Hands the lead to a thread that waits for the remaining work, or else to the housekeeping thread.
@@ -513,15 +509,6 @@ pub struct CommitCounts {
 impl CommitCounts {
     /// The length of [`by_records`](Self::by_records).
     pub const PLACES: usize = 17;
-
-    fn note(&mut self, records: u64) {
-        self.commits += 1;
-        self.records += records;
-        let place = records.max(1).next_power_of_two().trailing_zeros() as usize;
-        if let Some(count) = self.by_records.get_mut(place.min(Self::PLACES - 1)) {
-            *count += 1;
-        }
-    }
 }
 
 /// Counts commits as they are acknowledged.
@@ -540,8 +527,12 @@ impl CommitCounter {
 
     /// Counts a commit. `end` is the exclusive end of its records.
     pub(crate) fn note(&mut self, end: Seq) {
-        self.counts.note(end.get().saturating_sub(self.end.get()));
+        let records = end.get().saturating_sub(self.end.get());
         self.end = end;
+        self.counts.commits += 1;
+        self.counts.records += records;
+        let place = records.max(1).next_power_of_two().trailing_zeros() as usize;
+        self.counts.by_records[place.min(CommitCounts::PLACES - 1)] += 1;
     }
 }
 

@@ -40,16 +40,8 @@ impl EventJournal {
         self.shared().search_sealed(condition, Effort::OF_CALLER).expect("nothing stops a caller")
     }
 
-    /// Waits until the events are indexed. However many tasks wait, they keep only one worker.
-    pub(super) async fn ensure_index_async(&self) -> Result<(), AppendError> {
-        if self.needs_index()? {
-            self.shared().ensure_index_on_worker().await?;
-        }
-        Ok(())
-    }
-
     /// Returns whether the index of events has to be built first. A forked process must not try that.
-    fn needs_index(&self) -> Result<bool, Poisoned> {
+    pub(super) fn needs_index(&self) -> Result<bool, Poisoned> {
         let shared = self.shared();
         let is_indexed = shared.try_lock()?.view().is_indexed();
         if is_indexed {
@@ -145,6 +137,7 @@ impl Shared<EventFraming> {
         Ok(())
     }
 
+    /// Waits until the events are indexed. However many tasks wait, they keep only one worker.
     pub(super) async fn ensure_index_on_worker(self: &Arc<Self>) -> Result<(), ReadError> {
         if self.try_lock().map_err(|_| forked(Seq::ZERO))?.view().is_indexed() {
             return Ok(());

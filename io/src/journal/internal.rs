@@ -21,7 +21,7 @@ use crate::journal::error::AppendError;
 use crate::journal::index::Searched;
 use crate::journal::shared::Shared;
 use crate::journal::side_files::RunningJournal as _;
-use crate::journal::ticket::{Pending, Ticket};
+use crate::journal::ticket::Ticket;
 use crate::journal::{EventJournal, Journal};
 use crate::threads::effort::Effort;
 
@@ -131,8 +131,7 @@ impl<F: Framing> Journal<F> {
             let now = timestamp();
             let mut accept = |batch| {
                 let accepted = state.core()?.append_replicated(now, batch)?;
-                let commit = state.note_accepted(accepted.commit);
-                Ok::<_, AppendError>(Pending::stored(accepted.seq, Arc::clone(commit)))
+                Ok::<_, AppendError>(state.pending(accepted))
             };
 
             let mut last = accept(batch)?;
@@ -217,7 +216,9 @@ impl EventJournal {
     /// Works like [`search_sealed`](Self::search_sealed), but leaves all reads and long searches to a worker.
     pub async fn search_sealed_async(&self, condition: Option<&Condition>) -> Result<Searched, AppendError> {
         let Some(condition) = condition else { return Ok(Searched::default()) };
-        self.ensure_index_async().await?;
+        if self.needs_index()? {
+            self.shared().ensure_index_on_worker().await?;
+        }
         if let Ok(searched) = self.shared().try_search(condition, |_| None)? {
             return Ok(searched);
         }

@@ -257,10 +257,7 @@ impl<F: Framing> Shared<F> {
 
     /// Replaces the error of an append in a forked process, where trying again cannot help.
     pub(crate) fn unless_forked(&self, error: AppendError) -> AppendError {
-        match self.process.check() {
-            Ok(()) => error,
-            Err(forked) => forked.into(),
-        }
+        self.process.check().err().map_or(error, AppendError::from)
     }
 
     /// Takes the lock, even if a thread has panicked while it held the lock. A thread that panics while it
@@ -275,7 +272,7 @@ impl<F: Framing> Shared<F> {
     }
 
     /// Takes the lock for the leader. Meanwhile, threads that append many records let the leader go first;
-    /// see [`yield_to_leader`](Self::yield_to_leader).
+    /// see [`let_leader_pass`](Self::let_leader_pass).
     pub(crate) fn lock_as_leader(&self) -> MutexGuard<'_, JournalState<F>> {
         self.lock_wanted.store(true, Ordering::Relaxed);
         let state = self.state.locked();
@@ -283,18 +280,9 @@ impl<F: Framing> Shared<F> {
         state
     }
 
-    /// Lets the leader take the lock if it waits for it. A thread that releases a mutex and locks it again at
-    /// once usually gets it before a waiting thread. So a thread that appends many records could keep the
-    /// leader waiting and the disk idle, until too many bytes wait for a commit.
-    pub(crate) fn yield_to_leader<'a>(
-        &'a self,
-        state: MutexGuard<'a, JournalState<F>>,
-    ) -> MutexGuard<'a, JournalState<F>> {
-        self.let_leader_pass(state);
-        self.lock()
-    }
-
-    /// Releases the lock, and returns when the leader does not wait for it.
+    /// Releases the lock, and returns when the leader does not wait for it. A thread that releases a mutex and locks
+    /// it again at once usually gets it before a waiting thread. So a thread that appends many records could keep
+    /// the leader waiting and the disk idle, until too many bytes wait for a commit.
     pub(crate) fn let_leader_pass(&self, state: MutexGuard<'_, JournalState<F>>) {
         drop(state);
         while self.leader_waits() {

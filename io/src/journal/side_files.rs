@@ -79,11 +79,12 @@ impl<F: Framing> RunningJournal<F> for Unshared<'_, F> {
 /// Returns the answer of the state machine, or the default if it must no longer be used.
 pub(crate) fn ask<F: Framing, R: Default>(
     journal: &dyn RunningJournal<F>,
-    mut ask: impl FnMut(&mut Core<F>) -> R,
+    ask: impl FnOnce(&mut Core<F>) -> R,
 ) -> R {
-    let mut answer = R::default();
-    journal.with_core(&mut |core| answer = ask(core));
-    answer
+    let mut ask = Some(ask);
+    let mut answer = None;
+    journal.with_core(&mut |core| answer = ask.take().map(|ask| ask(core)));
+    answer.unwrap_or_default()
 }
 
 /// Writes a side file of `len` bytes if there is room for it. Returns whether it was written.
@@ -110,15 +111,13 @@ pub fn store_index<F: Framing>(journal: &dyn RunningJournal<F>, above: u64) -> b
     let segment = ask(journal, |core| {
         core.without_side_file(SideFile::Index, above).find(|it| it.layout().has_marks()).cloned()
     });
-    let Some(segment) = segment else { return false };
-    store_index_of(journal, segment)
+    segment.is_some_and(|segment| store_index_of(journal, segment))
 }
 
 /// Works like [`store_index`] for the last segment of a closed journal.
 pub fn store_last_index<F: Framing>(journal: &dyn RunningJournal<F>, above: u64) -> bool {
     let last = ask(journal, |core| core.last_to_index(above.saturating_mul(LAST_INDEX_FACTOR)).cloned());
-    let Some(last) = last else { return false };
-    store_index_of(journal, last)
+    last.is_some_and(|last| store_index_of(journal, last))
 }
 
 fn store_index_of<F: Framing>(journal: &dyn RunningJournal<F>, segment: SegmentView) -> bool {
@@ -137,7 +136,7 @@ fn store_index_of<F: Framing>(journal: &dyn RunningJournal<F>, segment: SegmentV
     let is_written = store(journal, id, SideFile::Index, len, std::iter::once(bytes));
     ask(journal, |core| core.note_indexed_bytes(id, segment_bytes));
     if is_written && let Some(file) = file {
-        hand_over(journal, file, Core::note_index_file);
+        ask(journal, |core| core.note_index_file(file));
     }
     is_written
 }
@@ -192,7 +191,7 @@ fn rebuild<F: Framing>(journal: &dyn RunningJournal<F>, bad: IndexFileId) -> Res
             "{file}: some events are corrupt or missing, so queries treat them as lost; run `strandline doctor`"
         );
     }
-    hand_over(journal, builder, Core::add_index);
+    ask(journal, |core| core.add_index(builder));
     Ok(())
 }
 
@@ -206,7 +205,7 @@ pub fn load_tier<F: Framing>(journal: &dyn RunningJournal<F>, bytes_max: usize) 
     let bytes = journal.performer().read_index_blocks(request);
     journal.performer().close_side_file(request.segment, SideFile::Index);
     load.handle_read(&bytes).map_err(IndexNeed::Rebuild)?;
-    hand_over(journal, load, Core::add_tier);
+    ask(journal, |core| core.add_tier(load));
     Ok(true)
 }
 
@@ -214,18 +213,8 @@ pub fn load_tier<F: Framing>(journal: &dyn RunningJournal<F>, bytes_max: usize) 
 pub(crate) fn prepare_seek<F: Framing>(journal: &dyn RunningJournal<F>, seq: Seq) {
     let Some(mut load) = ask(journal, |core| core.view().plan_seek(seq)) else { return };
     if load.handle_read(&journal.performer().read_index_blocks(load.request())).is_ok() {
-        hand_over(journal, load, Core::add_seek_points);
+        ask(journal, |core| core.add_seek_points(load));
     }
-}
-
-/// Passes a value to the state machine, unless that must no longer be used.
-fn hand_over<F: Framing, T>(journal: &dyn RunningJournal<F>, value: T, take: fn(&mut Core<F>, T)) {
-    let mut value = Some(value);
-    journal.with_core(&mut |core| {
-        if let Some(value) = value.take() {
-            take(core, value);
-        }
-    });
 }
 
 /// Works like [`store_index`], or else only packs an index. Returns whether it has done either.

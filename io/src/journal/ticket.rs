@@ -116,13 +116,7 @@ impl<F: Framing> Ticket<F> {
 
     /// Returns the outcome, or `None` if the record is still waiting.
     pub fn try_wait(&self) -> Option<Result<Seq, AppendError>> {
-        if let Some(result) = self.result() {
-            return Some(result);
-        }
-        match self.process().check() {
-            Ok(()) => None,
-            Err(forked) => Some(Err(forked.into())),
-        }
+        self.result().or_else(|| self.process().check().err().map(|forked| Err(forked.into())))
     }
 }
 

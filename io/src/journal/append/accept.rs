@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use strandline_core::storage::{Condition, ConditionError, EventDraft};
+use strandline_core::storage::{Accepted, Condition, ConditionError, EventDraft};
 use strandline_core::{EventFraming, Framing, Seq, Timestamp};
 
 use crate::clock::timestamp;
-use crate::journal::commit::SharedOutcome;
 use crate::journal::error::AppendError;
 use crate::journal::shared::{JournalState, Watch};
 use crate::journal::ticket::Pending;
@@ -28,18 +27,14 @@ impl<F: Framing> JournalState<F> {
         drafts: impl ExactSizeIterator<Item = F::Draft<'a>> + Clone,
     ) -> Result<Pending, AppendError> {
         // The clock is read under the lock, so that timestamps rise with the sequence numbers.
-        let (last, commit) = self.append_with_timestamp(timestamp(), drafts)?;
-        Ok(Pending::stored(last, Arc::clone(commit)))
+        let now = timestamp();
+        let accepted = self.core()?.append_atomic(now, drafts)?;
+        Ok(self.pending(accepted))
     }
 
-    /// Appends an atomic batch with the timestamp `now` to the core. Returns the number of its last record.
-    pub(super) fn append_with_timestamp<'a>(
-        &mut self,
-        now: Timestamp,
-        drafts: impl ExactSizeIterator<Item = F::Draft<'a>> + Clone,
-    ) -> Result<(Seq, &Arc<SharedOutcome>), AppendError> {
-        let accepted = self.core()?.append_atomic(now, drafts)?;
-        Ok((accepted.seq, self.note_accepted(accepted.commit)))
+    /// Returns the handle with which a caller waits for records that the core has accepted.
+    pub(in crate::journal) fn pending(&mut self, accepted: Accepted) -> Pending {
+        Pending::stored(accepted.seq, Arc::clone(self.note_accepted(accepted.commit)))
     }
 }
 
@@ -59,14 +54,11 @@ impl JournalState<EventFraming> {
         drafts: impl ExactSizeIterator<Item = EventDraft<'a>> + Clone,
     ) -> Result<Pending, AppendError> {
         let Some(condition) = condition else {
-            let (last, commit) = self.append_with_timestamp(now, drafts)?;
-            return Ok(Pending::stored(last, Arc::clone(commit)));
+            let accepted = self.core()?.append_atomic(now, drafts)?;
+            return Ok(self.pending(accepted));
         };
         match self.core()?.append_if(now, condition, drafts) {
-            Ok(accepted) => {
-                let commit = self.note_accepted(accepted.commit);
-                Ok(Pending::stored(accepted.seq, Arc::clone(commit)))
-            }
+            Ok(accepted) => Ok(self.pending(accepted)),
             Err(ConditionError::Pending { seq, commit }) => {
                 // The conflict is reported only when its event is durable, so that the caller can read it.
                 let durable = self.watch(Watch::Durable(commit));

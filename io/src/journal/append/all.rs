@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use strandline_core::storage::Accepted;
 use strandline_core::{Framing, Seq};
 
 use crate::clock::timestamp;
@@ -68,10 +69,7 @@ pub(in crate::journal) fn append_batches<'a, F: Framing>(
         last = Some(seq);
         appended += share.records;
     }
-    match accepted {
-        Ok(()) => Ok(last),
-        Err(source) => Err(AppendAllError { appended, source }),
-    }
+    accepted.map(|()| last).map_err(|source| AppendAllError { appended, source })
 }
 
 /// Passes the records to the core. If too many bytes wait for a commit, this blocks until there is room.
@@ -84,9 +82,9 @@ fn accept<'a, F: Framing>(
     let mut now = timestamp();
     for batch in batches {
         loop {
-            match state.append_with_timestamp(now, batch.clone()) {
-                Ok((last, commit)) => {
-                    add_to_shares(shares, batch.len() as u64, last, commit);
+            match state.core()?.append_atomic(now, batch.clone()).map_err(AppendError::from) {
+                Ok(Accepted { seq, commit }) => {
+                    add_to_shares(shares, batch.len() as u64, seq, state.note_accepted(commit));
                     break;
                 }
                 Err(refused @ AppendError::Full { .. }) => {
@@ -102,7 +100,8 @@ fn accept<'a, F: Framing>(
 
         if shared.leader_waits() {
             shared.process.check()?;
-            state = shared.yield_to_leader(state);
+            shared.let_leader_pass(state);
+            state = shared.lock();
             check_not_failed(shares)?;
         }
         if state.commits.has_full_one() && !state.leading {
