@@ -25,34 +25,18 @@ pub(in crate::event_store) struct RemoteFeed {
     query: Query,
     cursor: Position,
     /// The request in progress. It waits here, so that a cancelled task loses no work.
-    pending: Option<PendingRequest>,
+    pending: Option<Boxed<'static, Result<StoreAnswer, StoreError>>>,
+    /// Whether the last request was sent after the store was closed. It does not wait then.
+    is_after_close: bool,
     is_over: bool,
-}
-
-struct PendingRequest {
-    answer: Boxed<'static, Result<StoreAnswer, StoreError>>,
-    /// Whether the request was sent after the store was closed. It does not wait then.
-    is_after_close: bool,
-}
-
-/// The outcome of a [`PendingRequest`].
-struct Reply {
-    answer: Result<StoreAnswer, StoreError>,
-    is_after_close: bool,
 }
 
 impl RemoteFeed {
     pub(in crate::event_store) fn new(remote: Arc<Remote>, scope: Scope) -> Self {
         let (query, after) = scope.into_parts();
+        let cursor = after.unwrap_or(Position::START);
         let number = remote.new_number();
-        Self {
-            remote,
-            number,
-            query,
-            cursor: after.unwrap_or(Position::START),
-            pending: None,
-            is_over: false,
-        }
+        Self { remote, number, query, cursor, pending: None, is_after_close: false, is_over: false }
     }
 
     pub(in crate::event_store) async fn next_batch(
@@ -69,22 +53,19 @@ impl RemoteFeed {
         let deadline = self.remote.link.now().after(timeout.map_or(u64::MAX, millis));
         while !self.is_over {
             let left_ms = deadline.as_millis().saturating_sub(self.remote.link.now().as_millis());
-            let reply = self.answer(left_ms.min(FOLLOW_WAIT_MS), waits).await;
-            let Some(Reply { answer, is_after_close }) = reply else {
-                continue;
-            };
+            let Some(answer) = self.answer(left_ms.min(FOLLOW_WAIT_MS), waits).await else { continue };
 
             let answer = match answer {
                 // A caller asks again after an outage, but a closed store no longer waits for its server.
-                Err(StoreError::Unavailable { .. }) if is_after_close => return Err(StoreError::Closed),
+                Err(StoreError::Unavailable { .. }) if self.is_after_close => return Err(StoreError::Closed),
                 answer => answer?,
             };
             let page = answer.pages.into_iter().next().expect("an answer has a page for each read");
             let has_news = page.cursor.seq() > self.cursor.seq();
             // A failure ends a wait early. Both sides round their clocks to milliseconds.
-            let has_timed_out = self.remote.link.now().after(2) >= deadline && !is_after_close;
+            let has_timed_out = self.remote.link.now().after(2) >= deadline && !self.is_after_close;
             self.cursor = page.cursor;
-            self.is_over = is_after_close && !page.has_more;
+            self.is_over = self.is_after_close && !page.has_more;
             if has_news || has_timed_out {
                 let events = page.frames.into_iter().map(OwnedEvent::new).collect();
                 return Ok(Some(Loaded { events, position: page.position }));
@@ -94,34 +75,30 @@ impl RemoteFeed {
     }
 
     /// Returns the next answer, or `None` if a close has ended the wait.
-    async fn answer(&mut self, wait_ms: u64, waits: Waits) -> Option<Reply> {
+    async fn answer(&mut self, wait_ms: u64, waits: Waits) -> Option<Result<StoreAnswer, StoreError>> {
         if self.pending.is_none() {
-            self.pending = Some(self.request(wait_ms, waits));
+            self.begin_request(wait_ms, waits);
         }
-        let PendingRequest { answer, is_after_close } = self.pending.as_mut()?;
+        let answer = self.pending.as_mut()?;
         let answered = poll_fn(|context| {
             self.remote.feeds.locked().insert(self.number, context.waker().clone());
-            if !*is_after_close && self.remote.is_closed.load(Ordering::SeqCst) {
+            if !self.is_after_close && self.remote.is_closed.load(Ordering::SeqCst) {
                 return Poll::Ready(None);
             }
-            answer
-                .as_mut()
-                .poll(context)
-                .map(|answer| Some(Reply { answer, is_after_close: *is_after_close }))
+            answer.as_mut().poll(context).map(Some)
         });
         let answered = answered.await;
         self.pending = None;
         answered
     }
 
-    fn request(&self, wait_ms: u64, waits: Waits) -> PendingRequest {
+    fn begin_request(&mut self, wait_ms: u64, waits: Waits) {
         let remote = Arc::clone(&self.remote);
-        let is_after_close = remote.is_closed.load(Ordering::SeqCst);
+        self.is_after_close = remote.is_closed.load(Ordering::SeqCst);
+        let wait_ms = if self.is_after_close { 0 } else { wait_ms };
         let read = Read::new(self.query.clone(), After::Position(self.cursor));
-        let request =
-            Request { wait_ms: if is_after_close { 0 } else { wait_ms }, ..Request::reading(vec![read]) };
-        let answer = Box::pin(async move { Ok(remote.send(request, waits).await?) });
-        PendingRequest { answer, is_after_close }
+        let request = Request { wait_ms, ..Request::reading(vec![read]) };
+        self.pending = Some(Box::pin(async move { Ok(remote.send(request, waits).await?) }));
     }
 }
 

@@ -223,10 +223,8 @@ impl<'a> RemoteDecision<'a> {
         }
 
         let are_cold = self.states().all(|seen| seen.is_cold());
-        let starts_again = match unanswered.certain_cause() {
-            Some(cause) => self.progress.discards_states(cause, are_cold),
-            None => false,
-        };
+        let cause = unanswered.certain_cause();
+        let starts_again = cause.is_some_and(|cause| self.progress.discards_states(cause, are_cold));
         if !starts_again {
             return Err(unanswered.into());
         }
@@ -258,11 +256,7 @@ impl<'a> RemoteDecision<'a> {
     }
 
     fn check_defeats(&self) -> Result<(), StoreError> {
-        if self.progress.is_defeated() {
-            Err(StoreError::of_decision(DecideError::Contended))
-        } else {
-            Ok(())
-        }
+        (!self.progress.is_defeated()).ok_or_else(|| StoreError::of_decision(DecideError::Contended))
     }
 }
 
