@@ -11,7 +11,7 @@ use super::closing::record_close;
 use super::error::guard;
 use super::files::SessionFiles;
 use super::shared_engine::SharedEngine;
-use super::{SessionStopped, SharedSession};
+use super::{SessionOpenError, SessionStopped, SharedSession};
 use crate::journal::error::AppendError;
 use crate::poisoned::Poisoned;
 use crate::sync::Instant;
@@ -92,19 +92,18 @@ impl<E: Engine> EngineThread<E> {
     }
 
     /// Re-executes the recorded commands and appends missing events.
-    pub(super) fn resume(&mut self) -> Result<(), EngineStop<E>> {
+    pub(super) fn resume(&mut self) -> Result<(), SessionOpenError<E::Error>> {
         loop {
             let next = match self.session.engine() {
-                Some(_) => self.next(WhenIdle::Return)?,
+                Some(_) => self.next(WhenIdle::Return),
                 // This step starts the engine.
-                None => guard(Seq::ZERO, || self.next(WhenIdle::Return)).map_err(EngineStop::Session)??,
+                None => guard(Seq::ZERO, || self.next(WhenIdle::Return))?,
             };
-            match next {
-                EngineStep::Look { .. } | EngineStep::End => break,
+            match next.map_err(SessionOpenError::Execution)? {
+                EngineStep::Look { .. } | EngineStep::End => return Ok(()),
                 next => self.perform(next)?,
             }
         }
-        Ok(())
     }
 
     /// Answers commands until the session is closed or stops.
@@ -117,14 +116,10 @@ impl<E: Engine> EngineThread<E> {
             let done = match self.next(WhenIdle::Wait) {
                 Ok(EngineStep::End) => break self.end(),
                 Ok(next) => self.perform(next),
-                Err(stop) => Err(stop),
+                Err(error) => Err(SessionStopped::Execution(error.to_string().into())),
             };
-            match done {
-                Ok(()) => {}
-                Err(EngineStop::Session(stopped)) => break stopped,
-                Err(EngineStop::Execution(error)) => {
-                    break SessionStopped::Execution(error.to_string().into());
-                }
+            if let Err(stopped) = done {
+                break stopped;
             }
         };
         DropGuard::dismiss(stop_on_unwind).stop(stopped);
@@ -146,10 +141,10 @@ impl<E: Engine> EngineThread<E> {
         SessionStopped::Closed
     }
 
-    fn next(&mut self, when_idle: WhenIdle) -> Result<EngineStep, EngineStop<E>> {
+    fn next(&mut self, when_idle: WhenIdle) -> Result<EngineStep, ExecutionError<E::Error>> {
         let shared = Arc::clone(self.inner.input.shared());
         let state = shared.lock();
-        let step = self.session.poll(state.view(), &self.recorded).map_err(EngineStop::Execution)?;
+        let step = self.session.poll(state.view(), &self.recorded)?;
         Ok(match step {
             SessionStep::Read(side, request) => EngineStep::Read(side, request),
             SessionStep::Skip(command) => EngineStep::Skip(command),
@@ -172,32 +167,28 @@ impl<E: Engine> EngineThread<E> {
         })
     }
 
-    fn perform(&mut self, next: EngineStep) -> Result<(), EngineStop<E>> {
+    fn perform(&mut self, next: EngineStep) -> Result<(), SessionStopped> {
         match next {
-            EngineStep::Read(side, request) => self.read(side, request),
-            EngineStep::Apply => self.apply_guarded(),
-            EngineStep::Skip(command) => self.skip(command),
-            EngineStep::Gather => {
-                self.gather();
-                Ok(())
+            EngineStep::Read(side, request) => {
+                let answer = self.files.read(side, request);
+                self.session.handle_read(side, answer).map_err(SessionStopped::Read)?;
             }
-            EngineStep::Commit => self.commit(),
+            EngineStep::Apply => self.apply_guarded()?,
+            EngineStep::Skip(command) => {
+                self.inner.state.skip(command).map_err(SessionStopped::from_append)?;
+                self.session.handle_skipped();
+            }
+            EngineStep::Gather => self.gather(),
+            EngineStep::Commit => self.commit()?,
             EngineStep::Look { has_rolled_back } => {
                 // A producer may already have removed those commands, without waking the others.
                 if self.inner.lock().remove_rolled_back() || has_rolled_back {
                     self.inner.announce_room();
                 }
-                Ok(())
             }
-            EngineStep::End => Ok(()),
+            EngineStep::End => {}
         }
-    }
-
-    fn read(&mut self, side: SessionJournal, request: ReadRequest) -> Result<(), EngineStop<E>> {
-        let answer = self.files.read(side, request);
-        self.session
-            .handle_read(side, answer)
-            .map_err(|error| EngineStop::Session(SessionStopped::Read(error)))
+        Ok(())
     }
 
     fn apply(&mut self) {
@@ -207,21 +198,14 @@ impl<E: Engine> EngineThread<E> {
     }
 
     /// Applies the next command. If the engine panics, this first answers all earlier commands.
-    fn apply_guarded(&mut self) -> Result<(), EngineStop<E>> {
+    fn apply_guarded(&mut self) -> Result<(), SessionStopped> {
         let command = self.session.command().unwrap_or_default();
         let Err(panicked) = guard(command, || self.apply()) else { return Ok(()) };
 
         self.inner.set_panicked(panicked.clone());
         // `self.session` still has events of this command, so it must not be polled again.
         self.commit()?;
-        Err(EngineStop::Session(panicked))
-    }
-
-    fn skip(&mut self, command: Seq) -> Result<(), EngineStop<E>> {
-        let recorded = self.inner.state.skip(command);
-        recorded.map_err(|error| EngineStop::Session(SessionStopped::from_append(error)))?;
-        self.session.handle_skipped();
-        Ok(())
+        Err(panicked)
     }
 
     /// Returns a handle on the engine.
@@ -265,10 +249,9 @@ impl<E: Engine> EngineThread<E> {
     }
 
     /// Makes the gathered events durable and answers their commands.
-    fn commit(&mut self) -> Result<(), EngineStop<E>> {
+    fn commit(&mut self) -> Result<(), SessionStopped> {
         if self.gathered_appended < self.gathered.len() {
-            self.append_gathered()
-                .map_err(|error| EngineStop::Session(SessionStopped::from_append(error)))?;
+            self.append_gathered().map_err(SessionStopped::from_append)?;
             self.appended += (self.gathered.len() - self.gathered_appended) as u64;
             self.gathered_appended = self.gathered.len();
             self.gathered_bytes = 0;
@@ -293,10 +276,4 @@ impl<E: Engine> EngineThread<E> {
         self.gathered_appended -= done;
         Ok(())
     }
-}
-
-/// The reason why the engine's thread stopped.
-pub(super) enum EngineStop<E: Engine> {
-    Execution(ExecutionError<E::Error>),
-    Session(SessionStopped),
 }

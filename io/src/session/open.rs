@@ -12,7 +12,7 @@ use strandline_core::session::{FIRST_EVENT, Origin, TrimLimit};
 use strandline_core::storage::ScanOptions;
 use strandline_core::{Config, Engine, RecordFraming, Report, Seq};
 
-use super::engine_thread::{EngineStop, EngineThread};
+use super::engine_thread::EngineThread;
 use super::files::target;
 use super::opening::{BlockingJournal, SessionJournals, append_state, open_state};
 use super::provenance::open_request;
@@ -192,11 +192,8 @@ fn execute<E: Engine>(
     let answered = origin.restored.as_ref().map_or(Seq::ZERO, |(_, position)| position.command);
     *inner.lock() = CommandQueue { answered, ..CommandQueue::default() };
     let mut thread = EngineThread::new(Arc::clone(inner), origin, skip);
-    match thread.resume() {
-        Ok(()) => Ok(thread),
-        Err(EngineStop::Execution(error)) => Err(SessionOpenError::Execution(error)),
-        Err(EngineStop::Session(stopped)) => Err(stopped.into()),
-    }
+    thread.resume()?;
+    Ok(thread)
 }
 
 impl BlockingJournal for Journal<RecordFraming> {

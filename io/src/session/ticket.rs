@@ -67,9 +67,7 @@ impl OutcomeSlot {
     /// Stores the outcome, unless there is one already. Returns the waker of the task that waits for it.
     pub(super) fn fill(&self, outcome: Result<Answer, SessionStopped>) -> Option<Waker> {
         let mut state = self.state.locked();
-        if state.outcome.is_none() {
-            state.outcome = Some(outcome);
-        }
+        state.outcome.get_or_insert(outcome);
         if state.has_thread {
             self.filled.notify_all();
         }

@@ -47,7 +47,7 @@ pub fn apply_commands<E: Engine>(
 ) -> Result<(), ReplayCheckError<E::Error>> {
     let start = CheckStart::find::<E>(&disk)?;
     check_recorded_events::<E>(&disk, &start)?;
-    apply_from(disk, &start, Owner::of(&start), visit)
+    apply_from(disk, &start, visit)
 }
 
 /// Works like [`apply_commands`], even if the session belongs to another engine.
@@ -60,20 +60,7 @@ pub fn apply_commands_of_any_engine<E: Engine>(
 ) -> Result<(), ReplayCheckError<E::Error>> {
     let start = CheckStart::find_for_any::<E>(&disk)?;
     check_recorded_events::<E>(&disk, &start)?;
-    apply_from(disk, &start, Owner::Replaced, visit)
-}
-
-/// Whether the engine that the setup names has to be the one that applies the commands.
-#[derive(Clone, Copy)]
-enum Owner {
-    InSetup,
-    Replaced,
-}
-
-impl Owner {
-    const fn of(start: &CheckStart) -> Self {
-        if start.stored.handovers.is_empty() { Self::InSetup } else { Self::Replaced }
-    }
+    apply_from(disk, &start, visit)
 }
 
 /// Compares the state in the newest snapshot with that of a new engine after the same commands. If these were
@@ -92,11 +79,11 @@ pub fn check_snapshot<E: Engine>(disk: Arc<dyn Disk>) -> Result<(), ReplayCheckE
             return Ok(());
         }
         // There is no snapshot, but the start checks the ID of the engine.
-        return apply_from::<E>(disk, &start, Owner::of(&start), |_| ControlFlow::Break(()));
+        return apply_from::<E>(disk, &start, |_| ControlFlow::Break(()));
     };
 
     let mut compared = Ok(());
-    apply_from(disk, &start, Owner::of(&start), |applied| {
+    apply_from(disk, &start, |applied| {
         if applied.seq < audit.snapshot().position.command {
             return ControlFlow::Continue(());
         }
@@ -165,7 +152,6 @@ pub(super) fn read_records<X>(
 fn apply_from<E: Engine>(
     disk: Arc<dyn Disk>,
     start: &CheckStart,
-    owner: Owner,
     mut visit: impl FnMut(&Applied<'_, E>) -> ControlFlow<()>,
 ) -> Result<(), ReplayCheckError<E::Error>> {
     let Origin { restored, skipped } = start.origin::<E>(&disk, Resaved::Other)?;
@@ -187,10 +173,7 @@ fn apply_from<E: Engine>(
             }
             Some(_) => {}
             None => {
-                let setup = match owner {
-                    Owner::InSetup => command.clone(),
-                    Owner::Replaced => setup_for(E::ID, command),
-                };
+                let setup = if start.is_successor { setup_for(E::ID, command) } else { command.clone() };
                 engine = Some(start_engine(&setup)?);
                 if let Some(snapshot) = &start.snapshot {
                     Audit::<E>::new(snapshot.clone(), None).check_setup(&setup)?;

@@ -8,7 +8,7 @@ use strandline_core::session::{
     Audit, CheckError, CheckScope, Handover, Origin, Position, Provenance, Resaved, Restorer, Snapshot,
     StoredState, setup_for,
 };
-use strandline_core::storage::{Batch, ScanOptions, Verdict};
+use strandline_core::storage::{ScanOptions, Verdict};
 use strandline_core::{Engine, JournalName, RecordFraming, SegmentId, Seq};
 
 use super::apply::read_records;
@@ -30,6 +30,8 @@ pub(super) struct CheckStart {
     pub(super) skipped: Vec<Seq>,
     pub(super) provenance: Provenance,
     pub(super) stored: StoredState,
+    /// Whether the engine takes the place of the one that the setup names.
+    pub(super) is_successor: bool,
 }
 
 impl CheckStart {
@@ -44,7 +46,7 @@ impl CheckStart {
     pub(super) fn find_for_any<E: Engine>(disk: &Arc<dyn Disk>) -> Result<Self, ReplayCheckError<E::Error>> {
         let mut stored = stored_state(disk)?;
         stored.lend_snapshot(E::ID);
-        Self::of(disk, stored)
+        Ok(Self { is_successor: true, ..Self::of(disk, stored)? })
     }
 
     fn of<X>(disk: &Arc<dyn Disk>, stored: StoredState) -> Result<Self, ReplayCheckError<X>> {
@@ -61,7 +63,8 @@ impl CheckStart {
         if has_history {
             provenance.check_commands(Seq::ZERO..Seq::new(1), &[])?;
         }
-        Ok(Self { snapshot, has_history, skipped, provenance, stored })
+        let is_successor = !stored.handovers.is_empty();
+        Ok(Self { snapshot, has_history, skipped, provenance, stored, is_successor })
     }
 
     /// Restores the engine if the check starts with the snapshot.
@@ -207,8 +210,7 @@ fn read_state<X>(
         };
     loop {
         match reader.next_batch() {
-            ReadStep::Records(batch) => {
-                let mut batch: Batch<RecordFraming> = batch;
+            ReadStep::Records(mut batch) => {
                 while let Some((seq, payload)) = batch.pop_first() {
                     take(seq, &payload)?;
                 }
