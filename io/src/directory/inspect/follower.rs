@@ -290,7 +290,13 @@ impl FollowedFiles {
 
 impl Files for FollowedFiles {
     fn list(&mut self) -> Option<Listing> {
-        self.try_list().map_err(|error| self.unlisted = Some(error)).ok()
+        match self.try_list() {
+            Ok(listing) => Some(listing),
+            Err(error) => {
+                self.unlisted = Some(error);
+                None
+            }
+        }
     }
 
     fn manifest(&mut self) -> Option<Manifest> {

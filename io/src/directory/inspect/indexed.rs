@@ -94,7 +94,10 @@ impl IndexedInspection {
         let target = Target::Journal(name.clone());
         // One scan is enough although a writer may be active, because the caller continues it.
         let mut scanner = Scanner { options, ..Scanner::new(disk, target, options, 1) };
-        Ok(Self { inspection: scanner.scan()?, is_continued: false, name, options }.with_summaries())
+        let inspection = scanner.scan()?;
+        // The summaries may need the descriptors of its files.
+        drop(scanner);
+        Ok(Self { inspection, is_continued: false, name, options }.with_summaries())
     }
 
     /// Takes the summaries that a writer has stored.

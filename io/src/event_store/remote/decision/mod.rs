@@ -256,7 +256,10 @@ impl<'a> RemoteDecision<'a> {
     }
 
     fn check_defeats(&self) -> Result<(), StoreError> {
-        (!self.progress.is_defeated()).ok_or_else(|| StoreError::of_decision(DecideError::Contended))
+        if self.progress.is_defeated() {
+            return Err(StoreError::of_decision(DecideError::Contended));
+        }
+        Ok(())
     }
 }
 
