@@ -80,23 +80,39 @@ impl Failure {
 
     /// Adds advice after the message.
     pub(crate) fn followed_by(self, advice: &str) -> Self {
-        let add = |error| anyhow::anyhow!("{}; {advice}", one_line(&error));
-        match self {
-            Self::Problem(error) => Self::Problem(add(error)),
-            Self::CannotRun(error) => Self::CannotRun(add(error)),
-            Self::ReaderGone => Self::ReaderGone,
-        }
+        self.map(|error| anyhow::anyhow!("{}; {advice}", one_line(&error)))
     }
 
-    /// Adds the subject of the error, such as a path, before the message.
+    /// Adds the subject of the error before the message.
     pub(crate) fn context(self, what: impl fmt::Display + Send + Sync + 'static) -> Self {
+        self.map(|error| error.context(what))
+    }
+
+    /// Adds a path before the message.
+    pub(crate) fn at(self, path: &Path) -> Self {
+        self.context(path.display().to_string())
+    }
+
+    fn map(self, change: impl FnOnce(anyhow::Error) -> anyhow::Error) -> Self {
         match self {
-            Self::Problem(error) => Self::Problem(error.context(what)),
-            Self::CannotRun(error) => Self::CannotRun(error.context(what)),
+            Self::Problem(error) => Self::Problem(change(error)),
+            Self::CannotRun(error) => Self::CannotRun(change(error)),
             Self::ReaderGone => Self::ReaderGone,
         }
     }
 }
+
+/// Formats the message of a [`Failure::Problem`].
+macro_rules! problem {
+    ($($message:tt)+) => { $crate::outcome::Failure::problem(anyhow::anyhow!($($message)+)) };
+}
+
+/// Formats the message of a [`Failure::CannotRun`].
+macro_rules! cannot_run {
+    ($($message:tt)+) => { $crate::outcome::Failure::cannot_run(anyhow::anyhow!($($message)+)) };
+}
+
+pub(crate) use {cannot_run, problem};
 
 /// Treats the error as one of writing to standard output. Commands convert all other I/O errors explicitly.
 impl From<io::Error> for Failure {

@@ -11,7 +11,7 @@ use strandline_core::directory::{Fault, describe_records};
 use strandline_core::storage::RecoveryError;
 
 use crate::input::directory::{journals_of, open_disk};
-use crate::outcome::{Failure, Outcome, is_denied};
+use crate::outcome::{Failure, Outcome, is_denied, problem};
 use crate::output::terminal::stdout;
 
 /// The step that replaces the events of a session.
@@ -50,7 +50,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let journals = journals_of(&*open_disk(&flags.directory)?, &flags.directory)?;
     let directory = Directory::open(&flags.directory)?;
     let config = Config::new(random_seed(), timestamp());
-    let failure = |error| explain(error).context(flags.directory.display().to_string());
+    let failure = |error| explain(error).at(&flags.directory);
     let faults = accept_faults(directory.disk(), &config).map_err(failure)?;
 
     let mut out = stdout();
@@ -87,9 +87,9 @@ fn explain(error: OpenError) -> Failure {
         OpenError::Recovery { journal, source: RecoveryError::Refused { refusal, .. } }
             if !is_denied(refusal) =>
         {
-            Failure::problem(anyhow::anyhow!(
+            problem!(
                 "journal `{journal}`: {refusal}; nothing was accepted, so run `strandline doctor`, which lists every way out"
-            ))
+            )
         }
         _ => error.into(),
     }

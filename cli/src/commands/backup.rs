@@ -21,7 +21,7 @@ use crate::input::filter_flags::ZoneFlag;
 use crate::input::running_server::is_locked;
 use crate::input::source::Source;
 use crate::input::verified::Verified;
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, cannot_run, warn};
 use crate::output::progress::CopyProgress;
 use crate::output::records::rfc3339;
 use crate::output::terminal::print_json;
@@ -181,16 +181,17 @@ fn restore_until(flags: &RestoreFlags, until: &str) -> Result<CopyKind, Failure>
     match main {
         Some(main) if is_number || events.len() == 1 => restore_one_until(flags, main, until),
         _ if !is_number && !events.is_empty() => Ok(CopyKind::RestoreBefore(time(flags, until)?)),
-        _ => Err(Failure::cannot_run(anyhow::anyhow!(
+        _ => Err(cannot_run!(
             "--until needs the directory of an event bus, or of a single journal of events; several journals of events need a time instead of a number"
-        ))),
+        )),
     }
 }
 
 fn time(flags: &RestoreFlags, until: &str) -> Result<Timestamp, Failure> {
-    flags.zone.time("--until", until).map_err(|error| {
-        Failure::cannot_run(anyhow::anyhow!("--until {until}: {error}; or use a sequence number"))
-    })
+    flags
+        .zone
+        .time("--until", until)
+        .map_err(|error| cannot_run!("--until {until}: {error}; or use a sequence number"))
 }
 
 /// Returns the restore that ends one journal of events at `until`.
@@ -202,10 +203,10 @@ fn restore_one_until(flags: &RestoreFlags, events: &Source, until: &str) -> Resu
         if Seq::new(last) < end || matches!(report.verdict, Verdict::Refused(_)) {
             return Ok(CopyKind::Restore(Some(Seq::new(last).next())));
         }
-        return Err(Failure::cannot_run(anyhow::anyhow!(
+        return Err(cannot_run!(
             "--until {until}: the last event is {}; write a time as 2026-12-31T12:00:00Z or 2026-01-01",
             end.previous()
-        )));
+        ));
     }
 
     let time = time(flags, until)?;
@@ -216,10 +217,10 @@ fn restore_one_until(flags: &RestoreFlags, events: &Source, until: &str) -> Resu
         check_exact(events, Cut::new(time, end))?;
     }
     match end {
-        Some(end) if end <= first => Err(Failure::cannot_run(anyhow::anyhow!(
+        Some(end) if end <= first => Err(cannot_run!(
             "--until {until}: no event is older than {}, because event {end}, the oldest one, is newer; choose a later time",
             rfc3339(time).unwrap_or_else(|| until.to_string())
-        ))),
+        )),
         Some(end) => Ok(CopyKind::Restore(Some(end))),
         None => {
             events.finish(reader)?;
@@ -237,8 +238,7 @@ fn check_exact(events: &Source, mut cut: Cut) -> Result<(), Failure> {
             cut.add(event.seq, event.timestamp);
         }
     }
-    cut.check_exact()
-        .map_err(|why| Failure::cannot_run(anyhow::anyhow!("--until: the journal {} {why}", events.name())))
+    cut.check_exact().map_err(|why| cannot_run!("--until: the journal {} {why}", events.name()))
 }
 
 fn failure(error: BackupError) -> Failure {
@@ -248,10 +248,10 @@ fn failure(error: BackupError) -> Failure {
     };
     match &error {
         BackupError::Occupied { path, journal } if was_opened(path, journal) => {
-            Failure::cannot_run(anyhow::anyhow!(
+            cannot_run!(
                 "{} contains a different history of the journal {journal}, because a program has opened it for writing; choose a new directory for the next backup, and try a backup with `strandline restore`",
                 path.display()
-            ))
+            )
         }
         BackupError::Copy { failure, .. } if failure.cause == IoCause::Denied => Failure::cannot_run(error),
         BackupError::Corrupt { .. }

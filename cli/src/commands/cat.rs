@@ -14,7 +14,7 @@ use strandline_core::{EventFraming, Framing, RecordFraming, Seq};
 use crate::input::filter_flags::{RangeFlags, Selection, SelectionFlags, selects_all};
 use crate::input::source::Source;
 use crate::input::verified::Verified;
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, cannot_run, warn};
 use crate::output::records::{Format, Printable, Selector, Times, is_match, print};
 use crate::output::trimmed::{report_trimmed, report_trimmed_before};
 use crate::output::verdict::report_verdict;
@@ -53,10 +53,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let mut out = format.output();
     let range = &flags.range;
     match source.kind() {
-        FramingKind::Record if range.time.is_any() => Err(Failure::cannot_run(anyhow::anyhow!(
+        FramingKind::Record if range.time.is_any() => Err(cannot_run!(
             "{} holds opaque records, which have no time; remove --since and --until",
             source.name()
-        ))),
+        )),
         FramingKind::Record => Printer::new::<RecordFraming>(&source, &query, range)?
             .print_each::<RecordFraming>(format, &mut out),
         FramingKind::Event => {

@@ -6,10 +6,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::anyhow;
 use clap::Args;
 
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, cannot_run};
 use crate::platform::{is_executable, run_instead};
 
 #[derive(Args)]
@@ -37,13 +36,13 @@ impl Companion {
         let remedy =
             format!("install it with `cargo install --locked --path {folder}` in a clone of Strandline");
         let Some(program) = self.find() else {
-            return Err(Failure::cannot_run(anyhow!(
+            return Err(cannot_run!(
                 "this command needs the program {name}, which is neither beside strandline nor on the PATH; {remedy}"
-            )));
+            ));
         };
         // The parsed arguments would lack a leading `--`.
         let error = run_instead(Command::new(&program).args(command).args(env::args_os().skip(2)));
-        Err(Failure::cannot_run(anyhow!("{} does not start: {error}; {remedy}", program.display())))
+        Err(cannot_run!("{} does not start: {error}; {remedy}", program.display()))
     }
 
     /// Prefers the program beside this one, because it is likely to have the same version.

@@ -42,6 +42,6 @@ pub(crate) fn man(flags: &ManFlags) -> Result<Outcome, Failure> {
         .and_then(|()| clap_mangen::generate_to(command(), &flags.directory));
     match written {
         Ok(()) => Ok(Outcome::Sound),
-        Err(error) => Err(Failure::cannot_run(error).context(flags.directory.display().to_string())),
+        Err(error) => Err(Failure::cannot_run(error).at(&flags.directory)),
     }
 }

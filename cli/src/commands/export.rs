@@ -9,7 +9,7 @@ use strandline_core::storage::FramingKind;
 use crate::commands::cat::print_range;
 use crate::input::exported::ExportedEvent;
 use crate::input::filter_flags::{JournalFlags, RangeFlags};
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, cannot_run, warn};
 use crate::output::records::Format;
 
 /// Write events as JSON Lines, so that `import` restores them exactly.
@@ -35,10 +35,10 @@ pub(crate) struct Flags {
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let (source, query) = flags.journal.open()?;
     if source.kind() == FramingKind::Record {
-        return Err(Failure::cannot_run(anyhow::anyhow!(
+        return Err(cannot_run!(
             "{} holds opaque records, not events; print them with `strandline cat`, or copy them with `strandline backup`",
             source.name()
-        )));
+        ));
     }
     if source.manifest().is_some() && source.name() != strandline::bus::EVENT_JOURNAL {
         warn(format_args!(

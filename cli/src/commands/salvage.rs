@@ -15,7 +15,7 @@ use strandline_core::storage::CorrectedBit;
 
 use super::accept_loss::RESUBSCRIBE;
 use crate::input::directory::{journals_of, open_disk};
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, cannot_run, warn};
 use crate::output::progress::CopyProgress;
 use crate::output::terminal::print_json;
 
@@ -92,14 +92,14 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     };
     // Opens all journals first, so that a wrong name creates no directory.
     let source = SalvageSource::new(disk, names)
-        .map_err(|error| Failure::from(error).context(flags.directory.display().to_string()))?
+        .map_err(|error| Failure::from(error).at(&flags.directory))?
         .keep_partial_batches(flags.partial_batches);
 
     if flags.to.canonicalize().is_ok_and(|to| flags.directory.canonicalize().is_ok_and(|from| from == to)) {
         let to = flags.to.display();
-        return Err(Failure::cannot_run(anyhow::anyhow!(
+        return Err(cannot_run!(
             "{to} already contains a journal: it is the directory to salvage; choose a new directory"
-        )));
+        ));
     }
     let to = Destination::for_salvage(&flags.to, &flags.directory)
         .map_err(|error| not_copied(error.or_exists(&flags.to), &flags.to))?;
@@ -146,7 +146,7 @@ fn not_copied(error: BackupError, to: &Path) -> Failure {
     let to = to.display();
     match error {
         BackupError::Exists { .. } => {
-            Failure::cannot_run(anyhow::anyhow!("{to} already contains a journal; choose a new directory"))
+            cannot_run!("{to} already contains a journal; choose a new directory")
         }
         BackupError::Destination { .. } | BackupError::Locked { .. } | BackupError::Source(_) => {
             Failure::cannot_run(error)

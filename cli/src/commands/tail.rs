@@ -12,7 +12,7 @@ use strandline_core::{EventFraming, ReadUpTo, RecordFraming, Report, Seq};
 
 use crate::input::filter_flags::{Selection, SelectionFlags, selects_all};
 use crate::input::following::Following;
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, problem, warn};
 use crate::output::records::{Printable, Selector, Times, is_lost, is_match, print};
 use crate::output::terminal::Output;
 use crate::output::trimmed::report_trimmed;
@@ -188,10 +188,7 @@ fn print_new_records<F: Printable>(
             Err(error) => return Err(source.failure(error)),
         }
     };
-    Err(Failure::problem(anyhow::anyhow!(
-        "{}: the journal {reason}; it was replaced, truncated or removed",
-        source.name()
-    )))
+    Err(problem!("{}: the journal {reason}; it was replaced, truncated or removed", source.name()))
 }
 
 /// Prints the records before `end` and flushes the output. Stops at corruption. Reports the records that

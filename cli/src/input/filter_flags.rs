@@ -12,7 +12,7 @@ use strandline_http::tools::time::{Doubt, Reading, TimeParser, parse_zone};
 
 use crate::input::source::Source;
 use crate::input::units::read_time;
-use crate::outcome::{Failure, warn};
+use crate::outcome::{Failure, cannot_run, warn};
 use crate::output::records::{Format, Times};
 
 /// The flags that choose events. All but `--tag` work like the filter of a subscription, which cannot have tags.
@@ -100,7 +100,7 @@ impl TimeFlags {
             let Some(text) = text else { return Ok(None) };
             match self.zone.time(flag, text) {
                 Ok(time) => Ok(Some(time)),
-                Err(error) => Err(Failure::cannot_run(anyhow::anyhow!("{flag} {text}: {error}"))),
+                Err(error) => Err(cannot_run!("{flag} {text}: {error}")),
             }
         };
         Ok(Times { since: time("--since", &self.since)?, until: time("--until", &self.until)? })
@@ -179,10 +179,10 @@ impl Selection {
     pub(crate) fn check(flags: &SelectionFlags) -> Result<Self, Failure> {
         let (source, query) = flags.journal.open()?;
         if source.kind() == FramingKind::Record && !selects_all(&query) {
-            return Err(Failure::cannot_run(anyhow::anyhow!(
+            return Err(cannot_run!(
                 "{} holds opaque records, which have no source, type, domain or tags; remove the filter",
                 source.name()
-            )));
+            ));
         }
         Ok(Self { source, query, format: flags.output })
     }

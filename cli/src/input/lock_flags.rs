@@ -7,7 +7,7 @@ use clap::Args;
 use strandline::{Directory, DirectoryError};
 
 use crate::input::units::parse_duration;
-use crate::outcome::Failure;
+use crate::outcome::{Failure, cannot_run};
 
 #[derive(Args, Clone, Copy, Default)]
 pub(crate) struct LockFlags {
@@ -26,7 +26,7 @@ impl LockFlags {
         };
         let wait = Duration::from_millis(self.wait.unwrap_or(0));
         Directory::open_waiting(path, wait).map_err(|error| match error {
-            DirectoryError::Locked { .. } => Failure::cannot_run(anyhow::anyhow!("{error}, or {advice}")),
+            DirectoryError::Locked { .. } => cannot_run!("{error}, or {advice}"),
             error => error.into(),
         })
     }

@@ -6,7 +6,7 @@ use strandline::tools::check_no_node;
 use strandline::{Directory, DraftError, EventJournal};
 use strandline_core::cluster::Membership;
 
-use crate::outcome::Failure;
+use crate::outcome::{Failure, cannot_run};
 
 /// Refuses a backup.
 pub(crate) fn check_no_backup(path: &Path, journal: &EventJournal) -> Result<(), Failure> {
@@ -27,5 +27,5 @@ pub(crate) fn check_writable(
 }
 
 fn refusal(path: &Path, why: &dyn std::fmt::Display) -> Failure {
-    Failure::cannot_run(anyhow::anyhow!("{}: {why}", path.display()))
+    cannot_run!("{}: {why}", path.display())
 }

@@ -16,7 +16,7 @@ use strandline_core::storage::{ScanOptions, Verdict};
 use strandline_core::{EventFraming, Framing, ReadUpTo, RecordFraming, Seq, View};
 
 use crate::input::source::Source;
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, cannot_run, problem, warn};
 use crate::output::verdict::Finding;
 
 /// The number of attempts to read both journals in a consistent state. A running writer can change one
@@ -45,9 +45,9 @@ fn faults_in(directory: &Path) -> Result<Vec<Fault>, Failure> {
 }
 
 fn refusal(Fault { journal, kind, .. }: &Fault) -> Failure {
-    Failure::problem(anyhow::anyhow!(
+    problem!(
         "journal `{journal}`: {kind}; the command is refused, because it would hide this; run `strandline doctor`, then restore the files or run `strandline accept-loss`"
-    ))
+    )
 }
 
 /// Returns the size of all files of both journals.
@@ -100,12 +100,12 @@ impl OfflineBus {
         let place = directory.display();
         match Source::bus(directory)? {
             (Some(events), records) => Ok((events, records)),
-            (None, Some(_)) => Err(Failure::cannot_run(anyhow::anyhow!(
+            (None, Some(_)) => Err(cannot_run!(
                 "{place} holds subscriptions but no events: the files of event-journal were removed. Restore them, or open the bus, which then reports a gap to every subscriber"
-            ))),
-            (None, None) => Err(Failure::cannot_run(anyhow::anyhow!(
+            )),
+            (None, None) => Err(cannot_run!(
                 "there is no event bus in {place}: the directory has no journal named event-journal or subscriptions"
-            ))),
+            )),
         }
     }
 
@@ -220,10 +220,10 @@ impl StartedBus {
     pub(crate) fn status_of(&self, directory: &Path, name: &str) -> Result<SubscriptionStatus, Failure> {
         let status = self.statuses().into_iter().find(|status| status.name.as_deref() == Some(name));
         status.ok_or_else(|| {
-            Failure::cannot_run(anyhow::anyhow!(
+            cannot_run!(
                 "{} has no durable subscription {name:?}; `strandline subscriptions` lists them",
                 directory.display()
-            ))
+            )
         })
     }
 }
@@ -277,7 +277,7 @@ fn describe_torn_tail<F: Framing>(
     let message =
         finding.message.map(|message| format!("{}: stopped before record {end}: {message}", source.name()));
     match (&inspection.report.verdict, message) {
-        (Verdict::Refused(_), Some(message)) => Err(Failure::problem(anyhow::anyhow!(message))),
+        (Verdict::Refused(_), Some(message)) => Err(problem!("{message}")),
         (_, message) => Ok(message),
     }
 }

@@ -15,7 +15,7 @@ use strandline_core::{JournalName, Seq};
 use crate::input::directory::open_disk;
 use crate::input::offline_bus::open_to_maintain;
 use crate::input::source::Source;
-use crate::outcome::Failure;
+use crate::outcome::{Failure, problem};
 
 /// The events at one moment. It takes no lock, and writes nothing.
 pub(crate) struct InspectedStore {
@@ -26,17 +26,16 @@ pub(crate) struct InspectedStore {
 impl InspectedStore {
     pub(crate) fn read(directory: &Path) -> Result<Self, Failure> {
         Source::events(directory)?;
-        let place = directory.display().to_string();
         let name = JournalName::own(EVENT_JOURNAL);
         let scanned =
             IndexedInspection::new(open_disk(directory)?, name.clone(), Verify::Quick, random_seed());
-        let mut indexed = scanned.map_err(|error| Failure::from(error).context(place.clone()))?;
+        let mut indexed = scanned.map_err(|error| Failure::from(error).at(directory))?;
         if let Verdict::Refused(refusal) = &indexed.inspection.report.verdict {
-            return Err(Failure::problem(anyhow::anyhow!("{place}: {refusal}")));
+            return Err(problem!("{}: {refusal}", directory.display()));
         }
         let mut faults = faults_after(&indexed.inspection).into_iter();
         if let Some(fault) = faults.find(|fault| fault.stops_reader_of(&name)) {
-            return Err(Failure::from(OpenError::from(fault)).context(place));
+            return Err(Failure::from(OpenError::from(fault)).at(directory));
         }
 
         let manifest = indexed.manifest().cloned().unwrap_or_default();

@@ -21,7 +21,7 @@ use strandline_http::client::{Client, ClientError};
 
 use crate::input::secret_file::TokenSource;
 use crate::input::server_flags::runtime;
-use crate::outcome::Failure;
+use crate::outcome::{Failure, cannot_run};
 use crate::platform::{OwnerProof, identity, read_own};
 use crate::tls::client_of_own_server;
 
@@ -208,9 +208,9 @@ fn is_elsewhere(error: &ClientError) -> Option<&'static str> {
 /// A command has no flag for its token, so the server's advice to use another one needs a place.
 fn refused(error: ClientError) -> Failure {
     match error {
-        ClientError::Refused { status, .. } if status.as_u16() == 403 => Failure::cannot_run(
-            anyhow::anyhow!("{error}, by adding one with the role `admin` to the access file of the server"),
-        ),
+        ClientError::Refused { status, .. } if status.as_u16() == 403 => {
+            cannot_run!("{error}, by adding one with the role `admin` to the access file of the server")
+        }
         _ => Failure::cannot_run(error),
     }
 }

@@ -7,7 +7,7 @@ use strandline_http::client::{Client, ClientError};
 use tokio::runtime::Runtime;
 
 use crate::input::secret_file::TokenSource;
-use crate::outcome::Failure;
+use crate::outcome::{Failure, cannot_run};
 use crate::output::log::log_problems_of;
 use crate::platform::HAS_UNIX_SOCKETS;
 
@@ -72,7 +72,7 @@ pub(crate) fn check_unix_sockets(remedy: &str) -> Result<(), Failure> {
     if HAS_UNIX_SOCKETS {
         return Ok(());
     }
-    Err(Failure::cannot_run(anyhow::anyhow!("Unix sockets are not supported on this system; {remedy}")))
+    Err(cannot_run!("Unix sockets are not supported on this system; {remedy}"))
 }
 
 /// Logs connection failures on standard error, so that standard output carries only data.
@@ -83,7 +83,5 @@ pub(crate) fn log_connection_failures() {
 /// Creates a runtime with one thread, which is enough for one connection.
 pub(crate) fn runtime() -> Result<Runtime, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| {
-        Failure::cannot_run(anyhow::Error::new(error).context("cannot start the async runtime"))
-    })
+    runtime.map_err(|error| Failure::cannot_run(error).context("cannot start the async runtime"))
 }

@@ -21,7 +21,7 @@ use strandline_core::storage::side::SideFile;
 use strandline_core::storage::{FramingKind, OPEN_END, ScanOptions, Verdict};
 use strandline_core::{Framing, JournalName, Listing, ReadError, ReadUpTo, SegmentId, Seq, Timestamp};
 
-use crate::outcome::{Failure, Outcome, is_denied, warn};
+use crate::outcome::{Failure, Outcome, cannot_run, is_denied, problem, warn};
 use crate::output::progress::WatchedDisk;
 use crate::platform::is_device;
 
@@ -55,10 +55,10 @@ impl Source {
                 known.iter().find(|name| sources.iter().all(|source| source.name() != name.as_str()))
                 && sources.iter().all(|source| source.name() != EVENT_JOURNAL)
             {
-                return Err(Failure::problem(anyhow::anyhow!(
+                return Err(problem!(
                     "{}: the journal {lost} has lost all its segments; run `strandline doctor`, or choose another with --journal",
                     path.display()
-                )));
+                ));
             }
         }
 
@@ -69,11 +69,11 @@ impl Source {
             return Ok(sources.remove(0));
         }
         let names: Vec<_> = sources.iter().map(Self::name).collect();
-        Err(Failure::cannot_run(anyhow::anyhow!(
+        Err(cannot_run!(
             "{} holds several journals: {}; choose one with --journal",
             path.display(),
             names.join(", ")
-        )))
+        ))
     }
 
     /// Returns the file at `path`. For a directory, returns the journal that `journal` names, or else all
@@ -82,10 +82,7 @@ impl Source {
         let names = match (classify_path(path)?, journal) {
             (PathKind::File, None) => return Ok(vec![Self::file(path)?]),
             (PathKind::File, Some(_)) => {
-                return Err(Failure::cannot_run(anyhow::anyhow!(
-                    "{} is a file; --journal needs a directory",
-                    path.display()
-                )));
+                return Err(cannot_run!("{} is a file; --journal needs a directory", path.display()));
             }
             (PathKind::Directory(_), Some(name)) => {
                 vec![JournalName::parse(name).map_err(Failure::cannot_run)?]
@@ -93,10 +90,10 @@ impl Source {
             (PathKind::Directory(names), None) => names,
         };
         if names.is_empty() {
-            return Err(Failure::cannot_run(anyhow::anyhow!(
+            return Err(cannot_run!(
                 "there is no journal in {}: the directory has no segment files",
                 path.display()
-            )));
+            ));
         }
         names.into_iter().map(|name| Self::journal(path, name)).collect()
     }
@@ -138,16 +135,13 @@ impl Source {
 
     fn of_bus(directory: &Path, name: JournalName, kind: FramingKind) -> Result<Option<Self>, Failure> {
         if directory.is_file() {
-            return Err(Failure::cannot_run(anyhow::anyhow!(
-                "{} is a file; use the directory of an event bus",
-                directory.display()
-            )));
+            return Err(cannot_run!("{} is a file; use the directory of an event bus", directory.display()));
         }
         match detect(directory, &name) {
-            Ok(Some(detected)) if detected != kind => Err(Failure::cannot_run(anyhow::anyhow!(
+            Ok(Some(detected)) if detected != kind => Err(cannot_run!(
                 "the journal {name} in {} does not belong to an event bus: its framing is different",
                 directory.display()
-            ))),
+            )),
             Ok(_) => Self::new(directory, directory, Target::Journal(name), Some(kind)).map(Some),
             Err(InspectError::NoJournal(_)) => Ok(None),
             Err(error) => Err(at(directory, error)),
@@ -398,7 +392,7 @@ impl Source {
         });
         match &inspection.report.verdict {
             Verdict::Refused(refusal) if is_denied(refusal) => {
-                Err(Failure::cannot_run(*refusal).context(self.path.display().to_string()))
+                Err(Failure::cannot_run(*refusal).at(&self.path))
             }
             _ => Ok(inspection),
         }
@@ -461,5 +455,5 @@ fn classify_path(path: &Path) -> Result<PathKind, Failure> {
 }
 
 fn at(path: &Path, error: InspectError) -> Failure {
-    Failure::from(error).context(path.display().to_string())
+    Failure::from(error).at(path)
 }

@@ -12,7 +12,7 @@ use strandline::tools::handovers;
 use strandline::{Directory, Disk, Engine, Seq};
 
 use super::{DifferenceDocument, Flags, open};
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, cannot_run};
 use crate::output::terminal::{print_json, printable, stdout};
 
 /// A recorded handover, as a check prints it.
@@ -169,5 +169,5 @@ fn refusal<X: std::error::Error>(flags: &Flags, error: SessionOpenError<X>) -> F
         }
         _ => "",
     };
-    Failure::cannot_run(anyhow::anyhow!("{}: {error}{advice}", flags.directory.display()))
+    cannot_run!("{}: {error}{advice}", flags.directory.display())
 }

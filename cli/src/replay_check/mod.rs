@@ -39,7 +39,7 @@ use strandline_core::directory::{EVENTS, Fault};
 use strandline_core::session::CheckError;
 
 use crate::input::addresses::refuse_address;
-use crate::outcome::{Failure, Outcome, exit_code};
+use crate::outcome::{Failure, Outcome, cannot_run, exit_code};
 use crate::output::progress::Progress;
 use crate::output::terminal::{print_json, stdout};
 use handover::HandoverLine;
@@ -219,7 +219,7 @@ fn withdraw(flags: &Flags) -> Result<Outcome, Failure> {
     // `Directory::open` would create a missing directory.
     open(flags)?;
     let withdrawn = withdraw_snapshot(&Directory::open(&flags.directory)?)
-        .map_err(|error| Failure::cannot_run(error).context(flags.directory.display().to_string()))?;
+        .map_err(|error| Failure::cannot_run(error).at(&flags.directory))?;
     match withdrawn {
         Some(command) => writeln!(io::stdout(), "withdrew the snapshot after command {command}")?,
         None => writeln!(io::stdout(), "the session has no snapshot to withdraw")?,
@@ -229,13 +229,13 @@ fn withdraw(flags: &Flags) -> Result<Outcome, Failure> {
 
 /// Opens the directory of the session, together with its archive.
 fn open(flags: &Flags) -> Result<Arc<dyn Disk>, Failure> {
-    let place = flags.directory.display().to_string();
-    let read = |path| open_to_read(path).map_err(|error| Failure::cannot_run(error).context(place.clone()));
+    let place = &flags.directory;
+    let read = |path| open_to_read(path).map_err(|error| Failure::cannot_run(error).at(place));
     let disk = read(&flags.directory)?;
     // Printing the states needs no events. It also reports by itself if the directory cannot be read.
     let stops = |fault: &Fault| fault.stops_session() && fault.journal.as_str() != EVENTS;
     if let Some(fault) = faults_of(&disk).into_iter().flatten().find(stops) {
-        return Err(Failure::problem(fault).context(place));
+        return Err(Failure::problem(fault).at(place));
     }
     match &flags.archive {
         Some(archive) => Ok(with_archive(disk, read(archive)?)),
@@ -259,11 +259,11 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
         catch_unwind(AssertUnwindSafe(|| replay_check_with::<E>(&flags.directory, &options, progress)));
     steps.finish();
 
-    let place = flags.directory.display().to_string();
+    let place = &flags.directory;
     let state_differs = |command: Seq, reason| CheckDocument::StateDiffers { command: command.get(), reason };
     let (document, failure) = match checked {
         Ok(Ok(checked)) => {
-            resaved::require_pieces().map_err(|error| Failure::cannot_run(error).context(place))?;
+            resaved::require_pieces().map_err(|error| Failure::cannot_run(error).at(place))?;
             let is_inherited = handovers.last().is_some_and(|newest| newest.snapshot.is_some());
             if !(is_inherited && checked.is_handover_compared) {
                 require_whole_archive(flags, checked.after, &checked.skipped)?;
@@ -286,17 +286,17 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
             _ if differs_before_handover(&error) => {
                 (CheckDocument::DiffersBeforeHandover { reason: error.to_string() }, Failure::problem(error))
             }
-            _ => return Err(cannot_check(error).context(place)),
+            _ => return Err(cannot_check(error).at(place)),
         },
         Err(panic) => match panic.downcast::<RestoredDiffers>() {
             Ok(error) => (state_differs(error.command, error.to_string()), Failure::problem(*error)),
-            Err(panic) => return Err(Failure::cannot_run(describe_panic(&*panic)).context(place)),
+            Err(panic) => return Err(Failure::cannot_run(describe_panic(&*panic)).at(place)),
         },
     };
     if flags.json {
         Outcome::Problem.once_printed(print_json(&Document { verdict: document, handovers }))
     } else {
-        Err(failure.context(place))
+        Err(failure.at(place))
     }
 }
 
@@ -331,7 +331,7 @@ fn require_whole_archive(flags: &Flags, after: Seq, skipped: &[Seq]) -> Result<(
         ),
     };
     let place = flags.directory.display();
-    Err(Failure::cannot_run(anyhow::anyhow!("{place}: {why}, or check only the rest without --archive")))
+    Err(cannot_run!("{place}: {why}, or check only the rest without --archive"))
 }
 
 /// Describes the parts that a successful check has left out.
@@ -369,11 +369,11 @@ fn not_compared(flags: &Flags, checked: &Checked) -> Vec<String> {
 /// journal.
 fn cannot_check<E: std::error::Error + Send + Sync + 'static>(error: ReplayCheckError<E>) -> Failure {
     match error {
-        ReplayCheckError::Inspect(InspectError::NoJournal(name)) => Failure::cannot_run(anyhow::anyhow!(
+        ReplayCheckError::Inspect(InspectError::NoJournal(name)) => cannot_run!(
             "there is no complete session: its journal `{name}` is missing; open the session to see how to recover it"
-        )),
+        ),
         other @ ReplayCheckError::Check(CheckError::Execution(ExecutionError::ForeignEngine { .. })) => {
-            Failure::cannot_run(anyhow::anyhow!("{other}, or see --plan-handover"))
+            cannot_run!("{other}, or see --plan-handover")
         }
         other @ ReplayCheckError::Incomplete(_) => Failure::problem(other),
         other if other.wrong_snapshot().is_some() => Failure::problem(other),

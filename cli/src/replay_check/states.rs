@@ -15,7 +15,7 @@ use strandline_core::session::StateDigest;
 
 use super::resaved::describe_panic;
 use super::{Flags, cannot_check, require_whole_archive};
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, cannot_run};
 use crate::output::terminal::{print_json, printable, stdout};
 
 /// The number of bytes that take about as long to digest as an empty piece takes to save.
@@ -114,7 +114,7 @@ pub(super) fn print_state<E: Engine>(
     if is_found {
         return Ok(outcome);
     }
-    Err(Failure::cannot_run(anyhow::anyhow!("the session has no command {command}, or it was trimmed")))
+    Err(cannot_run!("the session has no command {command}, or it was trimmed"))
 }
 
 /// Applies all commands until `take` stops or fails.
@@ -151,8 +151,7 @@ fn visit<E: Engine>(
     let applied = applied.map_err(|panic| Failure::cannot_run(describe_panic(&*panic)))?;
     applied.map_err(cannot_check)?;
     if first.is_some() && !has_saved {
-        let error = anyhow::anyhow!("the engine does not save its state; implement `Engine::save`");
-        return Err(Failure::cannot_run(error));
+        return Err(cannot_run!("the engine does not save its state; implement `Engine::save`"));
     }
 
     // `compare` runs with `--saved-bytes` many times, and reports differences itself.

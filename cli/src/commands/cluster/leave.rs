@@ -8,7 +8,7 @@ use strandline::Directory;
 use strandline::tools::{is_backup, path_in_command, read_membership, write_membership};
 
 use crate::input::directory::open_disk;
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, cannot_run};
 
 /// Let a directory that has taken over leave its cluster for good.
 ///
@@ -22,7 +22,7 @@ pub(crate) struct Flags {
 
 pub(super) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let path = &flags.directory;
-    let refused = |why: String| Failure::cannot_run(anyhow::anyhow!("{}: {why}", path.display()));
+    let refused = |why: String| cannot_run!("{}: {why}", path.display());
     // This comes first, because taking the lock would create a missing directory.
     if is_backup(&*open_disk(path)?) {
         return Err(refused(strandline::DraftError::Backup.to_string()));

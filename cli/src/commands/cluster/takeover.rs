@@ -6,7 +6,7 @@ use clap::Args;
 #[cfg(feature = "nats")]
 use {
     crate::input::directory::open_disk,
-    crate::outcome::{Failure, Outcome},
+    crate::outcome::{Failure, Outcome, cannot_run},
     crate::output::terminal::printable,
     std::io::{self, Write as _},
     strandline::{Directory, tools::read_any_membership},
@@ -44,7 +44,7 @@ pub(crate) struct Flags {
 #[cfg(feature = "nats")]
 pub(super) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let path = &flags.directory;
-    let refused = |why: String| Failure::cannot_run(anyhow::anyhow!("{}: {why}", path.display()));
+    let refused = |why: String| cannot_run!("{}: {why}", path.display());
     // This comes first, because taking the lock would create a missing directory.
     let membership = read_any_membership(&*open_disk(path)?).map_err(refused)?;
     let address = membership.map(|membership| membership.address).unwrap_or_default();

@@ -13,7 +13,7 @@ use crate::input::directory::open_disk;
 use crate::input::offline_store::{InspectedStore, OpenStore};
 use crate::input::running_server::RunningServer;
 use crate::input::server_flags::runtime;
-use crate::outcome::{Failure, warn};
+use crate::outcome::{Failure, cannot_run, problem, warn};
 use crate::output::terminal::shell_word;
 
 /// The followers of a locked directory, between their renewal and the end of the trim.
@@ -142,18 +142,18 @@ fn check_needs_no_renewal(trim: &FollowerTrim, path: &Path) -> Result<(), Failur
     if names.is_empty() {
         return Ok(());
     }
-    Err(Failure::cannot_run(anyhow::anyhow!(
+    Err(cannot_run!(
         "{}: nothing was dropped, because a stopped node of a cluster cannot store the new checkpoints that these followers need: {}; start it, and compact it while it runs, or drop fewer events",
         path.display(),
         names.join(", ")
-    )))
+    ))
 }
 
 fn not_renewed(path: &Path, store::Failure { message, .. }: store::Failure) -> Failure {
-    Failure::problem(anyhow::anyhow!(
+    problem!(
         "{}: nothing was dropped, because the followers could not be checked and renewed: {message}; correct that, and repeat the command",
         path.display()
-    ))
+    )
 }
 
 pub(super) fn has_losses(effect: &FollowerEffect) -> bool {

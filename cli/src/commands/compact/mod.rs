@@ -20,7 +20,7 @@ use crate::input::offline_bus::{OfflineBus, open_to_maintain};
 use crate::input::offline_store::open_only_events;
 use crate::input::running_server::{BusAccess, RunningServer};
 use crate::input::units::{parse_duration, parse_size};
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, cannot_run, problem, warn};
 use crate::output::terminal::{print_report, print_table, shell_word};
 use followers::StoppedFollowers;
 
@@ -102,10 +102,10 @@ impl Flags {
     /// Returns the first event that `--through` keeps.
     fn first_kept(&self, events: &View<EventFraming>) -> Result<Seq, Failure> {
         match self.through.map(Seq::new) {
-            Some(last) if last >= events.durable_end() => Err(Failure::cannot_run(anyhow::anyhow!(
+            Some(last) if last >= events.durable_end() => Err(cannot_run!(
                 "--through {last}: there is no such event; the newest one is {}",
                 events.durable_end().previous()
-            ))),
+            )),
             None => Ok(Seq::ZERO),
             Some(last) => {
                 let first = events.batch_start(last.next());
@@ -202,8 +202,7 @@ fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
         BusAccess::Server(server) if flags.through.is_some() => {
             let events = OfflineBus::read_to_maintain(&flags.directory)?.events;
             let first = flags.first_kept(&events)?;
-            let refusal = anyhow::anyhow!("--through: a server has the bus open; stop it first");
-            let refusal = Failure::cannot_run(refusal);
+            let refusal = cannot_run!("--through: a server has the bus open; stop it first");
             return Err(match followers::renew_on_node(server, &flags.directory, &events, first)? {
                 Some(result) => refusal.followed_by(result),
                 None => refusal,
@@ -235,7 +234,7 @@ fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
     let split_failure = split()?;
     if let Some(failure) = split_failure {
         let checked = TrimLimits::default().check_frees_file(first, timestamp(), &events);
-        checked.map_err(|refusal| Failure::problem(anyhow::anyhow!("{failure}; {refusal}")))?;
+        checked.map_err(|refusal| problem!("{failure}; {refusal}"))?;
     }
 
     drop_events(&directory, has_subscriptions, first)?;
@@ -251,10 +250,10 @@ fn compact(flags: &Flags) -> Result<(Outcome, EffectDocument), Failure> {
 
     let after = OfflineBus::measure(&flags.directory)?;
     if after.first < first {
-        return Err(Failure::problem(anyhow::anyhow!(
+        return Err(problem!(
             "the disk is too full to record which events are dropped, so the oldest retained event is {}; free a few kilobytes, and repeat the command",
             after.first
-        )));
+        ));
     }
     document.bytes.after = Some(after.bytes);
     Ok((outcome, document))

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, cannot_run, warn};
 use crate::signals;
 use address::Address;
 use scenario::Scenario;
@@ -41,10 +41,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let root = tempfile::Builder::new().prefix("strandline-demo-").tempdir().map_err(failed)?;
     let directory = match &flags.keep {
         Some(keep) if keep.exists() => {
-            return Err(Failure::cannot_run(anyhow::anyhow!(
-                "{} already exists; choose a new directory",
-                keep.display()
-            )));
+            return Err(cannot_run!("{} already exists; choose a new directory", keep.display()));
         }
         Some(keep) => {
             strandline::tools::check_new_directory(keep)?;

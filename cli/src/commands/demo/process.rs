@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::outcome::Failure;
+use crate::outcome::{Failure, problem};
 
 /// The maximum time to wait for a line.
 pub(super) const LINE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -83,7 +83,7 @@ impl Process {
         let started = Instant::now();
         while started.elapsed() < LINE_TIMEOUT {
             if self.interrupted.load(Ordering::SeqCst) {
-                return Err(Failure::problem(anyhow::anyhow!("the demo was interrupted")));
+                return Err(problem!("the demo was interrupted"));
             }
             match self.lines.recv_timeout(CHECK_INTERVAL) {
                 Ok(line) => return Ok(Some(line)),
@@ -112,7 +112,7 @@ impl Process {
     fn failed(&self, what: &str) -> Failure {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let reason = log.lines().last().map(|line| format!(": {line}")).unwrap_or_default();
-        Failure::problem(anyhow::anyhow!("{} (process {}) {what}{reason}", self.name, self.id()))
+        problem!("{} (process {}) {what}{reason}", self.name, self.id())
     }
 }
 

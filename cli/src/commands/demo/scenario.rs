@@ -20,7 +20,7 @@ use super::address::Address;
 use super::process::{LINE_TIMEOUT, Process};
 use crate::input::offline_bus::OfflineBus;
 use crate::input::source::Source;
-use crate::outcome::Failure;
+use crate::outcome::{Failure, problem};
 use crate::platform::KILL;
 
 /// The number of the event that the server is writing when it is killed.
@@ -269,7 +269,7 @@ fn is_sound<F: Framing>(source: &Source) -> Result<bool, Failure> {
 }
 
 fn check(holds: bool, expected: impl fmt::Display) -> Result<(), Failure> {
-    if holds { Ok(()) } else { Err(Failure::problem(anyhow::anyhow!("the demo expected {expected}"))) }
+    if holds { Ok(()) } else { Err(problem!("the demo expected {expected}")) }
 }
 
 fn print_line(line: fmt::Arguments<'_>) -> Result<(), Failure> {

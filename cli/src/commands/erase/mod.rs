@@ -20,7 +20,7 @@ use strandline_http::event_identity;
 use crate::input::directory::open_disk;
 use crate::input::filter_flags::QueryFlags;
 use crate::input::source::Source;
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, cannot_run, warn};
 use crate::output::progress::CopyProgress;
 use crate::output::terminal::stdout;
 use numbers::Listed;
@@ -129,10 +129,10 @@ fn check_cluster(path: &Path, journal: &JournalName) -> Result<(), Failure> {
 
 fn lock(path: &Path) -> Result<Directory, Failure> {
     Directory::open(path).map_err(|error| match error {
-        DirectoryError::Locked { .. } => Failure::cannot_run(anyhow::anyhow!(
+        DirectoryError::Locked { .. } => cannot_run!(
             "{}: nothing was erased, because a program has the directory open for writing; stop it first, or use --dry-run",
             path.display()
-        )),
+        ),
         error => error.into(),
     })
 }
@@ -150,11 +150,11 @@ fn search(
 }
 
 fn refusal(path: &Path, why: impl Display) -> Failure {
-    Failure::cannot_run(anyhow::anyhow!("{}: nothing was erased: {why}", path.display()))
+    cannot_run!("{}: nothing was erased: {why}", path.display())
 }
 
 fn confirm() -> Result<(), Failure> {
-    let refused = |why| Failure::cannot_run(anyhow::anyhow!("nothing was erased, because {why}"));
+    let refused = |why| cannot_run!("nothing was erased, because {why}");
     if !io::stdin().is_terminal() {
         return Err(refused("no terminal can confirm it; check the events above, and add --yes"));
     }
@@ -166,7 +166,7 @@ fn confirm() -> Result<(), Failure> {
 
 fn explain(path: &Path, error: EraseError) -> Failure {
     let failure = match error {
-        EraseError::Unfinished(_) => return Failure::problem(error).context(path.display().to_string()),
+        EraseError::Unfinished(_) => return Failure::problem(error).at(path),
         EraseError::Inspect(error) => error.into(),
         EraseError::Open(error) => error.into(),
         EraseError::Refused(Unerasable::CorruptKept(_) | Unerasable::Changed) => Failure::problem(error),

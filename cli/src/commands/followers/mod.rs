@@ -19,7 +19,7 @@ use crate::input::offline_store::{InspectedStore, OpenStore};
 use crate::input::running_server::{BusAccess, is_locked};
 use crate::input::server_flags::{ServerFlags, runtime};
 use crate::input::source::Source;
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, cannot_run};
 use crate::output::terminal::shell_word;
 use steering::Order;
 
@@ -102,10 +102,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         return task.on_server(client, first);
     }
     if flags.token_file.is_some() || flags.ca_file.is_some() {
-        return Err(Failure::cannot_run(anyhow::anyhow!(
+        return Err(cannot_run!(
             "{} is not an address, so it needs neither --token-file nor --ca-file; leave them out, or name a server as http://HOST:PORT",
             path.display()
-        )));
+        ));
     }
     if task.order.is_some() {
         return task.change_directory(path);
@@ -137,7 +137,7 @@ impl Task {
             }
         };
 
-        let of_cluster = |why| Failure::cannot_run(anyhow::anyhow!("{}: {why}", path.display()));
+        let of_cluster = |why| cannot_run!("{}: {why}", path.display());
         check_no_node(&**directory.disk()).map_err(of_cluster)?;
         let bus = OfflineBus::read_to_maintain(path)?;
         let mut store = OpenStore::open(&directory, bus.has_subscriptions)?;

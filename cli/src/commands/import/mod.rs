@@ -27,7 +27,7 @@ use crate::input::values::options::Options;
 use crate::input::values::place::InputPlace;
 use crate::input::values::{Input, InputFlags, Step};
 use crate::input::verified::Verified;
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, problem, warn};
 use crate::output::log::log_scrubber;
 use crate::signals;
 use batches::{OpenBatch, Refused};
@@ -233,9 +233,9 @@ impl Import {
                 input.has_only_files && self.order.has_moments() && !self.writer.has_appended();
             if self.unseen_tags_member().is_some() {
                 if !can_hold_more {
-                    return Err(Failure::problem(anyhow!(
+                    return Err(problem!(
                         "at most 64 MiB of events can wait for it; correct the name, or add the member to the first line, with the value null"
-                    )));
+                    ));
                 }
             } else if self.order.runs_backward() {
                 if !can_hold_more {
@@ -256,12 +256,12 @@ impl Import {
             return Ok(());
         };
         self.writer.discard();
-        Err(Failure::problem(match self.writer.has_appended() {
+        Err(match self.writer.has_appended() {
             true => {
-                anyhow!("{problem}, and import it into a new journal; the events before {first} are stored")
+                problem!("{problem}, and import it into a new journal; the events before {first} are stored")
             }
-            false => anyhow!("{problem}; nothing was imported"),
-        }))
+            false => problem!("{problem}; nothing was imported"),
+        })
     }
 
     /// Returns the name of `--tags-field` if all lines so far have lacked that member.
@@ -273,9 +273,9 @@ impl Import {
     fn refuse_unseen_tags_member(&mut self, read: Result<(), Failure>) -> Result<(), Failure> {
         let Some(name) = self.unseen_tags_member() else { return read };
         let failure = match read {
-            Ok(()) => Failure::problem(anyhow!(
+            Ok(()) => problem!(
                 "--tags-field: no line has the member {name:?}, so nothing was imported; correct the name, or leave out the flag"
-            )),
+            ),
             Err(stop) => stop.context(format!(
                 "--tags-field: no line so far has the member {name:?}, so nothing was imported"
             )),

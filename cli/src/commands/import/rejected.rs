@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use strandline::Disk as _;
 use strandline::disk::StdDisk;
 
-use crate::outcome::Failure;
+use crate::outcome::{Failure, cannot_run};
 use crate::platform::create_private;
 
 pub(super) struct Rejected {
@@ -21,12 +21,10 @@ impl Rejected {
     pub(super) fn open(path: PathBuf) -> Result<Self, Failure> {
         match create_private(&path) {
             Ok(file) => Ok(Self { path, file, count: 0 }),
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                Err(Failure::cannot_run(anyhow::anyhow!(
-                    "--salvage {}: the file exists already; choose a new file, or move this one away",
-                    path.display()
-                )))
-            }
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(cannot_run!(
+                "--salvage {}: the file exists already; choose a new file, or move this one away",
+                path.display()
+            )),
             Err(error) => Err(Failure::cannot_run(error).context(format!("--salvage {}", path.display()))),
         }
     }
@@ -40,7 +38,7 @@ impl Rejected {
 
     /// Makes the pieces durable, because they may have come from a pipe.
     pub(super) fn finish(&self) -> Result<(), Failure> {
-        self.sync().map_err(|error| Failure::cannot_run(error).context(self.path.display().to_string()))
+        self.sync().map_err(|error| Failure::cannot_run(error).at(&self.path))
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -17,7 +17,7 @@ use super::renumbered::Renumbered;
 use crate::input::lock_flags::LockFlags;
 use crate::input::membership::check_writable;
 use crate::input::values::place::InputPlace;
-use crate::outcome::Failure;
+use crate::outcome::{Failure, problem};
 use crate::output::extent::Extent;
 use crate::output::terminal::print_json;
 use crate::signals;
@@ -115,8 +115,7 @@ impl Writer {
     /// Checks the number of an event that follows `earlier` new events of its batch, which begins at
     /// `first`. Returns false if the journal already has the event.
     fn is_new(&mut self, event: &Imported, earlier: usize, first: InputPlace) -> Result<bool, Failure> {
-        let refused =
-            |reason: String| Failure::problem(anyhow::anyhow!(first.first_missing("imported", &reason)));
+        let refused = |reason: String| problem!("{}", first.first_missing("imported", &reason));
         let number = if self.renumber { None } else { event.sequence.map(Seq::new) };
         if number.is_some_and(|number| number == Seq::ZERO || number > Seq::LAST) {
             return Err(refused(format!("`sequence` must be a number from 1 to {}", Seq::LAST)));
@@ -182,7 +181,7 @@ impl Writer {
         let config = Config { first_seq, preallocate_bytes: 0, verify: self.verify, ..Config::default() };
         let (journal, _) =
             EventJournal::open_as_stored(&directory, self.name.as_str(), config, Accepts::Nothing)
-                .map_err(|error| Failure::from(error).context(self.directory.display().to_string()))?;
+                .map_err(|error| Failure::from(error).at(&self.directory))?;
         check_writable(&directory, &self.directory, &journal)?;
         self.next = journal.durable_end();
         if first_seq == Some(self.next) && journal.events(..).next().is_none() {
@@ -217,7 +216,7 @@ impl Writer {
         appended.map(drop).map_err(|error| {
             let event = usize::try_from(count).ok().and_then(|count| waiting.get(count));
             let place = event.map_or(InputPlace::FIRST, |event| event.place);
-            Failure::problem(anyhow::anyhow!(place.not_appended("imported", &error.source, &self.directory)))
+            problem!("{}", place.not_appended("imported", &error.source, &self.directory))
         })
     }
 

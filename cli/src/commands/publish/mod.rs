@@ -9,7 +9,6 @@ use std::io::{self, Write as _};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::anyhow;
 use clap::Args;
 use serde::Serialize;
 use strandline_core::store::erase::Copies;
@@ -22,7 +21,7 @@ use crate::input::server_flags::{ServerFlags, log_connection_failures, runtime};
 use crate::input::values::options::Options;
 use crate::input::values::place::InputPlace;
 use crate::input::values::{Halt, Input, InputFlags, Step};
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, problem, warn};
 use crate::output::extent::Extent;
 use crate::output::terminal::print_json;
 use crate::signals;
@@ -111,9 +110,8 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let queue = Queue::default();
     let published = thread::scope(|scope| {
         let sending = thread::Builder::new().name("sender".into());
-        let sending = sending.spawn_scoped(scope, || sender.send_all(&queue)).map_err(|error| {
-            Failure::cannot_run(anyhow::Error::new(error).context("cannot start a thread"))
-        })?;
+        let sending = sending.spawn_scoped(scope, || sender.send_all(&queue));
+        let sending = sending.map_err(|error| Failure::cannot_run(error).context("cannot start a thread"))?;
         let read = read_all(flags, input, &queue);
         let sent = sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         // The sender stops at an earlier line than the reader.
@@ -171,7 +169,7 @@ fn read_all(flags: &Flags, mut input: Input, queue: &Queue) -> Result<(), Box<St
             Step::Unreadable { .. } => continue,
             Step::Pause | Step::End => return Ok(()),
         };
-        let refused = |bad| Stopped::at(place, Failure::problem(anyhow!("{place}: {bad}")));
+        let refused = |bad| Stopped::at(place, problem!("{place}: {bad}"));
         let is_open = match parsed.map_err(refused)? {
             Some(line) if line.is_copied_bookkeeping() => {
                 if !std::mem::replace(&mut has_left_out, true) {

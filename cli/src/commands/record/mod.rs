@@ -30,7 +30,7 @@ use crate::input::values::options::Options;
 use crate::input::values::place::may_be_missing;
 use crate::input::values::{Input, InputFlags};
 use crate::input::verified::Verified;
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, cannot_run, problem, warn};
 use crate::output::log::log_scrubber;
 use crate::signals;
 
@@ -105,10 +105,10 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
     log_scrubber();
     let name = JournalName::parse(&flags.journal).map_err(Failure::cannot_run)?;
     if flags.segment_size < SEGMENT_BYTES_MIN {
-        return Err(Failure::cannot_run(anyhow::anyhow!(
+        return Err(cannot_run!(
             "--segment-size: {} bytes are too few; use at least {SEGMENT_BYTES_MIN}",
             flags.segment_size
-        )));
+        ));
     }
     // A progress bar would disturb printed numbers.
     let input =
@@ -142,9 +142,7 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
     let failed = acknowledger.run(receipts);
     // After a failure, does not wait for the reading thread, which may be blocked on standard input.
     let ingested = match failed {
-        None => {
-            reading.join().map_err(|_| Failure::problem(anyhow::anyhow!("the reading thread panicked")))?
-        }
+        None => reading.join().map_err(|_| problem!("the reading thread panicked"))?,
         Some(_) => Ingested::default(),
     };
 
@@ -158,7 +156,7 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
     }
     if let Err(error) = flushed {
         let message = may_be_missing(&"the last lines", "recorded", &error, &directory);
-        return Err(Failure::problem(anyhow::anyhow!(message)));
+        return Err(problem!("{message}"));
     }
     closed?;
     if ingested.skipped > 1 {
@@ -179,17 +177,17 @@ fn open(
     let directory = lock.open(path)?;
     match strandline::tools::detect(path, name) {
         Ok(Some(FramingKind::Record)) => {
-            return Err(Failure::cannot_run(anyhow::anyhow!(
+            return Err(cannot_run!(
                 "the journal {name} in {} holds opaque records (PRYJ), not events; choose another one with --journal",
                 path.display()
-            )));
+            ));
         }
         Ok(_) | Err(InspectError::NoJournal(_)) => {}
-        Err(error) => return Err(Failure::from(error).context(path.display().to_string())),
+        Err(error) => return Err(Failure::from(error).at(path)),
     }
 
     let (journal, report) = EventJournal::open_as_stored(&directory, name.as_str(), config, Accepts::Nothing)
-        .map_err(|error| Failure::from(error).context(path.display().to_string()))?;
+        .map_err(|error| Failure::from(error).at(path))?;
     report_recovery(name, &report);
     check_writable(&directory, path, &journal)?;
     Ok(journal)

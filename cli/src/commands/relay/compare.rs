@@ -8,7 +8,7 @@ use strandline_core::cluster::relay::Comparison;
 use strandline_core::storage::History;
 
 use super::copy::{Copier, ERASED, HISTORY, TAGS};
-use crate::outcome::Failure;
+use crate::outcome::{Failure, problem};
 use crate::output::records::Printable;
 
 impl<F: Printable> Copier<'_, F> {
@@ -64,11 +64,11 @@ impl<F: Printable> Copier<'_, F> {
         let otherwise = history.current().map(|current| {
             format!(", or if you are sure that this stream has this journal's events, give the stream the metadata strandline.history={current}")
         });
-        Err(Failure::problem(anyhow::anyhow!(
+        Err(problem!(
             "{}: {why}, and {removed} messages or events up to {last} are removed and cannot be compared; copy to a new stream{}",
             self.source.name(),
             otherwise.unwrap_or_default()
-        )))
+        ))
     }
 }
 

@@ -21,7 +21,7 @@ use super::Flags;
 use crate::input::following::Following;
 use crate::input::server_flags::{log_connection_failures, runtime};
 use crate::input::source::Source;
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, problem, warn};
 use crate::output::records::{Printable, rfc3339};
 
 /// The number of events that are copied at once.
@@ -80,16 +80,15 @@ impl<'a, F: Printable> Copier<'a, F> {
             Listing::Bare { .. } => F::FIRST_SEQ,
         };
         if first == Seq::ZERO {
-            return Err(Failure::problem(anyhow::anyhow!(
+            return Err(problem!(
                 "{}: a stream has no event 0, with which a plain journal begins; copy a bus, a journal of events or the events of a session",
                 source.name()
-            )));
+            ));
         }
 
         let histories = source.manifest().unwrap_or_default().history;
         let history = histories.current();
-        let membership =
-            read_any_membership(source.disk()).map_err(|why| Failure::problem(anyhow::anyhow!(why)))?;
+        let membership = read_any_membership(source.disk()).map_err(|why| problem!("{why}"))?;
         let lineage = match membership {
             Some(membership) if source.name() == EVENT_JOURNAL => membership.lineage,
             _ => Lineage::default(),
@@ -124,10 +123,7 @@ impl<'a, F: Printable> Copier<'a, F> {
             warn(format_args!("{}: copying to {stream} from event {next} on", source.name()));
             return Ok(copier);
         };
-        Err(Failure::problem(anyhow::anyhow!(
-            "{}: stream {stream} continues with event {next}, but {problem}",
-            source.name()
-        )))
+        Err(problem!("{}: stream {stream} continues with event {next}, but {problem}", source.name()))
     }
 
     /// Stores the history of the journal in the stream. Fails if the stream would keep another one, whose journal
@@ -197,7 +193,7 @@ impl<'a, F: Printable> Copier<'a, F> {
                 Err(error) => return Err(self.source.failure(error)),
             }
         };
-        Err(Failure::problem(anyhow::anyhow!("{}: {problem}", self.source.name())))
+        Err(problem!("{}: {problem}", self.source.name()))
     }
 
     /// Returns the message for a record.

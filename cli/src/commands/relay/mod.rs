@@ -12,7 +12,7 @@ use clap::Args;
 
 pub(crate) use self::credentials::NatsFlags;
 #[cfg(not(feature = "nats"))]
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, cannot_run};
 
 /// Copy the events of a bus or a session into a stream of NATS JetStream.
 ///
@@ -49,9 +49,9 @@ pub(crate) struct Flags {
 /// Reports that the program was built without NATS.
 #[cfg(not(feature = "nats"))]
 pub(crate) fn missing() -> Failure {
-    Failure::cannot_run(anyhow::anyhow!(
+    cannot_run!(
         "this program was built without NATS; install it with `cargo install --path cli --features nats`"
-    ))
+    )
 }
 
 #[cfg(not(feature = "nats"))]

@@ -9,7 +9,7 @@ use strandline_http::{Listener, OwnSocket};
 use tokio::net::TcpListener;
 
 use crate::input::running_server::{local_address, unix_address};
-use crate::outcome::Failure;
+use crate::outcome::{Failure, cannot_run};
 use crate::platform::HAS_UNIX_SOCKETS;
 use crate::tls::Certificate;
 
@@ -73,7 +73,5 @@ impl Listener for Listening {
 
 fn cannot_listen(place: impl std::fmt::Display, error: &io::Error) -> Failure {
     let or_unix = if HAS_UNIX_SOCKETS { " or --unix" } else { "" };
-    Failure::cannot_run(anyhow::anyhow!(
-        "cannot listen on {place}: {error}; choose another address with --listen{or_unix}"
-    ))
+    cannot_run!("cannot listen on {place}: {error}; choose another address with --listen{or_unix}")
 }

@@ -28,7 +28,7 @@ use crate::input::running_server::ServerFile;
 use crate::input::server_flags::check_unix_sockets;
 use crate::input::units::{parse_duration, parse_size};
 use crate::input::verified::Verified;
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, cannot_run, warn};
 use crate::output::log::escaped_fields;
 use crate::output::log_queue;
 use crate::output::terminal::stdout;
@@ -129,10 +129,10 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
     let security = flags.security.load(&runtime).map_err(Failure::cannot_run)?;
     let is_local = flags.unix.is_some() || flags.listen.ip().is_loopback();
     if !is_local && !security.has_tokens() {
-        return Err(Failure::cannot_run(anyhow::anyhow!(
+        return Err(cannot_run!(
             "{}: other machines can reach this address; require a token with --token-file or --access-file, or listen on 127.0.0.1",
             flags.listen
-        )));
+        ));
     }
 
     let limits = LimitsFrom::Server(limits(flags)?);
@@ -193,12 +193,12 @@ fn refuse_other_journals(path: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let names: Vec<_> = others.iter().map(JournalName::as_str).collect();
-    Err(Failure::cannot_run(anyhow::anyhow!(
+    Err(cannot_run!(
         "{}: a server serves only the journal {EVENT_JOURNAL}, but this directory has only others: {}; \
          read one with `strandline cat DIR --journal NAME`, or serve another directory",
         path.display(),
         names.join(", ")
-    )))
+    ))
 }
 
 /// Refuses an age that would have no effect, because the bus keeps all events without a size limit.
@@ -213,10 +213,10 @@ fn refuse_age_without_size(flags: &Flags) -> Result<(), Failure> {
     if manifests.any(|manifest| manifest.limits.has_chosen_size()) {
         return Ok(());
     }
-    Err(Failure::cannot_run(anyhow::anyhow!(
+    Err(cannot_run!(
         "--retain: an age applies only above 80% of a size limit, and {} has none; add --max-size, such as --max-size 50MiB, or remove --retain to keep all events",
         flags.directory.display()
-    )))
+    ))
 }
 
 /// Logs to a queue, because writing to a full pipe would block publishers.
@@ -233,7 +233,7 @@ fn start_log() -> io::Result<()> {
 }
 
 fn no_thread(error: io::Error) -> Failure {
-    Failure::cannot_run(anyhow::Error::new(error).context("cannot start a thread"))
+    Failure::cannot_run(error).context("cannot start a thread")
 }
 
 /// Returns the limits that the flags give. The directory stores them.
@@ -295,7 +295,7 @@ async fn serve(
     let connections_max = flags.max_connections.min(connection_limit());
     let limits = ConnectionLimits { connections_max, ..ConnectionLimits::default() };
     let Ok(mut end) = crate::signals::as_future().map(Box::pin) else {
-        return Err(Failure::cannot_run(anyhow::anyhow!("cannot handle signals")));
+        return Err(cannot_run!("cannot handle signals"));
     };
 
     let waiting = joining::Waiting::default();

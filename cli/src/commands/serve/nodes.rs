@@ -13,7 +13,7 @@ use super::joining::Waiting;
 use crate::commands::relay::NatsFlags;
 use crate::input::membership::check_writable;
 use crate::input::units::parse_size;
-use crate::outcome::{Failure, warn};
+use crate::outcome::{Failure, cannot_run, warn};
 
 /// The nodes that share the bus.
 #[derive(Args)]
@@ -54,7 +54,7 @@ impl NodeFlags {
             }
             (Some(_), Ok(Some(stored))) => {
                 let checked = self.check_name(&stored);
-                checked.map_err(|why| Failure::cannot_run(anyhow::anyhow!("{}: {why}", path.display())))?;
+                checked.map_err(|why| cannot_run!("{}: {why}", path.display()))?;
             }
             _ => check_writable(directory, path, bus.events())?,
         }
@@ -79,9 +79,9 @@ impl NodeFlags {
     /// Refuses the flags for NATS without `--servers`, because a user could expect them to protect HTTP.
     fn check(&self) -> Result<(), Failure> {
         match self.nats.first_set() {
-            Some(flag) if self.servers.is_none() => Err(Failure::cannot_run(anyhow::anyhow!(
+            Some(flag) if self.servers.is_none() => Err(cannot_run!(
                 "{flag}: it is only for the connection to NATS; add `--servers`, or remove it. For HTTPS, use --https-cert and --https-key"
-            ))),
+            )),
             _ => Ok(()),
         }
     }

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use memchr::{memchr, memchr2, memrchr};
 
 use super::DeliveryLine;
-use crate::outcome::Failure;
+use crate::outcome::{Failure, problem};
 use crate::output::terminal::stdout;
 
 /// Lines are written once they have this many bytes.
@@ -30,9 +30,8 @@ impl Lines {
             Some(_) => data.replace(['\n', '\r'], " ").into(),
             None => Cow::from(data),
         };
-        let event = serde_json::from_str(&data).map_err(|error| {
-            Failure::problem(anyhow::anyhow!("event {sequence}: the data is not valid JSON: {error}"))
-        })?;
+        let event = serde_json::from_str(&data)
+            .map_err(|error| problem!("event {sequence}: the data is not valid JSON: {error}"))?;
         serde_json::to_writer(&mut self.bytes, &DeliveryLine::Event { sequence, event })?;
         self.bytes.push(b'\n');
         self.events += 1;

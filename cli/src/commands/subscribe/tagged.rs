@@ -13,14 +13,14 @@ use strandline_http::{Gap, connect_with};
 use super::lines::Lines;
 use super::{Flags, print_gap};
 use crate::input::server_flags::{log_connection_failures, runtime};
-use crate::outcome::{Failure, Outcome, warn};
+use crate::outcome::{Failure, Outcome, cannot_run, warn};
 use crate::platform::ReaderWatch;
 
 pub(super) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     if flags.durable.is_some() {
-        return Err(Failure::cannot_run(anyhow::anyhow!(
+        return Err(cannot_run!(
             "a durable subscription cannot select by --tag; remove --durable, store the number of your last event, and pass it to --after"
-        )));
+        ));
     }
     log_connection_failures();
     let client = flags.server.client()?;

@@ -27,7 +27,7 @@ use anyhow::anyhow;
 use clap::Args;
 
 use crate::input::json_text::has_content;
-use crate::outcome::{Failure, warn};
+use crate::outcome::{Failure, cannot_run, warn};
 use crate::output::progress::Progress;
 use crate::platform::{is_device, is_stream, stdin};
 use explain::Bad;
@@ -130,7 +130,7 @@ impl Input {
         let mut names = HashSet::new();
         let mut total = Some(0);
         for path in &flags.files {
-            let refused = |error| Failure::cannot_run(error).context(path.display().to_string());
+            let refused = |error| Failure::cannot_run(error).at(path);
             if !names.insert(path) {
                 return Err(refused(io::Error::other("the file is named twice; name it once")));
             }
@@ -151,9 +151,9 @@ impl Input {
         match &flags.from_file {
             Some(from) if waiting.is_empty() => {
                 let from = from.display();
-                return Err(Failure::cannot_run(anyhow!(
+                return Err(cannot_run!(
                     "--from-file {from}: name this file as an argument too, with the same spelling"
-                )));
+                ));
             }
             None if waiting.is_empty() => {
                 total = length(Path::new(STDIN)).unwrap_or_default();
