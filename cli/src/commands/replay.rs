@@ -10,7 +10,7 @@ use strandline::ReadStep;
 use strandline::maintenance::Inspection;
 use strandline_core::bus::{BusConfig, GapReason, SubscriptionGap};
 use strandline_core::directory::Missing;
-use strandline_core::storage::{Event, Query, Verdict};
+use strandline_core::storage::{Event, Query, ScanOptions, Verdict};
 use strandline_core::{EventFraming, Framing as _, ReadUpTo, Seq, View};
 
 use crate::input::filter_flags::{QueryFlags, TimeFlags};
@@ -71,7 +71,8 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     // Nothing before the first missed event is read, so the command works even if older events are corrupt.
     let from = flags.after.filter(|after| *after > 0).map(|after| Seq::new(after).next());
     let start_time = if flags.after.is_none() { time } else { None };
-    let mut reader = source.read_indexed::<EventFraming>(from, start_time)?;
+    let indexing = ScanOptions { index_events: Some(strandline::random_seed()), ..ScanOptions::default() };
+    let mut reader = source.read_with::<EventFraming>(indexing, from, start_time)?;
     let since = time.and_then(|time| reader.first_since(time));
     let inspection = source.finish(reader)?;
 

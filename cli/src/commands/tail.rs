@@ -8,10 +8,10 @@ use strandline::maintenance::Inspection;
 use strandline::tools::faults_after;
 use strandline::{FollowError, InspectError, ReadStep, VerifyingReader};
 use strandline_core::storage::{FramingKind, Verdict};
-use strandline_core::{EventFraming, ReadUpTo, RecordFraming, Report, Seq};
+use strandline_core::{EventFraming, RecordFraming, Seq};
 
 use crate::input::filter_flags::{Selection, SelectionFlags, selects_all};
-use crate::input::following::Following;
+use crate::input::following::{Following, WAIT};
 use crate::outcome::{Failure, Outcome, problem, warn};
 use crate::output::records::{Printable, Selector, Times, is_lost, is_match, print};
 use crate::output::terminal::Output;
@@ -59,10 +59,9 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 fn tail<F: Printable>(flags: &Flags, selection: &Selection) -> Result<Outcome, Failure> {
     let source = &selection.source;
     let last = source.inspect_end::<F>()?;
-    let end = match follow_up_to(&last.report) {
-        ReadUpTo::Durable if flags.follow => last.report.proven_end,
-        _ => last.report.end,
-    };
+    // Format version 1 has no marks to prove that records are durable.
+    let has_marks = last.report.segments.last().is_none_or(|segment| segment.version != 1);
+    let end = if flags.follow && has_marks { last.report.proven_end } else { last.report.end };
     let Start { from, stop, lacks_matches } = first_of_last::<F>(selection, flags.lines, end)?;
     let trimmed =
         if lacks_matches { report_trimmed(source, &selection.query, None)? } else { Outcome::Sound };
@@ -82,15 +81,6 @@ fn tail<F: Printable>(flags: &Flags, selection: &Selection) -> Result<Outcome, F
         warn(fault);
     }
     print_new_records::<F>(selection, Following::start(source, end)?, &mut out)
-}
-
-/// Returns which records `--follow` prints: durable ones, or written ones in format version 1, which has no
-/// marks to prove that records are durable.
-fn follow_up_to(report: &Report) -> ReadUpTo {
-    match report.segments.last() {
-        Some(segment) if segment.version == 1 => ReadUpTo::Written,
-        _ => ReadUpTo::Durable,
-    }
 }
 
 /// The result of the search for the last matches.
@@ -157,7 +147,7 @@ fn print_new_records<F: Printable>(
     let mut selector = Selector::new(query, Times::default(), source.manifest());
     let reason = loop {
         let next = following.next_seq();
-        match following.next_batch() {
+        match following.next_batch(WAIT) {
             Ok(ReadStep::Records(batch)) => {
                 for record in batch.records() {
                     if selector.selects::<F>(record) {
@@ -172,7 +162,7 @@ fn print_new_records<F: Printable>(
                 break format!("now ends before record {end}, but later records were printed");
             }
             Err(FollowError::Replaced { .. }) => {
-                break "no longer has the records that were printed".to_string();
+                break "no longer has the records that were printed".into();
             }
             Err(FollowError::Inspect(InspectError::NoJournal(_))) => {
                 break "no longer has a segment".to_string();

@@ -10,7 +10,7 @@ use crate::input::source::Source;
 use crate::outcome::{Failure, warn};
 
 /// The longest time before a torn tail is reported.
-const WAIT: Duration = Duration::from_millis(500);
+pub(crate) const WAIT: Duration = Duration::from_millis(500);
 
 /// A follower of durable records. In format version 1, which has no marks, it follows written records.
 pub(crate) struct Following<'a, F: Framing> {
@@ -32,11 +32,7 @@ impl<'a, F: Framing> Following<'a, F> {
     }
 
     /// Waits for the next records, and returns them or a timeout.
-    pub(crate) fn next_batch(&mut self) -> Result<ReadStep<F>, FollowError> {
-        self.next_batch_within(WAIT)
-    }
-
-    pub(crate) fn next_batch_within(&mut self, wait: Duration) -> Result<ReadStep<F>, FollowError> {
+    pub(crate) fn next_batch(&mut self, wait: Duration) -> Result<ReadStep<F>, FollowError> {
         let step = self.follower.next_batch(Some(wait))?;
         if let Some(torn) = self.follower.torn_tail().filter(|torn| self.reported != Some(*torn)) {
             warn(format_args!("{}: {torn}; waiting for a writer", self.source.name()));

@@ -3,12 +3,11 @@
 
 use std::path::Path;
 
-use strandline::Directory;
-use strandline::OpenError;
 use strandline::bus::{BusConfig, BusOpenError, BusSettings, SubscriptionStatus};
 use strandline::maintenance::Inspection;
 use strandline::tools::{LimitsFrom, faults_of, open_to_read, read_subscriptions, reread};
-use strandline_core::base::{Monotonic, RecoveryPolicy, Verify};
+use strandline::{Directory, OpenError, random_seed, timestamp};
+use strandline_core::base::{Monotonic, Verify};
 use strandline_core::bus::{EventBus, Restore};
 use strandline_core::directory::{EVENT_JOURNAL, Fault, FaultKind, SUBSCRIPTIONS};
 use strandline_core::storage::manifest::BusLimits;
@@ -142,30 +141,33 @@ impl OfflineBus {
     }
 
     /// Reads the bus of a directory, without looking for lost files.
-    pub(crate) fn read_unjudged(directory: &Path) -> Result<Self, Failure> {
+    fn read_unjudged(directory: &Path) -> Result<Self, Failure> {
         let (events, records) = Self::sources(directory)?;
-        let mut before = StoredSubscriptions::read(records.as_ref())?;
-        for _ in 1..TRIES {
-            let view = StoredEvents::read(&events)?;
-            let after = StoredSubscriptions::read(records.as_ref())?;
-            if before.end == after.end {
-                return Self::new(view, after, &events, records.as_ref());
+        let records = records.as_ref();
+        let mut subscriptions = StoredSubscriptions::read(records)?;
+        let mut tries_left = TRIES;
+        let (mut view, torn_tail) = loop {
+            // This reads the newest segment, and those without an index file.
+            let options = ScanOptions {
+                verify: Verify::Tail,
+                index_events: Some(random_seed()),
+                ..ScanOptions::default()
+            };
+            let inspection = events.inspect_with::<EventFraming>(options)?;
+            let torn_tail = describe_torn_tail(&events, &inspection)?;
+            let earlier_end = subscriptions.end;
+            tries_left -= 1;
+            if tries_left > 0 {
+                subscriptions = StoredSubscriptions::read(records)?;
             }
-            before = after;
-        }
-        let view = StoredEvents::read(&events)?;
-        Self::new(view, before, &events, records.as_ref())
-    }
+            if subscriptions.end == earlier_end {
+                break (inspection.view.as_recovered(), torn_tail);
+            }
+        };
 
-    fn new(
-        StoredEvents { mut view, torn_tail }: StoredEvents,
-        mut subscriptions: StoredSubscriptions,
-        events: &Source,
-        records: Option<&Source>,
-    ) -> Result<Self, Failure> {
-        let bytes = bytes_of(events, records)?;
+        let bytes = bytes_of(&events, records)?;
         let mut limits = BusLimits::default();
-        for source in [Some(events), records].into_iter().flatten() {
+        for source in [Some(&events), records].into_iter().flatten() {
             limits = limits.or(source.manifest().map(|manifest| manifest.limits).unwrap_or_default());
         }
         for (segment, kind, len) in events.side_files() {
@@ -194,12 +196,7 @@ impl OfflineBus {
 
     /// Restores the state of the bus in memory.
     pub(crate) fn start(self, config: BusConfig) -> StartedBus {
-        let bus = self.subscriptions.start(
-            config,
-            Monotonic::from_millis(0),
-            strandline::timestamp(),
-            &self.events,
-        );
+        let bus = self.subscriptions.start(config, Monotonic::from_millis(0), timestamp(), &self.events);
         StartedBus { bus, events: self.events }
     }
 }
@@ -228,19 +225,6 @@ impl StartedBus {
     }
 }
 
-struct StoredEvents {
-    view: View<EventFraming>,
-    torn_tail: Option<String>,
-}
-
-impl StoredEvents {
-    fn read(source: &Source) -> Result<Self, Failure> {
-        let inspection = source.inspect_indexed()?;
-        let torn_tail = describe_torn_tail(source, &inspection)?;
-        Ok(Self { view: inspection.view.as_recovered(), torn_tail })
-    }
-}
-
 /// The recorded state of all subscriptions.
 struct StoredSubscriptions {
     restore: Restore,
@@ -255,7 +239,7 @@ impl StoredSubscriptions {
         };
         // A running bus replaces these segments often, so one can be gone between the scan and the read.
         reread(source.disk(), || {
-            let inspection = source.inspect::<RecordFraming>(RecoveryPolicy::Standard)?;
+            let inspection = source.inspect::<RecordFraming>()?;
             let end = inspection.report.end;
             let torn_tail = describe_torn_tail(source, &inspection)?;
             let restore = read_subscriptions(inspection.reader(inspection.view.first(), ReadUpTo::Written))

@@ -14,7 +14,7 @@ use strandline::tools::{
     io_failure, journals, known_journals, list, manifest_of, open_to_read,
 };
 use strandline::{Disk, FollowError, Follower, InspectError, VerifyingReader};
-use strandline_core::base::{IoCause, IoOperation, RecoveryPolicy, Verify};
+use strandline_core::base::{IoCause, IoOperation, Verify};
 use strandline_core::directory::{Fault, Missing};
 use strandline_core::storage::manifest::Manifest;
 use strandline_core::storage::side::SideFile;
@@ -35,12 +35,6 @@ pub(crate) struct Source {
     warned: Once,
     /// The faults of the directory that affect this journal. `None` if the directory was not judged.
     pub(crate) faults: Option<Vec<Fault>>,
-}
-
-/// The kind of file at a path. A directory comes with the names of its journals.
-enum PathKind {
-    Directory(Vec<JournalName>),
-    File,
 }
 
 impl Source {
@@ -79,15 +73,13 @@ impl Source {
     /// Returns the file at `path`. For a directory, returns the journal that `journal` names, or else all
     /// journals.
     pub(crate) fn all(path: &Path, journal: Option<&str>) -> Result<Vec<Self>, Failure> {
-        let names = match (classify_path(path)?, journal) {
-            (PathKind::File, None) => return Ok(vec![Self::file(path)?]),
-            (PathKind::File, Some(_)) => {
+        let names = match (journals_at(path)?, journal) {
+            (None, None) => return Ok(vec![Self::file(path)?]),
+            (None, Some(_)) => {
                 return Err(cannot_run!("{} is a file; --journal needs a directory", path.display()));
             }
-            (PathKind::Directory(_), Some(name)) => {
-                vec![JournalName::parse(name).map_err(Failure::cannot_run)?]
-            }
-            (PathKind::Directory(names), None) => names,
+            (Some(_), Some(name)) => vec![JournalName::parse(name).map_err(Failure::cannot_run)?],
+            (Some(names), None) => names,
         };
         if names.is_empty() {
             return Err(cannot_run!(
@@ -172,24 +164,15 @@ impl Source {
         target: Target,
         kind: Option<FramingKind>,
     ) -> Result<Self, Failure> {
-        let unreadable = |error| {
-            let failure = io_failure(IoOperation::Open, &error);
-            InspectError::Io { path: directory.to_path_buf(), failure }
-        };
         let disk: Arc<dyn Disk> = match &target {
             Target::Journal(_) => open_to_read(directory)?,
-            Target::File(_) => Arc::new(StdDisk::open(directory).map_err(unreadable)?),
+            Target::File(_) => {
+                Arc::new(StdDisk::open(directory).map_err(|error| unreadable(directory, &error))?)
+            }
         };
-        let path = path.to_path_buf();
         let disk = Arc::new(WatchedDisk::new(disk));
-        Ok(Self {
-            path,
-            disk,
-            target,
-            kind: kind.unwrap_or(FramingKind::Event),
-            warned: Once::new(),
-            faults: None,
-        })
+        let kind = kind.unwrap_or(FramingKind::Event);
+        Ok(Self { path: path.into(), disk, target, kind, warned: Once::new(), faults: None })
     }
 
     /// The format of the records.
@@ -217,15 +200,9 @@ impl Source {
 
     /// The name of the file that holds a segment, as the user finds it in the directory. Used in messages.
     pub(crate) fn file_name(&self, segment: SegmentId) -> String {
-        self.disk.real_name(&self.listed_name(segment))
-    }
-
-    /// The name under which [`Disk::list`] returns the file of a segment. Only the real name of
-    /// `event-journal.bin` is different.
-    fn listed_name(&self, segment: SegmentId) -> String {
         match &self.target {
-            Target::Journal(name) => name.segment_file(segment),
-            Target::File(name) => name.clone(),
+            Target::Journal(name) => self.disk.real_name(&name.segment_file(segment)),
+            Target::File(name) => self.disk.real_name(name),
         }
     }
 
@@ -236,17 +213,13 @@ impl Source {
                 files_of(&*self.disk, name).map_err(|error| at(&self.path, error.into()))?
             }
             Target::File(_) => {
-                let (listing, warnings) = list(&*self.disk, &self.target).map_err(|error| {
-                    // The error of the library has only the name of the file.
-                    let path = self.path.clone();
-                    let error = match error {
-                        InspectError::Listing(ListingError::Io(failure)) => {
-                            InspectError::Io { path, failure }
-                        }
-                        _ => InspectError::NotAFile { path },
-                    };
-                    at(&self.path, error)
-                })?;
+                // The error of the library has only the name of the file.
+                let path = self.path.clone();
+                let listed = list(&*self.disk, &self.target).map_err(|error| match error {
+                    InspectError::Listing(ListingError::Io(failure)) => InspectError::Io { path, failure },
+                    _ => InspectError::NotAFile { path },
+                });
+                let (listing, warnings) = listed.map_err(|error| at(&self.path, error))?;
                 JournalFiles { listing, warnings, other_bytes: 0, torn_bytes: 0, has_unnumbered: false }
             }
         };
@@ -265,17 +238,8 @@ impl Source {
     }
 
     /// Reads and verifies the whole journal.
-    pub(crate) fn inspect<F: Framing>(&self, policy: RecoveryPolicy) -> Result<Inspection<F>, Failure> {
-        self.inspect_with(ScanOptions { policy, ..ScanOptions::default() })
-    }
-
-    /// Returns a view with the whole index in memory. It reads the newest segment, and those without an index file.
-    pub(crate) fn inspect_indexed<F: Framing>(&self) -> Result<Inspection<F>, Failure> {
-        self.inspect_with(ScanOptions {
-            verify: Verify::Tail,
-            index_events: Some(strandline::random_seed()),
-            ..ScanOptions::default()
-        })
+    pub(crate) fn inspect<F: Framing>(&self) -> Result<Inspection<F>, Failure> {
+        self.inspect_with(ScanOptions::default())
     }
 
     /// Scans the events with the help of their index files. Returns `None` unless they are a journal without any
@@ -353,17 +317,8 @@ impl Source {
         Outcome::lacking(None, [Missing::Unproven(self.name().into(), records)])
     }
 
-    /// Like [`read`](Self::read), but the reader also builds an index of the events that it reads.
-    pub(crate) fn read_indexed<F: Framing>(
-        &self,
-        from: Option<Seq>,
-        since: Option<Timestamp>,
-    ) -> Result<VerifyingReader<F>, Failure> {
-        let index_events = Some(strandline::random_seed());
-        self.read_with(ScanOptions { index_events, ..ScanOptions::default() }, from, since)
-    }
-
-    fn read_with<F: Framing>(
+    /// Works like [`read`](Self::read) with other options.
+    pub(crate) fn read_with<F: Framing>(
         &self,
         options: ScanOptions,
         from: Option<Seq>,
@@ -420,7 +375,7 @@ impl Source {
     /// Handles an error of reading the record `next`. If the record was removed because it was old, reports
     /// the loss and returns the first remaining record. Any other error is a failure.
     pub(crate) fn skip_removed(&self, next: Seq, error: ReadError) -> Result<Seq, Failure> {
-        if is_removal(&error)
+        if matches!(&error, ReadError::Failed { failure, .. } if failure.cause == IoCause::NotFound)
             && let Listing::Segments(segments) = self.files()?.listing
             && let Some(first) = segments.first().map(|segment| segment.id.0).filter(|first| *first > next)
         {
@@ -431,27 +386,19 @@ impl Source {
     }
 }
 
-/// Returns whether reading failed because a segment was removed after the files were listed.
-fn is_removal(error: &ReadError) -> bool {
-    matches!(error, ReadError::Failed { failure, .. } if failure.cause == IoCause::NotFound)
-}
-
-fn classify_path(path: &Path) -> Result<PathKind, Failure> {
-    let unreadable = |operation: IoOperation| {
-        move |error: io::Error| {
-            let failure = io_failure(operation, &error);
-            Failure::from(InspectError::Io { path: path.to_path_buf(), failure })
-        }
-    };
+/// Returns the journals of a directory, or `None` for a file.
+fn journals_at(path: &Path) -> Result<Option<Vec<JournalName>>, Failure> {
     if is_device(path) {
         return Err(InspectError::NotAFile { path: path.to_path_buf() }.into());
     }
-    let metadata = std::fs::metadata(path).map_err(unreadable(IoOperation::Open))?;
-    if !metadata.is_dir() {
-        return Ok(PathKind::File);
+    if !path.metadata().map_err(|error| unreadable(path, &error))?.is_dir() {
+        return Ok(None);
     }
-    let names = journals(&*open_to_read(path)?).map_err(|error| at(path, error.into()))?;
-    Ok(PathKind::Directory(names))
+    journals(&*open_to_read(path)?).map(Some).map_err(|error| at(path, error.into()))
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> InspectError {
+    InspectError::Io { path: path.to_path_buf(), failure: io_failure(IoOperation::Open, error) }
 }
 
 fn at(path: &Path, error: InspectError) -> Failure {

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use strandline::bus::BusConfig;
-use strandline_core::base::RecoveryPolicy;
 use strandline_core::storage::Verdict;
 use strandline_core::{EventFraming, Framing, RecordFraming};
 use strandline_http::{Gap, OwnSocket};
@@ -114,7 +113,7 @@ impl<'a> Scenario<'a> {
         publisher: &mut Process,
         held: Option<OwnSocket>,
     ) -> Result<Process, Failure> {
-        let left = Source::events(&self.directory)?.inspect::<EventFraming>(RecoveryPolicy::Standard)?.report;
+        let left = Source::events(&self.directory)?.inspect::<EventFraming>()?.report;
         let found = left.end.previous().get();
         check(found == self.last, format_args!("{} events after the kill, not {found}", self.last))?;
         let torn_bytes = if let Verdict::TornTail(tail) = &left.verdict { tail.bytes } else { 0 };
@@ -265,7 +264,7 @@ fn payload(sequence: u64, size: usize) -> String {
 }
 
 fn is_sound<F: Framing>(source: &Source) -> Result<bool, Failure> {
-    Ok(source.inspect::<F>(RecoveryPolicy::Standard)?.is_sound())
+    Ok(source.inspect::<F>()?.is_sound())
 }
 
 fn check(holds: bool, expected: impl fmt::Display) -> Result<(), Failure> {

@@ -18,7 +18,7 @@ use strandline_http::tools::to_json;
 use tokio::runtime::Runtime;
 
 use super::Flags;
-use crate::input::following::Following;
+use crate::input::following::{Following, WAIT};
 use crate::input::server_flags::{log_connection_failures, runtime};
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome, problem, warn};
@@ -151,8 +151,7 @@ impl<'a, F: Printable> Copier<'a, F> {
         let mut following = Following::<F>::start(self.source, self.relay.next())?;
         let problem = loop {
             let next = following.next_seq();
-            let step = if once { following.next_batch_within(ONCE_WAIT) } else { following.next_batch() };
-            match step {
+            match following.next_batch(if once { ONCE_WAIT } else { WAIT }) {
                 Ok(ReadStep::Records(records)) => {
                     // A restored journal begins its own history only when a writer opens it.
                     let history = self.source.manifest().unwrap_or_default().history;
