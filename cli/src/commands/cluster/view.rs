@@ -14,7 +14,7 @@ use crate::output::terminal::{print_table, printable};
 pub(super) struct StatusDocument {
     nodes: Vec<Node>,
     /// The nodes of the roster that are silent.
-    missing: BTreeSet<Box<str>>,
+    missing: BTreeSet<String>,
     roster: Roster,
     stream: Stream,
     pub(super) problems: Vec<String>,
@@ -50,13 +50,6 @@ struct Roster {
     nodes: BTreeSet<String>,
     /// Whether the roster is known. Its nodes then remember it after a full stop.
     protected: bool,
-}
-
-impl Roster {
-    fn new(view: &ClusterReport) -> Self {
-        let nodes: BTreeSet<String> = view.register.seats().map(|seat| seat.name.into()).collect();
-        Self { protected: !nodes.is_empty(), nodes }
-    }
 }
 
 #[derive(Default, Serialize)]
@@ -103,9 +96,10 @@ impl StatusDocument {
         });
 
         let nodes: Vec<_> = nodes.collect();
-        let roster = Roster::new(view);
-        let listed = roster.nodes.iter().map(|name| Box::<str>::from(name.as_str()));
-        let missing = listed.filter(|name| nodes.iter().all(|node| node.name != **name)).collect();
+        let seats: BTreeSet<String> = view.register.seats().map(|seat| seat.name.into()).collect();
+        let missing =
+            seats.iter().filter(|name| nodes.iter().all(|node| node.name != **name)).cloned().collect();
+        let roster = Roster { protected: !seats.is_empty(), nodes: seats };
         let mut problems = problems(&nodes, &view.problems);
         // If no node is ready, the others may wait for the missing ones, or one may have taken over. Both have their own advice.
         if nodes.iter().any(|node| node.reason.is_none()) {
@@ -120,7 +114,7 @@ impl StatusDocument {
             let mut rows = vec![["node", "role", "events", "behind", "condition"].map(str::to_string)];
             rows.extend(self.nodes.iter().map(|node| {
                 let [events, behind] = numbers(node);
-                [printable(&node.name), node.role.into(), events, behind, node.condition.into()]
+                [node.name.clone(), node.role.into(), events, behind, node.condition.into()]
             }));
             print_table(&rows, out)?;
         } else {
@@ -128,15 +122,15 @@ impl StatusDocument {
             let mut rows = vec![head.map(str::to_string)];
             rows.extend(self.nodes.iter().map(|node| {
                 let [commands, behind] = numbers(node);
-                let executed = node.checked.as_ref().map(|checked| checked.executed.to_string());
-                let digest = node.checked.as_ref().map(|checked| checked.digest.clone());
+                let executed = node.checked.as_ref().map_or_default(|checked| checked.executed.to_string());
+                let digest = node.checked.as_ref().map_or_default(|checked| checked.digest.clone());
                 [
-                    printable(&node.name),
+                    node.name.clone(),
                     node.role.into(),
                     commands,
                     behind,
-                    executed.unwrap_or_default(),
-                    digest.unwrap_or_default(),
+                    executed,
+                    digest,
                     node.condition.into(),
                 ]
             }));
@@ -174,32 +168,27 @@ fn problems(nodes: &[Node], of_stream: &[String]) -> Vec<String> {
             (Some(one), Some(other)) => one.executed == other.executed && one != other,
             _ => false,
         };
-        if let Some(other) = nodes.iter().skip(at + 1).find(differs) {
+        if let Some(Node { name: other, .. }) = nodes.iter().skip(at + 1).find(differs) {
             let node = &node.name;
-            let other = &other.name;
             problems
                 .push(format!("nodes {node} and {other} have different events; run `replay-check` on both"));
         }
     }
 
     for Node { name, reason, warning, .. } in nodes {
-        // While the stream is empty, all nodes have the same reason.
-        if let Some(reason) = reason
-            && !problems.iter().any(|problem| problem.ends_with(&**reason))
-        {
-            problems.push(format!("node {name} is not ready: {reason}"));
-        }
-        // Usually, all nodes have the same warning.
-        if let Some(warning) = warning
-            && !problems.iter().any(|problem| problem.ends_with(&**warning))
-        {
-            problems.push(format!("node {name} warns: {warning}"));
+        for (text, verb) in [(reason, "is not ready"), (warning, "warns")] {
+            // Usually, all nodes have the same warning. While the stream is empty, they also have the same reason.
+            if let Some(text) = text
+                && !problems.iter().any(|problem| problem.ends_with(&**text))
+            {
+                problems.push(format!("node {name} {verb}: {text}"));
+            }
         }
     }
     problems
 }
 
-fn absences(running: usize, missing: &BTreeSet<Box<str>>, expected: Option<usize>) -> Vec<String> {
+fn absences(running: usize, missing: &BTreeSet<String>, expected: Option<usize>) -> Vec<String> {
     let describe = |name| {
         format!(
             "node {name} is missing; start it, or replace it. If it is gone for good and you want fewer nodes, stop all nodes, and run `strandline cluster takeover DIR --force` on one of the others, which gives up any events that only the missing node has"

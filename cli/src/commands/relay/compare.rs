@@ -11,14 +11,14 @@ use super::copy::{Copier, ERASED, HISTORY, TAGS};
 use crate::outcome::{Failure, problem};
 use crate::output::records::Printable;
 
-impl<F: Printable> Copier<'_, F> {
+impl Copier<'_> {
     /// Returns the first number at which the stream has another event than the journal. Fails if an event
     /// that may differ was removed from either of them, because continuing could skip the event that has its
     /// number now.
-    pub(super) fn first_difference(&self, history: &History) -> Result<Option<Seq>, Failure> {
+    pub(super) fn first_difference<F: Printable>(&self, history: &History) -> Result<Option<Seq>, Failure> {
         let relay = &self.relay;
-        let next = self.relay.next();
-        let last = self.relay.next().previous();
+        let next = relay.next();
+        let last = next.previous();
         if next <= relay.origin() {
             return Ok(None);
         }
@@ -27,12 +27,9 @@ impl<F: Printable> Copier<'_, F> {
         let history_of_last = message.and_then(|message| message.headers.get(HISTORY)?.as_str().parse().ok());
         let names = [history_of_last, relay.history()];
         let node = read_membership(self.source.disk()).ok().flatten();
-        let Comparison { from, doubted, is_foreign } = Comparison::plan(
-            history,
-            relay.origin()..next,
-            names,
-            node.map(|node| node.left_at.unwrap_or(next)),
-        );
+        let left_at = node.map(|node| node.left_at.unwrap_or(next));
+        let Comparison { from, doubted, is_foreign } =
+            Comparison::plan(history, relay.origin()..next, names, left_at);
 
         let mut reader = self.source.read::<F>(Some(from), None)?;
         let mut removed = doubted.until(next);
@@ -44,7 +41,7 @@ impl<F: Printable> Copier<'_, F> {
             };
             for record in batch.records().take_while(|record| F::seq(*record) < next) {
                 let Some(copy) = self.runtime.block_on(relay.event(F::seq(record)))? else { continue };
-                if !is_copy_of(&copy, &self.message(record)?, F::payload(record)) {
+                if !is_copy_of(&copy, &self.message::<F>(record)?, F::payload(record)) {
                     return Ok(Some(copy.number));
                 }
                 if copy.number >= doubted {

@@ -45,15 +45,15 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let journal = if is_session { Some(EVENTS) } else { flags.journal.as_deref() };
     let source = Source::one(&flags.directory, journal)?;
     match source.kind() {
-        FramingKind::Event => Copier::<EventFraming>::open(flags, &source, headers_of)?.run(flags.once),
+        FramingKind::Event => Copier::open::<EventFraming>(flags, &source)?.run::<EventFraming>(flags.once),
         FramingKind::Record => {
-            Copier::<RecordFraming>::open(flags, &source, |_| HeaderMap::new())?.run(flags.once)
+            Copier::open::<RecordFraming>(flags, &source)?.run::<RecordFraming>(flags.once)
         }
     }
 }
 
 /// Copies the records of one journal.
-pub(super) struct Copier<'a, F: Printable> {
+pub(super) struct Copier<'a> {
     pub(super) source: &'a Source,
     pub(super) runtime: Runtime,
     pub(super) relay: Relay,
@@ -62,19 +62,14 @@ pub(super) struct Copier<'a, F: Printable> {
     history: Option<HistoryId>,
     /// The history that the stream names.
     named: Option<HistoryId>,
-    headers: fn(F::Record<'_>) -> HeaderMap,
     ids: EventIds,
     /// Whether the journal has a loss, which its copy then has too.
     outcome: Outcome,
 }
 
-impl<'a, F: Printable> Copier<'a, F> {
+impl<'a> Copier<'a> {
     /// Opens the stream, and checks that it has the beginning of the same journal.
-    fn open(
-        flags: &'a Flags,
-        source: &'a Source,
-        headers: fn(F::Record<'_>) -> HeaderMap,
-    ) -> Result<Self, Failure> {
+    fn open<F: Printable>(flags: &'a Flags, source: &'a Source) -> Result<Self, Failure> {
         let first = match source.files()?.listing {
             Listing::Segments(_) => source.read::<F>(None, None)?.next_seq(),
             Listing::Bare { .. } => F::FIRST_SEQ,
@@ -105,7 +100,7 @@ impl<'a, F: Printable> Copier<'a, F> {
         let next = relay.next();
         let stream = &*flags.stream;
         let named = relay.history();
-        let mut copier = Self { source, runtime, relay, stream, history, named, headers, ids, outcome };
+        let mut copier = Self { source, runtime, relay, stream, history, named, ids, outcome };
 
         let problem = if next < first {
             "some events were removed before they were copied; copy to a new stream".to_owned()
@@ -114,7 +109,7 @@ impl<'a, F: Printable> Copier<'a, F> {
         } else if history.is_none() && named.is_some() {
             "the journal has no manifest, which identifies it; open it for writing, and start again"
                 .to_owned()
-        } else if let Some(number) = copier.first_difference(&histories)? {
+        } else if let Some(number) = copier.first_difference::<F>(&histories)? {
             format!(
                 "its event {number} differs from the one in the journal; choose the stream of this journal, or after a restore copy to a new stream"
             )
@@ -146,7 +141,7 @@ impl<'a, F: Printable> Copier<'a, F> {
         Ok(())
     }
 
-    fn run(mut self, once: bool) -> Result<Outcome, Failure> {
+    fn run<F: Printable>(mut self, once: bool) -> Result<Outcome, Failure> {
         let end = if once { Some(self.source.await_proof::<F>()?.end) } else { None };
         let mut following = Following::<F>::start(self.source, self.relay.next())?;
         let problem = loop {
@@ -165,7 +160,7 @@ impl<'a, F: Printable> Copier<'a, F> {
                     self.history = history.current();
                     self.name_history()?;
                     // These records may still be those of the old history.
-                    following = Following::start(self.source, next)?;
+                    following = Following::<F>::start(self.source, next)?;
                 }
                 Ok(ReadStep::TimedOut | ReadStep::Closed) => {
                     let Some(end) = end else { continue };
@@ -196,10 +191,10 @@ impl<'a, F: Printable> Copier<'a, F> {
     }
 
     /// Returns the message for a record.
-    pub(super) fn message(&self, record: F::Record<'_>) -> Result<RelayedEvent, Failure> {
+    pub(super) fn message<F: Printable>(&self, record: F::Record<'_>) -> Result<RelayedEvent, Failure> {
         let event = F::as_event(&record).map(|event| event.verbatim());
         let tags = event.map_or(Tags::NONE, |event| event.tags);
-        let mut headers = (self.headers)(record);
+        let mut headers = event.map_or_else(HeaderMap::new, headers_of);
         if !tags.is_empty() {
             let place = |error| Failure::problem(error).context(format!("event {}", F::seq(record)));
             let encoded_tags = encode_tags(&Vec::from_iter(tags)).map_err(place)?;
@@ -225,11 +220,11 @@ impl<'a, F: Printable> Copier<'a, F> {
         Ok(RelayedEvent { number: F::seq(record), headers, payload })
     }
 
-    fn copy(&mut self, records: &Batch<F>) -> Result<(), Failure> {
+    fn copy<F: Printable>(&mut self, records: &Batch<F>) -> Result<(), Failure> {
         let mut batch = Vec::new();
         let mut bytes = 0;
         for record in records.records() {
-            let message = self.message(record)?;
+            let message = self.message::<F>(record)?;
             bytes += message.payload.len();
             batch.push(message);
             if batch.len() == BATCH || bytes >= BATCH_BYTES {
