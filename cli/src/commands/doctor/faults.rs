@@ -3,12 +3,11 @@
 use std::path::Path;
 
 use strandline_core::Seq;
-use strandline_core::directory::describe_records;
-use strandline_core::directory::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT};
+use strandline_core::directory::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, describe_records};
 use strandline_core::storage::manifest::{Manifest, ManifestError};
 
 use super::ways_out::{NEWER, WayOut, salvage_command, with_skip};
-use super::{Diagnosis, Explanation, Positions, Records};
+use super::{Diagnosis, Explanation, Positions, Records, subscribers_needing};
 use crate::commands::accept_loss::REBUILD;
 use crate::output::terminal::shell_word;
 
@@ -22,29 +21,23 @@ impl Diagnosis {
     ) {
         let journal = &fault.journal;
         let lost = fault.kind.lost();
-        let needs =
-            |needed| journal.as_str() == EVENT_JOURNAL && lost.as_ref().is_some_and(|lost| needed < lost.end);
+        let positions = if journal.as_str() == EVENT_JOURNAL { &positions[..] } else { &[] };
+        let manifest = Manifest::file_name(journal);
         let (file, evidence) = match &fault.kind {
             FaultKind::ForeignSegment(segment) => {
                 (journal.segment_file(*segment), "its marks lack the tag that the manifest states")
             }
             FaultKind::Manifest(ManifestError::Missing) => (
-                Manifest::file_name(journal),
+                manifest,
                 "the segments show that they had a manifest, or they do not end as a complete backup does",
             ),
-            FaultKind::Unaccepted(_) => {
-                (Manifest::file_name(journal), "the program that opened the journal has noted this")
-            }
-            FaultKind::Manifest(_) => {
-                (Manifest::file_name(journal), "this program can use neither of its two slots")
-            }
+            FaultKind::Unaccepted(_) => (manifest, "the program that opened the journal has noted this"),
+            FaultKind::Manifest(_) => (manifest, "this program can use neither of its two slots"),
             FaultKind::PartOfBackup(other) => (
                 Manifest::file_name(other),
                 "the manifests of a backup name each other, and state where each journal ends",
             ),
-            FaultKind::OtherDirectory(_) => {
-                (Manifest::file_name(journal), "the two manifests state different identities")
-            }
+            FaultKind::OtherDirectory(_) => (manifest, "the two manifests state different identities"),
             _ => (
                 format!("{journal}-*.seg"),
                 "the manifest, the marks or another journal state that these records existed",
@@ -56,16 +49,10 @@ impl Diagnosis {
             message: fault.kind.to_string(),
             file,
             offset: 0,
-            affected: lost
-                .as_ref()
-                .map(|lost| Records { first: lost.start.get(), last: lost.end.previous().get() }),
+            affected: lost.as_ref().map(Records::of),
             is_correctable: false,
             evidence: evidence.to_string(),
-            unacknowledged_by: positions
-                .iter()
-                .filter(|(_, needed)| needs(*needed))
-                .map(|(name, _)| name.clone())
-                .collect(),
+            unacknowledged_by: subscribers_needing(lost.as_ref(), positions),
         });
         self.add_ways(directory, fault, all);
     }
@@ -104,10 +91,8 @@ impl Diagnosis {
         ) {
             self.ways_out.clear();
             if !lacks_setup {
-                self.add_way(
-                    &salvage_command(directory),
-                    &with_skip(journal, "the records that are gone or invalid; it lists them"),
-                );
+                let loses = with_skip(journal, "the records that are gone or invalid; it lists them");
+                self.add_way(&salvage_command(directory), &loses);
             }
         }
 

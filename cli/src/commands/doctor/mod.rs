@@ -12,7 +12,7 @@ use std::sync::Arc;
 use clap::Args;
 use serde::Serialize;
 use strandline::bus::EVENT_JOURNAL;
-use strandline::disk::{ListingError, StdDisk};
+use strandline::disk::ListingError;
 use strandline::maintenance::{Evidence, JournalSalvage, Problem, Target};
 use strandline::tools::{
     Positions, WrongIndex, faults_of, files_to_write, inspect_on, journals, kind_of, lost_events,
@@ -26,6 +26,7 @@ use strandline_core::{EventFraming, Framing, JournalName, RecordFraming, Seq};
 use ways_out::{WayOut, ways_out};
 
 use crate::input::directory::{journals_of, open_disk};
+use crate::input::running_server::is_locked;
 use crate::outcome::{Failure, Outcome, is_denied, warn};
 use crate::output::terminal::{print_report, print_table};
 use crate::output::verdict::AFTER_WRONG_INDEX;
@@ -84,11 +85,17 @@ struct Records {
     last: u64,
 }
 
+impl Records {
+    fn of(range: &Range<Seq>) -> Self {
+        Self { first: range.start.get(), last: range.end.previous().get() }
+    }
+}
+
 /// Examines all journals and prints the result.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    let place = flags.directory.display().to_string();
-    let disk = open_disk(&flags.directory)?;
-    journals_of(&*disk, &flags.directory)?;
+    let directory = &flags.directory;
+    let disk = open_disk(directory)?;
+    journals_of(&*disk, directory)?;
     let names = journals(&*disk).map_err(Failure::cannot_run)?;
     let positions = read_positions(&disk)?;
 
@@ -96,14 +103,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     for name in names {
         let salvage = JournalSalvage::new(Arc::clone(&disk), &name)?;
         let diagnosis = match salvage.kind() {
-            FramingKind::Record => {
-                diagnose::<RecordFraming>(&flags.directory, &disk, &name, &salvage, &positions)
-            }
-            FramingKind::Event => {
-                diagnose::<EventFraming>(&flags.directory, &disk, &name, &salvage, &positions)
-            }
+            FramingKind::Record => diagnose::<RecordFraming>(directory, &disk, &name, &salvage, &positions),
+            FramingKind::Event => diagnose::<EventFraming>(directory, &disk, &name, &salvage, &positions),
         };
-        document.journals.push(diagnosis.map_err(|failure| failure.context(place.clone()))?);
+        document.journals.push(diagnosis.map_err(|failure| failure.at(directory))?);
     }
 
     let has_problem = document.journals.iter().any(|diagnosis| !diagnosis.problems.is_empty());
@@ -120,26 +123,27 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
             document.journals.push(Diagnosis { name: name.clone(), framing, ..Diagnosis::default() });
         }
         for diagnosis in document.journals.iter_mut().filter(|diagnosis| diagnosis.name == name) {
-            diagnosis.add_fault(&flags.directory, fault, &faults, &positions);
+            diagnosis.add_fault(directory, fault, &faults, &positions);
         }
     }
 
     let is_sound = document.journals.iter().all(|diagnosis| diagnosis.problems.is_empty());
     if !is_sound {
-        session::correct_ways(&flags.directory, &disk, &faults, &mut document.journals);
+        session::correct_ways(directory, &disk, &faults, &mut document.journals);
     }
     let has_cluster = matches!(read_membership(&*disk), Ok(Some(_)));
     for diagnosis in &mut document.journals {
-        diagnosis.add_salvage_risk(&flags.directory);
+        diagnosis.add_salvage_risk(directory);
         if has_cluster && !diagnosis.problems.is_empty() {
             diagnosis.ways_out.insert(0, ways_out::from_other_node());
         }
         diagnosis.ways_out.sort_by_key(WayOut::rank);
     }
 
-    if !is_sound && StdDisk::open(&flags.directory).and_then(|disk| disk.is_locked()).unwrap_or(false) {
+    if !is_sound && is_locked(directory) {
         warn(format_args!(
-            "{place}: a program has the directory open for writing; stop it before you repair the directory"
+            "{}: a program has the directory open for writing; stop it before you repair the directory",
+            directory.display()
         ));
     }
     let outcome = if is_sound { Outcome::Sound } else { Outcome::Problem };
@@ -159,12 +163,20 @@ fn diagnose<F: Framing>(
     salvage: &JournalSalvage,
     positions: &Positions,
 ) -> Result<Diagnosis, Failure> {
+    let positions = if name.as_str() == EVENT_JOURNAL { &positions[..] } else { &[] };
+    let explain = |verdict: Option<&Verdict>, problems: &[Problem]| Diagnosis {
+        name: name.to_string(),
+        framing: salvage.kind().label(),
+        problems: problems.iter().map(|problem| Explanation::new(problem, verdict, positions)).collect(),
+        ways_out: ways_out(directory, name, salvage, verdict, problems),
+    };
+
     let target = Target::Journal(name.clone());
     let inspection = match inspect_on::<F>(Arc::clone(disk), target, ScanOptions::default()) {
         Ok(inspection) => inspection,
         // A file has almost the name of a segment, so the journal was not read. `examine` explains the file.
         Err(InspectError::Listing(ListingError::Doubtful { .. })) => {
-            return Ok(Diagnosis::new(directory, name, salvage, None, &salvage.examine()?, positions));
+            return Ok(explain(None, &salvage.examine()?));
         }
         Err(error) => return Err(error.into()),
     };
@@ -173,17 +185,13 @@ fn diagnose<F: Framing>(
     let mut diagnosis = match &verdict {
         Verdict::Sound => {
             if manifest_of(&**disk, name).is_some_and(|manifest| manifest.is_salvaged) {
-                let lost: Vec<_> =
-                    lost_events(disk, name, random_seed())?.iter().map(describe_records).collect();
+                let lost = lost_events(disk, name, random_seed())?;
                 if !lost.is_empty() {
-                    warn(format_args!(
-                        "{name}: a salvage has lost {}; {}",
-                        lost.join(", "),
-                        stopped_queries()
-                    ));
+                    let lost = Vec::from_iter(lost.iter().map(describe_records)).join(", ");
+                    warn(format_args!("{name}: a salvage has lost {lost}; {}", stopped_queries()));
                 }
             }
-            let mut diagnosis = Diagnosis::new(directory, name, salvage, None, &[], positions);
+            let mut diagnosis = explain(None, &[]);
             if let Err(error) = files_to_write::<F>(&**disk, name) {
                 diagnosis.add_obstacle(&error);
             }
@@ -191,8 +199,7 @@ fn diagnose<F: Framing>(
         }
         Verdict::Refused(refusal) if is_denied(refusal) => return Err(Failure::cannot_run(*refusal)),
         _ => {
-            let mut diagnosis =
-                Diagnosis::new(directory, name, salvage, Some(&verdict), &salvage.examine()?, positions);
+            let mut diagnosis = explain(Some(&verdict), &salvage.examine()?);
             if diagnosis.problems.is_empty() {
                 diagnosis.problems.push(Explanation::unexplained(&**disk, name, &verdict));
             }
@@ -211,28 +218,6 @@ fn stopped_queries() -> String {
 }
 
 impl Diagnosis {
-    fn new(
-        directory: &Path,
-        name: &JournalName,
-        salvage: &JournalSalvage,
-        verdict: Option<&Verdict>,
-        problems: &[Problem],
-        positions: &Positions,
-    ) -> Self {
-        let positions = if name.as_str() == EVENT_JOURNAL { &positions[..] } else { &[] };
-        let ways_out = if problems.is_empty() && verdict.is_none() {
-            Vec::new()
-        } else {
-            ways_out(directory, name, salvage, verdict, problems)
-        };
-        Self {
-            name: name.to_string(),
-            framing: salvage.kind().label(),
-            problems: problems.iter().map(|problem| Explanation::new(problem, verdict, positions)).collect(),
-            ways_out,
-        }
-    }
-
     fn add_salvage_risk(&mut self, directory: &Path) {
         let salvage = ways_out::salvage_command(directory);
         let has_events = self.framing == FramingKind::Event.label();
@@ -303,8 +288,6 @@ impl Explanation {
         };
         let is_correctable = corrected.is_some();
         let affected = corrected.or_else(|| Some(problem.lost.clone()).filter(|lost| !lost.is_empty()));
-        let needs = |needed: &Seq| affected.as_ref().is_some_and(|affected| *needed < affected.end);
-        let unacknowledged_by = positions.iter().filter(|(_, needed)| needs(needed));
         Self {
             cause: problem.cause.label(),
             message: problem.cause.to_string(),
@@ -312,9 +295,8 @@ impl Explanation {
             offset: problem.offset,
             is_correctable,
             evidence: describe_evidence(problem, verdict),
-            unacknowledged_by: unacknowledged_by.map(|(name, _)| name.clone()).collect(),
-            affected: affected
-                .map(|Range { start, end }| Records { first: start.get(), last: end.get() - 1 }),
+            unacknowledged_by: subscribers_needing(affected.as_ref(), positions),
+            affected: affected.as_ref().map(Records::of),
         }
     }
 
@@ -357,6 +339,12 @@ impl Explanation {
         }
         print_table(&rows, out)
     }
+}
+
+/// Returns the subscribers that had not acknowledged all of these events.
+fn subscribers_needing(events: Option<&Range<Seq>>, positions: &[(String, Seq)]) -> Vec<String> {
+    let behind = positions.iter().filter(|(_, needed)| events.is_some_and(|events| *needed < events.end));
+    behind.map(|(name, _)| name.clone()).collect()
 }
 
 fn describe_evidence(problem: &Problem, verdict: Option<&Verdict>) -> String {

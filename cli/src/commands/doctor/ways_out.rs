@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use strandline::bus::SUBSCRIPTIONS;
 use strandline::maintenance::{Evidence, JournalSalvage, Problem};
-use strandline_core::directory::describe_records;
-use strandline_core::directory::{EVENTS, INPUT, STATE};
+use strandline_core::directory::{EVENTS, INPUT, STATE, describe_records};
 use strandline_core::storage::{Cause, TornTail, Verdict};
 use strandline_core::{JournalName, SegmentId};
 
@@ -30,6 +29,9 @@ pub(super) fn ways_out(
     verdict: Option<&Verdict>,
     problems: &[Problem],
 ) -> Vec<WayOut> {
+    if problems.is_empty() && verdict.is_none() {
+        return Vec::new();
+    }
     let mut ways: Vec<_> =
         problems.iter().filter_map(|problem| way_out_for(problem, name, salvage)).collect();
     let mut add = |action: String, loses: String| ways.push(WayOut { action, loses });
