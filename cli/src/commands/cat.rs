@@ -82,20 +82,8 @@ pub(crate) struct Selected<'a, R> {
     pub(crate) is_whole: bool,
 }
 
-/// Prints a range of the records that match a query. Reports records that are missing, and the verdict on
-/// the journal.
-pub(crate) fn print_range<F: Printable, W: Write>(
-    source: &Source,
-    query: &Query,
-    flags: &RangeFlags,
-    out: &mut W,
-    print: impl FnMut(Selected<'_, F::Record<'_>>, &mut W) -> io::Result<()>,
-) -> Result<Outcome, Failure> {
-    Printer::new::<F>(source, query, flags)?.print_rest::<F, W>(out, print)
-}
-
 /// The records that a command has yet to print.
-struct Printer<'a> {
+pub(crate) struct Printer<'a> {
     source: &'a Source,
     query: &'a Query,
     times: Times,
@@ -114,7 +102,11 @@ struct Printer<'a> {
 }
 
 impl<'a> Printer<'a> {
-    fn new<F: Framing>(source: &'a Source, query: &'a Query, flags: &RangeFlags) -> Result<Self, Failure> {
+    pub(crate) fn new<F: Framing>(
+        source: &'a Source,
+        query: &'a Query,
+        flags: &RangeFlags,
+    ) -> Result<Self, Failure> {
         Ok(Self {
             source,
             query,
@@ -212,8 +204,9 @@ impl<'a> Printer<'a> {
         })
     }
 
-    /// Reads and verifies all remaining records, and prints the selected ones.
-    fn print_rest<F: Printable, W: Write>(
+    /// Reads and verifies all remaining records, and prints the selected ones. Reports records that are missing, and
+    /// the verdict on the journal.
+    pub(crate) fn print_rest<F: Printable, W: Write>(
         self,
         out: &mut W,
         mut print: impl FnMut(Selected<'_, F::Record<'_>>, &mut W) -> io::Result<()>,

@@ -13,7 +13,6 @@ use crate::outcome::{Failure, Outcome};
 #[derive(Args)]
 pub(crate) struct CompletionsFlags {
     /// Name of the shell
-    #[arg(value_name = "SHELL")]
     shell: Shell,
 }
 
@@ -38,10 +37,8 @@ pub(crate) fn completions(flags: &CompletionsFlags) -> Result<Outcome, Failure> 
 }
 
 pub(crate) fn man(flags: &ManFlags) -> Result<Outcome, Failure> {
-    let written = std::fs::create_dir_all(&flags.directory)
-        .and_then(|()| clap_mangen::generate_to(command(), &flags.directory));
-    match written {
-        Ok(()) => Ok(Outcome::Sound),
-        Err(error) => Err(Failure::cannot_run(error).at(&flags.directory)),
-    }
+    let failed = |error| Failure::cannot_run(error).at(&flags.directory);
+    std::fs::create_dir_all(&flags.directory).map_err(failed)?;
+    clap_mangen::generate_to(command(), &flags.directory).map_err(failed)?;
+    Ok(Outcome::Sound)
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use strandline_core::EventFraming;
 use strandline_core::storage::FramingKind;
 
-use crate::commands::cat::print_range;
+use crate::commands::cat::Printer;
 use crate::input::exported::ExportedEvent;
 use crate::input::filter_flags::{JournalFlags, RangeFlags};
 use crate::outcome::{Failure, Outcome, cannot_run, warn};
@@ -49,7 +49,8 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 
     let mut out = Format::Jsonl.output();
     let mut divided = 0_u64;
-    let outcome = print_range::<EventFraming, _>(&source, &query, &flags.range, &mut out, |selected, out| {
+    let printer = Printer::new::<EventFraming>(&source, &query, &flags.range)?;
+    let outcome = printer.print_rest::<EventFraming, _>(&mut out, |selected, out| {
         let len = selected.records.len();
         if len > 0 && !selected.is_whole {
             divided += 1;

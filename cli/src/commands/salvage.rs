@@ -158,7 +158,10 @@ fn not_copied(error: BackupError, to: &Path) -> Failure {
 
 fn describe(note: &SalvageNote<'_>) -> Option<String> {
     Some(match note {
-        SalvageNote::Corrected(file, bit) => format!("corrected {}", describe_bit(file, *bit)),
+        SalvageNote::Corrected(file, CorrectedBit { offset, bit, seq }) => {
+            let owner = seq.map_or_else(|| "a mark".to_string(), |seq| format!("record {seq}"));
+            format!("corrected bit {bit} of the byte at offset {offset} of {file}, in {owner}")
+        }
         SalvageNote::Changed(change) => (*change).to_string(),
         SalvageNote::Unreadable(file, offset, len, failure) => {
             format!("{file}, offset {offset}: {len} bytes are unreadable: {failure}")
@@ -178,10 +181,4 @@ fn describe(note: &SalvageNote<'_>) -> Option<String> {
         ),
         _ => return None,
     })
-}
-
-/// Describes the position of a flipped bit, and the record or mark that contains it.
-pub(super) fn describe_bit(file: &str, CorrectedBit { offset, bit, seq }: CorrectedBit) -> String {
-    let owner = seq.map_or_else(|| "a mark".to_string(), |seq| format!("record {seq}"));
-    format!("bit {bit} of the byte at offset {offset} of {file}, in {owner}")
 }

@@ -19,7 +19,7 @@ use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome};
 use crate::output::extent::Extent;
 use crate::output::records::{Printable, rfc3339};
-use crate::output::terminal::{print_report, print_table};
+use crate::output::terminal::{print_labelled, print_report};
 use crate::output::verdict::Finding;
 
 /// Show the size, the records and the state of each journal in a directory.
@@ -82,8 +82,11 @@ struct Description {
 /// Prints the descriptions.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let (sources, outcome) = Source::judged(&flags.path, flags.journal.as_deref())?;
-    let journals: Vec<_> =
-        sources.iter().map(|source| describe_any(source, flags.verify.into())).collect::<Result<_, _>>()?;
+    let describe = |source: &Source| match source.kind() {
+        FramingKind::Record => describe::<RecordFraming>(source, flags.verify.into()),
+        FramingKind::Event => describe::<EventFraming>(source, flags.verify.into()),
+    };
+    let journals = sources.iter().map(describe).collect::<Result<Vec<_>, _>>()?;
     let is_sound = journals.iter().all(|journal| journal.verdict.outcome() == Outcome::Sound);
     let outcome = if is_sound { outcome } else { Outcome::Problem };
     let document = StatDocument { journals };
@@ -98,13 +101,6 @@ fn print_text(journals: &[Description], out: &mut impl Write) -> io::Result<()> 
         journal.print(out)?;
     }
     Ok(())
-}
-
-fn describe_any(source: &Source, verify: Verify) -> Result<Description, Failure> {
-    match source.kind() {
-        FramingKind::Record => describe::<RecordFraming>(source, verify),
-        FramingKind::Event => describe::<EventFraming>(source, verify),
-    }
 }
 
 fn describe<F: Printable>(source: &Source, verify: Verify) -> Result<Description, Failure> {
@@ -154,37 +150,28 @@ fn time_of<F: Printable>(inspection: &Inspection<F>, seq: Seq) -> Result<Option<
 
 impl Description {
     fn print(&self, out: &mut impl Write) -> io::Result<()> {
-        let versions: Vec<_> = self.versions.iter().map(|version| format!(", version {version}")).collect();
-        let mut rows = vec![
-            ["journal".to_string(), self.name.clone()],
-            ["framing".to_string(), format!("{}{}", self.framing, versions.concat())],
-            ["segments".to_string(), self.segments.to_string()],
-            [
-                "bytes".to_string(),
-                format!(
-                    "{} valid, {} in segment files, {} in other files",
-                    self.bytes, self.file_bytes, self.other_bytes
-                ),
-            ],
-            ["records".to_string(), format!("{} ({})", self.records.count, self.records)],
-            ["next".to_string(), self.next.to_string()],
-        ];
-        if let Some(id) = &self.store_id {
-            rows.insert(1, ["store id".to_string(), id.clone()]);
-        }
+        let Self { bytes, file_bytes, other_bytes, records, .. } = self;
+        let versions = String::from_iter(self.versions.iter().map(|version| format!(", version {version}")));
+        let mut rows = vec![("journal", self.name.clone())];
+        rows.extend(self.store_id.clone().map(|id| ("store id", id)));
+        rows.extend([
+            ("framing", format!("{}{versions}", self.framing)),
+            ("segments", self.segments.to_string()),
+            ("bytes", format!("{bytes} valid, {file_bytes} in segment files, {other_bytes} in other files")),
+            ("records", format!("{} ({records})", records.count)),
+            ("next", self.next.to_string()),
+        ]);
         if let (Some(first), Some(last)) = (&self.first_time, &self.last_time) {
-            rows.push(["time".to_string(), format!("{first} to {last}")]);
+            rows.push(("time", format!("{first} to {last}")));
         }
+
         rows.push(match self.marks {
-            Some(marks) => ["marks".to_string(), marks.to_string()],
-            None => [
-                "verified".to_string(),
-                "only the ends of segments; `strandline verify` reads all".to_string(),
-            ],
+            Some(marks) => ("marks", marks.to_string()),
+            None => ("verified", "only the ends of segments; `strandline verify` reads all".into()),
         });
-        rows.push(["unproven".to_string(), self.unproven.to_string()]);
-        let message = self.verdict.message.as_ref().map(|message| format!(": {message}"));
-        rows.push(["verdict".to_string(), format!("{}{}", self.verdict.state, message.unwrap_or_default())]);
-        print_table(&rows, out)
+        rows.push(("unproven", self.unproven.to_string()));
+        let message = self.verdict.message.as_ref().map_or_default(|message| format!(": {message}"));
+        rows.push(("verdict", format!("{}{message}", self.verdict.state)));
+        print_labelled(rows, out)
     }
 }

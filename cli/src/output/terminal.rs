@@ -16,12 +16,9 @@ const GAP: usize = 2;
 /// Prints rows in columns. Each column is as wide as its widest cell. Lines have no trailing spaces.
 pub(crate) fn print_table<const N: usize>(rows: &[[String; N]], out: &mut impl Write) -> io::Result<()> {
     let rows: Vec<_> = rows.iter().map(|row| row.each_ref().map(|cell| printable(cell))).collect();
-    let mut widths = [0; N];
-    for row in &rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
-        }
-    }
+    let width_of = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let widths: [usize; N] = std::array::from_fn(width_of);
+
     for row in &rows {
         let mut line = String::new();
         for (width, cell) in widths.iter().zip(row) {
@@ -32,6 +29,11 @@ pub(crate) fn print_table<const N: usize>(rows: &[[String; N]], out: &mut impl W
         writeln!(out, "{}", line.trim_end())?;
     }
     Ok(())
+}
+
+/// Prints each text after its label, in two columns.
+pub(crate) fn print_labelled(rows: Vec<(&str, String)>, out: &mut impl Write) -> io::Result<()> {
+    print_table(&Vec::from_iter(rows.into_iter().map(|(label, text)| [label.into(), text])), out)
 }
 
 /// Escapes the characters that would control a terminal or start a line, in text from a user, a file or

@@ -161,20 +161,20 @@ pub(super) fn has_losses(effect: &FollowerEffect) -> bool {
 }
 
 /// Returns the rows of the report.
-pub(super) fn rows(effect: &FollowerEffect, is_dry_run: bool, path: &Path) -> Vec<[String; 2]> {
+pub(super) fn rows(effect: &FollowerEffect, is_dry_run: bool, path: &Path) -> Vec<(&'static str, String)> {
     let renews = if is_dry_run { "would renew" } else { "renewed" };
     let strands = if is_dry_run { "would strand" } else { "stranded" };
     let store = shell_word(path);
     let mut rows = Vec::new();
     if !effect.renewed.is_empty() {
-        rows.push([renews.to_string(), format!("the followers {}", effect.renewed.join(", "))]);
+        rows.push((renews, format!("the followers {}", effect.renewed.join(", "))));
     }
     for follower in &effect.stranded {
         let lost = follower.event.map(|event| format!(", which has not handled event {event}"));
         let next_step = with_store(&follower.next_step, &store);
         let text = format!("the follower {}{}; {next_step}", follower.name, lost.unwrap_or_default());
-        rows.push([strands.to_string(), text]);
+        rows.push((strands, text));
     }
-    rows.extend(effect.warning.iter().map(|warning| ["followers".to_string(), with_store(warning, &store)]));
+    rows.extend(effect.warning.iter().map(|warning| ("followers", with_store(warning, &store))));
     rows
 }

@@ -21,7 +21,7 @@ use crate::input::offline_store::open_only_events;
 use crate::input::running_server::{BusAccess, RunningServer};
 use crate::input::units::{parse_duration, parse_size};
 use crate::outcome::{Failure, Outcome, cannot_run, problem, warn};
-use crate::output::terminal::{print_report, print_table, shell_word};
+use crate::output::terminal::{print_labelled, print_report, shell_word};
 use followers::StoppedFollowers;
 
 /// The size of the pieces of a split segment, if no size limit suggests one.
@@ -303,7 +303,6 @@ impl EffectDocument {
         let dropped = before.events.first().until(first);
         let retained = first.until(before.events.written_end());
         flags.warn_if_covered(&before.events, first);
-
         let losses = before.bus.losses(first, &before.events).into_iter().filter_map(|loss| {
             let name = before.bus.status(loss.subscription, &before.events)?.name?.into();
             Some(LossDescription { name, events: loss.events })
@@ -353,38 +352,35 @@ impl EffectDocument {
         let drops = if self.dry_run { "would drop" } else { "dropped" };
         let loses = if self.dry_run { "would lose" } else { "lost" };
         let mut rows = vec![
-            [
-                drops.to_string(),
-                format!("{} events; the oldest retained event is {}", self.dropped, self.first),
-            ],
-            ["events".to_string(), self.events.to_text()],
-            ["bytes".to_string(), self.bytes.to_text()],
+            (drops, format!("{} events; the oldest retained event is {}", self.dropped, self.first)),
+            ("events", self.events.to_text()),
+            ("bytes", self.bytes.to_text()),
         ];
         for loss in &self.losses {
-            rows.push([loss.name.clone(), format!("{loses} {} events that match its filter", loss.events)]);
+            rows.push((&loss.name, format!("{loses} {} events that match its filter", loss.events)));
         }
         if !self.losses.is_empty() {
             let covers = format!(
                 "each gap ends at the newest event, so it also covers retained events; `strandline cat {}` prints those",
                 shell_word(directory)
             );
-            rows.push(["gaps".to_string(), covers]);
+            rows.push(("gaps", covers));
         } else if self.warning.is_none() && !self.followers.as_ref().is_some_and(followers::has_losses) {
-            rows.push(["losses".to_string(), "none".to_string()]);
+            rows.push(("losses", "none".to_string()));
         }
         if let Some(effect) = &self.followers {
             rows.extend(followers::rows(effect, self.dry_run, directory));
         }
         if let Some(warning) = self.warning {
-            rows.push(["warning".to_string(), warning.to_string()]);
+            rows.push(("warning", warning.to_string()));
         }
         if let Some(bytes) = self.newest_segment {
             let stays = format!(
                 "exceeded: the newest segment has {bytes} bytes, and the journal cannot get smaller than one segment; --through or --max-age can drop its events, if no query or decision needs them"
             );
-            rows.push(["limit".to_string(), stays]);
+            rows.push(("limit", stays));
         }
-        print_table(&rows, out)
+        print_labelled(rows, out)
     }
 }
 

@@ -28,7 +28,7 @@ use ways_out::{WayOut, ways_out};
 use crate::input::directory::{journals_of, open_disk};
 use crate::input::running_server::is_locked;
 use crate::outcome::{Failure, Outcome, is_denied, warn};
-use crate::output::terminal::{print_report, print_table};
+use crate::output::terminal::{print_labelled, print_report};
 use crate::output::verdict::AFTER_WRONG_INDEX;
 
 /// Explain every problem of a directory: its likely cause, the affected records, and every way out.
@@ -273,10 +273,8 @@ impl Diagnosis {
             problem.print(out)?;
         }
         writeln!(out)?;
-        let rows = |way: &WayOut| {
-            [["way out".to_string(), way.action.clone()], ["  loses".to_string(), way.loses.clone()]]
-        };
-        print_table(&self.ways_out.iter().flat_map(rows).collect::<Vec<_>>(), out)
+        let ways = self.ways_out.iter().cloned();
+        print_labelled(ways.flat_map(|way| [("way out", way.action), ("  loses", way.loses)]).collect(), out)
     }
 }
 
@@ -329,15 +327,15 @@ impl Explanation {
             }
         };
         let mut rows = vec![
-            ["problem".to_string(), self.message.clone()],
-            ["where".to_string(), format!("{}, offset {}", self.file, self.offset)],
-            ["evidence".to_string(), self.evidence.clone()],
-            ["affects".to_string(), affected],
+            ("problem", self.message.clone()),
+            ("where", format!("{}, offset {}", self.file, self.offset)),
+            ("evidence", self.evidence.clone()),
+            ("affects", affected),
         ];
         if !self.unacknowledged_by.is_empty() {
-            rows.push(["needed by".to_string(), self.unacknowledged_by.join(", ")]);
+            rows.push(("needed by", self.unacknowledged_by.join(", ")));
         }
-        print_table(&rows, out)
+        print_labelled(rows, out)
     }
 }
 

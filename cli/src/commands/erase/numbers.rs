@@ -10,14 +10,10 @@ pub(crate) struct Listed {
 
 impl Listed {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let mut numbers = Vec::new();
-        for part in text.split(',').map(str::trim) {
-            let number =
-                part.parse().map_err(|_| "write whole numbers such as 1005, or a list such as 7,9")?;
-            numbers.push(Seq::new(number));
-        }
-
         let parts = Vec::from_iter(text.split(',').map(str::trim));
+        let numbers: Result<Vec<_>, _> = parts.iter().map(|part| part.parse().map(Seq::new)).collect();
+        let numbers = numbers.map_err(|_| "write whole numbers such as 1005, or a list such as 7,9")?;
+
         let is_padded = |part: &&str| part.len() == 3 && part.starts_with('0');
         if !parts[0].starts_with('0') && parts.iter().any(is_padded) {
             return Err(

@@ -79,16 +79,11 @@ pub(super) fn print_result(
 ) -> io::Result<()> {
     writeln!(out, "erased: {}", counted(preview.plan.events.count(), "event"))?;
     let first = notices.start;
+    let last = notices.end.previous();
     match first.until(notices.end) {
         0 => {}
         1 => writeln!(out, "notice: event {first}, of the type {NOTICE_TYPE}")?,
-        _ => {
-            writeln!(
-                out,
-                "notices: events {first} to {}, of the type {NOTICE_TYPE}",
-                notices.end.previous()
-            )?;
-        }
+        _ => writeln!(out, "notices: events {first} to {last}, of the type {NOTICE_TYPE}")?,
     }
     print_unreached(preview, out)
 }
