@@ -98,10 +98,7 @@ impl TimeFlags {
     pub(crate) fn check(&self) -> Result<Times, Failure> {
         let time = |flag, text: &Option<String>| {
             let Some(text) = text else { return Ok(None) };
-            match self.zone.time(flag, text) {
-                Ok(time) => Ok(Some(time)),
-                Err(error) => Err(cannot_run!("{flag} {text}: {error}")),
-            }
+            self.zone.time(flag, text).map(Some).map_err(|error| cannot_run!("{flag} {text}: {error}"))
         };
         Ok(Times { since: time("--since", &self.since)?, until: time("--until", &self.until)? })
     }

@@ -1,25 +1,8 @@
 //! Parses sizes such as `64KiB`, durations such as `50ms` and `30d`, and times.
 
-use strandline_core::Timestamp;
-use strandline_http::tools::time::{self, Reading, TimeError, TimeParser};
+use strandline_http::tools::time::{Reading, TimeError, TimeParser};
 
-/// The units of sizes, in bytes. A single letter means a power of two, as in the command `split`.
-const SIZES: [(&str, u64); 14] = [
-    ("", 1),
-    ("b", 1),
-    ("k", 1 << 10),
-    ("kib", 1 << 10),
-    ("kb", 1_000),
-    ("m", 1 << 20),
-    ("mib", 1 << 20),
-    ("mb", 1_000_000),
-    ("g", 1 << 30),
-    ("gib", 1 << 30),
-    ("gb", 1_000_000_000),
-    ("t", 1 << 40),
-    ("tib", 1 << 40),
-    ("tb", 1_000_000_000_000),
-];
+pub use strandline_http::tools::time::parse_duration;
 
 /// Parses a size into bytes. A plain number is a number of bytes.
 ///
@@ -31,23 +14,7 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     number.checked_mul(factor).ok_or_else(|| "the size is larger than 16 EiB".to_string())
 }
 
-/// Parses a duration into milliseconds. The unit is required.
-///
-/// # Errors
-/// Returns a message for the user if the text is not a valid duration.
-pub fn parse_duration(text: &str) -> Result<u64, String> {
-    time::parse_duration(text)
-}
-
-/// Parses a time, or an age such as `1h`. A time without a zone is in UTC.
-///
-/// # Errors
-/// Returns a message for the user if the text is not a valid time.
-pub fn parse_time(text: &str) -> Result<Timestamp, String> {
-    read_time(&TimeParser::new(strandline::timestamp()), text).map(Reading::timestamp)
-}
-
-/// Works like [`parse_time`] with the settings of a parser.
+/// Parses a time, or an age such as `1h`.
 pub(crate) fn read_time(parser: &TimeParser, text: &str) -> Result<Reading, String> {
     parser.time_or_age(text).map_err(|error| match error {
         TimeError::Invalid(reason) => reason,
@@ -61,13 +28,31 @@ fn parse(text: &str) -> Option<(u64, u64)> {
     let text = text.trim();
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
-    let (_, factor) = SIZES.iter().find(|(name, _)| unit.trim_start().eq_ignore_ascii_case(name))?;
-    Some((number.parse().ok()?, *factor))
+    // A single letter means a power of two, as in the command `split`.
+    let factor = match unit.trim_start().to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "k" | "kib" => 1 << 10,
+        "m" | "mib" => 1 << 20,
+        "g" | "gib" => 1 << 30,
+        "t" | "tib" => 1 << 40,
+        "kb" => 1_000,
+        "mb" => 1_000_000,
+        "gb" => 1_000_000_000,
+        "tb" => 1_000_000_000_000,
+        _ => return None,
+    };
+    Some((number.parse().ok()?, factor))
 }
 
 #[cfg(test)]
 mod tests {
+    use strandline_core::Timestamp;
+
     use super::*;
+
+    fn parse_time(text: &str) -> Result<Timestamp, String> {
+        read_time(&TimeParser::new(strandline::timestamp()), text).map(Reading::timestamp)
+    }
 
     #[test]
     fn sizes_with_and_without_a_unit_are_parsed() {

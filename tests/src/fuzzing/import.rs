@@ -7,7 +7,6 @@ use strandline::core::storage::{Event, EventDraft, OwnedDraft};
 use strandline::core::{Seq, Timestamp};
 use strandline_cli::fuzzing::{cat, export, import, place_in_batch};
 use strandline_cli::input::damaged_lines::{Piece, split};
-use strandline_cli::input::units::parse_time;
 use strandline_http::tools::time::{Reading, TimeParser, parse_zone};
 
 use super::plain_time::nanoseconds;
@@ -90,7 +89,8 @@ fn check_timestamp(value: &Value, found: Option<Timestamp>) {
 }
 
 fn check_time(text: &str) {
-    check_timestamp(&text.into(), parse_time(text).ok());
+    let time_or_age = TimeParser::new(strandline::timestamp()).time_or_age(text);
+    check_timestamp(&text.into(), time_or_age.ok().map(Reading::timestamp));
     // The first line can be a format, and the second one a zone.
     let mut lines = text.splitn(3, '\n');
     let (format, zone) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());

@@ -87,11 +87,8 @@ impl Fields {
     }
 
     fn names_members(&self) -> bool {
-        self.type_member.is_some()
-            || self.time_member.is_some()
-            || self.source_member.is_some()
-            || self.tags_member.is_some()
-            || self.data_member.is_some()
+        let Self { type_member, time_member, source_member, tags_member, data_member, .. } = self;
+        [type_member, time_member, source_member, tags_member, data_member].into_iter().any(Option::is_some)
     }
 
     /// Returns the payload in the member `name`. It is copied as text, so that every number keeps its digits.

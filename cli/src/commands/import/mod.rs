@@ -29,6 +29,7 @@ use crate::input::values::{Input, InputFlags, Step};
 use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, problem, warn};
 use crate::output::log::log_scrubber;
+use crate::output::terminal::print_json;
 use crate::signals;
 use batches::{OpenBatch, Refused};
 use imported::Imported;
@@ -37,7 +38,7 @@ use order::Order;
 use rejected::Rejected;
 use tags::TagForms;
 use times::{ImportedTimes, TimeSettings};
-use writer::Writer;
+use writer::{Waiting, Writer};
 
 /// The maximum length of a line in bytes. Escapes and Base64 can make a payload twice as long.
 const LINE_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + (64 << 10);
@@ -120,6 +121,7 @@ pub(crate) struct Flags {
 pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> {
     log_scrubber();
     let journal = JournalName::parse(&flags.journal).map_err(Failure::cannot_run)?;
+    let writer = Writer::new(&flags, journal);
     let Flags { domain, event_type, source, type_field: type_member, time_field: time_member, .. } = flags;
     let has_default_type = given.value_source("event_type") == Some(ValueSource::CommandLine);
     let defaults = Defaults { domain, event_type, source }.check().map_err(Failure::cannot_run)?;
@@ -149,7 +151,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
         tag_forms: TagForms::default(),
         batch: OpenBatch::default(),
         rejected: flags.salvage.map(Rejected::open).transpose()?,
-        writer: Writer::new(flags.directory, journal, flags.renumber, flags.lock, flags.verify.into()),
+        writer,
         has_skipped: false,
         has_given_remedy: false,
     };
@@ -160,19 +162,16 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     let written = import.writer.append();
     let closed = import.writer.close();
     let saved = import.rejected.as_ref().map_or(Ok(()), Rejected::finish);
-    let printed = import.writer.print_summary();
+    let printed = print_json(&import.writer.summary);
     import.writer.warn_of_new_numbers();
 
     // Reports a failed write first, because its line precedes the one at which reading stopped. A failed close
     // comes later, because it names no line.
     let result = written.and(read).and(closed).and(saved);
     if let Some(Rejected { path, count, .. }) = &import.rejected {
+        let pieces = if *count == 1 { "piece of the input was" } else { "pieces of the input were" };
         if *count > 0 {
-            warn(format_args!(
-                "{count} {} not imported; see {}",
-                if *count == 1 { "piece of the input was" } else { "pieces of the input were" },
-                path.display()
-            ));
+            warn(format_args!("{count} {pieces} not imported; see {}", path.display()));
         }
         if result.is_err() {
             warn("to continue, name a new file for --salvage");
@@ -227,7 +226,7 @@ impl Import {
                 }
             }
 
-            let can_hold_more = self.writer.waiting_bytes < HELD_BYTES_MAX;
+            let can_hold_more = self.writer.waiting.bytes < HELD_BYTES_MAX;
             // The first lines of a file do not show its order. Those of a pipe cannot wait for later ones.
             let awaits_order =
                 input.has_only_files && self.order.has_moments() && !self.writer.has_appended();
@@ -251,11 +250,12 @@ impl Import {
     /// Discards the waiting events if the input is newest first, because their order cannot be corrected later.
     fn judge_order(&mut self) -> Result<(), Failure> {
         let Some(problem) = self.order.problem() else { return Ok(()) };
-        let (Some(first), true) = (self.writer.first_waiting(), self.order.runs_backward()) else {
+        let first_waiting = self.writer.waiting.events.first().map(|first| first.place);
+        let (Some(first), true) = (first_waiting, self.order.runs_backward()) else {
             warn(format_args!("{problem}, and import it into a new journal"));
             return Ok(());
         };
-        self.writer.discard();
+        self.writer.waiting = Waiting::default();
         Err(match self.writer.has_appended() {
             true => {
                 problem!("{problem}, and import it into a new journal; the events before {first} are stored")
@@ -280,7 +280,7 @@ impl Import {
                 "--tags-field: no line so far has the member {name:?}, so nothing was imported"
             )),
         };
-        self.writer.discard();
+        self.writer.waiting = Waiting::default();
         Err(failure)
     }
 

@@ -1,7 +1,6 @@
 //! Appends imported events to the journal. If the journal already has an event with the same number, compares
 //! the two.
 
-use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -12,6 +11,7 @@ use strandline_core::directory::Accepts;
 use strandline_core::storage::{EventDraft, OwnedDraft};
 use strandline_core::{Config, EventFraming, JournalName, Seq};
 
+use super::Flags;
 use super::imported::Imported;
 use super::renumbered::Renumbered;
 use crate::input::lock_flags::LockFlags;
@@ -19,7 +19,6 @@ use crate::input::membership::check_writable;
 use crate::input::values::place::InputPlace;
 use crate::outcome::{Failure, problem};
 use crate::output::extent::Extent;
-use crate::output::terminal::print_json;
 use crate::signals;
 
 /// The approximate size of the events that are appended together, in bytes.
@@ -39,43 +38,40 @@ pub(super) struct Writer {
     journal: Option<EventJournal>,
     /// The number that the next appended event gets.
     next: Seq,
-    /// Events that are not appended yet, the lengths of their atomic batches, and their size.
-    waiting: Vec<Imported>,
-    batches: Vec<usize>,
-    pub(super) waiting_bytes: usize,
-    waiting_since: Option<Instant>,
+    pub(super) waiting: Waiting,
     /// Reads the events that the journal already has, to compare them with the input.
     existing: Option<RecordIter<EventFraming>>,
     /// The number of input events that the journal already had.
     pub(super) repeated: u64,
-    summary: Extent,
+    pub(super) summary: Extent,
     renumbered: Renumbered,
 }
 
+/// The events that are added, but not appended yet.
+#[derive(Default)]
+pub(super) struct Waiting {
+    pub(super) events: Vec<Imported>,
+    /// The lengths of their atomic batches.
+    batches: Vec<usize>,
+    pub(super) bytes: usize,
+    since: Option<Instant>,
+}
+
 impl Writer {
-    pub(super) fn new(
-        directory: PathBuf,
-        name: JournalName,
-        renumber: bool,
-        lock: LockFlags,
-        verify: Verify,
-    ) -> Self {
+    pub(super) fn new(flags: &Flags, name: JournalName) -> Self {
         Self {
-            directory,
-            verify,
-            lock,
+            directory: flags.directory.clone(),
+            verify: flags.verify.into(),
+            lock: flags.lock,
             name,
-            renumber,
+            renumber: flags.renumber,
             journal: None,
             next: Seq::ZERO,
-            waiting: Vec::new(),
-            batches: Vec::new(),
-            waiting_bytes: 0,
-            waiting_since: None,
+            waiting: Waiting::default(),
             existing: None,
             repeated: 0,
             summary: Extent::default(),
-            renumbered: Renumbered::new(renumber),
+            renumbered: Renumbered::new(flags.renumber),
         }
     }
 
@@ -92,23 +88,23 @@ impl Writer {
         }
 
         self.next = Seq::new(self.next.get().saturating_add(new.len() as u64));
-        self.waiting_bytes += new.iter().map(|event| weight(&event.event)).sum::<usize>();
+        self.waiting.bytes += new.iter().map(|event| weight(&event.event)).sum::<usize>();
         if !new.is_empty() {
-            self.batches.push(new.len());
+            self.waiting.batches.push(new.len());
         }
-        self.waiting.append(&mut new);
+        self.waiting.events.append(&mut new);
         Ok(())
     }
 
     /// Appends the added events if they are many, or have waited long.
     pub(super) fn append_if_due(&mut self) -> Result<(), Failure> {
-        if self.waiting_bytes >= BATCH_BYTES {
+        if self.waiting.bytes >= BATCH_BYTES {
             return self.append();
         }
-        if self.waiting_bytes == 0 {
+        if self.waiting.bytes == 0 {
             return Ok(());
         }
-        let since = self.waiting_since.get_or_insert_with(Instant::now);
+        let since = self.waiting.since.get_or_insert_with(Instant::now);
         if since.elapsed() >= WAIT_MAX { self.append() } else { Ok(()) }
     }
 
@@ -146,17 +142,6 @@ impl Writer {
         self.summary.count > 0
     }
 
-    /// The place of the first added event that is not appended yet.
-    pub(super) fn first_waiting(&self) -> Option<InputPlace> {
-        self.waiting.first().map(|first| first.place)
-    }
-
-    /// Discards the added events that are not appended yet.
-    pub(super) fn discard(&mut self) {
-        self.waiting.clear();
-        self.batches.clear();
-    }
-
     pub(super) fn close(&mut self) -> Result<(), Failure> {
         let Some(journal) = self.journal.take() else { return Ok(()) };
         journal.close().map_err(Failure::problem)
@@ -166,10 +151,6 @@ impl Writer {
         if self.has_appended() {
             self.renumbered.warn(&self.directory);
         }
-    }
-
-    pub(super) fn print_summary(&self) -> io::Result<()> {
-        print_json(&self.summary)
     }
 
     /// Opens the journal. If the journal is new, its first event gets the number `first_seq`.
@@ -193,10 +174,7 @@ impl Writer {
 
     /// Appends the added events, and makes them durable.
     pub(super) fn append(&mut self) -> Result<(), Failure> {
-        let waiting = std::mem::take(&mut self.waiting);
-        let batches = std::mem::take(&mut self.batches);
-        self.waiting_bytes = 0;
-        self.waiting_since = None;
+        let Waiting { events: waiting, batches, .. } = std::mem::take(&mut self.waiting);
         let Some(journal) = &self.journal else { return Ok(()) };
         if waiting.is_empty() {
             return Ok(());

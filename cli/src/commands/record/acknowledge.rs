@@ -2,6 +2,7 @@
 //! of events that the journal writes together.
 
 use std::io::{self, BufWriter, StdoutLock, Write};
+use std::ops::Range;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::Duration;
 
@@ -19,9 +20,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Takes each [`AppendedLine`], waits for its commit, and prints the numbers of durable
 /// events.
-///
-/// Sequence numbers have no gaps, so three numbers describe the progress. The events `first..printed_end` are
-/// printed, and `first..acknowledged_end` are acknowledged.
 pub(super) struct Acknowledger {
     journal: Journal<EventFraming>,
     /// The output for sequence numbers. `None` without `--ack`, or if the output can no longer be written.
@@ -31,23 +29,15 @@ pub(super) struct Acknowledger {
     unwritten: Option<io::Error>,
     /// The first event of this run.
     first: Option<Seq>,
-    printed_end: Seq,
-    /// The number after the last event that the journal has acknowledged. With the sync policies `interval`
-    /// and `never`, some acknowledged events are not durable yet.
-    acknowledged_end: Seq,
+    /// The events that the journal has acknowledged, and whose numbers are not printed. With the sync policies
+    /// `interval` and `never`, some of them are not durable yet.
+    unprinted: Range<Seq>,
 }
 
 impl Acknowledger {
     pub(super) fn new(journal: Journal<EventFraming>, ack: bool) -> Self {
         let acks = ack.then(|| BufWriter::new(io::stdout().lock()));
-        Self {
-            journal,
-            acks,
-            unwritten: None,
-            first: None,
-            printed_end: Seq::ZERO,
-            acknowledged_end: Seq::ZERO,
-        }
+        Self { journal, acks, unwritten: None, first: None, unprinted: Range::default() }
     }
 
     /// Waits for the commits of all receipts. Returns the first line whose commit failed. The journal then
@@ -86,7 +76,7 @@ impl Acknowledger {
     /// # Errors
     /// Returns an error if standard output cannot be written, unless its reader has closed the pipe.
     pub(super) fn print_summary(&mut self) -> io::Result<()> {
-        let durable_end = self.journal.durable_end().min(self.acknowledged_end);
+        let durable_end = self.journal.durable_end().min(self.unprinted.end);
         let summary = self.first.map_or_else(Extent::default, |first| Extent::of(first..durable_end));
 
         // Releases the lock of standard output, which this writer holds.
@@ -106,7 +96,7 @@ impl Acknowledger {
                 Err(TryRecvError::Disconnected) => return None,
                 Err(TryRecvError::Empty) => self.print_durable(),
             }
-            if self.acks.is_none() || self.printed_end == self.acknowledged_end {
+            if self.acks.is_none() || self.unprinted.is_empty() {
                 return receipts.recv().ok();
             }
             match receipts.recv_timeout(CHECK_INTERVAL) {
@@ -120,23 +110,23 @@ impl Acknowledger {
     fn take(&mut self, seq: Seq) {
         if self.first.is_none() {
             self.first = Some(seq);
-            self.printed_end = seq;
+            self.unprinted.start = seq;
         }
-        self.acknowledged_end = seq.next();
+        self.unprinted.end = seq.next();
         self.print();
     }
 
     fn print(&mut self) {
         let Some(acks) = &mut self.acks else { return };
-        if self.printed_end == self.acknowledged_end {
+        if self.unprinted.is_empty() {
             return;
         }
-        let end = self.journal.durable_end().min(self.acknowledged_end);
-        while self.printed_end < end {
-            if let Err(error) = writeln!(acks, "{}", self.printed_end) {
+        let end = self.journal.durable_end().min(self.unprinted.end);
+        while self.unprinted.start < end {
+            if let Err(error) = writeln!(acks, "{}", self.unprinted.start) {
                 return self.stop_printing(error);
             }
-            self.printed_end = self.printed_end.next();
+            self.unprinted.start = self.unprinted.start.next();
         }
     }
 }

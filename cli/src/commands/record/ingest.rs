@@ -76,8 +76,7 @@ pub(super) struct Ingest {
     /// its lines are lost, and the journal reuses their numbers. Because of this field, the journal then
     /// refuses the next event. Otherwise, that event would take the place of a lost line.
     next: Option<Seq>,
-    skipped: u64,
-    has_faults: bool,
+    ingested: Ingested,
 }
 
 impl Ingest {
@@ -86,13 +85,13 @@ impl Ingest {
         rules: LineRules,
         receipts: SyncSender<AppendedLine>,
     ) -> Self {
-        Self { journal, rules, receipts, next: None, skipped: 0, has_faults: false }
+        Self { journal, rules, receipts, next: None, ingested: Ingested::default() }
     }
 
     /// Reads the whole input.
     pub(super) fn run(mut self, mut input: Input, defaults: &Defaults) -> Ingested {
-        let stop = self.append_all(&mut input, defaults);
-        Ingested { skipped: self.skipped, has_faults: self.has_faults, stop }
+        self.ingested.stop = self.append_all(&mut input, defaults);
+        self.ingested
     }
 
     fn check(&self, event: &EventLine<'_>) -> Result<(), Bad> {
@@ -122,12 +121,12 @@ impl Ingest {
                 Ok(valid) => valid,
                 Err(bad) if self.rules.skip_bad && !bad.has_text => {
                     warn(format_args!("{place}: {bad}"));
-                    self.has_faults = true;
+                    self.ingested.has_faults = true;
                     continue;
                 }
                 Err(bad) if self.rules.skip_bad => {
                     warn(format_args!("{place} was not recorded: {bad}"));
-                    self.skipped += 1;
+                    self.ingested.skipped += 1;
                     continue;
                 }
                 Err(bad) => return Some(Stop::Bad(place, bad)),
