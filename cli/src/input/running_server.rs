@@ -33,7 +33,7 @@ const SECRET_FILE: &str = strandline_core::storage::names::SERVER_SECRET;
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// The contents of [`FILE`].
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct Contents {
     /// The address, as `pub` and `sub` accept it. The path of a socket can be relative to the directory of
     /// the bus. The library reads this member too, and expects it first.
@@ -47,6 +47,9 @@ struct Contents {
     /// Whether `token_file` is [`SECRET_FILE`], which moves with the directory.
     #[serde(default)]
     has_secret: bool,
+    /// Whether the server still held the file when a command read it.
+    #[serde(skip)]
+    is_held: bool,
 }
 
 /// The proof that commands give to the server of their directory.
@@ -55,13 +58,6 @@ pub(crate) enum Credentials {
     Tokens(TokenSource),
     /// The secret of a server without tokens.
     Secret(String),
-}
-
-/// The state of [`FILE`] when a command has read it.
-struct Announcement {
-    contents: Contents,
-    /// Whether the server still holds the file.
-    is_held: bool,
 }
 
 /// The file with the address of this server. Dropping this value removes the file, and that of the secret.
@@ -82,7 +78,7 @@ impl ServerFile {
         remove_if_present(&**disk, FILE)?;
         remove_if_present(&**disk, SECRET_FILE)?;
 
-        let mut contents = Contents { address, token_file: None, access_file: None, has_secret: false };
+        let mut contents = Contents { address, ..Contents::default() };
         match credentials {
             Credentials::Tokens(TokenSource::TokenFile(path)) => contents.token_file = Some(absolute(path)?),
             Credentials::Tokens(TokenSource::AccessFile(path)) => {
@@ -174,7 +170,7 @@ impl BusAccess {
         match Directory::open(directory) {
             Ok(opened) => Ok(Self::Files(opened)),
             Err(locked @ DirectoryError::Locked { .. }) => match read(directory) {
-                Some(announcement) => RunningServer::new(directory, announcement, locked).map(Self::Server),
+                Some(contents) => RunningServer::new(directory, contents, locked).map(Self::Server),
                 None => Err(locked.into()),
             },
             Err(error) => Err(error.into()),
@@ -189,10 +185,9 @@ pub(crate) fn is_locked(directory: &Path) -> bool {
 
 /// Reads the file with the server's address. Returns `None` if there is no valid file. Ignores a file of
 /// another user, because it could make this command send a token to any address.
-fn read(directory: &Path) -> Option<Announcement> {
+fn read(directory: &Path) -> Option<Contents> {
     let (text, is_held) = read_own(directory, FILE, FILE_BYTES_MAX)?;
-    let contents = serde_json::from_slice(&text).ok()?;
-    Some(Announcement { contents, is_held })
+    Some(Contents { is_held, ..serde_json::from_slice(&text).ok()? })
 }
 
 /// If the error shows that no server of this directory has answered, returns the reason. Returns `None` if
@@ -226,7 +221,7 @@ impl RunningServer {
             return Ok(None);
         }
         let locked = DirectoryError::Locked { path: directory.to_path_buf() };
-        let server = read(directory).and_then(|announcement| Self::new(directory, announcement, locked).ok());
+        let server = read(directory).and_then(|contents| Self::new(directory, contents, locked).ok());
         let Some(Self { client, address, .. }) = server else { return Ok(None) };
         match runtime()?.block_on(request(client)) {
             Ok(answer) => Ok(Some(answer)),
@@ -235,11 +230,11 @@ impl RunningServer {
         }
     }
 
-    fn new(directory: &Path, announcement: Announcement, locked: DirectoryError) -> Result<Self, Failure> {
-        let Contents { address, token_file, access_file, has_secret } = announcement.contents;
+    fn new(directory: &Path, contents: Contents, locked: DirectoryError) -> Result<Self, Failure> {
+        let Contents { address, token_file, access_file, has_secret, is_held } = contents;
         let token_file = if has_secret { Some(directory.join(SECRET_FILE)) } else { token_file };
         let tokens = TokenSource::of(token_file, access_file);
-        if tokens.is_some() && !announcement.is_held {
+        if tokens.is_some() && !is_held {
             return Err(Failure::from(locked).context(format!("the server at {address} has ended")));
         }
 
@@ -270,17 +265,11 @@ impl RunningServer {
         self,
         request: impl AsyncFnOnce(Client) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
-        let address = self.address;
-        match runtime()?.block_on(request(self.client)) {
-            Ok(answer) => Ok(answer),
-            Err(error) => Err(match is_elsewhere(&error) {
-                // The file contains the address of an earlier server. Another program has the directory open
-                // now.
-                Some(reason) => {
-                    Failure::from(self.locked).context(format!("the server at {address} {reason}"))
-                }
-                None => refused(error).context(address),
-            }),
-        }
+        let Self { client, address, locked } = self;
+        runtime()?.block_on(request(client)).map_err(|error| match is_elsewhere(&error) {
+            // The file contains the address of an earlier server. Another program has the directory open now.
+            Some(reason) => Failure::from(locked).context(format!("the server at {address} {reason}")),
+            None => refused(error).context(address),
+        })
     }
 }

@@ -142,18 +142,27 @@ impl Printable for EventFraming {
     fn print_json(event: Event<'_>, out: &mut impl Write) -> io::Result<()> {
         let text = std::str::from_utf8(event.payload).ok().map(on_one_line);
         let cloud_event = text.as_deref().and_then(CloudEvent::read);
-        let body = match (&cloud_event, &text) {
+        let body = &match &cloud_event {
             _ if event.is_erased() => Body::Erased { erased: true },
-            (Some(cloud_event), _) => {
+            Some(cloud_event) => {
                 Body::CloudEvent { data: cloud_event.data(), attributes: cloud_event.attributes() }
             }
-            (None, Some(text)) => match serde_json::from_str(text) {
-                Ok(data) => Body::Json { data },
-                Err(_) => Body::opaque(event.payload),
-            },
-            (None, None) => Body::opaque(event.payload),
+            None if let Some(Ok(data)) = text.as_deref().map(serde_json::from_str) => Body::Json { data },
+            None => Body::Opaque { data_base64: BASE64_STANDARD.encode(event.payload) },
         };
-        print_event(&event, &body, out)
+
+        let time = rfc3339(event.timestamp);
+        let line = PrintedEvent {
+            sequence: event.seq.get(),
+            time_ms: time.is_none().then(|| event.timestamp.as_millis()),
+            time,
+            domain: event.domain,
+            event_type: event.event_type,
+            source: event.source,
+            tags: event.tags.iter().collect(),
+            body,
+        };
+        Ok(serde_json::to_writer(out, &line)?)
     }
 
     fn payload<'a: 'a>(event: Event<'a>) -> &'a [u8] {
@@ -223,27 +232,6 @@ impl<'a> Selector<'a> {
 /// Returns whether a salvage has put this record in the place of a lost event.
 pub(crate) fn is_lost<F: Printable>(record: F::Record<'_>) -> bool {
     F::as_event(&record).is_some_and(|event| event.event_type == LOST_TYPE)
-}
-
-impl Body<'_> {
-    fn opaque(payload: &[u8]) -> Self {
-        Self::Opaque { data_base64: BASE64_STANDARD.encode(payload) }
-    }
-}
-
-fn print_event(event: &Event<'_>, body: &Body<'_>, out: &mut impl Write) -> io::Result<()> {
-    let time = rfc3339(event.timestamp);
-    let line = PrintedEvent {
-        sequence: event.seq.get(),
-        time_ms: time.is_none().then(|| event.timestamp.as_millis()),
-        time,
-        domain: event.domain,
-        event_type: event.event_type,
-        source: event.source,
-        tags: event.tags.iter().collect(),
-        body,
-    };
-    Ok(serde_json::to_writer(out, &line)?)
 }
 
 /// Replaces the line breaks of a JSON text with spaces. The value stays the same, because JSON allows line

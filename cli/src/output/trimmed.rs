@@ -1,7 +1,5 @@
 //! Reports that a filter may show only a part of an entity, because the oldest events are gone.
 
-use std::fmt::Display;
-
 use strandline::ReadStep;
 use strandline_core::storage::Query;
 use strandline_core::{EventFraming, Framing as _, Seq, Timestamp};
@@ -44,16 +42,12 @@ pub(crate) fn report_trimmed_before(
         return Ok(Outcome::Sound);
     }
 
-    warn_of_trimmed(source.name(), first);
+    warn(format_args!(
+        "{}: the events before {first} are not retained, and any of them may have matched, so the output may be incomplete; look for the dropped events in an archive or an older backup",
+        source.name()
+    ));
     let has_tags = query.as_filter().is_none();
     // Otherwise, the journal may have been created with this first number.
     let is_trimmed = source.manifest().is_some_and(|manifest| manifest.origin < first);
     Ok(if has_tags && is_trimmed { Outcome::Problem } else { Outcome::Sound })
-}
-
-/// Warns that the events before `first` could not be searched.
-fn warn_of_trimmed(place: impl Display, first: Seq) {
-    warn(format_args!(
-        "{place}: the events before {first} are not retained, and any of them may have matched, so the output may be incomplete; look for the dropped events in an archive or an older backup"
-    ));
 }

@@ -9,9 +9,9 @@ use strandline::session::{
     plan_handover_with,
 };
 use strandline::tools::handovers;
-use strandline::{Directory, Disk, Engine, Seq};
+use strandline::{Disk, Engine, Seq};
 
-use super::{DifferenceDocument, Flags, open};
+use super::{DifferenceDocument, Flags, lock};
 use crate::outcome::{Failure, Outcome, cannot_run};
 use crate::output::terminal::{print_json, printable, stdout};
 
@@ -140,12 +140,6 @@ fn options(flags: &Flags) -> HandoverOptions {
     options.all_differences = flags.all_differences || flags.json;
     options.accept_snapshot = flags.accept_snapshot;
     options
-}
-
-fn lock(flags: &Flags) -> Result<Directory, Failure> {
-    // `Directory::open` would create a missing directory.
-    open(flags)?;
-    Ok(Directory::open(&flags.directory)?)
 }
 
 fn print(flags: &Flags, plan: &HandoverPlan, last_line: &str) -> Result<Outcome, Failure> {

@@ -216,15 +216,19 @@ fn run_mode<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
 }
 
 fn withdraw(flags: &Flags) -> Result<Outcome, Failure> {
-    // `Directory::open` would create a missing directory.
-    open(flags)?;
-    let withdrawn = withdraw_snapshot(&Directory::open(&flags.directory)?)
-        .map_err(|error| Failure::cannot_run(error).at(&flags.directory))?;
+    let withdrawn =
+        withdraw_snapshot(&lock(flags)?).map_err(|error| Failure::cannot_run(error).at(&flags.directory))?;
     match withdrawn {
         Some(command) => writeln!(io::stdout(), "withdrew the snapshot after command {command}")?,
         None => writeln!(io::stdout(), "the session has no snapshot to withdraw")?,
     }
     Ok(Outcome::Sound)
+}
+
+fn lock(flags: &Flags) -> Result<Directory, Failure> {
+    // `Directory::open` would create a missing directory.
+    open(flags)?;
+    Ok(Directory::open(&flags.directory)?)
 }
 
 /// Opens the directory of the session, together with its archive.

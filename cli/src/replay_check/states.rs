@@ -56,12 +56,8 @@ pub(super) fn print_states<E: Engine>(
         let is_sample = command >= from && (command - from).is_multiple_of(every.max(1));
         if command == until || is_sample {
             let (state, cost) = digest_state(flags, applied.engine)?;
-            print_json(&StateLine {
-                command,
-                events: hex(&digest.clone().finish()),
-                state: hex(&state),
-                cost,
-            })?;
+            let events = hex(&digest.clone().finish());
+            print_json(&StateLine { command, events, state: hex(&state), cost })?;
         }
         Ok(if command < until { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })

@@ -1,12 +1,12 @@
 //! Where the processes of the demo meet. Other users of the machine cannot connect there.
 
 use std::ffi::OsString;
-use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use strandline_http::OwnSocket;
 
+use crate::input::secret_file::new_secret;
 use crate::input::server_flags::runtime;
 use crate::outcome::Failure;
 use crate::platform::HAS_UNIX_SOCKETS;
@@ -30,8 +30,7 @@ impl Address {
             return Ok(Self::Socket { path: root.join("socket"), next: root.join("next") });
         }
         let token_file = root.join("token");
-        let keys = RandomState::new();
-        fs::write(&token_file, format!("{:016x}{:016x}", keys.hash_one(0), keys.hash_one(1)))?;
+        fs::write(&token_file, new_secret())?;
         Ok(Self::Loopback { listen: "127.0.0.1:0".into(), token_file })
     }
 

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -22,7 +22,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct Process {
     pub(super) name: &'static str,
     child: Child,
-    stdin: Option<ChildStdin>,
     lines: Receiver<String>,
     /// The file with its standard error.
     log: PathBuf,
@@ -48,17 +47,10 @@ impl Process {
             .map_err(failed)?;
 
         let (sender, lines) = channel();
-        let stdin = child.stdin.take();
-        let stdout = child.stdout.take();
-        thread::spawn(move || {
-            let Some(stdout) = stdout else { return };
-            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                if sender.send(line).is_err() {
-                    return;
-                }
-            }
-        });
-        Ok(Self { name, child, stdin, lines, log, interrupted: Arc::clone(interrupted) })
+        let Some(stdout) = child.stdout.take() else { unreachable!("the output is a pipe") };
+        let mut output = BufReader::new(stdout).lines().map_while(Result::ok);
+        thread::spawn(move || output.try_for_each(|line| sender.send(line)));
+        Ok(Self { name, child, lines, log, interrupted: Arc::clone(interrupted) })
     }
 
     /// The process ID.
@@ -68,7 +60,7 @@ impl Process {
 
     /// Writes a line to the standard input of the process.
     pub(super) fn send(&mut self, line: &str) -> Result<(), Failure> {
-        match self.stdin.as_mut().map(|stdin| writeln!(stdin, "{line}")) {
+        match self.child.stdin.as_mut().map(|stdin| writeln!(stdin, "{line}")) {
             Some(Ok(())) => Ok(()),
             _ => Err(self.failed("does not read its input")),
         }
@@ -102,7 +94,7 @@ impl Process {
 
     /// Closes the standard input of the process, which ends it normally.
     pub(super) fn finish(mut self) -> Result<(), Failure> {
-        drop(self.stdin.take());
+        drop(self.child.stdin.take());
         while self.next_or_end()?.is_some() {}
         let status = self.child.wait().map_err(Failure::problem)?;
         if status.success() { Ok(()) } else { Err(self.failed(&format!("ended with {status}"))) }

@@ -155,7 +155,7 @@ fn read_all(flags: &Flags, mut input: Input, queue: &Queue) -> Result<(), Box<St
     let defaults = Defaults { domain: 1, event_type, source: flags.source.clone() };
     // A random part of the event IDs. Without it, the server would take the events of a second run for
     // repetitions.
-    let run = format!("{:016x}", std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()));
+    let run = format!("{:016x}", strandline::random_seed());
     let mut count = 0;
     let mut copies = Copies::default();
     let mut has_left_out = false;

@@ -47,7 +47,15 @@ impl NodeFlags {
         path: &Path,
         bus: &EventBus,
     ) -> Result<(), Failure> {
-        self.check()?;
+        // A user could expect the flags for NATS to protect HTTP.
+        if self.servers.is_none()
+            && let Some(flag) = self.nats.first_set()
+        {
+            return Err(cannot_run!(
+                "{flag}: it is only for the connection to NATS; add `--servers`, or remove it. For HTTPS, use --https-cert and --https-key"
+            ));
+        }
+
         match (&self.servers, read_any_membership(&**directory.disk())) {
             (None, _) if bus.events().is_backup() => {
                 warn(format_args!("{}: {}", path.display(), strandline::DraftError::Backup));
@@ -74,16 +82,6 @@ impl NodeFlags {
         Err(format!(
             "the directory belongs to the cluster `{name}`; add `--cluster {name}`. To change that name, stop all nodes, run `strandline cluster takeover` on one directory, and pass the new name"
         ))
-    }
-
-    /// Refuses the flags for NATS without `--servers`, because a user could expect them to protect HTTP.
-    fn check(&self) -> Result<(), Failure> {
-        match self.nats.first_set() {
-            Some(flag) if self.servers.is_none() => Err(cannot_run!(
-                "{flag}: it is only for the connection to NATS; add `--servers`, or remove it. For HTTPS, use --https-cert and --https-key"
-            )),
-            _ => Ok(()),
-        }
     }
 }
 

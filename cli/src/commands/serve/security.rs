@@ -5,7 +5,6 @@ use std::future::pending;
 use std::path::PathBuf;
 
 use clap::Args;
-use strandline::random_seed;
 use strandline_http::tools::SecurityState;
 use strandline_http::{Access, Server};
 use tokio::runtime::Runtime;
@@ -13,7 +12,7 @@ use tokio::sync::watch;
 
 use super::reload::reload;
 use crate::input::running_server::Credentials;
-use crate::input::secret_file::{SecretFile, TokenSource};
+use crate::input::secret_file::{SecretFile, TokenSource, new_secret};
 use crate::tls::Certificate;
 
 #[derive(Args)]
@@ -106,11 +105,6 @@ impl SecurityFlags {
         runtime.spawn(reload([chain, key], move |[chain, key]| reloaded.replace(chain, key), report));
         Ok(Some(certificate))
     }
-}
-
-/// Generates 128 random bits. Each half is a hash whose keys come from the system's secure generator.
-fn new_secret() -> String {
-    format!("{:016x}{:016x}", random_seed(), random_seed())
 }
 
 impl Security {
