@@ -212,22 +212,19 @@ fn restore_one_until(flags: &RestoreFlags, events: &Source, until: &str) -> Resu
     let time = time(flags, until)?;
     let first = events.read::<EventFraming>(None, None)?.next_seq();
     let mut reader = events.read::<EventFraming>(None, Some(time))?;
-    let end = reader.first_since(time);
-    if let Some(end) = end {
-        check_exact(events, Cut::new(time, end))?;
-    }
-    match end {
-        Some(end) if end <= first => Err(cannot_run!(
+    let Some(end) = reader.first_since(time) else {
+        events.finish(reader)?;
+        // The copy reports where the backup ends, and whether it has lost later events.
+        return Ok(CopyKind::RestoreBefore(time));
+    };
+    check_exact(events, Cut::new(time, end))?;
+    if end <= first {
+        return Err(cannot_run!(
             "--until {until}: no event is older than {}, because event {end}, the oldest one, is newer; choose a later time",
             rfc3339(time).unwrap_or_else(|| until.to_string())
-        )),
-        Some(end) => Ok(CopyKind::Restore(Some(end))),
-        None => {
-            events.finish(reader)?;
-            // The copy reports where the backup ends, and whether it has lost later events.
-            Ok(CopyKind::RestoreBefore(time))
-        }
+        ));
     }
+    Ok(CopyKind::Restore(Some(end)))
 }
 
 /// Refuses an end after which a readable event is older than the requested time.

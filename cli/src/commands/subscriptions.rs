@@ -55,13 +55,11 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let statuses = bus.start(BusConfig::default()).statuses();
     let document = SubscriptionDocument::new(statuses);
     let subscriptions = &document.subscriptions;
-    if subscriptions.is_empty() {
-        warn(format_args!("{}: there is no durable subscription", flags.directory.display()));
-    }
-
     let head = ["name", "state", "since", "acknowledged", "delivered", "lag", "pins", "filter", "gap"];
     let mut rows = Vec::new();
-    if !subscriptions.is_empty() {
+    if subscriptions.is_empty() {
+        warn(format_args!("{}: there is no durable subscription", flags.directory.display()));
+    } else {
         rows.push(head.map(str::to_string));
     }
     rows.extend(subscriptions.iter().map(row));

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use strandline::bus::{BusConfig, BusOpenError, BusSettings, SubscriptionStatus};
+use strandline::bus::{BusConfig, BusOpenError, BusSettings, EventBusError, SubscriptionStatus};
 use strandline::maintenance::Inspection;
 use strandline::tools::{LimitsFrom, faults_of, open_to_read, read_subscriptions, reread};
 use strandline::{Directory, OpenError, random_seed, timestamp};
@@ -33,6 +33,14 @@ pub(crate) fn open_to_maintain(directory: &Directory) -> Result<strandline::bus:
         Err(BusOpenError::Journal(OpenError::Incomplete(fault))) => Err(refusal(&fault)),
         Err(error) => Err(error.into()),
         Ok((bus, _report)) => Ok(bus),
+    }
+}
+
+/// Returns the failure of a step of maintenance, unless its cause is a full disk.
+pub(crate) fn unless_full(result: Result<(), EventBusError>) -> Result<(), Failure> {
+    match result {
+        Err(EventBusError::NoSpace) => Ok(()),
+        other => other.map_err(Failure::problem),
     }
 }
 

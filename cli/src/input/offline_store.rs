@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use strandline::bus::{EVENT_JOURNAL, EventBus, EventBusError};
+use strandline::bus::{EVENT_JOURNAL, EventBus};
 use strandline::tools::{IndexedInspection, append_failure, faults_after};
 use strandline::{AppendError, Config, Directory, EventJournal, OpenError, random_seed};
 use strandline_core::base::Verify;
@@ -13,7 +13,7 @@ use strandline_core::store::{self, Cause, LookedUp, Place};
 use strandline_core::{JournalName, Seq};
 
 use crate::input::directory::open_disk;
-use crate::input::offline_bus::open_to_maintain;
+use crate::input::offline_bus::{open_to_maintain, unless_full};
 use crate::input::source::Source;
 use crate::outcome::{Failure, problem};
 
@@ -112,9 +112,8 @@ impl OpenStore {
 
     /// A full disk is not a failure, because each append was durable when it returned.
     pub(crate) fn close(self) -> Result<(), Failure> {
-        match self.bus.map(|bus| bus.close()) {
-            Some(Ok(()) | Err(EventBusError::NoSpace)) => Ok(()),
-            Some(Err(error)) => Err(Failure::problem(error)),
+        match self.bus {
+            Some(bus) => unless_full(bus.close()),
             None => self.journal.close().map_err(Failure::problem),
         }
     }

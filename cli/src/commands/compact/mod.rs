@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
-use strandline::bus::{BusSettings, EventBusError, Retention, TrimLimits};
+use strandline::bus::{BusSettings, Retention, TrimLimits};
 use strandline::tools::split_at;
 use strandline::{Config, Directory, OpenError, Verify, random_seed, timestamp};
 use strandline_core::bus::DiskUsage;
@@ -16,7 +16,7 @@ use strandline_core::{EventFraming, Seq, View};
 use strandline_http::tools::FollowerEffect;
 use strandline_http::{CompactDocument, CompactRequest, LossDescription};
 
-use crate::input::offline_bus::{OfflineBus, open_to_maintain};
+use crate::input::offline_bus::{OfflineBus, open_to_maintain, unless_full};
 use crate::input::offline_store::open_only_events;
 use crate::input::running_server::{BusAccess, RunningServer};
 use crate::input::units::{parse_duration, parse_size};
@@ -266,13 +266,7 @@ fn drop_events(directory: &Directory, has_subscriptions: bool, first: Seq) -> Re
         // On a full disk, only the close may have the space to store the trim.
         let trimmed = bus.trim_to(first);
         let closed = bus.close();
-        for result in [trimmed, closed] {
-            match result {
-                Ok(()) | Err(EventBusError::NoSpace) => {}
-                Err(error) => return Err(Failure::problem(error)),
-            }
-        }
-        return Ok(());
+        return unless_full(trimmed).and(unless_full(closed));
     }
 
     let journal = open_only_events(directory)?;

@@ -141,11 +141,8 @@ impl Input {
             total = total.zip(len).map(|(total, len)| total + len);
             // The path is leaked, because the places of events refer to it until the command ends.
             let file = Some(&*Box::leak(path.clone().into_boxed_path()));
-            waiting.push_back(InputPlace {
-                file,
-                has_other_files: flags.files.len() > 1,
-                ..InputPlace::FIRST
-            });
+            let has_other_files = flags.files.len() > 1;
+            waiting.push_back(InputPlace { file, has_other_files, ..InputPlace::FIRST });
         }
 
         match &flags.from_file {
@@ -230,10 +227,8 @@ impl Input {
                         _ if !self.has_started && start.value > 1 && self.last_skipped.line < start.line => {
                             let reason = "no value begins in that line, so the lines of the input have changed; \
                                 restore its layout, or find the line of the first missing value";
-                            return Err(Halt {
-                                place: self.place,
-                                error: io::Error::new(ErrorKind::InvalidData, reason),
-                            });
+                            let error = io::Error::new(ErrorKind::InvalidData, reason);
+                            return Err(Halt { place: self.place, error });
                         }
                         item => break (position, item),
                     }
