@@ -35,69 +35,49 @@ mod _native {
     use pyo3::prelude::*;
     use strandline::Directory;
     use strandline::core::remote;
+    use strandline::core::store::named;
     use strandline::disk::StdDisk;
 
     use crate::answer::OwnerAnswer;
-    #[pymodule_export]
-    use crate::answer::decode;
-    #[pymodule_export]
-    use crate::binding::check_store_id;
     use crate::calls::Calls;
-    #[pymodule_export]
-    use crate::checks::{check_size, drafts_of, event_size, fill_event, text, texts};
-    #[pymodule_export]
-    use crate::client_state::{ClientState, Outage, parse_addresses};
-    #[pymodule_export]
-    use crate::envelope::{pack, unpack};
-    #[pymodule_export]
-    use crate::events::{Copies, check_unforged, rounded_numbers};
-    #[pymodule_export]
-    use crate::exchange::Exchange;
     use crate::failure::{Failure, Kind};
-    #[pymodule_export]
-    use crate::group::GroupRules;
     use crate::journals::{Settings, verify_of};
-    #[pymodule_export]
-    use crate::matcher::{Interests, Matcher};
-    #[pymodule_export]
-    use crate::model::ModelRun;
-    #[pymodule_export]
-    use crate::named::{FollowerSettings, FollowerTask};
-    #[pymodule_export]
-    use crate::once::RequestId;
-    #[pymodule_export]
-    use crate::progress::{DecisionProgress, Seen};
-    #[pymodule_export]
-    use crate::reader::Reader;
-    #[pymodule_export]
-    use crate::receipts::{clock_offset, is_stored};
-    #[pymodule_export]
-    use crate::request::Request;
-    #[pymodule_export]
-    use crate::response::usual_response;
-    #[pymodule_export]
-    use crate::rows::Rows;
-    #[pymodule_export]
-    use crate::stored::{Field, content, content_in};
 
     #[pymodule_export]
-    const BOOKKEEPING_TYPES: [&str; 2] = strandline::core::store::named::BOOKKEEPING_TYPES;
-    #[pymodule_export]
-    const BYTES_MAX: usize = crate::checks::BYTES_MAX;
-    #[pymodule_export]
-    const CLOSING_MS: u64 = strandline::core::store::named::CLOSING_MS;
-    #[pymodule_export]
-    const FOLLOW_WAIT_MS: u64 = remote::FOLLOW_WAIT_MS;
-    #[pymodule_export]
-    const IDLE_MS: u64 = remote::IDLE_MS;
-    #[pymodule_export]
-    const PATIENCE_MS: u64 = strandline::core::store::named::PATIENCE_MS;
-    #[pymodule_export]
-    const PROBE_MS: u64 = remote::PROBE_MS;
-    #[pymodule_export]
-    const RACE_MS: u64 = remote::RACE_MS;
-    #[pymodule_export]
-    const USER_AGENT: &str = remote::USER_AGENT;
+    use crate::{
+        answer::decode,
+        binding::check_store_id,
+        checks::{check_size, drafts_of, event_size, fill_event, text, texts},
+        client_state::{ClientState, Outage, parse_addresses},
+        envelope::{pack, unpack},
+        events::{Copies, check_unforged, rounded_numbers},
+        exchange::Exchange,
+        group::GroupRules,
+        matcher::{Interests, Matcher},
+        model::ModelRun,
+        named::{FollowerSettings, FollowerTask},
+        once::RequestId,
+        progress::{DecisionProgress, Seen},
+        reader::Reader,
+        receipts::{clock_offset, is_stored},
+        request::Request,
+        response::usual_response,
+        rows::Rows,
+        stored::{Field, content, content_in},
+    };
+
+    #[pymodule_init]
+    fn add_constants(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        module.add("BOOKKEEPING_TYPES", named::BOOKKEEPING_TYPES)?;
+        module.add("BYTES_MAX", crate::checks::BYTES_MAX)?;
+        module.add("CLOSING_MS", named::CLOSING_MS)?;
+        module.add("FOLLOW_WAIT_MS", remote::FOLLOW_WAIT_MS)?;
+        module.add("IDLE_MS", remote::IDLE_MS)?;
+        module.add("PATIENCE_MS", named::PATIENCE_MS)?;
+        module.add("PROBE_MS", remote::PROBE_MS)?;
+        module.add("RACE_MS", remote::RACE_MS)?;
+        module.add("USER_AGENT", remote::USER_AGENT)
+    }
 
     /// Whether a retry can help after the exception with this name.
     #[pyfunction]
