@@ -8,7 +8,7 @@ use pyo3::prelude::*;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use strandline::core::storage::CallId;
 use strandline::raw::Framing as _;
-use strandline::{EventFraming, OwnedDraft, Position, Seq, Timestamp};
+use strandline::{Event, EventFraming, OwnedDraft, Position, Seq, Timestamp};
 
 use crate::failure::{Failure, Kind};
 use crate::pages::parse_position;
@@ -164,16 +164,8 @@ fn row_of(frame: &[u8]) -> Row {
     let event = decoded(frame);
     let tags = event.tags.iter().map(String::from).collect();
     let time = event.timestamp.as_millis();
-    let is_erased = event.is_erased();
-    Row(
-        event.seq.get(),
-        event.event_type.into(),
-        event.source.into(),
-        event.payload.into(),
-        tags,
-        time,
-        is_erased,
-    )
+    let Event { seq, event_type, source, payload, .. } = event;
+    Row(seq.get(), event_type.into(), source.into(), payload.into(), tags, time, event.is_erased())
 }
 
 fn frames_of(rows: Vec<Row>) -> Vec<Bytes> {
@@ -185,13 +177,8 @@ fn frames_of(rows: Vec<Row>) -> Vec<Bytes> {
         let hidden = tags.last().filter(|tag| CallId::of_tag(tag).is_some()).cloned();
         let draft = OwnedDraft::new(name, source, payload).tagged(tags.into_iter().chain(hidden));
         let draft = if is_erased { draft.erased(None) } else { draft };
-        EventFraming::encode(
-            layout,
-            Seq::new(seq),
-            Timestamp::from_millis(millis),
-            draft.as_draft(),
-            &mut buffer,
-        );
+        let time = Timestamp::from_millis(millis);
+        EventFraming::encode(layout, Seq::new(seq), time, draft.as_draft(), &mut buffer);
         buffer.split().freeze()
     };
     rows.into_iter().map(frame_of).collect()

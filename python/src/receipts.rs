@@ -43,10 +43,7 @@ pub fn is_stored(
     let (first, millis) = receipt;
     let receipt = Receipt { first: Seq::new(first), time: Timestamp::from_millis(millis) };
     let fate = receipt.judge(&events, (&found, Seq::new(last)), clock_step);
-    if fate == Fate::Unknown {
-        return None;
-    }
-    Some(fate == Fate::Stored)
+    (fate != Fate::Unknown).then_some(fate == Fate::Stored)
 }
 
 /// Returns a new event as a row would show it, with only the tags that a program sees.

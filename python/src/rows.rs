@@ -33,13 +33,8 @@ impl Placed {
     /// Returns an event of a page that states no places, and ends at `end`.
     pub fn unlinked(frame: Bytes, end: Position) -> Self {
         let seq = EventFraming::stated_seq(&frame).expect("a page has only valid frames");
-        Self {
-            frame,
-            position: position_beside(end, seq),
-            needs_digest: false,
-            batch_end: seq,
-            continues: false,
-        }
+        let position = position_beside(end, seq);
+        Self { frame, position, needs_digest: false, batch_end: seq, continues: false }
     }
 
     pub fn event(&self) -> Event<'_> {
