@@ -11,7 +11,7 @@ use crate::binding;
 use crate::failure::{Failure, Kind};
 use crate::journals::locked;
 
-/// The fields of `_Parsed` in `strandline/_server/addresses.py`.
+/// The last arguments of `_prepare` in `strandline/_server/addresses.py`.
 #[derive(IntoPyObject)]
 pub struct AddressFields(String, &'static str, String, u16, String, String, Option<Vec<u8>>);
 

@@ -58,7 +58,7 @@ mod _native {
         named::{FollowerSettings, FollowerTask},
         once::RequestId,
         progress::{DecisionProgress, Seen},
-        reader::Reader,
+        reader::{Ends, Reader},
         receipts::{clock_offset, is_stored},
         request::Request,
         response::usual_response,

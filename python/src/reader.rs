@@ -32,13 +32,18 @@ struct Scanned {
     opening: u64,
 }
 
-/// The fields of `_Ends` in `strandline/_directory/read_only.py`.
-#[derive(Default, IntoPyObject)]
-struct Ends {
+/// The end of a journal, as its files show it.
+#[pyclass(frozen, get_all)]
+#[derive(Default)]
+pub struct Ends {
+    /// Differs after a trim, a restore or an erasure.
     opening: u64,
+    /// The last event that the files prove durable, and its position.
     proven: u64,
-    written: u64,
     position: String,
+    /// The last event in the files.
+    written: u64,
+    /// The id of the newest erasure, or 0.
     erasure: u64,
 }
 

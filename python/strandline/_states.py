@@ -207,10 +207,7 @@ class Entry:
                 return
             check_wait()
 
-            if pages_read == self.pages_read:
-                slices_left -= 1
-            else:
-                slices_left = PATIENCE
+            slices_left = slices_left - 1 if pages_read == self.pages_read else PATIENCE
             pages_read = self.pages_read
 
             # A forked child lacks the thread that has the lock.

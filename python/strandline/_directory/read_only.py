@@ -6,11 +6,11 @@ import logging
 import os
 import time
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from .._connection import check_cancellation
 from .._errors import Unavailable
-from .._native import Reader, Request
+from .._native import Ends, Reader, Request
 from .._notices import Notices
 from .._store import Draft, Moment, Scope
 from .store import LocalStore
@@ -19,18 +19,6 @@ from .store import LocalStore
 PROOF_PAUSES = (0.001, 0.003, *[0.01] * 10, *[0.1] * 9)
 # The pause between the reads of a waiting follower, in seconds.
 FOLLOWER_PAUSE = 0.05
-
-
-class _Ends(NamedTuple):
-    # Differs after a trim, a restore or an erasure.
-    opening: int
-    # The last event that the files prove durable, and its position.
-    proven: int
-    position: str
-    # The last event in the files.
-    written: int
-    # The id of the newest erasure, or 0.
-    erasure: int
 
 
 class _Polling(Notices):
@@ -55,7 +43,7 @@ class ReadOnlyStore(LocalStore):
         self._readers: dict[int, Reader] = {}
         # The proven position at which a wait for more proofs has failed.
         self._stalled_at: str | None = None
-        self._refresh()
+        self._reader().refresh()
         self._others = self._reader().others()
         if not self._others and not any(file.endswith(".seg") for file in os.listdir(self.location)):
             message = "%s has no journal yet, so reads return nothing; check the path, and that its volume is mounted"
@@ -96,15 +84,12 @@ class ReadOnlyStore(LocalStore):
         reader = Reader(self.location, self.name, self._verify)
         return self._readers.setdefault(process, reader)
 
-    def _refresh(self) -> _Ends:
-        return _Ends(**self._reader().refresh())
-
-    def _await_proof(self, wanted: int | None, required: int | None) -> _Ends:
+    def _await_proof(self, wanted: int | None, required: int | None) -> Ends:
         """Waits for the proof of the events up to `wanted` that are written now, because they may be acknowledged.
 
         Fails if one up to `required` remains unproven. `None` stands for the last written event.
         """
-        ends = self._refresh()
+        ends = self._reader().refresh()
         needed = ends.written if wanted is None else min(wanted, ends.written)
         required = needed if required is None else min(required, needed)
 
@@ -113,7 +98,7 @@ class ReadOnlyStore(LocalStore):
             if pause := next(pauses, None):
                 check_cancellation()
                 time.sleep(pause)
-                ends = self._refresh()
+                ends = self._reader().refresh()
             else:
                 self._stalled_at = ends.position
 

@@ -12,16 +12,6 @@ from .._errors import Broken
 from .._native import USER_AGENT, parse_addresses
 
 
-class _Parsed(NamedTuple):
-    name: str
-    scheme: str
-    host: str
-    port: int
-    authority: str
-    base: str
-    login: bytes | None
-
-
 class Address(NamedTuple):
     """The way to one server."""
 
@@ -46,7 +36,7 @@ class Address(NamedTuple):
 def parse(addresses: str, token: str | None, ca_file: str | None = None) -> tuple[Address, ...]:
     if token is not None and re.search("[\0-\x1f\x7f]", token):
         raise ValueError("token has a control character, such as the line feed at the end of a file; strip it")
-    nodes = tuple(_prepare(_Parsed(*fields), token) for fields in parse_addresses(addresses))
+    nodes = tuple(_prepare(token, *fields) for fields in parse_addresses(addresses))
     return nodes if ca_file is None else _trusting(nodes, ca_file)
 
 
@@ -67,18 +57,19 @@ def _trusting(nodes: tuple[Address, ...], ca_file: str) -> tuple[Address, ...]:
     return tuple(node._replace(ca_file=ca_file) for node in nodes)
 
 
-def _prepare(parsed: _Parsed, token: str | None) -> Address:
-    host = parsed.host
-    if parsed.scheme == "unix":
+def _prepare(
+    token: str | None, name: str, scheme: str, host: str, port: int, authority: str, base: str, login: bytes | None
+) -> Address:
+    if scheme == "unix":
         if not hasattr(socket, "AF_UNIX"):
-            raise ValueError(f"path has the address {parsed.name!r}, but this system has no such sockets; use http://")
+            raise ValueError(f"path has the address {name!r}, but this system has no such sockets; use http://")
         host = os.path.abspath(host)
 
-    headers = f"Host: {parsed.authority}\r\nUser-Agent: {USER_AGENT} (Python)\r\n"
+    headers = f"Host: {authority}\r\nUser-Agent: {USER_AGENT} (Python)\r\n"
     if token is not None:
         headers += f"Authorization: Bearer {token}\r\n"
-    elif parsed.login:
-        headers += f"Authorization: Basic {base64.b64encode(parsed.login).decode()}\r\n"
-    head = f"POST {parsed.base}/v1/store HTTP/1.1\r\n{headers}Content-Type: application/json\r\n"
-    probe = f"GET {parsed.base}/readyz HTTP/1.1\r\n{headers}\r\n"
-    return Address(parsed.name, parsed.scheme, host, parsed.port, head.encode(), probe.encode())
+    elif login:
+        headers += f"Authorization: Basic {base64.b64encode(login).decode()}\r\n"
+    head = f"POST {base}/v1/store HTTP/1.1\r\n{headers}Content-Type: application/json\r\n"
+    probe = f"GET {base}/readyz HTTP/1.1\r\n{headers}\r\n"
+    return Address(name, scheme, host, port, head.encode(), probe.encode())

@@ -12,16 +12,10 @@ import stat
 from .._errors import Broken
 from .signals import is_from_handler
 
+UNTRUSTED = "to trust a private authority, name its certificate in SSL_CERT_FILE, or add it to ca_file="
 # The remedies for the codes of OpenSSL, which `x509_vfy.h` lists.
 REMEDIES = {
-    (
-        2,
-        7,
-        18,
-        19,
-        20,
-        21,
-    ): "to trust a private authority, name its certificate in SSL_CERT_FILE, or add it to ca_file=",
+    (2, 7, 18, 19, 20, 21): UNTRUSTED,
     (9, 10): "renew the certificate of the server or its authority, or correct the clock of this machine",
     (62, 64): "use a name of the certificate in the address",
 }

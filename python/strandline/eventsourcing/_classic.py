@@ -53,10 +53,7 @@ def _item(key: Key) -> Item:
 
 
 def _records_of(events: Sequence[es.StoredEvent], tracking: es.Tracking | None) -> list[Record]:
-    records = []
-    for event in events:
-        key = str(event.originator_id), EVENTS
-        records.append((key, event))
+    records = [((str(event.originator_id), EVENTS), event) for event in events]
     if tracking is not None:
         name = tracking.application_name
         key = name, TRACKING
@@ -120,9 +117,7 @@ class _Versioned(Recorder):
 
     def _read(self, versions: dict[Key, set[int]]) -> Known:
         highest: dict[Key, Versions] = {}
-        ends = []
-        for key, new in versions.items():
-            ends.append(self._check(key, new, highest))
+        ends = [self._check(key, new, highest) for key, new in versions.items()]
         # The result holds only up to the end of the earliest read.
         end, position = min(ends)
         return Known(highest, end, position)
