@@ -8,6 +8,8 @@ use std::panic::resume_unwind;
 use strandline::{Engine, Events, Part, Seq};
 use strandline_core::session::StateDigest;
 
+use super::states::save;
+
 thread_local! {
     /// The number of commands after which the engine is restored. This is a thread-local variable, because
     /// the setup of the session is the only argument that an engine gets.
@@ -67,16 +69,13 @@ impl<E: Engine> Resaved<E> {
     /// session makes no snapshot either.
     fn rebuild(&self) -> Result<Option<E>, E::Error> {
         let mut restored = E::start(&self.setup)?;
-        let mut result = Ok(());
-        let mut pieces = 0_u64;
-        self.engine.save(&mut |piece| {
-            pieces += 1;
-            if result.is_ok() {
-                result = restored.restore(piece);
-            }
+        let mut has_pieces = false;
+        let result = save(&self.engine, |piece| {
+            has_pieces = true;
+            restored.restore(piece)
         });
-        HAS_SAVED.set(HAS_SAVED.get().max(Some(pieces > 0)));
-        result.map(|()| (pieces > 0).then_some(restored))
+        HAS_SAVED.set(HAS_SAVED.get().max(Some(has_pieces)));
+        result.map(|()| has_pieces.then_some(restored))
     }
 }
 

@@ -55,7 +55,7 @@ pub(super) fn print_states<E: Engine>(
         let command = applied.seq.get();
         let is_sample = command >= from && (command - from).is_multiple_of(every.max(1));
         if command == until || is_sample {
-            let (state, cost) = digest_state(flags, applied.engine)?;
+            let (state, cost) = digest_state(flags, applied.engine);
             let events = hex(&digest.clone().finish());
             print_json(&StateLine { command, events, state: hex(&state), cost })?;
         }
@@ -64,11 +64,11 @@ pub(super) fn print_states<E: Engine>(
 }
 
 /// Returns the `state` and the `cost` of a [`StateLine`].
-fn digest_state<E: Engine>(flags: &Flags, engine: &E) -> Result<([u8; 32], Option<u64>), Failure> {
+fn digest_state<E: Engine>(flags: &Flags, engine: &E) -> ([u8; 32], Option<u64>) {
     let mut text = Sha256::new();
     let mut bytes = StateDigest::default();
     let mut cost = 0;
-    save(engine, |piece| {
+    engine.save(&mut |piece| {
         if flags.saved_bytes {
             bytes.add(piece);
             cost += piece.len() as u64 + PIECE_COST;
@@ -76,9 +76,8 @@ fn digest_state<E: Engine>(flags: &Flags, engine: &E) -> Result<([u8; 32], Optio
             text.update(describe::<E>(Part::Piece, piece));
             text.update(b"\n");
         }
-        Ok(())
-    })?;
-    Ok(if flags.saved_bytes { (bytes.finish(), Some(cost)) } else { (text.finalize().into(), None) })
+    });
+    if flags.saved_bytes { (bytes.finish(), Some(cost)) } else { (text.finalize().into(), None) }
 }
 
 /// Prints a command, its events, and the state after it.
@@ -104,7 +103,7 @@ pub(super) fn print_state<E: Engine>(
         for event in applied.events.iter() {
             writeln!(out, "event: {}", show(Part::Event, event))?;
         }
-        save(applied.engine, |piece| Ok(writeln!(out, "state: {}", show(Part::Piece, piece))?))?;
+        save(applied.engine, |piece| writeln!(out, "state: {}", show(Part::Piece, piece)))?;
         Ok(ControlFlow::Break(()))
     })?;
     if is_found {
@@ -169,8 +168,8 @@ fn warn_of_snapshot<E: Engine>(disk: Arc<dyn Disk>) {
     let _ = writeln!(io::stderr(), "warning: {}", printable(&warning));
 }
 
-/// Passes each piece of the state to `take`.
-fn save<E: Engine>(engine: &E, mut take: impl FnMut(&[u8]) -> Result<(), Failure>) -> Result<(), Failure> {
+/// Passes each piece of the state to `take`, until that fails.
+pub(super) fn save<X>(engine: &impl Engine, mut take: impl FnMut(&[u8]) -> Result<(), X>) -> Result<(), X> {
     let mut result = Ok(());
     engine.save(&mut |piece| {
         if result.is_ok() {

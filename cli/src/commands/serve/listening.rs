@@ -8,6 +8,7 @@ use strandline_http::client::Stream;
 use strandline_http::{Listener, OwnSocket};
 use tokio::net::TcpListener;
 
+use super::Flags;
 use crate::input::running_server::{local_address, unix_address};
 use crate::outcome::{Failure, cannot_run};
 use crate::platform::HAS_UNIX_SOCKETS;
@@ -19,18 +20,16 @@ pub(super) enum Listening {
 }
 
 impl Listening {
-    pub(super) async fn on_tcp(
-        address: SocketAddr,
-        certificate: Option<Certificate>,
-    ) -> Result<Self, Failure> {
+    pub(super) async fn new(flags: &Flags, certificate: Option<Certificate>) -> Result<Self, Failure> {
+        if let Some(path) = &flags.unix {
+            let listener = OwnSocket::bind(path).map_err(|error| cannot_listen(path.display(), &error))?;
+            return Ok(Self::Unix { listener, path: path.clone() });
+        }
+
+        let address = flags.listen;
         let listener = TcpListener::bind(address).await.map_err(|error| cannot_listen(address, &error))?;
         let address = listener.local_addr().unwrap_or(address);
         Ok(Self::Tcp { listener, address, certificate })
-    }
-
-    pub(super) fn on_unix(path: &Path) -> Result<Self, Failure> {
-        let listener = OwnSocket::bind(path).map_err(|error| cannot_listen(path.display(), &error))?;
-        Ok(Self::Unix { listener, path: path.into() })
     }
 
     /// Returns the address that the server prints.

@@ -141,7 +141,8 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
     // Listens before it creates the directory, so that a bad address leaves no directory behind. A socket
     // inside a missing directory is the exception: the directory must exist first.
     let listens_later = flags.unix.as_deref().and_then(Path::parent).is_some_and(|parent| !exists(parent));
-    let listening = if listens_later { None } else { Some(runtime.block_on(listen(flags, &security))?) };
+    let listen = || Listening::new(flags, security.certificate.clone());
+    let listening = if listens_later { None } else { Some(runtime.block_on(listen())?) };
 
     let measures = DiskMeasures::default();
     let directory = Directory::open_through(&flags.directory, |disk| measures.of(layer(disk)))?;
@@ -169,7 +170,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
     let served = runtime.block_on(async {
         let listening = match listening {
             Some(listening) => listening,
-            None => listen(flags, &security).await?,
+            None => listen().await?,
         };
         serve(&bus, settings, &security, listening, directory.disk(), flags).await
     });
@@ -262,13 +263,6 @@ fn not_opened(error: BusOpenError) -> Failure {
     let is_about_size = matches!(error, BusOpenError::TooSmall { .. } | BusOpenError::WouldDrop { .. });
     let failure = Failure::from(error);
     if is_about_size { failure.context("--max-size") } else { failure }
-}
-
-async fn listen(flags: &Flags, security: &Security) -> Result<Listening, Failure> {
-    match &flags.unix {
-        Some(path) => Listening::on_unix(path),
-        None => Listening::on_tcp(flags.listen, security.certificate.clone()).await,
-    }
 }
 
 /// Returns whether the path exists. An empty path means the current directory.
