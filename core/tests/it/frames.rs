@@ -7,7 +7,7 @@ use strandline_core::base::{IoCause, IoFailure, IoOperation, Verify};
 use strandline_core::directory::tail::{Files, Follow, FollowStep};
 use strandline_core::storage::side::StoredIndex;
 use strandline_core::storage::{Links, Mark, ScanOptions, ScanStep, StartPoint, Verdict};
-use strandline_core::verdict::{Diagnosis, VERDICTS};
+use strandline_core::verdict::Diagnosis;
 use strandline_core::{
     EventFraming, Listing, Output, ReadRequest, ReadUpTo, RecordFraming, Report, Scan, SegmentId, Seq,
 };
@@ -263,7 +263,16 @@ fn a_follower_returns_the_records_that_a_mark_proves() {
 
 #[test]
 fn the_label_of_a_diagnosis_has_the_words_of_its_name() {
-    for diagnosis in VERDICTS.map(|rule| rule.diagnosis) {
+    for diagnosis in [
+        Diagnosis::UnfinishedCreate,
+        Diagnosis::CorruptHeader,
+        Diagnosis::CleanEnd,
+        Diagnosis::SealedSegment,
+        Diagnosis::ProvenDurable,
+        Diagnosis::Misplaced,
+        Diagnosis::TornWrite,
+        Diagnosis::Unproven,
+    ] {
         assert_eq!(diagnosis.label().replace('_', ""), format!("{diagnosis:?}").to_lowercase());
     }
 }

@@ -134,7 +134,7 @@ impl core::fmt::Display for TornTail {
             self.segment,
             self.bytes,
             self.offset,
-            self.diagnosis.rule().meaning,
+            self.diagnosis.meaning(true),
             self.first_lost
         )
     }
