@@ -20,7 +20,8 @@ pub use accept::Admits;
 use commit::Phase;
 pub use output::{Accepted, AppendError, BackupPlan, Output, Poison};
 use queue::Queue;
-pub(crate) use segments::{Active, NewSegment, Preallocation, closing_mark, in_proportion, push_mark};
+use segments::Preallocation;
+pub(crate) use segments::{Active, NewSegment, closing_mark, in_proportion, push_mark};
 
 use crate::base::config::Salts;
 use crate::base::{CommitId, EffectId, IoFailure, Monotonic, SyncPolicy};

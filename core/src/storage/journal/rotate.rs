@@ -97,13 +97,7 @@ impl<F: Framing> Journal<F> {
 
     pub(super) fn handle_create(&mut self, segment: NewSegment, result: Result<(), IoFailure>) {
         match result {
-            Ok(()) => {
-                if segment.id == self.active.id {
-                    self.view.pop_newest();
-                }
-                self.view.push(segment.view(&self.config));
-                self.active = segment.into_active(&self.config);
-            }
+            Ok(()) => self.active = segment.activate(&self.config, &mut self.view),
             Err(failure) => match failure.shortage() {
                 Some(shortage) => self.rotation_failed(shortage),
                 None => self.stop(segment.id, failure),

@@ -15,7 +15,7 @@ use super::Journal;
 use crate::base::{EffectId, IoFailure, IoOperation, Shortage};
 use crate::storage::index::EventIndex;
 use crate::storage::{Layout, Mark, SegmentView};
-use crate::{Config, Effect, Framing, SegmentId, Seq, Timestamp};
+use crate::{Config, Effect, Framing, SegmentId, Seq, Timestamp, View};
 
 /// A power loss can destroy a whole page of this size. So a page must not contain both some records and the
 /// only mark that proves them.
@@ -50,13 +50,6 @@ pub(crate) enum Preallocation {
     Running { id: EffectId, from: u64, to: u64 },
 }
 
-impl Preallocation {
-    /// Returns the state of a segment that was just created or opened.
-    pub(crate) const fn new(config: &Config) -> Self {
-        if config.preallocate_bytes == 0 { Self::Disabled } else { Self::Idle }
-    }
-}
-
 /// The zeros of a new journal.
 const ZEROS_MIN: u64 = 256 * 1024;
 
@@ -81,7 +74,6 @@ pub(crate) struct NewSegment {
     pub(crate) head: Bytes,
     pub(crate) mark: Option<Mark>,
     pub(crate) layout: Layout,
-    pub(crate) salt: u64,
     /// Length of the file, including preallocated zeros.
     pub(crate) file_len: u64,
 }
@@ -111,7 +103,7 @@ impl NewSegment {
         // the magic number belongs.
         let preallocated = config.preallocate_bytes.min(config.segment_bytes).min(len_max);
         let file_len = if head.is_empty() { 0 } else { preallocated.max(head.len() as u64) };
-        Self { id: SegmentId(first), head: head.freeze(), mark, layout, salt, file_len }
+        Self { id: SegmentId(first), head: head.freeze(), mark, layout, file_len }
     }
 
     /// Returns the effect that creates the segment.
@@ -119,24 +111,16 @@ impl NewSegment {
         Effect::Create { segment: self.id, head: self.head.clone(), file_len: self.file_len }
     }
 
-    /// Returns the view of the segment, which has no records yet.
-    pub(crate) fn view(&self, config: &Config) -> SegmentView {
-        let mut view = SegmentView::new(self.id, self.layout, self.id.0, self.head.len() as u64);
-        view.salt = self.mark.map(|mark| mark.salt);
-        view.with_events(config.index_seed().map(EventIndex::new))
-    }
-
-    pub(crate) fn into_active(self, config: &Config) -> Active {
-        Active {
-            id: self.id,
-            layout: self.layout,
-            salt: self.salt,
-            end: self.head.len() as u64,
-            extent: self.file_len,
-            last_mark: self.mark,
-            unsynced: false,
-            preallocation: Preallocation::new(config),
+    /// Makes the created segment the last one of a view, in place of an empty one with its name.
+    pub(crate) fn activate<F: Framing>(self, config: &Config, view: &mut View<F>) -> Active {
+        let mut segment = SegmentView::new(self.id, self.layout, self.id.0, self.head.len() as u64);
+        segment.salt = self.mark.map(|mark| mark.salt);
+        let active = Active::new(config, &segment, self.file_len, self.mark);
+        if view.last().is_some_and(|last| last.id() == self.id) {
+            view.pop_newest();
         }
+        view.push(segment.with_events(config.index_seed().map(EventIndex::new)));
+        active
     }
 }
 
@@ -158,6 +142,21 @@ pub(super) struct AddedMarks {
 }
 
 impl Active {
+    /// Continues a durable segment whose file has `extent` bytes.
+    pub(crate) fn new(config: &Config, segment: &SegmentView, extent: u64, last_mark: Option<Mark>) -> Self {
+        let wants_zeros = config.preallocate_bytes > 0;
+        Self {
+            id: segment.id(),
+            layout: segment.layout(),
+            salt: segment.salt.unwrap_or_default(),
+            end: segment.bytes(),
+            extent,
+            last_mark,
+            unsynced: false,
+            preallocation: if wants_zeros { Preallocation::Idle } else { Preallocation::Disabled },
+        }
+    }
+
     /// Returns a mark for the end of the segment, with this durable end and this start of the journal.
     pub(crate) const fn mark(&self, durable_end: Seq, first: Seq) -> Mark {
         Mark { durable_end, salt: self.salt, offset: self.end, first }

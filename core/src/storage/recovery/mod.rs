@@ -125,8 +125,7 @@ const fn remedy_of(failure: &IoFailure) -> &'static str {
 /// ```
 #[derive(Debug)]
 pub struct Recovery<F: Framing> {
-    config: Config,
-    salts: Salts,
+    plan: Plan<F>,
     stage: RecoveryStage<F>,
 }
 
@@ -139,23 +138,25 @@ impl<F: Framing> Recovery<F> {
     pub fn start(config: Config, listing: Listing) -> RecoveryStep<F> {
         config.assert_valid();
         let salts = Salts::new(config.salt_seed);
-        let recovery = Self { config, salts, stage: RecoveryStage::Directory(listing) };
-        RecoveryStep::Perform(Effect::SyncDirectory, Box::new(recovery))
+        // A new journal starts with the configured sequence number. Otherwise, the scan replaces this.
+        let first = config.first_seq.unwrap_or(F::FIRST_SEQ);
+        let plan = Plan { config, salts, view: View::empty(first), report: Report::empty(first) };
+        plan.perform(Effect::SyncDirectory, RecoveryStage::Directory(listing))
     }
 
     /// Continues after the caller has synced the directory and scanned the files. New salts get this tag.
     pub(crate) fn after_scan(config: Config, tag: u32, view: View<F>, report: Report) -> RecoveryStep<F> {
         assert!(!matches!(report.verdict, Verdict::Refused(_)), "a refused journal is not repaired");
         let salts = Salts::new(config.salt_seed).with_tag(tag);
-        Box::new(Self { config, salts, stage: RecoveryStage::Taken }).begin_repair(view, report)
+        Plan { config, salts, view, report }.begin_repair()
     }
 
     /// For the segment of an outstanding [`Effect::Open`], returns the valid bytes that may be only in the page
     /// cache. For other effects, the range is empty.
     #[must_use]
     pub fn unproven_bytes(&self) -> Range<u64> {
-        let RecoveryStage::Repairing(plan, RepairStep::Open) = &self.stage else { return 0..0 };
-        let Some((view, last)) = plan.last() else { return 0..0 };
+        let RecoveryStage::Repairing(RepairStep::Open) = self.stage else { return 0..0 };
+        let Some((view, last)) = self.plan.last() else { return 0..0 };
         // A segment with marks gets its name only after its header and first mark are durable.
         let created = if view.layout().has_marks() { F::HEADER_LEN + F::MARK_LEN } else { 0 };
         last.proven_bytes.max(created as u64)..view.bytes()
@@ -166,24 +167,26 @@ impl<F: Framing> Recovery<F> {
     /// # Errors
     /// Returns a [`RecoveryError`] if the scan refuses the journal or a step fails. A refusal has changed no
     /// file.
-    pub fn resume(mut self: Box<Self>, answer: Answer<'_>) -> Result<RecoveryStep<F>, RecoveryError> {
-        match core::mem::replace(&mut self.stage, RecoveryStage::Taken) {
-            RecoveryStage::Taken => Ok(RecoveryStep::Perform(Effect::SyncDirectory, self)),
-            RecoveryStage::Directory(listing) => self.directory_synced(listing, answer),
-            RecoveryStage::Scanning(scan) => self.scanned(scan, answer),
-            RecoveryStage::Repairing(plan, step) => self.repaired(plan, step, answer),
-            RecoveryStage::Rewriting(plan, rewrite) => self.rewritten(plan, rewrite, answer),
-            RecoveryStage::Marking(plan, step) => self.marked(plan, step, answer),
-            RecoveryStage::Creating(plan, segment) => self.created(plan, segment, answer),
+    pub fn resume(self: Box<Self>, answer: Answer<'_>) -> Result<RecoveryStep<F>, RecoveryError> {
+        let Self { plan, stage } = *self;
+        match stage {
+            RecoveryStage::Directory(listing) => plan.directory_synced(listing, answer),
+            RecoveryStage::Scanning(scan) => plan.scanned(scan, answer),
+            RecoveryStage::Repairing(step) => plan.repaired(step, answer),
+            RecoveryStage::Rewriting(rewrite) => plan.rewritten(rewrite, answer),
+            RecoveryStage::Marking(step) => plan.marked(step, answer),
+            RecoveryStage::Creating(segment) => plan.created(segment, answer),
         }
     }
 }
 
-/// The result of the scan, updated with each repair.
+/// The settings, and the result of the scan, updated with each repair.
 #[derive(Debug)]
 pub(super) struct Plan<F: Framing> {
-    pub(super) view: View<F>,
-    pub(super) report: Report,
+    config: Config,
+    salts: Salts,
+    view: View<F>,
+    report: Report,
 }
 
 /// The steps that remove everything after the last valid frame, in their order.
@@ -243,15 +246,6 @@ impl<F: Framing> Plan<F> {
                 );
             }
             _ => {}
-        }
-    }
-
-    /// Returns the first step of the repair and its effect. This step opens the last segment, so that a
-    /// write-protected segment is noticed before any file changes.
-    pub(super) fn first_repair(&self) -> (RepairStep, Effect) {
-        match self.view.last() {
-            Some(last) => (RepairStep::Open, Effect::Open { segment: last.id() }),
-            None => (RepairStep::RemoveTemporaries, Effect::RemoveTemporaries),
         }
     }
 

@@ -4,55 +4,44 @@ use alloc::boxed::Box;
 
 use bytes::{Bytes, BytesMut};
 
-use super::scan::LastSegment;
 use super::{Marking, Plan, Recovery, RecoveryError, RecoveryStep, RepairStep};
 use crate::storage::framing::{Frame, Front, front};
 use crate::storage::index::SegmentView;
-use crate::storage::journal::{Active, NewSegment, Preallocation, in_proportion, push_mark};
+use crate::storage::journal::{Active, NewSegment, in_proportion, push_mark};
 use crate::storage::{Layout, Mark, ScanOptions, ScanStep, Verdict};
-use crate::{
-    Answer, Effect, Framing, Journal, Listing, ReadRequest, Report, Scan, SegmentId, Seq, Timestamp, View,
-};
+use crate::{Answer, Effect, Framing, Journal, Listing, ReadRequest, Scan, SegmentId, Seq, Timestamp};
 
 type StepResult<F> = Result<RecoveryStep<F>, RecoveryError>;
 
 /// The step that a recovery waits for.
 #[derive(Debug)]
 pub(super) enum RecoveryStage<F: Framing> {
-    /// A placeholder while a step is being handled.
-    Taken,
     /// The sync of the directory.
     Directory(Listing),
     Scanning(Box<Scan<F>>),
-    Repairing(Box<Plan<F>>, RepairStep),
-    Rewriting(Box<Plan<F>>, Rewrite),
-    Marking(Box<Plan<F>>, Marking),
-    Creating(Box<Plan<F>>, NewSegment),
+    Repairing(RepairStep),
+    Rewriting(Rewrite),
+    Marking(Marking),
+    Creating(NewSegment),
 }
 
-impl<F: Framing> Recovery<F> {
-    pub(super) fn directory_synced(
-        mut self: Box<Self>,
-        listing: Listing,
-        answer: Answer<'_>,
-    ) -> StepResult<F> {
-        let oldest = listing.files().first().copied();
-        let first_seq = self.config.first_seq.unwrap_or(F::FIRST_SEQ);
-        let first = oldest.map_or(SegmentId(first_seq), |file| file.id);
-        check_done(answer, "sync the directory of", first)?;
+impl<F: Framing> Plan<F> {
+    /// Requests an effect, whose result the stage handles.
+    pub(super) fn perform(self, effect: Effect, stage: RecoveryStage<F>) -> RecoveryStep<F> {
+        RecoveryStep::Perform(effect, Box::new(Recovery { plan: self, stage }))
+    }
 
-        let options = ScanOptions::for_recovery(&self.config);
+    pub(super) fn directory_synced(self, listing: Listing, answer: Answer<'_>) -> StepResult<F> {
+        let oldest = listing.files().first().map(|file| file.id);
+        check_done(answer, "sync the directory of", oldest.unwrap_or(SegmentId(self.report.first)))?;
         if oldest.is_none() {
-            // A new journal starts with the configured sequence number.
-            let view = View::empty(first_seq);
-            let report = Report::empty(first_seq);
-            self.stage = RecoveryStage::Taken;
-            return Ok(self.begin_repair(view, report));
+            return Ok(self.begin_repair());
         }
+        let options = ScanOptions::for_recovery(&self.config);
         self.scan_step(Scan::start(listing, options))
     }
 
-    pub(super) fn scanned(self: Box<Self>, scan: Box<Scan<F>>, answer: Answer<'_>) -> StepResult<F> {
+    pub(super) fn scanned(self, scan: Box<Scan<F>>, answer: Answer<'_>) -> StepResult<F> {
         let read = match answer {
             Answer::Bytes(bytes) => Ok(bytes),
             Answer::Done => Ok(&[][..]),
@@ -61,36 +50,34 @@ impl<F: Framing> Recovery<F> {
         self.scan_step(scan.resume(read))
     }
 
-    fn scan_step(mut self: Box<Self>, step: ScanStep<F>) -> StepResult<F> {
+    fn scan_step(self, step: ScanStep<F>) -> StepResult<F> {
         match step {
             ScanStep::Read(request, scan) => {
-                self.stage = RecoveryStage::Scanning(scan);
-                Ok(RecoveryStep::Perform(Effect::Read(request), self))
+                Ok(self.perform(Effect::Read(request), RecoveryStage::Scanning(scan)))
             }
             ScanStep::Done(view, report) => match report.verdict {
                 Verdict::Refused(refusal) => Err(RecoveryError::Refused { refusal, report }),
-                Verdict::Sound | Verdict::TornTail(_) => Ok(self.begin_repair(*view, *report)),
+                Verdict::Sound | Verdict::TornTail(_) => {
+                    Ok(Self { view: *view, report: *report, ..self }.begin_repair())
+                }
             },
         }
     }
 
-    pub(super) fn begin_repair(mut self: Box<Self>, view: View<F>, report: Report) -> RecoveryStep<F> {
-        let plan = Box::new(Plan { view, report });
-        let (step, effect) = plan.first_repair();
-        self.stage = RecoveryStage::Repairing(plan, step);
-        RecoveryStep::Perform(effect, self)
+    /// Opens the last segment first, so that a write-protected segment is noticed before any file changes.
+    pub(super) fn begin_repair(self) -> RecoveryStep<F> {
+        let (step, effect) = match self.view.last() {
+            Some(last) => (RepairStep::Open, Effect::Open { segment: last.id() }),
+            None => (RepairStep::RemoveTemporaries, Effect::RemoveTemporaries),
+        };
+        self.perform(effect, RecoveryStage::Repairing(step))
     }
 
-    pub(super) fn repaired(
-        mut self: Box<Self>,
-        mut plan: Box<Plan<F>>,
-        step: RepairStep,
-        answer: Answer<'_>,
-    ) -> StepResult<F> {
-        let segment = plan.torn_tail().map_or_else(|| plan.report.last_id(), |tail| tail.segment);
+    pub(super) fn repaired(mut self, step: RepairStep, answer: Answer<'_>) -> StepResult<F> {
+        let segment = self.torn_tail().map_or_else(|| self.report.last_id(), |tail| tail.segment);
         match (step, answer) {
             (RepairStep::Open, answer) => {
-                let written = plan.view.last().map_or(segment, SegmentView::id);
+                let written = self.view.last().map_or(segment, SegmentView::id);
                 check_done(answer, "open", written)?;
             }
             // A failure is ignored, because remaining temporary files are harmless.
@@ -99,51 +86,39 @@ impl<F: Framing> Recovery<F> {
             (RepairStep::SetAside, Answer::Failed(failure)) if failure.is_no_space() => {}
             (RepairStep::SetAside, answer) => {
                 check_done(answer, "keep a copy of the torn tail of", segment)?;
-                plan.report.repair.set_aside = true;
+                self.report.repair.set_aside = true;
             }
             (RepairStep::RemoveTorn, answer) => check_done(answer, "remove the unfinished", segment)?,
             (RepairStep::Truncate, answer) => check_done(answer, "truncate", segment)?,
             (RepairStep::Sync, answer) => check_done(answer, "sync", segment)?,
         }
 
-        match plan.repair_after(step) {
-            Some((next, effect)) => {
-                assert!(step < next, "the steps of a repair keep their order");
-                plan.assert_harmless(&effect);
-                self.stage = RecoveryStage::Repairing(plan, next);
-                Ok(RecoveryStep::Perform(effect, self))
-            }
-            None => {
-                plan.report.repair.truncated = plan.torn_tail().is_some();
-                self.begin_rewrite(plan)
-            }
-        }
+        let Some((next, effect)) = self.repair_after(step) else {
+            self.report.repair.truncated = self.torn_tail().is_some();
+            return Ok(self.begin_rewrite());
+        };
+        assert!(step < next, "the steps of a repair keep their order");
+        self.assert_harmless(&effect);
+        Ok(self.perform(effect, RecoveryStage::Repairing(next)))
     }
 
-    fn begin_rewrite(mut self: Box<Self>, mut plan: Box<Plan<F>>) -> StepResult<F> {
-        let Some((view, last)) = plan.last() else { return self.create(plan) };
+    fn begin_rewrite(mut self) -> RecoveryStep<F> {
+        let Some((view, last)) = self.last() else { return self.create() };
         let has_other_version = !view.layout().serves(self.config.version);
-        if view.is_empty() && has_other_version && !self.marks_would_be_missed(&plan.view) {
+        if view.is_empty() && has_other_version && !self.marks_would_be_missed() {
             // The segment has no records, so a segment of the configured version replaces it.
-            return self.create(plan);
+            return self.create();
         }
 
         let from = last.proven_bytes;
         let end = view.bytes();
         let mut rewrite = Rewrite::new(view.id(), view.layout(), from, end);
-        plan.report.repair.rewritten = end.saturating_sub(from);
-        let effect = rewrite.next();
-        self.stage = RecoveryStage::Rewriting(plan, rewrite);
-        Ok(RecoveryStep::Perform(effect, self))
+        self.report.repair.rewritten = end.saturating_sub(from);
+        self.perform(rewrite.next(), RecoveryStage::Rewriting(rewrite))
     }
 
-    pub(super) fn rewritten(
-        mut self: Box<Self>,
-        plan: Box<Plan<F>>,
-        mut rewrite: Rewrite,
-        answer: Answer<'_>,
-    ) -> StepResult<F> {
-        let segment = plan.report.last_id();
+    pub(super) fn rewritten(self, mut rewrite: Rewrite, answer: Answer<'_>) -> StepResult<F> {
+        let segment = self.report.last_id();
         let effect = match (rewrite.step, answer) {
             (RewriteStep::Reading, Answer::Bytes(bytes)) => {
                 let put_back = rewrite.rewrite_frames::<F>(bytes);
@@ -155,53 +130,46 @@ impl<F: Framing> Recovery<F> {
             }
             (RewriteStep::Writing(len), answer) => {
                 check_done(answer, "rewrite the unproven end of", segment)?;
-                rewrite.handle_written(len);
+                rewrite.position += len as u64;
                 rewrite.next()
             }
             (RewriteStep::Syncing, answer) => {
                 check_done(answer, "sync the unproven end of", segment)?;
                 assert_eq!(rewrite.position, rewrite.end, "all unproven bytes are rewritten before the mark");
-                return self.begin_mark(plan);
+                return Ok(self.begin_mark());
             }
         };
-        self.stage = RecoveryStage::Rewriting(plan, rewrite);
-        Ok(RecoveryStep::Perform(effect, self))
+        Ok(self.perform(effect, RecoveryStage::Rewriting(rewrite)))
     }
 
     /// Whether an empty last segment must stay because of its marks, although the configured version has
     /// none. Its marks may state that older records were trimmed. Also, a new event file of version 1 would
     /// be empty. After a segment with marks, an empty file counts as an unfinished creation.
-    fn marks_would_be_missed(&self, view: &View<F>) -> bool {
-        let has_marks = view.last().is_some_and(|last| last.layout().has_marks());
-        has_marks && !F::layout(self.config.version).has_marks() && view.segments().len() > 1
+    fn marks_would_be_missed(&self) -> bool {
+        let has_marks = self.view.last().is_some_and(|last| last.layout().has_marks());
+        has_marks && !F::layout(self.config.version).has_marks() && self.view.segments().len() > 1
     }
 
-    fn begin_mark(mut self: Box<Self>, plan: Box<Plan<F>>) -> StepResult<F> {
-        let Some((view, last)) = plan.last() else { return self.create(plan) };
-        let LastSegment { salt, last_mark, .. } = *last;
-        let Some(salt) = salt else { return self.finish(plan, last_mark) };
+    fn begin_mark(self) -> RecoveryStep<F> {
+        let Some((view, last)) = self.last() else { return self.create() };
+        let Some(salt) = view.salt else { return self.finish(None) };
 
         let segment = view.id();
         let offset = view.bytes();
-        let mark = Mark { durable_end: plan.report.end, salt, offset, first: plan.view.trimmed() };
-        let has_room = plan.view.bytes().saturating_add(F::MARK_LEN as u64) <= self.config.segments_bytes_max;
-        if last_mark.is_some_and(|last| last.states_same(&mark)) || !has_room {
-            return self.finish(plan, last_mark);
+        let mark = Mark { durable_end: self.report.end, salt, offset, first: self.view.trimmed() };
+        let has_room = self.view.bytes().saturating_add(F::MARK_LEN as u64) <= self.config.segments_bytes_max;
+        if last.last_mark.is_some_and(|last| last.states_same(&mark)) || !has_room {
+            return self.finish(None);
         }
 
         let mut data = BytesMut::with_capacity(F::MARK_LEN);
-        push_mark::<F>(view.layout(), &mark, self.latest(&plan), &mut data);
-        self.stage = RecoveryStage::Marking(plan, Marking::Write(mark));
-        Ok(RecoveryStep::Perform(Effect::Write { segment, offset, data: data.freeze() }, self))
+        push_mark::<F>(view.layout(), &mark, self.latest(), &mut data);
+        let write = Effect::Write { segment, offset, data: data.freeze() };
+        self.perform(write, RecoveryStage::Marking(Marking::Write(mark)))
     }
 
-    pub(super) fn marked(
-        mut self: Box<Self>,
-        mut plan: Box<Plan<F>>,
-        step: Marking,
-        answer: Answer<'_>,
-    ) -> StepResult<F> {
-        let Some(last) = plan.view.last() else { return self.create(plan) };
+    pub(super) fn marked(mut self, step: Marking, answer: Answer<'_>) -> StepResult<F> {
+        let Some(last) = self.view.last_mut() else { return Ok(self.create()) };
         let segment = last.id();
         let len = last.bytes();
 
@@ -215,10 +183,8 @@ impl<F: Framing> Recovery<F> {
             }
             (Marking::Sync(mark), answer) => {
                 check_done(answer, "sync the mark of", segment)?;
-                if let Some(last) = plan.view.last_mut() {
-                    last.extend(last.end(), len + F::MARK_LEN as u64);
-                }
-                return self.finish(plan, Some(mark));
+                last.extend(last.end(), len + F::MARK_LEN as u64);
+                return Ok(self.finish(Some(mark)));
             }
             (Marking::Truncate, answer) => {
                 check_done(answer, "remove the incomplete mark of", segment)?;
@@ -226,74 +192,52 @@ impl<F: Framing> Recovery<F> {
             }
             (Marking::SyncTruncate, answer) => {
                 check_done(answer, "sync", segment)?;
-                let last_mark = plan.last().and_then(|(_, last)| last.last_mark);
-                return self.finish(plan, last_mark);
+                return Ok(self.finish(None));
             }
         };
-        self.stage = RecoveryStage::Marking(plan, step);
-        Ok(RecoveryStep::Perform(effect, self))
+        Ok(self.perform(effect, RecoveryStage::Marking(step)))
     }
 
     /// Returns the time to store in new marks, which no event so far exceeds.
-    fn latest(&self, plan: &Plan<F>) -> Timestamp {
-        plan.report.latest.unwrap_or(self.config.opened_at)
+    fn latest(&self) -> Timestamp {
+        self.report.latest.unwrap_or(self.config.opened_at)
     }
 
     /// Creates the first segment, or replaces an empty segment of the same name.
-    fn create(mut self: Box<Self>, plan: Box<Plan<F>>) -> StepResult<F> {
-        assert!(plan.view.last().is_none_or(SegmentView::is_empty), "only an empty segment is replaced");
-        let first = plan.report.end;
-        let logical_first = plan.view.trimmed();
+    fn create(mut self) -> RecoveryStep<F> {
+        assert!(self.view.last().is_none_or(SegmentView::is_empty), "only an empty segment is replaced");
+        let first = self.report.end;
+        let logical_first = self.view.trimmed();
         let layout = F::layout(self.config.version);
-        let room = self.config.segments_bytes_max.saturating_sub(plan.view.bytes());
-        let room = in_proportion(room, plan.view.bytes());
+        let room = self.config.segments_bytes_max.saturating_sub(self.view.bytes());
+        let room = in_proportion(room, self.view.bytes());
         let salt = self.salts.next();
-        let latest = self.latest(&plan);
+        let latest = self.latest();
         let segment = NewSegment::new::<F>(&self.config, layout, salt, first, logical_first, latest, room);
 
-        let effect = segment.create();
-        self.stage = RecoveryStage::Creating(plan, segment);
-        Ok(RecoveryStep::Perform(effect, self))
+        self.perform(segment.create(), RecoveryStage::Creating(segment))
     }
 
-    pub(super) fn created(
-        self: Box<Self>,
-        mut plan: Box<Plan<F>>,
-        segment: NewSegment,
-        answer: Answer<'_>,
-    ) -> StepResult<F> {
+    pub(super) fn created(mut self, segment: NewSegment, answer: Answer<'_>) -> StepResult<F> {
         check_done(answer, "create", segment.id)?;
-        if plan.view.last().is_some_and(|last| last.id() == segment.id) {
-            plan.view.pop_newest();
-        }
-        plan.view.push(segment.view(&self.config));
-        let active = segment.into_active(&self.config);
-        Ok(self.open(plan, active))
+        let active = segment.activate(&self.config, &mut self.view);
+        Ok(self.open(active))
     }
 
-    fn finish(self: Box<Self>, plan: Box<Plan<F>>, last_mark: Option<Mark>) -> StepResult<F> {
-        let Some((view, last)) = plan.last() else { return self.create(plan) };
-        let active = Active {
-            id: view.id(),
-            layout: view.layout(),
-            salt: last.salt.unwrap_or_default(),
-            end: view.bytes(),
-            extent: view.bytes(),
-            last_mark,
-            unsynced: false,
-            preallocation: Preallocation::new(&self.config),
-        };
-        Ok(self.open(plan, active))
+    /// Continues the last segment. `new_mark` is the mark that the recovery has added to it.
+    fn finish(self, new_mark: Option<Mark>) -> RecoveryStep<F> {
+        let Some((view, last)) = self.last() else { return self.create() };
+        let active = Active::new(&self.config, view, view.bytes(), new_mark.or(last.last_mark));
+        self.open(active)
     }
 
-    fn open(self: Box<Self>, plan: Box<Plan<F>>, active: Active) -> RecoveryStep<F> {
-        let Plan { mut view, report } = *plan;
+    fn open(self, active: Active) -> RecoveryStep<F> {
+        let Self { config, salts, mut view, report } = self;
         assert_eq!(view.written_end(), report.end, "a recovery keeps the numbers");
-        let latest = report.latest;
         if let Some(last) = view.last_mut() {
             last.mark_durable();
         }
-        let journal = Journal::new(self.config, view, active, self.salts, latest);
+        let journal = Journal::new(config, view, active, salts, report.latest);
         RecoveryStep::Done(Box::new(journal), Box::new(report))
     }
 }
@@ -396,10 +340,5 @@ impl Rewrite {
         self.step = RewriteStep::Writing(at);
         let data = Bytes::copy_from_slice(whole);
         Ok(Effect::Write { segment: self.segment, offset: self.position, data })
-    }
-
-    /// Handles a successful write.
-    pub(super) fn handle_written(&mut self, len: usize) {
-        self.position += len as u64;
     }
 }

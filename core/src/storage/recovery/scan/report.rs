@@ -302,8 +302,6 @@ impl core::fmt::Display for Proven {
 /// Details of the last segment, for recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastSegment {
-    /// The salt of the segment. `None` if it has no marks.
-    pub(crate) salt: Option<u64>,
     /// The last frame, if it is a mark.
     pub(crate) last_mark: Option<Mark>,
     /// The offset from which recovery rewrites the records. All records before it are proven durable by a

@@ -36,7 +36,6 @@ pub(super) struct SegmentWalk {
     pub(super) events: Option<EventIndex>,
     /// The digest that an index of the events so far must have. `None` if some were skipped.
     digest: Option<u64>,
-    salt: Option<u64>,
     /// Offset of the next frame.
     position: u64,
     /// Sequence number of the next record.
@@ -101,7 +100,6 @@ impl SegmentWalk {
             times,
             events: index_seed.map(EventIndex::new),
             digest: Some(0),
-            salt: mark.map(|mark| mark.salt),
             position: records_at,
             expected: first,
             marks: u64::from(mark.is_some()),
@@ -207,7 +205,7 @@ impl SegmentWalk {
         ProofCriteria {
             segment: self.file.id,
             layout: self.view.layout(),
-            salt: self.salt,
+            salt: self.view.salt,
             expected: self.expected,
         }
     }
@@ -222,12 +220,7 @@ impl SegmentWalk {
     }
 
     pub(super) fn last_segment(&self) -> LastSegment {
-        LastSegment {
-            salt: self.salt,
-            last_mark: self.last_mark,
-            proven_bytes: self.proven_bytes,
-            file_bytes: self.file.len,
-        }
+        LastSegment { last_mark: self.last_mark, proven_bytes: self.proven_bytes, file_bytes: self.file.len }
     }
 
     pub(super) fn report(&self, has_successor: bool, diagnosis: Option<Diagnosis>) -> SegmentReport {
@@ -335,7 +328,7 @@ impl SegmentWalk {
     }
 
     fn accept_mark(&mut self, len: usize, mark: &Mark) -> Option<Walked> {
-        if !mark.fits(self.salt, self.position, self.expected) {
+        if !mark.fits(self.view.salt, self.position, self.expected) {
             return Some(self.misplaced(len));
         }
         if self.newest_mark.is_none_or(|newest| mark.durable_end > newest.durable_end) {
