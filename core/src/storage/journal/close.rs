@@ -4,9 +4,9 @@
 
 use bytes::BytesMut;
 
-use super::commit::{AfterTruncateStep, Phase, TruncateStep};
+use super::commit::{Phase, SealPurpose, SealStep};
 use super::{Journal, Output};
-use crate::base::{EffectId, IoFailure};
+use crate::base::IoFailure;
 use crate::storage::Mark;
 use crate::{Effect, Framing};
 
@@ -26,10 +26,9 @@ impl<F: Framing> Journal<F> {
             && self.has_room_for_mark()
         {
             let mark = self.active.mark(end, first);
-            let id = self.write_mark(&mark);
-            self.phase = Phase::ClosingMark(id, mark);
+            self.start(self.write_of_mark(&mark), Phase::ClosingMark(mark));
         } else if self.active.unsynced || self.active.extent > self.active.end {
-            self.start_truncate();
+            self.start_seal_step(SealStep::Sync, SealPurpose::Close);
         } else {
             self.closed();
         }
@@ -42,24 +41,11 @@ impl<F: Framing> Journal<F> {
         if found_no_file && !self.active.unsynced && self.active.extent == self.active.end {
             self.closed();
         } else if self.handle_mark(mark, result) {
-            self.start_truncate();
+            self.start_seal_step(SealStep::Sync, SealPurpose::Close);
         }
     }
 
-    pub(super) fn handle_close(&mut self, step: TruncateStep, result: Result<(), IoFailure>) {
-        match self.handle_truncate_step(step, result) {
-            AfterTruncateStep::Next(id, step) => self.phase = Phase::Closing(id, step),
-            AfterTruncateStep::Truncated => self.closed(),
-            AfterTruncateStep::Poisoned => {}
-        }
-    }
-
-    fn start_truncate(&mut self) {
-        let id = self.emit(Effect::Sync { segment: self.active.id });
-        self.phase = Phase::Closing(id, TruncateStep::Sync);
-    }
-
-    fn closed(&mut self) {
+    pub(super) fn closed(&mut self) {
         assert_eq!(self.view.durable_end(), self.next, "a close makes all accepted records durable");
         debug_assert_eq!(self.active.extent, self.active.end, "a closed segment has its exact length");
         self.phase = Phase::Closed;
@@ -68,19 +54,18 @@ impl<F: Framing> Journal<F> {
 
     pub(super) fn start_idle_mark(&mut self) {
         let mark = self.active.mark(self.view.durable_end(), self.view.trimmed());
-        let id = self.write_mark(&mark);
-        self.phase = Phase::Marking(id, mark);
+        self.start(self.write_of_mark(&mark), Phase::Marking(mark));
     }
 
-    pub(super) fn write_mark(&mut self, mark: &Mark) -> EffectId {
+    fn write_of_mark(&self, mark: &Mark) -> Effect {
         assert!(mark.durable_end <= self.view.durable_end(), "a mark proves only durable records");
         let mut data = BytesMut::with_capacity(F::MARK_LEN);
         super::push_mark::<F>(self.active.layout, mark, self.latest(), &mut data);
-        self.emit(Effect::Write { segment: self.active.id, offset: self.active.end, data: data.freeze() })
+        Effect::Write { segment: self.active.id, offset: self.active.end, data: data.freeze() }
     }
 
     pub(super) fn handle_idle_mark(&mut self, mark: Mark, result: Result<(), IoFailure>) {
-        self.timers.mark_done();
+        self.timers.mark_done = true;
         self.handle_mark(mark, result);
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::segments::{CommitTarget, CommitTimes, NewSegment, Preallocation, Room, in_proportion, marks_len};
 use super::{Journal, Output};
-use crate::base::{CommitId, EffectId, IoFailure, Shortage, SyncPolicy};
+use crate::base::{CommitId, IoFailure, Shortage, SyncPolicy};
 use crate::storage::Mark;
 use crate::storage::index::TailCommit;
 use crate::{Effect, Framing, Seq};
@@ -46,7 +46,7 @@ impl<F: Framing> Journal<F> {
         } else if self.closing {
             self.start_close();
         } else if self.wants_idle_mark()
-            && self.timers.is_due(self.timers.mark_due(self.config.idle_mark_ms))
+            && self.timers.is_mark_due(self.config.idle_mark_ms)
             && !self.overlaps_preallocation(F::MARK_LEN as u64)
         {
             self.start_idle_mark();
@@ -55,27 +55,28 @@ impl<F: Framing> Journal<F> {
 
     /// Handles the result of the commit path's effect.
     pub(super) fn handle_phase(&mut self, result: Result<(), IoFailure>) {
-        let segment = self.active.id;
-        match core::mem::replace(&mut self.phase, Phase::Idle) {
-            Phase::Idle | Phase::Closed | Phase::RollbackPending(_) => {}
-            Phase::Writing(_, commit) => match result {
-                Ok(()) => self.commit_written(commit),
-                Err(failure) => match failure.shortage() {
-                    Some(shortage) => self.handle_shortage(commit, shortage),
-                    None => self.stop(segment, failure),
-                },
-            },
-            Phase::Syncing { end, .. } => match result {
-                Ok(()) => self.synced(end),
-                Err(failure) => self.stop(segment, failure),
-            },
-            Phase::Marking(_, mark) => self.handle_idle_mark(mark, result),
-            Phase::Sealing(_, step) => self.handle_seal(step, result),
-            Phase::Creating(_, segment) => self.handle_create(segment, result),
-            Phase::RollingBack { step, unwritten, .. } => self.handle_rollback(step, unwritten, result),
-            Phase::ClosingMark(_, mark) => self.handle_closing_mark(mark, result),
-            Phase::Closing(_, step) => self.handle_close(step, result),
+        match (core::mem::replace(&mut self.phase, Phase::Idle), result) {
+            (Phase::Idle | Phase::Closed | Phase::RollbackPending(_), _) => {}
+            (Phase::Writing(commit), Ok(())) => self.commit_written(commit),
+            (Phase::Writing(commit), Err(failure)) if let Some(shortage) = failure.shortage() => {
+                self.handle_shortage(commit, shortage);
+            }
+            (Phase::Syncing { end }, Ok(())) => self.synced(end),
+            (Phase::RollbackTruncating(unwritten), Ok(())) => self.sync_truncation(unwritten),
+            (Phase::RollbackSyncing(unwritten), Ok(())) => self.handle_truncated(unwritten),
+            (Phase::Marking(mark), _) => self.handle_idle_mark(mark, result),
+            (Phase::Sealing(step, purpose), _) => self.handle_seal(step, purpose, result),
+            (Phase::Creating(segment), _) => self.handle_create(segment, result),
+            (Phase::ClosingMark(mark), _) => self.handle_closing_mark(mark, result),
+            // It is unknown which bytes the file has now.
+            (_, Err(failure)) => self.stop(self.active.id, failure),
         }
+    }
+
+    /// Starts the next effect of the commit path.
+    pub(super) fn start(&mut self, effect: Effect, phase: Phase) {
+        self.awaited = Some(self.emit(effect));
+        self.phase = phase;
     }
 
     pub(super) fn is_preallocating(&self) -> bool {
@@ -85,15 +86,14 @@ impl<F: Framing> Journal<F> {
     /// Starts a sync that makes everything written so far durable. The watermark is read now, because the
     /// sync does not cover later writes.
     pub(super) fn start_sync(&mut self) {
-        let id = self.emit(Effect::Sync { segment: self.active.id });
-        self.phase = Phase::Syncing { id, end: self.view.written_end() };
+        self.start(Effect::Sync { segment: self.active.id }, Phase::Syncing { end: self.view.written_end() });
     }
 
     /// Handles a successful sync. `end` is the written end at the time when the sync started.
     pub(super) fn synced(&mut self, end: Seq) {
         assert_eq!(end, self.view.written_end(), "no commit is written during a sync");
         self.active.unsynced = false;
-        self.timers.synced();
+        self.timers.synced_at = self.timers.now;
         if let Some(last) = self.view.last_mut() {
             last.mark_durable();
         }
@@ -137,7 +137,7 @@ impl<F: Framing> Journal<F> {
         let is_requested = self.sync_after.is_some_and(|commit| commit <= self.written_commit);
         let interval = match self.config.sync {
             SyncPolicy::Interval { ms } => {
-                self.has_unsynced_records() && self.timers.has_reached(self.timers.sync_due(ms))
+                self.has_unsynced_records() && self.timers.now >= self.timers.sync_due(ms)
             }
             SyncPolicy::Always | SyncPolicy::Never => false,
         };
@@ -178,7 +178,7 @@ impl<F: Framing> Journal<F> {
         assert_eq!(gathered.layout.version, self.active.layout.version, "a segment has one version");
 
         let frames = gathered.frames.freeze();
-        let id = self.write_commit(frames.clone());
+        let write = self.write_of_commit(frames.clone());
         let in_flight = InFlight {
             commit: gathered.id,
             first: gathered.first,
@@ -191,18 +191,18 @@ impl<F: Framing> Journal<F> {
             last_mark: marks.last_mark,
             times,
         };
-        self.phase = Phase::Writing(id, in_flight);
+        self.start(write, Phase::Writing(in_flight));
     }
 
-    /// Writes a commit at the end of the segment. A version 1 event file is empty before its first commit.
+    /// Returns the write of a commit at the end of the segment. A version 1 event file is empty before its first commit.
     /// This then creates the file again with the commit as its contents, because a created file is never
     /// torn. A torn beginning could look like a file of another program.
-    fn write_commit(&mut self, data: Bytes) -> EffectId {
+    fn write_of_commit(&mut self, data: Bytes) -> Effect {
         let segment = self.active.id;
         let offset = self.active.end;
         let len = data.len() as u64;
         if offset == 0 {
-            return self.emit(Effect::Create { segment, head: data, file_len: len });
+            return Effect::Create { segment, head: data, file_len: len };
         }
 
         self.usual_commit = self.usual_commit - self.usual_commit / 8 + len / 8;
@@ -210,7 +210,7 @@ impl<F: Framing> Journal<F> {
         if self.profits_from_zeros() {
             self.start_preallocation(offset + len);
         }
-        self.emit(Effect::Write { segment, offset, data })
+        Effect::Write { segment, offset, data }
     }
 
     fn commit_written(&mut self, commit: InFlight) {
@@ -317,29 +317,21 @@ pub(super) struct Unwritten {
     pub(super) is_retried: bool,
 }
 
-/// The steps that remove the bytes of an [`Unwritten`] commit from the file.
-#[derive(Clone, Copy)]
-pub(super) enum RollbackStep {
-    Truncate,
-    Sync,
-}
-
 /// The steps that truncate a file to its exact length and make the new length durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TruncateStep {
+pub(super) enum SealStep {
     Sync,
     Truncate,
     SyncAgain,
 }
 
-/// The state after a [`TruncateStep`].
-pub(super) enum AfterTruncateStep {
-    /// The next step, with its effect.
-    Next(EffectId, TruncateStep),
-    /// The file has its exact length, and the new length is durable.
-    Truncated,
-    /// The step failed, which poisoned the journal.
-    Poisoned,
+/// What follows when a file has its exact length.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SealPurpose {
+    /// The next segment is created.
+    Rotation,
+    /// The journal is closed.
+    Close,
 }
 
 /// The effect that the commit path waits for. At most one is outstanding, and each state owns the data of its
@@ -348,23 +340,24 @@ pub(super) enum Phase {
     /// The commit path is idle.
     Idle,
     /// The write of a commit.
-    Writing(EffectId, InFlight),
+    Writing(InFlight),
     /// The sync that makes everything before `end` durable.
-    Syncing { id: EffectId, end: Seq },
+    Syncing { end: Seq },
     /// The write of an idle mark.
-    Marking(EffectId, Mark),
-    /// A step of truncating the old segment to its exact length.
-    Sealing(EffectId, TruncateStep),
+    Marking(Mark),
+    /// A step of truncating the last segment to its exact length.
+    Sealing(SealStep, SealPurpose),
     /// The creation of the next segment.
-    Creating(EffectId, NewSegment),
+    Creating(NewSegment),
     /// A commit ran out of space. Its truncation starts when the running preallocation ends.
     RollbackPending(Unwritten),
-    /// A commit ran out of space. The file is being truncated, or the truncation is being synced.
-    RollingBack { id: EffectId, step: RollbackStep, unwritten: Unwritten },
+    /// That truncation.
+    RollbackTruncating(Unwritten),
+    /// The sync after it.
+    RollbackSyncing(Unwritten),
     /// The write of the closing mark.
-    ClosingMark(EffectId, Mark),
-    /// A step of truncating the last segment to its exact length.
-    Closing(EffectId, TruncateStep),
+    ClosingMark(Mark),
+
     /// The journal is closed.
     Closed,
 }
@@ -377,24 +370,11 @@ impl Phase {
     /// The commit that is being written, or that may be written again.
     pub(super) const fn in_flight(&self) -> Option<&InFlight> {
         match self {
-            Self::Writing(_, commit) => Some(commit),
-            Self::RollbackPending(unwritten) | Self::RollingBack { unwritten, .. } => Some(&unwritten.commit),
+            Self::Writing(commit) => Some(commit),
+            Self::RollbackPending(unwritten)
+            | Self::RollbackTruncating(unwritten)
+            | Self::RollbackSyncing(unwritten) => Some(&unwritten.commit),
             _ => None,
-        }
-    }
-
-    /// The outstanding effect.
-    pub(super) const fn id(&self) -> Option<EffectId> {
-        match self {
-            Self::Idle | Self::RollbackPending(_) | Self::Closed => None,
-            Self::Writing(id, _)
-            | Self::Syncing { id, .. }
-            | Self::Marking(id, _)
-            | Self::Sealing(id, _)
-            | Self::Creating(id, _)
-            | Self::RollingBack { id, .. }
-            | Self::ClosingMark(id, _)
-            | Self::Closing(id, _) => Some(*id),
         }
     }
 }

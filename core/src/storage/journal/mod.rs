@@ -53,6 +53,8 @@ pub struct Journal<F: Framing> {
     active: Active,
     queue: Queue,
     phase: Phase,
+    /// The outstanding effect of the phase.
+    awaited: Option<EffectId>,
     /// The outstanding removal of a segment.
     removal: Option<(EffectId, SegmentId)>,
     timers: Timers,
@@ -112,6 +114,7 @@ impl<F: Framing> Journal<F> {
             active,
             queue: Queue::default(),
             phase: Phase::Idle,
+            awaited: None,
             removal: None,
             timers: Timers::default(),
             outputs: VecDeque::new(),
@@ -150,7 +153,7 @@ impl<F: Framing> Journal<F> {
         if matches!(self.active.preallocation, Preallocation::Running { id: running, .. } if running == id) {
             return self.handle_preallocation(result);
         }
-        assert_eq!(self.phase.id(), Some(id), "a completion must answer an outstanding effect");
+        assert_eq!(self.awaited.take(), Some(id), "a completion must answer an outstanding effect");
         self.handle_phase(result);
         self.assert_invariants();
     }
@@ -371,24 +374,12 @@ impl Timers {
         (!self.mark_done).then_some(since.after(idle_mark_ms))
     }
 
-    fn is_due(&self, at: Option<Monotonic>) -> bool {
-        !self.active && at.is_some_and(|at| self.now >= at)
-    }
-
-    fn mark_done(&mut self) {
-        self.mark_done = true;
+    fn is_mark_due(&self, idle_mark_ms: u64) -> bool {
+        !self.active && self.mark_due(idle_mark_ms).is_some_and(|at| self.now >= at)
     }
 
     fn sync_due(&self, interval_ms: u64) -> Monotonic {
         self.synced_at.after(interval_ms)
-    }
-
-    fn has_reached(&self, at: Monotonic) -> bool {
-        self.now >= at
-    }
-
-    fn synced(&mut self) {
-        self.synced_at = self.now;
     }
 
     fn removal_failed(&mut self, retry_ms: u64) {

@@ -7,11 +7,11 @@
 
 use bytes::BytesMut;
 
-use super::commit::{InFlight, Phase, RollbackStep, Unwritten};
+use super::commit::{InFlight, Phase, Unwritten};
 use super::queue::mark_room;
 use super::segments::Preallocation;
 use super::{Journal, Output};
-use crate::base::{CommitId, IoFailure, Shortage};
+use crate::base::{CommitId, Shortage};
 use crate::{Effect, Framing, Seq};
 
 impl<F: Framing> Journal<F> {
@@ -29,38 +29,26 @@ impl<F: Framing> Journal<F> {
     pub(super) fn truncate_unwritten(&mut self) {
         match core::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::RollbackPending(unwritten) => {
-                let id = self.emit(Effect::Truncate { segment: self.active.id, len: self.active.end });
-                self.phase = Phase::RollingBack { id, step: RollbackStep::Truncate, unwritten };
+                let truncate = Effect::Truncate { segment: self.active.id, len: self.active.end };
+                self.start(truncate, Phase::RollbackTruncating(unwritten));
             }
             other => self.phase = other,
         }
     }
 
-    /// Handles the result of a rollback step. Poisons the journal after a failure, because the end of the
-    /// file is unknown.
-    pub(super) fn handle_rollback(
-        &mut self,
-        step: RollbackStep,
-        unwritten: Unwritten,
-        result: Result<(), IoFailure>,
-    ) {
-        if let Err(failure) = result {
-            return self.stop(self.active.id, failure);
-        }
-        match step {
-            RollbackStep::Truncate => {
-                self.active.extent = self.active.end;
-                let id = self.emit(Effect::Sync { segment: self.active.id });
-                self.phase = Phase::RollingBack { id, step: RollbackStep::Sync, unwritten };
-            }
-            RollbackStep::Sync => {
-                self.synced(self.view.written_end());
-                if unwritten.is_retried {
-                    self.write_again(unwritten.commit);
-                } else {
-                    self.roll_back(unwritten.commit.commit, unwritten.commit.first, Shortage::Space);
-                }
-            }
+    /// Makes the truncation durable.
+    pub(super) fn sync_truncation(&mut self, unwritten: Unwritten) {
+        self.active.extent = self.active.end;
+        self.start(Effect::Sync { segment: self.active.id }, Phase::RollbackSyncing(unwritten));
+    }
+
+    /// Continues after the truncation is durable.
+    pub(super) fn handle_truncated(&mut self, unwritten: Unwritten) {
+        self.synced(self.view.written_end());
+        if unwritten.is_retried {
+            self.write_again(unwritten.commit);
+        } else {
+            self.roll_back(unwritten.commit.commit, unwritten.commit.first, Shortage::Space);
         }
     }
 
@@ -70,8 +58,8 @@ impl<F: Framing> Journal<F> {
         self.renew_marks(&mut commit);
         self.active.preallocation = Preallocation::Disabled;
         let data = commit.frames.clone();
-        let id = self.emit(Effect::Write { segment: self.active.id, offset: self.active.end, data });
-        self.phase = Phase::Writing(id, commit);
+        let write = Effect::Write { segment: self.active.id, offset: self.active.end, data };
+        self.start(write, Phase::Writing(commit));
     }
 
     /// Replaces the marks of a commit that is written again. The sync of the truncation may have made earlier

@@ -3,7 +3,7 @@
 //! its exact length.
 
 use super::Journal;
-use super::commit::{AfterTruncateStep, Phase, TruncateStep};
+use super::commit::{Phase, SealPurpose, SealStep};
 use super::segments::{CommitTarget, NewSegment, Room, in_proportion, marks_len};
 use crate::base::{IoFailure, Shortage};
 use crate::storage::Layout;
@@ -42,57 +42,48 @@ impl<F: Framing> Journal<F> {
     /// Starts to seal the last segment. Waits until a running preallocation ends, because its zeros would
     /// make the file longer again.
     pub(super) fn start_seal(&mut self) {
-        if self.is_preallocating() {
-            return;
-        }
-        let id = self.emit(Effect::Sync { segment: self.active.id });
-        self.phase = Phase::Sealing(id, TruncateStep::Sync);
-    }
-
-    pub(super) fn handle_seal(&mut self, step: TruncateStep, result: Result<(), IoFailure>) {
-        // The first sync may have to open the file, and there may be no free file descriptor. If nothing was
-        // written since the last sync, the journal can continue.
-        if let (TruncateStep::Sync, Err(failure)) = (step, result)
-            && failure.is_no_file()
-            && !self.active.unsynced
-        {
-            return self.rotation_failed(Shortage::Files);
-        }
-        match self.handle_truncate_step(step, result) {
-            AfterTruncateStep::Next(id, step) => self.phase = Phase::Sealing(id, step),
-            AfterTruncateStep::Truncated => self.start_create(),
-            AfterTruncateStep::Poisoned => {}
+        if !self.is_preallocating() {
+            self.start_seal_step(SealStep::Sync, SealPurpose::Rotation);
         }
     }
 
-    /// Handles the result of a [`TruncateStep`], and starts the next step.
-    pub(super) fn handle_truncate_step(
-        &mut self,
-        step: TruncateStep,
-        result: Result<(), IoFailure>,
-    ) -> AfterTruncateStep {
+    pub(super) fn start_seal_step(&mut self, step: SealStep, purpose: SealPurpose) {
         let segment = self.active.id;
-        if let Err(failure) = result {
-            self.stop(segment, failure);
-            return AfterTruncateStep::Poisoned;
-        }
-        match step {
-            TruncateStep::Sync => {
+        let effect = match step {
+            SealStep::Sync | SealStep::SyncAgain => Effect::Sync { segment },
+            SealStep::Truncate => Effect::Truncate { segment, len: self.active.end },
+        };
+        self.start(effect, Phase::Sealing(step, purpose));
+    }
+
+    /// Handles the result of a [`SealStep`], and starts the next step.
+    pub(super) fn handle_seal(
+        &mut self,
+        step: SealStep,
+        purpose: SealPurpose,
+        result: Result<(), IoFailure>,
+    ) {
+        let rotates = purpose == SealPurpose::Rotation;
+        match (step, result) {
+            // The first sync may have to open the file, and there may be no free file descriptor. If nothing was
+            // written since the last sync, the journal can continue.
+            (SealStep::Sync, Err(failure)) if rotates && failure.is_no_file() && !self.active.unsynced => {
+                return self.rotation_failed(Shortage::Files);
+            }
+            (_, Err(failure)) => return self.stop(self.active.id, failure),
+            (SealStep::Sync, Ok(())) => {
                 self.synced(self.view.written_end());
-                let len = self.active.end;
-                if self.active.extent <= len {
-                    return AfterTruncateStep::Truncated;
+                if self.active.extent > self.active.end {
+                    return self.start_seal_step(SealStep::Truncate, purpose);
                 }
-                let id = self.emit(Effect::Truncate { segment, len });
-                AfterTruncateStep::Next(id, TruncateStep::Truncate)
             }
-            TruncateStep::Truncate => {
+            (SealStep::Truncate, Ok(())) => {
                 self.active.extent = self.active.end;
-                let id = self.emit(Effect::Sync { segment });
-                AfterTruncateStep::Next(id, TruncateStep::SyncAgain)
+                return self.start_seal_step(SealStep::SyncAgain, purpose);
             }
-            TruncateStep::SyncAgain => AfterTruncateStep::Truncated,
+            (SealStep::SyncAgain, Ok(())) => {}
         }
+        if rotates { self.start_create() } else { self.closed() }
     }
 
     pub(super) fn handle_create(&mut self, segment: NewSegment, result: Result<(), IoFailure>) {
@@ -118,8 +109,7 @@ impl<F: Framing> Journal<F> {
 
         let segment =
             NewSegment::new::<F>(&self.config, layout, salt, first, logical_first, self.latest(), room);
-        let id = self.emit(segment.create());
-        self.phase = Phase::Creating(id, segment);
+        self.start(segment.create(), Phase::Creating(segment));
     }
 
     /// The layout of the next segment. It keeps the checksum of the old segment, because waiting records are

@@ -2,7 +2,7 @@
 //! the last segment cannot need.
 
 use super::Journal;
-use super::commit::Phase;
+use super::commit::{Phase, SealPurpose};
 use crate::storage::SegmentView;
 use crate::storage::side::{Fingerprint, IndexFile, IndexHome, SideFile, StoredIndex};
 use crate::{Framing, SegmentId};
@@ -97,7 +97,7 @@ impl<F: Framing> Journal<F> {
     fn reserved_for_last_segment(&self) -> u64 {
         let promised = match (&self.phase, self.phase.in_flight()) {
             // The next segment was promised its room.
-            (Phase::Sealing(..) | Phase::Creating(..), _) => u64::MAX,
+            (Phase::Sealing(_, SealPurpose::Rotation) | Phase::Creating(..), _) => u64::MAX,
             // This commit was promised its room too. It may be written again with other marks.
             (_, Some(commit)) => self.active.end.saturating_add(self.commit_len(commit.record_bytes as u64)),
             // A mark may still have to prove the last commit.
