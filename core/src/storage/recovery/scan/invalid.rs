@@ -1,34 +1,24 @@
 //! The steps of a scan from the first invalid byte to the verdict.
 
-use alloc::boxed::Box;
+use core::ops::ControlFlow;
 
 use super::evidence::{BadFrame, EvidenceSearch};
-use super::segment::SegmentWalk;
+use super::segment::{BadHead, SegmentWalk};
 use super::verdict::{Action, Diagnosis, Evidence, judge};
-use super::{Proof, Refusal, Scan, ScanStage, ScanStep, SegmentReport, TornTail, Verdict};
+use super::{Progress, Proof, Refusal, Scan, ScanStage, SegmentReport, TornTail, Verdict, refuse};
 use crate::{Framing, ReadRequest, SegmentFile};
 
 impl<F: Framing> Scan<F> {
-    pub(super) fn begin_search(self: Box<Self>, walk: SegmentWalk, bad: BadFrame) -> ScanStep<F> {
+    pub(super) fn begin_search(&mut self, walk: SegmentWalk, bad: BadFrame) -> Progress {
         let file_bytes = self.file().map_or(0, |file| file.len);
         let search = EvidenceSearch::new(bad, walk.proof_criteria(), file_bytes, self.options.block_bytes);
-        self.search(walk, search, None)
+        self.search(walk, search)
     }
 
-    pub(super) fn search(
-        mut self: Box<Self>,
-        walk: SegmentWalk,
-        mut search: EvidenceSearch,
-        piece: Option<&[u8]>,
-    ) -> ScanStep<F> {
-        if let Some(piece) = piece {
-            search.feed::<F>(piece, self.request.offset);
-        }
+    pub(super) fn search(&mut self, walk: SegmentWalk, search: EvidenceSearch) -> Progress {
         if self.may_be_written_since(&search) {
             self.reread = Some(search.bad.offset);
-            let position = walk.position();
-            self.stage = ScanStage::Frames(walk);
-            return self.request_read(position, ReadRequest::LEN_MAX);
+            return self.read_all(walk);
         }
         match search.next_offset() {
             Some(offset) => {
@@ -52,7 +42,7 @@ impl<F: Framing> Scan<F> {
         self.may_be_written() && search.proof().is_some() && is_new
     }
 
-    fn judge_search(mut self: Box<Self>, walk: SegmentWalk, search: &EvidenceSearch) -> ScanStep<F> {
+    fn judge_search(&mut self, walk: SegmentWalk, search: &EvidenceSearch) -> Progress {
         let next = self.files.get(self.at + 1).copied();
         let expected = walk.expected();
         let meets_successor = next.is_some_and(|next| next.id.0 == expected);
@@ -69,7 +59,7 @@ impl<F: Framing> Scan<F> {
             && !walk.proof_criteria().layout.has_marks()
         {
             self.add_segment(walk, Some(diagnosis));
-            return self.stop(Refusal::MarkInVersion1 { segment, offset: mark.offset });
+            return refuse(Refusal::MarkInVersion1 { segment, offset: mark.offset });
         }
         match action {
             Action::CleanEnd => self.end_of_segment(walk, Some(diagnosis)),
@@ -80,36 +70,26 @@ impl<F: Framing> Scan<F> {
                     !search.bad.cut_short && content > search.bad.len.unwrap_or(0) + F::MARK_LEN as u64;
                 let bytes = search.bad.offset - offset + content;
                 self.add_segment(walk, Some(diagnosis));
-                self.finish(Verdict::TornTail(TornTail {
-                    segment,
-                    offset,
-                    bytes,
-                    first_lost: expected,
-                    diagnosis,
-                }))
+                let tail = TornTail { segment, offset, bytes, first_lost: expected, diagnosis };
+                ControlFlow::Break(Verdict::TornTail(tail))
             }
             Action::Refuse => {
                 self.add_segment(walk, Some(diagnosis));
                 let proof = if diagnosis == Diagnosis::ProvenDurable { search.proof() } else { None };
-                self.stop(Refusal::Corrupt { segment, offset, expected, diagnosis, proof })
+                refuse(Refusal::Corrupt { segment, offset, expected, diagnosis, proof })
             }
         }
     }
 
     /// Handles a file with an incomplete or invalid beginning.
-    pub(super) fn judge_head(
-        mut self: Box<Self>,
-        file: SegmentFile,
-        version: u8,
-        offset: u64,
-        evidence: Evidence,
-        bytes: &[u8],
-    ) -> ScanStep<F> {
+    pub(super) fn judge_head(&mut self, file: SegmentFile, bad: BadHead, bytes: &[u8]) -> Progress {
         let last = self.at + 1 == self.files.len();
-        let (diagnosis, action) = judge(&Evidence { last, ..evidence }, self.options.policy);
+        let short = bad.invalid_at.is_none();
+        let evidence = Evidence { last, short, head_invalid: !short, ..Evidence::default() };
+        let (diagnosis, action) = judge(&evidence, self.options.policy);
         self.report.segments.push(SegmentReport {
             id: file.id,
-            version,
+            version: bad.version,
             first: file.id.0,
             end: file.id.0,
             marks: 0,
@@ -120,17 +100,13 @@ impl<F: Framing> Scan<F> {
         });
 
         if action == Action::Truncate {
-            assert!(last && evidence.short, "only the last segment can be unfinished");
+            assert!(last && short, "only the last segment can be unfinished");
             let content = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1);
-            let first_lost = file.id.0;
-            return self.finish(Verdict::TornTail(TornTail {
-                segment: file.id,
-                offset: 0,
-                bytes: content,
-                first_lost,
-                diagnosis,
-            }));
+            let tail =
+                TornTail { segment: file.id, offset: 0, bytes: content, first_lost: file.id.0, diagnosis };
+            return ControlFlow::Break(Verdict::TornTail(tail));
         }
-        self.stop(Refusal::Corrupt { segment: file.id, offset, expected: file.id.0, diagnosis, proof: None })
+        let offset = bad.invalid_at.unwrap_or(file.len);
+        refuse(Refusal::Corrupt { segment: file.id, offset, expected: file.id.0, diagnosis, proof: None })
     }
 }

@@ -17,7 +17,7 @@ use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use core::ops::Range;
+use core::ops::{ControlFlow, Range};
 
 pub use ahead::Ahead;
 use bytes::Bytes;
@@ -28,7 +28,7 @@ pub use report::{Proof, Refusal, Repair, Report, SegmentReport, TornTail, Verdic
 use sealed::END_LEN;
 use segment::{MarkTimes, SegmentHead, SegmentWalk, ValidHead, Walked, head_len, read_head};
 pub use start::StartPoint;
-use verdict::{Diagnosis, Evidence};
+use verdict::Diagnosis;
 
 use crate::base::config::BLOCK_BYTES;
 use crate::base::{IoFailure, RecoveryPolicy, Verify};
@@ -90,8 +90,11 @@ pub enum ScanStep<F: Framing> {
     Done(Box<View<F>>, Box<Report>),
 }
 
+/// The result of handling a read. Unless there is a verdict, the scan continues with its `request`.
+type Progress = ControlFlow<Verdict>;
+
 /// The verified frames of one piece of a file, and the numbers of their records.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct VerifiedFrames {
     /// The position of the frames in the piece. If `gathered` is set, their position in `gathered`.
     frames: Range<usize>,
@@ -140,6 +143,8 @@ pub struct Scan<F: Framing> {
     request: ReadRequest,
     /// The offset of the latest invalid frame of the last file that was read a second time.
     reread: Option<u64>,
+    /// The records that the last read has completed.
+    verified: VerifiedFrames,
     /// The findings so far. It gets its verdict at the end.
     report: Report,
     view: View<F>,
@@ -171,6 +176,10 @@ enum ScanStage {
     Search(SegmentWalk, EvidenceSearch),
 }
 
+const fn refuse(refusal: Refusal) -> Progress {
+    ControlFlow::Break(Verdict::Refused(refusal))
+}
+
 impl<F: Framing> Scan<F> {
     /// Starts to read the files of a journal. A journal without files is sound and empty.
     #[must_use]
@@ -178,7 +187,7 @@ impl<F: Framing> Scan<F> {
         let files = listing.files();
         let naming = listing.naming();
         let start = files.first().map_or(Seq::ZERO, |file| file.id.0);
-        let scan = Box::new(Self {
+        let mut scan = Box::new(Self {
             options,
             files,
             naming,
@@ -186,6 +195,7 @@ impl<F: Framing> Scan<F> {
             stage: ScanStage::Head,
             request: ReadRequest { segment: Listing::BARE, offset: 0, len: 0 },
             reread: None,
+            verified: VerifiedFrames::default(),
             report: Report::empty(start),
             view: View::empty(start),
             times: MarkTimes::default(),
@@ -196,7 +206,8 @@ impl<F: Framing> Scan<F> {
             unindexed: BTreeSet::new(),
             checked: BTreeMap::new(),
         });
-        scan.begin_file()
+        let progress = scan.begin_file();
+        scan.into_step(progress)
     }
 
     /// Starts to read the files from a point that [`StartPoint::find`] returned. The verdict then covers only
@@ -223,8 +234,10 @@ impl<F: Framing> Scan<F> {
     /// Continues with the result of the last read: all requested bytes, or the failure. A failed read never
     /// counts as a torn write.
     #[must_use]
-    pub fn resume(self: Box<Self>, answer: Result<&[u8], IoFailure>) -> ScanStep<F> {
-        self.resume_into(answer, &mut VerifiedFrames::default())
+    pub fn resume(mut self: Box<Self>, answer: Result<&[u8], IoFailure>) -> ScanStep<F> {
+        let progress = self.handle_read(answer);
+        self.verified = VerifiedFrames::default();
+        self.into_step(progress)
     }
 
     /// Like [`resume`](Self::resume), but also returns the records that this step verified. Each record is
@@ -232,28 +245,28 @@ impl<F: Framing> Scan<F> {
     /// follows only at the end.
     #[must_use]
     pub fn resume_with_records(
-        self: Box<Self>,
+        mut self: Box<Self>,
         answer: Result<Bytes, IoFailure>,
     ) -> (ScanStep<F>, Option<Batch<F>>) {
-        let mut verified = VerifiedFrames::default();
-        let step = self.resume_into(answer.as_deref().map_err(|failure| *failure), &mut verified);
-        let VerifiedFrames { frames, first, end, gathered } = verified;
+        let progress = self.handle_read(answer.as_deref().map_err(|failure| *failure));
+        let VerifiedFrames { frames, first, end, gathered } = core::mem::take(&mut self.verified);
         let bytes = gathered.map(Bytes::from).or(answer.ok()).unwrap_or_default();
         let batch = (first < end).then(|| Batch::new(bytes.slice(frames), first, end));
-        (step, batch)
+        (self.into_step(progress), batch)
     }
 
-    fn resume_into(
-        mut self: Box<Self>,
-        answer: Result<&[u8], IoFailure>,
-        verified: &mut VerifiedFrames,
-    ) -> ScanStep<F> {
+    fn into_step(self: Box<Self>, progress: Progress) -> ScanStep<F> {
+        match progress {
+            ControlFlow::Continue(()) => ScanStep::Read(self.request, self),
+            ControlFlow::Break(verdict) => self.finish(verdict),
+        }
+    }
+
+    fn handle_read(&mut self, answer: Result<&[u8], IoFailure>) -> Progress {
         let request = self.request;
         let bytes = match answer {
             Ok(bytes) if bytes.len() >= request.len => bytes.get(..request.len).unwrap_or(bytes),
-            Ok(bytes) => {
-                return self.shorten_file(request.offset + bytes.len() as u64);
-            }
+            Ok(bytes) => return self.shorten_file(request.offset + bytes.len() as u64),
             Err(failure) => {
                 let ReadRequest { segment, offset, .. } = request;
                 let walk = self.take_walk();
@@ -261,12 +274,15 @@ impl<F: Framing> Scan<F> {
             }
         };
         match core::mem::replace(&mut self.stage, ScanStage::Head) {
-            ScanStage::Head => self.read_head(bytes, verified),
+            ScanStage::Head => self.read_head(bytes),
             ScanStage::End(walk) if self.needs_index() => self.check_prefix(walk, bytes, request.offset),
             ScanStage::End(walk) => self.check_end(walk, bytes, request.offset),
-            ScanStage::Frames(walk) => self.walk(walk, bytes, request.offset, verified),
-            ScanStage::Carry(walk, carry) => self.gather(walk, carry, bytes, verified),
-            ScanStage::Search(walk, search) => self.search(walk, search, Some(bytes)),
+            ScanStage::Frames(walk) => self.walk(walk, bytes, request.offset),
+            ScanStage::Carry(walk, carry) => self.gather(walk, carry, bytes),
+            ScanStage::Search(walk, mut search) => {
+                search.feed::<F>(bytes, request.offset);
+                self.search(walk, search)
+            }
         }
     }
 
@@ -277,7 +293,7 @@ impl<F: Framing> Scan<F> {
 
     /// Handles a file that is shorter than listed: it has only `len` bytes. If a writer may have sealed the
     /// file meanwhile, the scan continues with the next frame. Otherwise, it refuses the journal.
-    fn shorten_file(mut self: Box<Self>, len: u64) -> ScanStep<F> {
+    fn shorten_file(&mut self, len: u64) -> Progress {
         let segment = self.request.segment;
         let can_be_sealed = self.may_be_written();
         let walk = self.take_walk();
@@ -290,7 +306,7 @@ impl<F: Framing> Scan<F> {
         let Some(mut walk) = walk else { return self.begin_file() };
         walk.shorten(len);
         let position = walk.position();
-        self.walk(walk, &[], position, &mut VerifiedFrames::default())
+        self.walk(walk, &[], position)
     }
 
     /// Ends the current stage, and returns its walk if it has one.
@@ -305,17 +321,17 @@ impl<F: Framing> Scan<F> {
     }
 
     /// Stops inside a segment and keeps the valid records before the failure.
-    fn stop_inside_segment(mut self: Box<Self>, walk: Option<SegmentWalk>, refusal: Refusal) -> ScanStep<F> {
+    fn stop_inside_segment(&mut self, walk: Option<SegmentWalk>, refusal: Refusal) -> Progress {
         if let Some(walk) = walk {
             self.add_segment(walk, None);
         }
-        self.stop(refusal)
+        refuse(refusal)
     }
 
-    fn begin_file(mut self: Box<Self>) -> ScanStep<F> {
+    fn begin_file(&mut self) -> Progress {
         match self.files.get(self.at).copied() {
-            None => self.finish(Verdict::Sound),
-            Some(file) if file.len == 0 => self.read_head(&[], &mut VerifiedFrames::default()),
+            None => ControlFlow::Break(Verdict::Sound),
+            Some(file) if file.len == 0 => self.read_head(&[]),
             Some(file) => {
                 self.stage = ScanStage::Head;
                 let is_known = self.is_skipped(self.at) || self.checked.contains_key(&file.id);
@@ -330,44 +346,29 @@ impl<F: Framing> Scan<F> {
         }
     }
 
-    fn read_head(self: Box<Self>, bytes: &[u8], verified: &mut VerifiedFrames) -> ScanStep<F> {
-        let Some(file) = self.files.get(self.at).copied() else { return self.finish(Verdict::Sound) };
+    fn read_head(&mut self, bytes: &[u8]) -> Progress {
+        let Some(file) = self.files.get(self.at).copied() else { return ControlFlow::Break(Verdict::Sound) };
         let held = bytes.get(..head_len::<F>()).unwrap_or(bytes);
         let before = self.view.last().map(SegmentView::layout);
         match read_head::<F>(held, file.id, self.naming, before) {
-            Err(refusal) => self.stop(refusal),
-            Ok(SegmentHead::Short { version }) => {
-                let evidence = Evidence { short: true, ..Evidence::default() };
-                self.judge_head(file, version, file.len, evidence, bytes)
-            }
-            Ok(SegmentHead::Invalid { version, offset }) => {
-                let evidence = Evidence { head_invalid: true, ..Evidence::default() };
-                self.judge_head(file, version, offset, evidence, bytes)
-            }
-            Ok(SegmentHead::Valid(head)) => self.begin_frames(file, head, bytes, verified),
+            Err(refusal) => refuse(refusal),
+            Ok(SegmentHead::Bad(bad)) => self.judge_head(file, bad, bytes),
+            Ok(SegmentHead::Valid(head)) => self.begin_frames(file, head, bytes),
         }
     }
 
     /// Continues after a valid head, at the first frame that must be verified. `bytes` begin at offset 0.
-    fn begin_frames(
-        mut self: Box<Self>,
-        file: SegmentFile,
-        head: ValidHead,
-        bytes: &[u8],
-        verified: &mut VerifiedFrames,
-    ) -> ScanStep<F> {
+    fn begin_frames(&mut self, file: SegmentFile, head: ValidHead, bytes: &[u8]) -> Progress {
         let first = head.first;
         if self.at == 0 {
-            self.report.first = first;
-            self.report.end = first;
-            self.report.proven_end = first;
+            self.report = Report::empty(first);
             self.view = View::empty(first);
         }
 
         if let Some(mut walk) = self.checked.remove(&file.id) {
             walk.times = self.times.and(walk.times);
             let position = walk.position();
-            return self.walk(*walk, &[], position, &mut VerifiedFrames::default());
+            return self.walk(*walk, &[], position);
         }
 
         let mut walk = SegmentWalk::new(file, head, self.index_seed_of(file.id), self.times);
@@ -377,77 +378,61 @@ impl<F: Framing> Scan<F> {
             && start.segment == file.id
             && start.next >= first
         {
-            let offset = start.offset.max(head.records_at);
-            self.report.first = start.next;
-            self.report.end = start.next;
-            self.report.proven_end = start.next;
-            walk.skip_to(start.next, offset);
-            self.stage = ScanStage::Frames(walk);
-            return self.request_read(offset, ReadRequest::LEN_MAX);
+            self.report = Report::empty(start.next);
+            walk.skip_to(start.next, start.offset.max(head.records_at));
+            return self.read_all(walk);
         }
 
         if self.is_skipped(self.at) && head.layout.has_marks() {
             return self.skip_records(walk);
         }
-        self.walk(walk, bytes, 0, verified)
+        self.walk(walk, bytes, 0)
     }
 
-    fn walk(
-        mut self: Box<Self>,
-        mut walk: SegmentWalk,
-        bytes: &[u8],
-        base: u64,
-        verified: &mut VerifiedFrames,
-    ) -> ScanStep<F> {
+    fn walk(&mut self, mut walk: SegmentWalk, bytes: &[u8], base: u64) -> Progress {
         let start = walk.position();
         let first = walk.expected();
         let walked = walk.walk::<F>(bytes, base);
         let in_piece = |offset: u64| usize::try_from(offset - base).unwrap_or(usize::MAX);
         let frames = in_piece(start)..in_piece(walk.position());
-        *verified = VerifiedFrames { frames, first, end: walk.expected(), gathered: None };
+        // The same step can continue in the next file, but without its bytes.
+        if first < walk.expected() {
+            self.verified = VerifiedFrames { frames, first, end: walk.expected(), gathered: None };
+        }
 
         match walked {
             Walked::Needs { offset, need } => self.read_more(walk, Carry::new(offset, need, bytes, base)),
             Walked::End => self.end_of_segment(walk, None),
             Walked::Bad(bad) => self.begin_search(walk, bad),
-            Walked::Refused(refusal) => {
-                self.add_segment(walk, None);
-                self.stop(refusal)
-            }
+            Walked::Refused(refusal) => self.stop_inside_segment(Some(walk), refusal),
         }
     }
 
-    fn read_more(mut self: Box<Self>, walk: SegmentWalk, carry: Carry) -> ScanStep<F> {
+    fn read_more(&mut self, walk: SegmentWalk, carry: Carry) -> Progress {
         let offset = carry.end();
         self.stage = ScanStage::Carry(walk, carry);
         self.request_read(offset, ReadRequest::LEN_MAX)
     }
 
-    fn gather(
-        self: Box<Self>,
-        walk: SegmentWalk,
-        mut carry: Carry,
-        piece: &[u8],
-        verified: &mut VerifiedFrames,
-    ) -> ScanStep<F> {
+    fn gather(&mut self, walk: SegmentWalk, mut carry: Carry, piece: &[u8]) -> Progress {
         let Some(bytes) = carry.add(piece) else { return self.read_more(walk, carry) };
-        let step = self.walk(walk, &bytes, carry.offset, verified);
+        let progress = self.walk(walk, &bytes, carry.offset);
         if let Cow::Owned(gathered) = bytes {
-            verified.gathered = Some(gathered);
+            self.verified.gathered = Some(gathered);
         }
-        step
+        progress
     }
 
-    fn end_of_segment(mut self: Box<Self>, walk: SegmentWalk, diagnosis: Option<Diagnosis>) -> ScanStep<F> {
+    fn end_of_segment(&mut self, walk: SegmentWalk, diagnosis: Option<Diagnosis>) -> Progress {
         let expected = walk.expected();
         let segment = self.file().map_or(Listing::BARE, |file| file.id);
         self.add_segment(walk, diagnosis);
         self.at += 1;
         match self.files.get(self.at).map(|next| next.id) {
             Some(next) if next.0 > expected => {
-                self.stop(Refusal::MissingRecords { segment, missing: expected, next })
+                refuse(Refusal::MissingRecords { segment, missing: expected, next })
             }
-            Some(next) if next.0 < expected => self.stop(Refusal::Overlap { segment, end: expected, next }),
+            Some(next) if next.0 < expected => refuse(Refusal::Overlap { segment, end: expected, next }),
             _ => self.begin_file(),
         }
     }
@@ -475,16 +460,11 @@ impl<F: Framing> Scan<F> {
         self.files.get(self.at)
     }
 
-    fn request_read(mut self: Box<Self>, offset: u64, len: usize) -> ScanStep<F> {
-        let Some(file) = self.file().copied() else { return self.finish(Verdict::Sound) };
+    fn request_read(&mut self, offset: u64, len: usize) -> Progress {
+        let Some(file) = self.file().copied() else { return ControlFlow::Break(Verdict::Sound) };
         let left = usize::try_from(file.len.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let request = ReadRequest { segment: file.id, offset, len: len.min(left) };
-        self.request = request;
-        ScanStep::Read(request, self)
-    }
-
-    fn stop(self: Box<Self>, refusal: Refusal) -> ScanStep<F> {
-        self.finish(Verdict::Refused(refusal))
+        self.request = ReadRequest { segment: file.id, offset, len: len.min(left) };
+        ControlFlow::Continue(())
     }
 
     fn finish(self: Box<Self>, verdict: Verdict) -> ScanStep<F> {

@@ -1,10 +1,8 @@
 //! Skips records without reading them: those of a stored index, or else those of a segment that has a successor.
 
-use alloc::boxed::Box;
-
 use super::evidence::ProofCriteria;
 use super::segment::SegmentWalk;
-use super::{Scan, ScanStage, ScanStep, VerifiedFrames};
+use super::{Progress, Scan, ScanStage, VerifiedFrames};
 use crate::base::Verify;
 use crate::storage::framing::Frame;
 use crate::storage::index::IndexedPrefix;
@@ -74,7 +72,7 @@ impl<F: Framing> Scan<F> {
     }
 
     /// Reads the last of the records that may be [skipped](Self::is_skipped).
-    pub(super) fn skip_records(mut self: Box<Self>, walk: SegmentWalk) -> ScanStep<F> {
+    pub(super) fn skip_records(&mut self, walk: SegmentWalk) -> Progress {
         if !self.needs_index() {
             return self.read_end(walk, END_LEN);
         }
@@ -92,12 +90,7 @@ impl<F: Framing> Scan<F> {
 
     /// Continues after the events of a stored index if `bytes` begin with the last of them, and if they are known to
     /// be durable. A torn write can then only follow them. Otherwise, reads the whole segment.
-    pub(super) fn check_prefix(
-        mut self: Box<Self>,
-        mut walk: SegmentWalk,
-        bytes: &[u8],
-        base: u64,
-    ) -> ScanStep<F> {
+    pub(super) fn check_prefix(&mut self, mut walk: SegmentWalk, bytes: &[u8], base: u64) -> Progress {
         let ProofCriteria { segment, layout, .. } = walk.proof_criteria();
         let has_successor = self.at + 1 < self.files.len();
         if let Some(prefix) = self.stored.remove(&segment)
@@ -105,12 +98,15 @@ impl<F: Framing> Scan<F> {
             && (end.is_proven || has_successor)
         {
             walk.continue_after(prefix, &end);
-            return self.walk(walk, bytes, base, &mut VerifiedFrames::default());
+            let progress = self.walk(walk, bytes, base);
+            // The caller gets no record from the read that has proven an index.
+            self.verified = VerifiedFrames::default();
+            return progress;
         }
         self.read_all(walk)
     }
 
-    fn read_end(mut self: Box<Self>, walk: SegmentWalk, len: usize) -> ScanStep<F> {
+    fn read_end(&mut self, walk: SegmentWalk, len: usize) -> Progress {
         let start = self.file().map_or(0, |file| file.len.saturating_sub(len as u64));
         let start = start.max(walk.position());
         self.stage = ScanStage::End(walk);
@@ -119,7 +115,7 @@ impl<F: Framing> Scan<F> {
 
     /// Checks the end of a segment. If the number of its last record directly precedes the next segment,
     /// skips the other records. Otherwise, reads the whole segment.
-    pub(super) fn check_end(self: Box<Self>, mut walk: SegmentWalk, bytes: &[u8], base: u64) -> ScanStep<F> {
+    pub(super) fn check_end(&mut self, mut walk: SegmentWalk, bytes: &[u8], base: u64) -> Progress {
         let next = self.files.get(self.at + 1).map_or(Seq::ZERO, |file| file.id.0);
         let ProofCriteria { layout, salt, .. } = walk.proof_criteria();
         let Some(layout) = last_record::<F>(layout, salt, bytes, base, next) else {
@@ -132,7 +128,8 @@ impl<F: Framing> Scan<F> {
         self.end_of_segment(walk, None)
     }
 
-    fn read_all(mut self: Box<Self>, walk: SegmentWalk) -> ScanStep<F> {
+    /// Reads all further frames of the segment.
+    pub(super) fn read_all(&mut self, walk: SegmentWalk) -> Progress {
         let start = walk.position();
         self.stage = ScanStage::Frames(walk);
         self.request_read(start, ReadRequest::LEN_MAX)

@@ -381,20 +381,19 @@ impl SegmentWalk {
 
 /// The result of checking the beginning of a file.
 pub(super) enum SegmentHead {
-    /// The file is shorter than its header and first mark.
-    Short {
-        /// The format version, or 0 if the file is too short for it.
-        version: u8,
-    },
-    /// The header or the first mark is complete but invalid.
-    Invalid {
-        /// The format version.
-        version: u8,
-        /// The offset of the invalid part.
-        offset: u64,
-    },
+    /// The header or the first mark is incomplete or invalid.
+    Bad(BadHead),
     /// The header and the first mark are valid.
     Valid(ValidHead),
+}
+
+/// The beginning of a file that is incomplete or invalid.
+#[derive(Clone, Copy)]
+pub(super) struct BadHead {
+    /// The format version, or 0 if the file is too short for it.
+    pub(super) version: u8,
+    /// The offset of the invalid part. `None` if the file is shorter than its header and first mark.
+    pub(super) invalid_at: Option<u64>,
 }
 
 /// A valid header and first mark.
@@ -442,7 +441,9 @@ pub(super) fn read_head<F: Framing>(
         return Ok(ValidHead::without_mark(F::layout(1), first, 0));
     }
 
-    let Some(stated) = F::stated_version(held) else { return Ok(SegmentHead::Short { version: 0 }) };
+    let Some(stated) = F::stated_version(held) else {
+        return Ok(SegmentHead::Bad(BadHead { version: 0, invalid_at: None }));
+    };
     let version = u8::try_from(stated).ok().filter(|version| (1..=F::VERSION_MAX).contains(version));
     let version = version.ok_or(Refusal::UnsupportedVersion { segment: id, version: stated })?;
     let layout = F::layout(version);
@@ -456,7 +457,7 @@ pub(super) fn read_head<F: Framing>(
         return first_mark::<F>(held, layout, id, first, naming);
     }
     if held.len() < F::HEADER_LEN {
-        return Ok(SegmentHead::Short { version });
+        return Ok(SegmentHead::Bad(BadHead { version, invalid_at: None }));
     }
     Ok(ValidHead::without_mark(layout, first, F::HEADER_LEN as u64))
 }
@@ -481,17 +482,16 @@ fn first_mark<F: Framing>(
 ) -> Result<SegmentHead, Refusal> {
     let version = layout.version;
     let Some(bytes) = held.get(F::HEADER_LEN..head_len::<F>()) else {
-        return Ok(SegmentHead::Short { version });
+        return Ok(SegmentHead::Bad(BadHead { version, invalid_at: None }));
     };
     let offset = F::HEADER_LEN as u64;
-    let Front::Whole { frame: Frame::Mark(mark), .. } = front::<F>(layout, bytes) else {
-        return Ok(SegmentHead::Invalid { version, offset });
-    };
+    let invalid = SegmentHead::Bad(BadHead { version, invalid_at: Some(offset) });
+    let Front::Whole { frame: Frame::Mark(mark), .. } = front::<F>(layout, bytes) else { return Ok(invalid) };
     if F::HEADER_LEN == 0 && naming == Naming::Numbered && mark.durable_end != first {
         return Err(Refusal::HeaderMismatch { segment: id, offset });
     }
     if mark.durable_end != first || !mark.fits(Some(mark.salt), offset, first) {
-        return Ok(SegmentHead::Invalid { version, offset });
+        return Ok(invalid);
     }
 
     // If no event precedes the first mark, the mark states the time of its creation instead.
