@@ -6,7 +6,7 @@ use core::ops::Range;
 
 use super::{CopyPlan, RecordHash};
 use crate::directory::Survey;
-use crate::storage::framing::{Frame, Front, front};
+use crate::storage::framing::front_mark;
 use crate::storage::manifest::Manifest;
 use crate::{Framing, SegmentId, Seq};
 
@@ -309,8 +309,5 @@ impl KeptFile {
 /// invalid.
 #[must_use]
 pub fn head_salt<F: Framing>(head: &[u8]) -> Option<u64> {
-    match front::<F>(F::layout(2), head.get(F::HEADER_LEN..)?) {
-        Front::Whole { frame: Frame::Mark(mark), .. } => Some(mark.salt),
-        _ => None,
-    }
+    front_mark::<F>(F::layout(2), head.get(F::HEADER_LEN..)?).map(|mark| mark.salt)
 }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::{CopyPlan, EarlierFile};
 use crate::directory::{References, Survey};
-use crate::storage::framing::{Frame, Front, front};
+use crate::storage::framing::front_mark;
 use crate::{Framing, SegmentFile};
 
 /// A segment of an earlier backup, whose bytes were compared with the journal's during the scan.
@@ -41,9 +41,7 @@ impl CopyPlan {
         let end = if is_current {
             end
         } else {
-            let Front::Whole { frame: Frame::Mark(mark), .. } = front::<F>(F::layout(2), tail) else {
-                return None;
-            };
+            let mark = front_mark::<F>(F::layout(2), tail)?;
             let is_closing =
                 Some(mark.salt) == salt && mark.offset.checked_add(tail.len() as u64) == Some(file.len);
             if !is_closing || mark.offset > equal.min(len) {

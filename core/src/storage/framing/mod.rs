@@ -501,6 +501,12 @@ pub(crate) fn front<F: Framing>(layout: Layout, bytes: &[u8]) -> Front<'_, F> {
     }
 }
 
+/// Returns the mark with which `bytes` begin, if its checksum is correct. The caller must still check its salt and offset.
+pub(crate) fn front_mark<F: Framing>(layout: Layout, bytes: &[u8]) -> Option<Mark> {
+    let Front::Whole { frame: Frame::Mark(mark), .. } = front::<F>(layout, bytes) else { return None };
+    Some(mark)
+}
+
 /// Like [`Framing::bounds`], for a segment with this layout. In version 1, the bits of [`Links`] are a part of
 /// the length.
 pub(crate) fn bounds_in<F: Framing>(layout: Layout, bytes: &[u8]) -> Bounds {

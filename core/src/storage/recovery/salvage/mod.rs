@@ -25,6 +25,7 @@ use runs::Runs;
 pub(super) use search::plausible_len;
 pub use start::{first_despite_name, first_of_version_1, newer_version, proven_first};
 
+use super::scan::is_zero;
 use crate::storage::framing::{Front, front};
 use crate::storage::{Frame, Layout, Mark};
 use crate::{Framing, ReadRequest, SegmentFile, Seq};
@@ -501,10 +502,6 @@ fn stated_layout<F: Framing>(frame: &[u8]) -> Layout {
         Ok(version) if (1..=F::VERSION_MAX).contains(&version) => F::layout(version),
         _ => F::layout(2),
     }
-}
-
-fn is_zero(bytes: &[u8]) -> bool {
-    bytes.iter().all(|byte| *byte == 0)
 }
 
 #[cfg(test)]

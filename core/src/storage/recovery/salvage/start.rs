@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::stated_layout;
-use crate::storage::framing::{Front, front};
+use crate::storage::framing::{Front, front, front_mark, possible_marks};
 use crate::storage::{Bounds, Frame, Mark};
 use crate::{Framing, Seq};
 
@@ -120,13 +120,7 @@ pub fn first_despite_name<F: Framing>(bytes: &[u8], named: Option<Seq>) -> Optio
 
 /// Returns the first valid mark that states its own offset.
 fn first_mark<F: Framing>(bytes: &[u8]) -> Option<Mark> {
-    for (window, at) in bytes.windows(F::MARK_LEN).zip(0..) {
-        if let Some(mark) = F::parse_mark(window)
-            && mark.offset == at
-            && let Front::Whole { frame: Frame::Mark(_), .. } = front::<F>(F::layout(2), window)
-        {
-            return Some(mark);
-        }
-    }
-    None
+    possible_marks::<F>(bytes)
+        .filter(|(at, window)| F::parse_mark(window).is_some_and(|mark| mark.offset == *at as u64))
+        .find_map(|(_, window)| front_mark::<F>(F::layout(2), window))
 }

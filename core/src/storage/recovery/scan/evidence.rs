@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 
-use crate::storage::framing::{Front, front, possible_marks};
+use crate::storage::framing::{front_mark, possible_marks};
 use crate::storage::{Layout, Mark};
 use crate::{Framing, SegmentId, Seq};
 
@@ -194,14 +194,11 @@ impl EvidenceSearch {
         let fits = mark.offset == at
             && mark.may_belong_to(self.criteria.salt)
             && (mark.durable_end > self.criteria.expected || self.criteria.salt.is_none());
-        fits && matches!(
-            front::<F>(self.criteria.layout, window),
-            Front::Whole { frame: crate::storage::framing::Frame::Mark(_), .. }
-        )
+        fits && front_mark::<F>(self.criteria.layout, window).is_some()
     }
 }
 
 /// Whether all bytes are zero.
-fn is_zero(bytes: &[u8]) -> bool {
+pub(in crate::storage::recovery) fn is_zero(bytes: &[u8]) -> bool {
     bytes.chunks(ZEROS.len()).all(|chunk| ZEROS.starts_with(chunk))
 }

@@ -23,6 +23,7 @@ pub use ahead::Ahead;
 use bytes::Bytes;
 use carry::Carry;
 use evidence::EvidenceSearch;
+pub(super) use evidence::is_zero;
 pub(crate) use report::LastSegment;
 pub use report::{Proof, Refusal, Repair, Report, SegmentReport, TornTail, Verdict};
 use sealed::END_LEN;

@@ -7,7 +7,7 @@ use super::evidence::{BadFrame, ProofCriteria};
 use super::report::{LastSegment, Proof, Refusal, SegmentReport};
 use super::verdict::Diagnosis;
 use crate::storage::files::Naming;
-use crate::storage::framing::{Frame, Front, front, records_in};
+use crate::storage::framing::{Frame, Front, front, front_mark, records_in};
 use crate::storage::index::{EventIndex, IndexedPrefix, PrefixEnd, SegmentView, StoredIndex, digest_of};
 use crate::storage::{Layout, Links, Mark};
 use crate::{Framing, SegmentFile, SegmentId, Seq, Timestamp};
@@ -486,7 +486,7 @@ fn first_mark<F: Framing>(
     };
     let offset = F::HEADER_LEN as u64;
     let invalid = SegmentHead::Bad(BadHead { version, invalid_at: Some(offset) });
-    let Front::Whole { frame: Frame::Mark(mark), .. } = front::<F>(layout, bytes) else { return Ok(invalid) };
+    let Some(mark) = front_mark::<F>(layout, bytes) else { return Ok(invalid) };
     if F::HEADER_LEN == 0 && naming == Naming::Numbered && mark.durable_end != first {
         return Err(Refusal::HeaderMismatch { segment: id, offset });
     }
