@@ -15,7 +15,7 @@ const PROBE_BYTES: usize = 4096;
 /// The files of a journal at one moment.
 pub(super) struct ListedFiles {
     segments: Vec<SegmentFile>,
-    naming: Naming,
+    pub(super) naming: Naming,
     pub(super) manifest: Option<Manifest>,
 }
 
@@ -47,14 +47,6 @@ impl ListedFiles {
         self.segments.iter().map(|file| file.id).find(|id| *id > segment).map(|id| id.0)
     }
 
-    pub(super) fn start_of<F: Framing>(
-        &self,
-        files: &mut dyn Files,
-        segment: SegmentId,
-    ) -> Result<Option<WalkPlace>, Setback> {
-        WalkPlace::start::<F>(files, segment, self.naming)
-    }
-
     /// Finds a place at or before the record `from`, or else the first retained one. With `even_trimmed`, the
     /// place precedes `from` as long as a file has that record.
     pub(super) fn locate<F: Framing>(
@@ -80,13 +72,12 @@ impl ListedFiles {
             Some(file) if even_trimmed && start.from() > from => StartPoint::at(file.id, 0, from),
             _ => start,
         };
-        let segment = point.segment();
-        let offset = point.offset();
-        let head = self.start_of::<F>(files, segment)?;
+        let StartPoint { segment, offset, next, .. } = point;
+        let head = WalkPlace::start::<F>(files, segment, self.naming)?;
         let first = head.map_or(start.from(), |head| head.seq.max(start.from()));
         let place = match head {
             Some(head) if offset >= head.offset && offset > 0 => {
-                Some(head.after_mark::<F>(files, offset, point.next_record())?)
+                Some(head.after_mark::<F>(files, offset, next)?)
             }
             head => head,
         };
@@ -95,7 +86,7 @@ impl ListedFiles {
 
     /// Returns the verdict of a scan on the rest of a segment, and on the number of the next one.
     pub(super) fn judge<F: Framing>(&self, files: &mut dyn Files, start: StartPoint) -> Verdict {
-        let segment = start.segment();
+        let segment = start.segment;
         let segments = self.segments.iter().filter(|file| file.id >= segment).take(2);
         let listing = self.listing(segments.copied().collect());
         let options = ScanOptions { has_writer: true, ..ScanOptions::default() };

@@ -491,7 +491,7 @@ impl<F: Framing> Follow<F> {
         }
 
         let next = SegmentId(position.place.seq);
-        match listed.start_of::<F>(files, next)? {
+        match WalkPlace::start::<F>(files, next, listed.naming)? {
             Some(place) => {
                 position.place = place;
                 position.scout = place;
@@ -515,8 +515,6 @@ impl<F: Framing> Follow<F> {
         start: StartPoint,
         stop: ChunkEnd,
     ) -> Result<(), Setback> {
-        let segment = start.segment();
-        let offset = start.offset();
         let at = (start, stop);
         let polls = match self.doubt {
             Some(doubt) if doubt.at == at => doubt.polls.wrapping_add(1),
@@ -525,7 +523,7 @@ impl<F: Framing> Follow<F> {
         let torn = match self.doubt {
             Some(doubt) if !polls.is_multiple_of(POLLS_PER_SCAN) => doubt.torn,
             // The file has grown since it was listed.
-            _ if !listed.reaches(segment, offset) => return Ok(()),
+            _ if !listed.reaches(start.segment, start.offset) => return Ok(()),
             _ => match listed.judge::<F>(files, start) {
                 Verdict::Sound => None,
                 Verdict::TornTail(torn) => Some(torn),

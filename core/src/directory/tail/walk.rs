@@ -9,6 +9,7 @@ use super::{Files, Setback};
 use crate::base::{IoCause, PAYLOAD_BYTES_MAX};
 use crate::storage::files::Naming;
 use crate::storage::framing::{Frame, Front, front};
+use crate::storage::recovery::ValidHead;
 use crate::storage::{Batch, Layout, Links, Mark, Refusal, StartPoint};
 use crate::{Framing, ReadRequest, SegmentId, Seq};
 
@@ -108,23 +109,13 @@ impl WalkPlace {
         naming: Naming,
     ) -> Result<Option<Self>, Setback> {
         let bytes = read(files, segment, 0, F::HEADER_LEN + F::MARK_LEN)?;
-        let Some(valid) = Layout::of_head::<F>(&bytes, segment, naming) else {
-            return Ok(None);
-        };
-        let offset = valid.records_at;
+        let Some(valid) = ValidHead::of::<F>(&bytes, segment, naming) else { return Ok(None) };
+        let ValidHead { layout, first, mark, records_at: offset, .. } = valid;
         let Ok(head_len) = usize::try_from(offset) else { return Ok(None) };
         let Some(head) = bytes.get(..head_len) else { return Ok(None) };
         let anchor = (head.len(), digest_of(head));
-        let salt = valid.mark.map(|mark| mark.salt);
-        Ok(Some(Self {
-            segment,
-            offset,
-            seq: valid.first,
-            layout: valid.layout,
-            salt,
-            anchor,
-            is_behind: false,
-        }))
+        let salt = mark.map(|mark| mark.salt);
+        Ok(Some(Self { segment, offset, seq: first, layout, salt, anchor, is_behind: false }))
     }
 
     /// Returns the place after a later mark of the same segment, which the record `seq` follows. Returns this

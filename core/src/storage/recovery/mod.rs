@@ -23,6 +23,7 @@ use alloc::boxed::Box;
 use core::ops::Range;
 
 use scan::LastSegment;
+pub(crate) use scan::ValidHead;
 use steps::RecoveryStage;
 
 use crate::base::config::Salts;

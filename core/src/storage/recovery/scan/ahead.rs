@@ -9,7 +9,7 @@ use core::marker::PhantomData;
 
 use super::Scan;
 use super::carry::Carry;
-use super::segment::{MarkTimes, SegmentHead, SegmentWalk, Walked, head_len, read_head};
+use super::segment::{MarkTimes, SegmentWalk, ValidHead, Walked, head_len};
 use crate::storage::files::Naming;
 use crate::storage::index::{IndexedPrefix, StoredIndex};
 use crate::{Framing, ReadRequest, SegmentFile, Seq};
@@ -94,7 +94,7 @@ impl<F: Framing> Ahead<F> {
 
         if self.walk.is_none()
             && let Some(held) = bytes.get(..head_len::<F>().min(request.len))
-            && let Ok(SegmentHead::Valid(head)) = read_head::<F>(held, self.file.id, Naming::Numbered, None)
+            && let Some(head) = ValidHead::of::<F>(held, self.file.id, Naming::Numbered)
         {
             let walk = SegmentWalk::new(self.file, head, self.index_seed, MarkTimes::default());
             self.walk = Some(Box::new(walk));

@@ -27,7 +27,8 @@ pub(super) use evidence::is_zero;
 pub(crate) use report::LastSegment;
 pub use report::{Proof, Refusal, Repair, Report, SegmentReport, TornTail, Verdict};
 use sealed::END_LEN;
-use segment::{MarkTimes, SegmentHead, SegmentWalk, ValidHead, Walked, head_len, read_head};
+pub(crate) use segment::ValidHead;
+use segment::{MarkTimes, SegmentHead, SegmentWalk, Walked, head_len, read_head};
 pub use start::StartPoint;
 use verdict::Diagnosis;
 

@@ -412,6 +412,12 @@ pub(crate) struct ValidHead {
 }
 
 impl ValidHead {
+    /// Checks the header and the first mark of a file. Returns `None` if they are incomplete or invalid.
+    pub(crate) fn of<F: Framing>(head: &[u8], segment: SegmentId, naming: Naming) -> Option<Self> {
+        let Ok(SegmentHead::Valid(head)) = read_head::<F>(head, segment, naming, None) else { return None };
+        Some(head)
+    }
+
     const fn without_mark(layout: Layout, first: Seq, records_at: u64) -> SegmentHead {
         SegmentHead::Valid(Self { layout, first, mark: None, latest: None, records_at })
     }

@@ -1,7 +1,5 @@
 //! Finds the place in a journal where a reader can start, so that it need not read everything before.
 
-mod place;
-
 use alloc::vec::Vec;
 use core::marker::PhantomData;
 use core::ops::Range;
@@ -22,11 +20,11 @@ const PIECE: usize = 16 * 1024;
 /// A place in a journal where a [`Scan`](crate::Scan) can start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StartPoint {
-    pub(super) segment: SegmentId,
+    pub(crate) segment: SegmentId,
     /// The offset of a frame, or 0 to read the segment from its beginning.
-    pub(super) offset: u64,
+    pub(crate) offset: u64,
     /// The first record after `offset`.
-    pub(super) next: Seq,
+    pub(crate) next: Seq,
     from: Seq,
     /// Marks that state this start or an earlier one do not count.
     pub(super) undone: Seq,
@@ -42,6 +40,11 @@ struct TrimTrust {
 }
 
 impl StartPoint {
+    /// Returns the place of a frame. `next` is the first record at or after it.
+    pub(crate) const fn at(segment: SegmentId, offset: u64, next: Seq) -> Self {
+        Self { segment, offset, next, from: next, undone: Seq::ZERO }
+    }
+
     /// Finds the last place in a journal that no needed record precedes. The needed records are those that
     /// are retained, not before `from`, and not before the time `since`. The times of events need not ascend,
     /// because each mark states the latest time before it. Pass a time only if the manifest of the journal
@@ -91,11 +94,10 @@ impl StartPoint {
         read: impl FnMut(ReadRequest) -> Result<Bytes, IoFailure>,
     ) -> Self {
         let TrimTrust { undone, stored } = trust;
-        let Listing::Segments(files) = listing else {
+        if listing.naming() == Naming::Bare {
             return Self { segment: Listing::BARE, offset: 0, next: Seq::ZERO, from, undone };
-        };
-        let mut files: Vec<_> = files.clone();
-        files.sort_by_key(|file| file.id);
+        }
+        let files = listing.files();
         let mut search = MarkSearch::<F, _> { read, row: None, piece: None, framing: PhantomData };
 
         // The newest mark states where the journal starts. The records before that place were trimmed. After a
@@ -272,7 +274,7 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
     /// Returns the verified head of a segment.
     fn head(&mut self, file: SegmentFile) -> Option<ValidHead> {
         let bytes = self.read(file, 0, head_len::<F>())?;
-        Layout::of_head::<F>(&bytes, file.id, Naming::Numbered)
+        ValidHead::of::<F>(&bytes, file.id, Naming::Numbered)
     }
 
     /// Returns at least `need` bytes if the file has them, from the last piece if possible.
