@@ -169,6 +169,9 @@ enum SalvageProgress {
     End,
 }
 
+/// The progress of one stage, or the read without which it cannot begin.
+type Advanced = Result<SalvageProgress, ReadRequest>;
+
 impl<F: Framing> SegmentSalvage<F> {
     /// Starts to search a segment whose first record has the number `first`. `next` is the first number of
     /// the next segment, or `None` for the last one.
@@ -250,7 +253,7 @@ impl<F: Framing> SegmentSalvage<F> {
         SalvagedSegment { end: self.expected.max(self.found.end), ..self.found }
     }
 
-    fn advance(&mut self, bytes: &mut [u8]) -> Result<SalvageProgress, ReadRequest> {
+    fn advance(&mut self, bytes: &mut [u8]) -> Advanced {
         match self.stage {
             SalvageStage::Frame => self.read_frame(bytes),
             SalvageStage::Correct(invalid) => self.correct(bytes, invalid),
@@ -261,7 +264,7 @@ impl<F: Framing> SegmentSalvage<F> {
         }
     }
 
-    fn read_frame(&mut self, bytes: &[u8]) -> Result<SalvageProgress, ReadRequest> {
+    fn read_frame(&mut self, bytes: &[u8]) -> Advanced {
         let offset = self.position;
         if offset >= self.file.len {
             return Ok(SalvageProgress::End);
@@ -307,7 +310,7 @@ impl<F: Framing> SegmentSalvage<F> {
         }
     }
 
-    fn correct(&mut self, bytes: &mut [u8], mut invalid: Invalid) -> Result<SalvageProgress, ReadRequest> {
+    fn correct(&mut self, bytes: &mut [u8], mut invalid: Invalid) -> Advanced {
         let position = self.position;
         let len = self.window(bytes, position, CORRECTED_LEN_MAX)?.len().min(CORRECTED_LEN_MAX);
         let start = usize::try_from(position - self.request.offset).unwrap_or(usize::MAX);
@@ -344,7 +347,7 @@ impl<F: Framing> SegmentSalvage<F> {
     }
 
     /// Continues after the invalid frame if its length leads to the next frame.
-    fn check_next_frame(&mut self, bytes: &[u8], invalid: Invalid) -> Result<SalvageProgress, ReadRequest> {
+    fn check_next_frame(&mut self, bytes: &[u8], invalid: Invalid) -> Advanced {
         if !invalid.is_zero
             && let Some(len) = invalid.len
         {
@@ -455,13 +458,11 @@ impl<F: Framing> SegmentSalvage<F> {
                 }
                 Front::Incomplete { .. } => FoundFrame::Invalid { len: None, cut_short: true },
                 Front::Unreadable => FoundFrame::Invalid { len: None, cut_short: false },
-                Front::Whole { len, frame } => match frame {
-                    Frame::Record(record, layout) => FoundFrame::Record { len, seq: F::seq(record), layout },
-                    Frame::Mark(mark) => FoundFrame::Mark { len, mark },
-                    Frame::Foreign | Frame::Corrupt => {
-                        FoundFrame::Invalid { len: Some(len), cut_short: false }
-                    }
-                },
+                Front::Whole { len, frame: Frame::Record(record, layout) } => {
+                    FoundFrame::Record { len, seq: F::seq(record), layout }
+                }
+                Front::Whole { len, frame: Frame::Mark(mark) } => FoundFrame::Mark { len, mark },
+                Front::Whole { len, .. } => FoundFrame::Invalid { len: Some(len), cut_short: false },
             });
         }
     }

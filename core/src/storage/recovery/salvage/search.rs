@@ -2,7 +2,7 @@
 
 use core::ops::Range;
 
-use super::{FoundFrame, Invalid, SalvageProgress, SalvageStage, SegmentSalvage, is_zero};
+use super::{Advanced, FoundFrame, Invalid, SalvageProgress, SalvageStage, SegmentSalvage, is_zero};
 use crate::base::config::PAYLOAD_BYTES_MAX;
 use crate::storage::{Bounds, Layout, Mark};
 use crate::{Framing, ReadRequest, Seq};
@@ -27,12 +27,7 @@ pub(in crate::storage::recovery) fn plausible_len<F: Framing>(bytes: &[u8], expe
 impl<F: Framing> SegmentSalvage<F> {
     /// Searches for the next usable frame from `at`. `invalid.is_zero` states whether all skipped bytes
     /// before `at` are zero.
-    pub(super) fn search(
-        &mut self,
-        bytes: &[u8],
-        at: u64,
-        mut invalid: Invalid,
-    ) -> Result<SalvageProgress, ReadRequest> {
+    pub(super) fn search(&mut self, bytes: &[u8], at: u64, mut invalid: Invalid) -> Advanced {
         if at >= self.file.len {
             return Ok(self.skip_to(self.file.len, invalid));
         }
@@ -65,13 +60,7 @@ impl<F: Framing> SegmentSalvage<F> {
     }
 
     /// Adds the frame at `at` to the runs.
-    pub(super) fn survey(
-        &mut self,
-        bytes: &[u8],
-        at: u64,
-        back: u64,
-        invalid: Invalid,
-    ) -> Result<SalvageProgress, ReadRequest> {
+    pub(super) fn survey(&mut self, bytes: &[u8], at: u64, back: u64, invalid: Invalid) -> Advanced {
         if at >= self.file.len {
             self.runs.is_complete = true;
             self.checked = 0;
@@ -91,13 +80,7 @@ impl<F: Framing> SegmentSalvage<F> {
 
     /// Counts the records in the `rest` of a frame that is skipped by its length. Either they are a part of
     /// its payload, or the length is corrupt.
-    pub(super) fn count(
-        &mut self,
-        bytes: &[u8],
-        rest: Range<u64>,
-        end: Seq,
-        invalid: Invalid,
-    ) -> Result<SalvageProgress, ReadRequest> {
+    pub(super) fn count(&mut self, bytes: &[u8], rest: Range<u64>, end: Seq, invalid: Invalid) -> Advanced {
         let to = rest.end.min(self.file.len);
         if rest.start >= to {
             return Ok(self.skip_to(to, invalid));
