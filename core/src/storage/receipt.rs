@@ -4,7 +4,6 @@
 //! the journal itself is the evidence: other events can get the same numbers after a crash or a rollback, and they
 //! can have the same contents, but a [pause](crate::Journal::take_reuse_pause) gives them a later time.
 
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::storage::OwnedDraft;
@@ -50,36 +49,16 @@ impl Receipt {
         (found, last): (&[(Timestamp, OwnedDraft)], Seq),
         clock_step_us: i64,
     ) -> Fate {
-        if !found.iter().any(|(_, event)| event.tags().is_erased()) {
-            return self.compare(appended, (found, last), clock_step_us);
-        }
-
-        let mut expected = Vec::from(appended);
-        for (own, (_, event)) in expected.iter_mut().zip(found) {
-            if event.tags().is_erased() {
-                *own = own.clone().erased(event.tags().kept_identity());
-            }
-        }
         // The other fields can still rule the append out, but an erased payload may have been another one.
-        match self.compare(&expected, (found, last), clock_step_us) {
-            Fate::NotStored => Fate::NotStored,
-            Fate::Stored | Fate::Unknown => Fate::Unknown,
-        }
-    }
-
-    fn compare<T: PartialEq>(
-        self,
-        appended: &[T],
-        (found, last): (&[(Timestamp, T)], Seq),
-        clock_step_us: i64,
-    ) -> Fate {
+        let has_erased = found.iter().any(|(_, event)| event.tags().is_erased());
+        let mut pairs = found.iter().zip(appended);
         if self.first.until(last.next()) < appended.len() as u64 {
             Fate::NotStored
         } else if found.len() != appended.len() {
             Fate::Unknown
-        } else if found.iter().zip(appended).any(|((time, found), own)| *time != self.time || found != own) {
+        } else if pairs.any(|((time, found), own)| *time != self.time || !may_be(found, own)) {
             Fate::NotStored
-        } else if clock_step_us < -HARMLESS_STEP_US {
+        } else if has_erased || clock_step_us < -HARMLESS_STEP_US {
             Fate::Unknown
         } else {
             Fate::Stored
@@ -87,14 +66,27 @@ impl Receipt {
     }
 }
 
+/// Whether a stored event equals an appended one, apart from an erased payload.
+fn may_be(stored: &OwnedDraft, appended: &OwnedDraft) -> bool {
+    if stored.tags().is_erased() {
+        *stored == appended.clone().erased(stored.tags().kept_identity())
+    } else {
+        stored == appended
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use alloc::string::ToString as _;
+    use alloc::vec::Vec;
+
     use super::*;
     use crate::storage::side::Identity;
 
     #[test]
     fn only_equal_events_with_the_same_time_and_a_steady_clock_count_as_stored() {
         let [time, later] = [5, 6].map(Timestamp::from_millis);
+        let event = |payload: char| OwnedDraft::new("t", "/s", payload.to_string());
         for (found, last, step, fate) in [
             (&[(time, 'a'), (time, 'b')][..], 4, -500, Fate::Stored),
             (&[(time, 'a'), (time, 'b')], 4, -501, Fate::Unknown),
@@ -105,7 +97,12 @@ mod tests {
             (&[], 0, 0, Fate::NotStored),
         ] {
             let receipt = Receipt { first: Seq::new(3), time };
-            assert_eq!(receipt.compare(&['a', 'b'], (found, Seq::new(last)), step), fate, "{found:?}");
+            let found: Vec<_> = found.iter().map(|(time, payload)| (*time, event(*payload))).collect();
+            assert_eq!(
+                receipt.judge(&['a', 'b'].map(event), (&found, Seq::new(last)), step),
+                fate,
+                "{found:?}"
+            );
         }
     }
 
