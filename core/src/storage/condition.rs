@@ -95,13 +95,6 @@ impl Condition {
         &self.query
     }
 
-    /// A filter that matches all events that the condition covers. It matches others too if the
-    /// [query](Self::query) has tags or several items.
-    #[must_use]
-    pub const fn filter(&self) -> &Filter {
-        self.query.wider_filter()
-    }
-
     /// The last number that the writer has seen.
     #[must_use]
     pub const fn after(&self) -> Seq {

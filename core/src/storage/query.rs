@@ -121,11 +121,6 @@ impl Query {
         let is_plain = self.others.is_empty() && self.first.tags.is_empty() && !self.hides_bookkeeping;
         is_plain.then_some(&self.first.filter)
     }
-
-    /// Returns a filter that matches at least the same events.
-    pub(crate) const fn wider_filter(&self) -> &Filter {
-        if self.others.is_empty() { &self.first.filter } else { &crate::storage::filter::ALL }
-    }
 }
 
 impl From<Filter> for Query {

@@ -237,7 +237,7 @@ fn a_requested_sync_completes_after_a_rollback() {
         });
         let later = &outputs[rollback.expect("expected a rollback") + 1..];
         assert_eq!(later, [Output::Durable { end, commit: CommitId::new(kept) }], "{outputs:?}");
-        assert!(journal.is_idle(), "no commit is pending");
+        assert_eq!((journal.pending_bytes(), journal.poll_output()), (0, None), "no commit is pending");
     }
 }
 

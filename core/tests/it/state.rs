@@ -19,46 +19,24 @@ fn with_records(disk: &mut Disk, config: Config, records: usize) -> Box<Journal<
 }
 
 #[test]
-fn a_journal_is_idle_only_without_pending_records_and_effects() {
+fn records_are_pending_until_their_write_ends() {
     let mut disk = Disk::default();
     let mut journal = with_records(&mut disk, small(2), 0);
-    assert!(journal.is_idle() && journal.pending_bytes() == 0, "the journal was just opened");
+    assert_eq!(journal.pending_bytes(), 0, "the journal was just opened");
     journal.append(at(1), &[1; 60]).unwrap();
     journal.append(at(1), &[1; 4]).unwrap();
-    assert!(!journal.is_idle(), "two records are pending");
     assert_eq!(journal.pending_bytes(), 76 + 20);
     let write = take_one(&mut journal);
-    assert!(!journal.is_idle(), "the write is outstanding");
     assert_eq!(journal.pending_bytes(), 76 + 20, "the bytes are pending until the write ends");
     answer(&mut journal, &mut disk, write);
     assert_eq!(journal.pending_bytes(), 0);
     let sync = take_one(&mut journal);
-    assert!(!journal.is_idle(), "the sync is outstanding");
     answer(&mut journal, &mut disk, sync);
-    assert!(!journal.is_idle(), "the outcome was not polled yet");
     assert!(matches!(journal.poll_output(), Some(Output::Durable { .. })));
-    assert!(journal.is_idle());
-    journal.close();
-    drain(&mut journal, &mut disk);
-    assert!(journal.is_idle(), "the journal is closed");
 }
 
 #[test]
-fn a_journal_is_not_idle_during_a_removal() {
-    let mut disk = Disk::default();
-    let mut journal = with_records(&mut disk, Config { segment_bytes: 150, ..small(2) }, 6);
-    let second = *disk.files.keys().nth(1).unwrap();
-    journal.trim_to(second.0);
-    let (effects, outputs) = take(&mut journal);
-    assert_eq!(outputs, [Output::Trimmed { first: second.0 }]);
-    assert!(matches!(effects[..], [(_, Effect::Remove { .. })]), "{effects:?}");
-    assert!(!journal.is_idle());
-    answer(&mut journal, &mut disk, effects[0].clone());
-    assert!(journal.is_idle());
-}
-
-#[test]
-fn a_journal_is_not_idle_during_a_preallocation() {
+fn a_commit_does_not_wait_for_a_preallocation() {
     let mut disk = Disk::default();
     let mut journal = with_records(&mut disk, Config { preallocate_bytes: 4_096, ..small(2) }, 0);
     journal.append(at(1), &[1; 3_000]).unwrap();
@@ -71,9 +49,8 @@ fn a_journal_is_not_idle_during_a_preallocation() {
     let sync = take_one(&mut journal);
     answer(&mut journal, &mut disk, sync);
     assert!(matches!(take(&mut journal).1[..], [Output::Durable { .. }]));
-    assert!(!journal.is_idle());
     answer(&mut journal, &mut disk, effects.remove(0));
-    assert!(journal.is_idle());
+    assert_eq!(journal.poll_output(), None);
 }
 
 #[test]

@@ -124,7 +124,7 @@ fn a_condition_sees_the_tags_of_unwritten_events() {
     let draft = [EventDraft::new("t", "/s", b"")];
     let unmatched = |query| Condition::unmatched(query, Seq::ZERO);
     let both = unmatched(Query::tagged("x").or(Query::tagged("b").tag("a")));
-    assert!(both.filter().is_all());
+
     let refused = journal.append_if(at(0), &both, draft.iter().copied());
     assert!(matches!(refused, Err(ConditionError::Pending { seq, .. }) if seq == Seq::new(1)), "{refused:?}");
     journal.append_if(at(0), &unmatched(Query::tagged("a").tag("x")), draft.iter().copied()).unwrap();

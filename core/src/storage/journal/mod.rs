@@ -252,16 +252,6 @@ impl<F: Framing> Journal<F> {
         self.queue.pending()
     }
 
-    /// Whether no record is pending and no effect is outstanding. A mark may still be due.
-    #[must_use]
-    pub fn is_idle(&self) -> bool {
-        self.queue.is_empty()
-            && self.outputs.is_empty()
-            && matches!(self.phase, Phase::Idle | Phase::Closed)
-            && !matches!(self.active.preallocation, Preallocation::Running { .. })
-            && self.removal.is_none()
-    }
-
     /// Returns the parts of a consistent copy: the durable bytes of each segment, and a mark that states
     /// their end.
     #[must_use]
