@@ -20,7 +20,7 @@ const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 
 /// The accounts of the salvage of one journal. The caller passes its files in the order of their records.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Salvage {
     manifest: Option<Manifest>,
     /// The settings to store if the manifest is lost.
@@ -151,20 +151,11 @@ impl Salvage {
         let manifest = manifest.filter(fits);
         Self {
             rebuilds_from: first_rebuildable(session),
-            first: None,
-            next: Seq::ZERO,
-            end: Seq::ZERO,
-            stated_first: None,
-            named_first: None,
+
             reads_trimmed: manifest.as_ref().is_some_and(|manifest| manifest.keeps_old),
             file_first: manifest.as_ref().map_or(Seq::ZERO, |manifest| manifest.end),
-            next_file_first: None,
-            starts: Vec::new(),
-            newest: None,
-            fingerprints: BTreeMap::new(),
-            summary: SalvageSummary::default(),
-            assumed: Manifest::default(),
             manifest,
+            ..Self::default()
         }
     }
 

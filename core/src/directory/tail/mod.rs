@@ -94,7 +94,7 @@ impl From<Refusal> for Setback {
 }
 
 /// The position of a reader in a journal that another process writes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Follow<F: Framing> {
     /// The next record to return.
     next: Seq,
@@ -149,22 +149,9 @@ impl<F: Framing> Follow<F> {
     /// Creates a follower whose first record is `from`.
     #[must_use]
     pub fn new(from: Seq, until: ReadUpTo, manifest: Option<&Manifest>) -> Self {
-        Self {
-            next: from,
-            until,
-            trusts_unmarked: false,
-            passes_losses: false,
-            history: manifest.and_then(|manifest| manifest.history.current()),
-            erasure: manifest.and_then(Manifest::erasure_id),
-            is_unconfirmed: false,
-            returned: None,
-            has_returned: false,
-            checked_trim: Seq::ZERO,
-            position: None,
-            doubt: None,
-            idle_with: None,
-            framing: PhantomData,
-        }
+        let history = manifest.and_then(|manifest| manifest.history.current());
+        let erasure = manifest.and_then(Manifest::erasure_id);
+        Self { next: from, until, history, erasure, ..Self::default() }
     }
 
     /// Starts again after a saved position. The next poll checks its history, and the caller its digest.

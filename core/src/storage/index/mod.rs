@@ -57,7 +57,7 @@ pub(crate) use tail::{Tail, TailCommit};
 ///
 /// Invariant I1: `first <= durable_end <= written_end`. All three only increase, with one exception: after a
 /// power loss, a reopened journal may have a lower `written_end`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct View<F: Framing> {
     segments: VecDeque<SegmentView>,
     first: Seq,
@@ -94,26 +94,8 @@ pub struct View<F: Framing> {
 impl<F: Framing> View<F> {
     /// Creates the view of a journal without segments. Its next record is `first`.
     pub(crate) fn empty(first: Seq) -> Self {
-        Self {
-            segments: VecDeque::new(),
-            first,
-            durable_end: first,
-            written_end: first,
-            tail: Tail::default(),
-            trimmed: first,
-            origin: F::FIRST_SEQ,
-            unaccepted: Vec::new(),
-            accepted: Arc::default(),
-            erasure: None,
-            side_bytes: 0,
-            sealed_bytes: 0,
-            lossy: Vec::new(),
-            summaries: Summaries::default(),
-            builder: Weak::new(),
-            sealed: None,
-            copies: Vec::new(),
-            framing: PhantomData,
-        }
+        let origin = F::FIRST_SEQ;
+        Self { first, durable_end: first, written_end: first, trimmed: first, origin, ..Self::default() }
     }
 
     /// The start of the journal: the oldest retained sequence number.
