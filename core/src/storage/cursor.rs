@@ -292,7 +292,7 @@ impl<F: Framing> Cursor<F> {
         if self.next >= limit.min(end) {
             return CursorStep::CaughtUp;
         }
-        if let Some(commit) = view.tail().find(self.next).filter(|commit| commit.end <= limit) {
+        if let Some(commit) = view.tail.find(self.next).filter(|commit| commit.end <= limit) {
             let batch = Batch::new(view.tail_frames(commit, self.next), self.next, commit.end);
             self.place = None;
             return self.deliver(batch, end);

@@ -69,7 +69,9 @@ impl Filter {
     /// Whether the filter matches events with this domain, source and type.
     #[must_use]
     pub fn selects(&self, domain: u8, source: &str, event_type: &str) -> bool {
-        self.selects_domain(domain) && self.selects_source(source) && self.selects_type(event_type)
+        (self.domains.is_empty() || self.domains.contains(&domain))
+            && (self.sources.is_empty() || self.sources.contains(source))
+            && self.selects_type(event_type)
     }
 
     /// The domains to match, ascending. Empty if every domain matches.
@@ -106,14 +108,6 @@ impl Filter {
     /// The domains in the form that the event index uses.
     pub(crate) fn domain_bytes(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.domains.iter().map(core::slice::from_ref)
-    }
-
-    pub(crate) fn selects_domain(&self, domain: u8) -> bool {
-        self.domains.is_empty() || self.domains.contains(&domain)
-    }
-
-    pub(crate) fn selects_source(&self, source: &str) -> bool {
-        self.sources.is_empty() || self.sources.contains(source)
     }
 
     pub(crate) fn selects_type(&self, event_type: &str) -> bool {

@@ -63,7 +63,7 @@ pub struct View<F: Framing> {
     first: Seq,
     durable_end: Seq,
     written_end: Seq,
-    tail: Tail,
+    pub(crate) tail: Tail,
     /// The start that marks state. It is before `first` if the oldest files are missing.
     trimmed: Seq,
     /// The number with which the journal has begun, as far as that is certain.
@@ -149,10 +149,6 @@ impl<F: Framing> View<F> {
         self.segments.get(behind.checked_sub(1)?).filter(|segment| seq < segment.end())
     }
 
-    pub(crate) fn tail(&self) -> &Tail {
-        &self.tail
-    }
-
     pub(crate) fn last(&self) -> Option<&SegmentView> {
         self.segments.back()
     }
@@ -220,18 +216,6 @@ impl<F: Framing> View<F> {
     #[must_use]
     pub const fn shared_sealed(&self) -> Option<&Arc<Self>> {
         self.sealed.as_ref()
-    }
-
-    pub(crate) fn set_tail_bytes_max(&mut self, bytes_max: usize) {
-        self.tail = Tail::new(bytes_max);
-    }
-
-    pub(crate) fn keep_in_tail(&mut self, commit: TailCommit) {
-        self.tail.push(commit);
-    }
-
-    pub(crate) fn drop_oversized_commit(&mut self) {
-        self.tail.oversized = None;
     }
 
     pub(crate) fn set_first(&mut self, first: Seq) {
@@ -310,7 +294,7 @@ impl<F: Framing> View<F> {
 #[derive(Clone, Debug)]
 pub struct SegmentView {
     id: SegmentId,
-    layout: Layout,
+    pub(crate) layout: Layout,
     first: Seq,
     end: Seq,
     bytes: u64,
@@ -440,10 +424,6 @@ impl SegmentView {
                 events.note(event, frame, offset + at as u64);
             }
         }
-    }
-
-    pub(crate) fn set_layout(&mut self, layout: Layout) {
-        self.layout = layout;
     }
 
     /// Adds the offset of record `seq` to the sparse index.

@@ -22,7 +22,7 @@ pub(crate) struct Tail {
     bytes: usize,
     bytes_max: usize,
     /// The newest commit, if it alone exceeds the limit. It stays until the feeds have searched it.
-    pub(super) oversized: Option<TailCommit>,
+    pub(crate) oversized: Option<TailCommit>,
 }
 
 impl Tail {

@@ -36,7 +36,7 @@ impl<F: Framing> Journal<F> {
 
     fn advance_commits(&mut self) {
         // The caller has handled all outputs of the last commit.
-        self.view.drop_oversized_commit();
+        self.view.tail.oversized = None;
         if self.sync_is_wanted() {
             self.start_sync();
         } else if !self.queue.is_empty() {
@@ -235,7 +235,7 @@ impl<F: Framing> Journal<F> {
         }
         let end = commit.end;
         self.view.set_written_end(end);
-        self.view.keep_in_tail(TailCommit { first: commit.first, end, frames: commit.frames });
+        self.view.tail.push(TailCommit { first: commit.first, end, frames: commit.frames });
 
         self.queue.settle(commit.record_bytes, end);
         self.written_commit = commit.commit;

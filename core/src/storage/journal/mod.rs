@@ -26,7 +26,7 @@ pub(crate) use segments::{Active, NewSegment, closing_mark, in_proportion, push_
 use crate::base::config::Salts;
 use crate::base::{CommitId, EffectId, IoFailure, Monotonic, SyncPolicy};
 use crate::storage::Layout;
-use crate::storage::index::IndexHome;
+use crate::storage::index::{IndexHome, Tail};
 use crate::{Completion, Config, Effect, Framing, SegmentId, Seq, Timestamp, View};
 
 /// A journal that is open for writing.
@@ -100,7 +100,7 @@ impl<F: Framing> Journal<F> {
         salts: Salts,
         latest: Option<Timestamp>,
     ) -> Self {
-        view.set_tail_bytes_max(config.tail_bytes_max);
+        view.tail = Tail::new(config.tail_bytes_max);
         view.set_durable_end(view.written_end());
 
         let wanted = F::layout(config.version);

@@ -143,7 +143,7 @@ impl<W> Feeds<W> {
 
         // The events that have arrived during the read are usually few. A long search is left to the next part.
         let new = events.end..view.durable_end();
-        let is_idle = new.is_empty() || view.tail().has(new.start) && !feed.may_match(view, new);
+        let is_idle = new.is_empty() || view.tail.has(new.start) && !feed.may_match(view, new);
         if is_idle {
             self.idle.insert(id, &feed.query);
             self.change(id, |feed| feed.is_behind = false);
@@ -238,7 +238,7 @@ impl<W> Feeds<W> {
         let mut matches_left = self.idle.ids().len();
         let mut next = new.start;
         while next < new.end {
-            let commit = view.tail().find_even_oversized(next)?;
+            let commit = view.tail.find_even_oversized(next)?;
             for (_, _, event) in records_in::<EventFraming>(&commit.frames) {
                 let ids = self.idle.matching(event.domain, event.source, event.event_type, event.tags);
                 matches_left = matches_left.checked_sub(ids.len())?;

@@ -5,7 +5,7 @@ use alloc::format;
 use bytes::BytesMut;
 
 use super::*;
-use crate::storage::index::{EventIndex, TailCommit};
+use crate::storage::index::{EventIndex, Tail, TailCommit};
 use crate::storage::{Links, OwnedDraft, SegmentView};
 use crate::{Framing as _, SegmentId, Timestamp};
 
@@ -14,7 +14,7 @@ fn searches(users: &[u32], tail_bytes_max: usize) -> usize {
     let first = EventFraming::FIRST_SEQ;
     let layout = EventFraming::layout(EventFraming::VERSION_MAX);
     let mut view = View::empty(first);
-    view.set_tail_bytes_max(tail_bytes_max);
+    view.tail = Tail::new(tail_bytes_max);
     view.push(SegmentView::new(SegmentId(first), layout, first, 0).with_events(Some(EventIndex::new(7))));
     let mut feeds = Feeds::<()>::default();
     for user in 0..100 {
@@ -34,7 +34,7 @@ fn searches(users: &[u32], tail_bytes_max: usize) -> usize {
     segment.extend(end, frames.len() as u64);
     view.set_written_end(end);
     view.set_durable_end(end);
-    view.keep_in_tail(TailCommit { first, end, frames: frames.freeze() });
+    view.tail.push(TailCommit { first, end, frames: frames.freeze() });
     feeds.candidates(&view, &(feeds.searched..end)).len()
 }
 

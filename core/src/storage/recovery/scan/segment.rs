@@ -143,7 +143,7 @@ impl SegmentWalk {
     pub(super) fn skip_to_end(&mut self, next: Seq, layout: Layout) {
         self.digest = None;
         self.events = None;
-        self.view.set_layout(layout);
+        self.view.layout = layout;
         self.view.note_unread(next);
         self.view.note_record(self.expected, self.position);
         self.expected = next;
@@ -154,7 +154,7 @@ impl SegmentWalk {
     /// Accepts the events of a stored index without reading them.
     pub(super) fn continue_after(&mut self, prefix: IndexedPrefix, end: &PrefixEnd) {
         self.digest = None;
-        self.view.set_layout(end.layout);
+        self.view.layout = end.layout;
         self.view.note_record(self.expected, self.position);
         self.view.note_record(end.next.previous(), end.last_offset);
         if let Some(events) = self.view.take_prefix(prefix) {
@@ -298,7 +298,7 @@ impl SegmentWalk {
                 if F::seq(*record) != self.expected || self.expected > Seq::LAST {
                     return Some(self.misplaced(len));
                 }
-                self.view.set_layout(*layout);
+                self.view.layout = *layout;
                 self.view.note_record(self.expected, self.position);
                 if let Some(event) = F::as_event(record) {
                     self.times.events = self.times.events.max(Some(event.timestamp));
