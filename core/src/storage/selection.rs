@@ -502,10 +502,7 @@ impl SelectionCursor {
             }
             if start >= stop {
                 self.unplanned = if is_back { from..events.start } else { events.end..to };
-                return match error {
-                    Some(error) => Err(error),
-                    None => Ok(()),
-                };
+                return error.map_or(Ok(()), Err);
             }
         }
 

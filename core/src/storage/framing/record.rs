@@ -98,11 +98,9 @@ impl Framing for RecordFraming {
         let length = links.join(draft.len());
         let start = out.len();
         let mut head = [0; PAYLOAD_AT];
-        {
-            let mut fields = head.as_mut_slice();
-            fields.put_u32_le(length);
-            fields.put_u64_le(seq.get());
-        }
+        let mut fields = head.as_mut_slice();
+        fields.put_u32_le(length);
+        fields.put_u64_le(seq.get());
         out.put_slice(&head);
         out.put_slice(draft);
         let crc = crc32c::crc32c(out.get(start..).unwrap_or_default());
@@ -116,14 +114,12 @@ impl Framing for RecordFraming {
     fn encode_mark_in(_: Layout, mark: &Mark, _: Timestamp, mut out: &mut [u8]) {
         assert_eq!(out.len(), Self::MARK_LEN, "a mark has a fixed length");
         let mut body = [0u8; Self::MARK_LEN - 4];
-        {
-            let mut fields = body.as_mut_slice();
-            fields.put_u32_le(MARK_WORD);
-            fields.put_u64_le(mark.durable_end.get());
-            fields.put_u64_le(mark.salt);
-            fields.put_u64_le(mark.offset);
-            fields.put_u64_le(mark.first.get());
-        }
+        let mut fields = body.as_mut_slice();
+        fields.put_u32_le(MARK_WORD);
+        fields.put_u64_le(mark.durable_end.get());
+        fields.put_u64_le(mark.salt);
+        fields.put_u64_le(mark.offset);
+        fields.put_u64_le(mark.first.get());
         out.put_slice(&body);
         out.put_u32_le(crc32c::crc32c(&body));
     }

@@ -10,7 +10,7 @@ use core::ops::Range;
 
 use super::column::Column;
 use super::numbers::Numbers;
-use super::positions::{List, PositionsInRange, Set, Stored};
+use super::positions::{List, PositionsInRange, Set, Stored, count_while};
 use super::search::IndexPiece;
 use super::sections::FromFile;
 use super::{SegmentView, View};
@@ -321,16 +321,11 @@ impl EventIndex {
         // An event less than `AGE_STRIDE_MS` newer than the last entry has no entry of its own. So skip an
         // entry only if it is at least that much earlier than `times.start`.
         let is_earlier = |at: u64| at.cast_signed().saturating_add(AGE_STRIDE_MS) <= times.start.as_millis();
-        let mut low = 0;
-        let mut high = self.age_times.len();
-        while low < high {
-            let middle = low.midpoint(high);
-            if self.age_times.get(middle).is_some_and(is_earlier) { low = middle + 1 } else { high = middle }
-        }
+        let earlier = count_while(self.age_times.len(), |at| self.age_times.get(at).is_some_and(is_earlier));
         if self.earliest? >= times.end {
             return None;
         }
-        self.age_events.get(low).map(Seq::new)
+        self.age_events.get(earlier).map(Seq::new)
     }
 
     /// Returns the bytes from the event at a position to the next one. The last event reaches up to `end`. Returns

@@ -118,7 +118,7 @@ impl Joined<'_> {
 
 /// Counts the numbers of `0..len` for which the test holds. They must all precede those for which it fails. The
 /// search widens from 0, because most results are small. So its cost grows with the logarithm of the result.
-fn count_while(len: usize, holds: impl Fn(usize) -> bool) -> usize {
+pub(super) fn count_while(len: usize, holds: impl Fn(usize) -> bool) -> usize {
     let mut low = 0;
     let mut high = 0;
     while high < len && holds(high) {
