@@ -39,7 +39,7 @@ pub enum ScrubStep {
 }
 
 /// The state of the passes over one journal.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Scrubber<F: Framing> {
     /// The pass continues with the segment that has this record.
     next: Seq,
@@ -86,15 +86,8 @@ impl<F: Framing> Scrubber<F> {
     /// Continues at a stored place. Begins with the oldest segment if there is none, or if it is invalid.
     #[must_use]
     pub fn new(stored: Option<&[u8]>, store_bytes: u64) -> Self {
-        Self {
-            next: stored.and_then(decode_place).unwrap_or(Seq::ZERO),
-            pass: None,
-            check: None,
-            pause_ms: 0,
-            store_bytes,
-            unstored_bytes: 0,
-            has_file: stored.is_some(),
-        }
+        let next = stored.and_then(decode_place).unwrap_or(Seq::ZERO);
+        Self { next, store_bytes, has_file: stored.is_some(), ..Self::default() }
     }
 
     /// Returns the next step.

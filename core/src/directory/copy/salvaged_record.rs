@@ -1,7 +1,7 @@
 //! Turns the records that a salvage finds into records that a new journal accepts.
 
 use alloc::format;
-use alloc::string::{String, ToString as _};
+use alloc::string::String;
 use core::hash::{Hash as _, Hasher as _};
 
 use siphasher::sip::SipHasher13;
@@ -100,12 +100,8 @@ impl Copied for EventFraming {
 
 /// Replaces control characters, and shortens the text to the allowed length.
 fn allowed_label(text: &str) -> String {
-    let mut label = String::new();
-    for character in text.chars().map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }) {
-        if label.len() + character.len_utf8() > LABEL_BYTES_MAX {
-            break;
-        }
-        label.push(character);
-    }
-    if label.is_empty() { char::REPLACEMENT_CHARACTER.to_string() } else { label }
+    const REPLACEMENT: &str = "\u{FFFD}";
+    let mut label = text.replace(char::is_control, REPLACEMENT);
+    label.truncate(label.floor_char_boundary(LABEL_BYTES_MAX));
+    if label.is_empty() { REPLACEMENT.into() } else { label }
 }

@@ -233,11 +233,7 @@ pub fn may_belong_to(name: &str, journal: &JournalName) -> bool {
 /// overlooked.
 #[must_use]
 pub fn journal_of_segment(name: &str) -> Option<JournalName> {
-    if let FileName::Segment(journal, _) = FileName::of(&name.to_ascii_lowercase()) {
-        Some(journal)
-    } else {
-        None
-    }
+    parse_segment(&name.to_ascii_lowercase()).map(|(journal, _)| journal)
 }
 
 /// Whether this is the name of a manifest, a kept segment or a file of the whole directory, but with upper case.

@@ -166,11 +166,7 @@ impl Line {
 /// Brings lines into the processor's cache. The loop does nothing but read, so the processor waits for many
 /// lines at the same time. A prefetch instruction would need unsafe code.
 fn prefetch(lines: &[&Line]) {
-    let mut unused = 0;
-    for Line([first_word, ..]) in lines {
-        unused ^= first_word;
-    }
-    core::hint::black_box(unused);
+    core::hint::black_box(lines.iter().fold(0, |unused, Line([first_word, ..])| unused ^ first_word));
 }
 
 /// The part of a file of identities that stays in memory: 1.6 bytes for each event.

@@ -74,13 +74,8 @@ pub fn first_of_version_1<F: Framing>(
     if let Some(confirmed) = implied.iter().copied().find(is_confirmed) {
         return Some(confirmed);
     }
-    for first in named.into_iter().chain([stated]) {
-        let end = Seq::new(first.get().saturating_add(count));
-        if adjoins(first, end) {
-            return Some(first);
-        }
-    }
-    Some(named.unwrap_or(stated))
+    let fits = |first: &Seq| adjoins(*first, Seq::new(first.get().saturating_add(count)));
+    Some(named.into_iter().chain([stated]).find(fits).or(named).unwrap_or(stated))
 }
 
 /// The maximum number of possible frames that are checked, because crafted payloads can contain many.
