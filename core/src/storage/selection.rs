@@ -156,12 +156,6 @@ impl SelectionCursor {
         self.last_seen
     }
 
-    /// Returns the position at which the selection ends. After an error, no journal accepts it.
-    #[must_use]
-    pub fn position(&self, history: &History) -> Position {
-        self.position_at(self.last, history)
-    }
-
     /// Returns the position up to which the caller has taken all matches. If it has only read backwards, that is the
     /// end of the selection, which a condition needs. After an error, no journal accepts the position.
     #[must_use]
@@ -170,12 +164,8 @@ impl SelectionCursor {
             Progress::Nothing | Progress::SomeOldest => self.passed,
             Progress::OnlyNewest | Progress::All => self.last.max(self.passed),
         };
-        self.position_at(last.min(self.last_seen), history)
-    }
-
-    fn position_at(&self, last: Seq, history: &History) -> Position {
         let current = if self.has_failed { None } else { history.current() };
-        Position::new(last, current)
+        Position::new(last.min(self.last_seen), current)
     }
 
     /// Leaves out the event `seq` and all earlier ones.

@@ -394,11 +394,16 @@ fn limits_also_apply_to_a_selection_that_has_begun() {
 
 #[test]
 fn the_position_of_a_failed_selection_is_refused() {
-    let (mut cursor, mut history, last) = (indexed(3).source("a"), History::default(), Seq::new(3));
+    let world = indexed(3);
+    let (mut cursor, mut history, last) = (world.source("a"), History::default(), Seq::new(3));
+    assert_eq!(world.next(&mut cursor, SelectionEnd::Newest), Ok(Some(3)));
     history.branch(1, Seq::ZERO);
-    assert_eq!(history.resume(cursor.position(&history), last), Ok(last));
+    assert_eq!(history.resume(cursor.taken_position(&history), last), Ok(last));
     cursor.abandon();
-    assert!(matches!(history.resume(cursor.position(&history), last), Err(ReadError::OtherHistory { .. })));
+    assert!(matches!(
+        history.resume(cursor.taken_position(&history), last),
+        Err(ReadError::OtherHistory { .. })
+    ));
 }
 
 #[test]
