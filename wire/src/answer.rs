@@ -10,7 +10,8 @@ use strandline_core::store::erase::erased_id;
 use strandline_core::store::{EventPositions, Page, StoreAnswer};
 use strandline_core::{EventFraming, Framing as _, Seq};
 
-use super::{Form, ReceivedEvent, SentEvent, frames};
+use super::request::{Bounded, ReceivedEvent};
+use super::{Form, SentEvent, frames};
 
 /// The header `Accept` of a client that uses [`parse`]. It states the newest version of frames that the client knows.
 pub const ACCEPT: &str = "application/vnd.strandline.frames; version=6, */*";
@@ -114,8 +115,8 @@ pub fn encode(answer: &StoreAnswer) -> Vec<u8> {
 struct ReceivedAnswer<'a> {
     #[serde(borrow)]
     reads: Vec<ReceivedPage<'a>>,
-    cursor: Cow<'a, str>,
-    store: Cow<'a, str>,
+    cursor: String,
+    store: String,
     fresh: bool,
     stored: Option<u64>,
     conflict: Option<u64>,
@@ -125,19 +126,17 @@ struct ReceivedAnswer<'a> {
 
 #[derive(Deserialize)]
 struct ReceivedPage<'a> {
-    #[serde(borrow)]
-    events: Vec<StoredEvent<'a>>,
+    events: Vec<StoredEvent>,
     #[serde(borrow)]
     position: Cow<'a, str>,
-    #[serde(borrow)]
-    digest: Option<Cow<'a, str>>,
+    digest: Option<String>,
     #[serde(borrow)]
     cursor: Cow<'a, str>,
     more: bool,
 }
 
 #[derive(Deserialize)]
-struct StoredEvent<'a> {
+struct StoredEvent {
     sequence: u64,
     time: i64,
     domain: u8,
@@ -146,21 +145,15 @@ struct StoredEvent<'a> {
     source: String,
     tags: Vec<String>,
     text: Option<String>,
-    #[serde(borrow)]
-    base64: Option<Cow<'a, str>>,
+    base64: Option<String>,
     #[serde(default)]
     erased: bool,
-    #[serde(borrow)]
-    erased_id: Option<Cow<'a, str>>,
+    erased_id: Option<String>,
     continues: bool,
-    #[serde(borrow)]
-    position: Option<Cow<'a, str>>,
-    #[serde(borrow)]
-    batch_end: Option<Cow<'a, str>>,
-    #[serde(borrow)]
-    digest: Option<Cow<'a, str>>,
-    #[serde(borrow)]
-    batch_end_digest: Option<Cow<'a, str>>,
+    position: Option<String>,
+    batch_end: Option<String>,
+    digest: Option<String>,
+    batch_end_digest: Option<String>,
 }
 
 /// Parses the body of an answer, in JSON or with [`frames`].
@@ -200,6 +193,7 @@ fn parse_page(received: ReceivedPage<'_>) -> Result<Page, String> {
         }
         let StoredEvent { sequence, time, domain, event_type, source, tags, text, base64, continues, .. } =
             event;
+        let tags = Bounded(tags);
         let fields =
             ReceivedEvent { time: Some(time), domain: Some(domain), event_type, source, tags, text, base64 };
         let draft = fields.into_draft()?;

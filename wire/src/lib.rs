@@ -14,12 +14,11 @@ pub mod request;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Serialize, Serializer};
-use std::borrow::Cow;
 use strandline_core::Timestamp;
-use strandline_core::storage::{EventDraft, OwnedDraft, Tags};
+use strandline_core::storage::{EventDraft, Tags};
 
 /// An event to send. A new one has no number, and does not state its batch.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct SentEvent<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     sequence: Option<u64>,
@@ -55,7 +54,6 @@ impl<'a> SentEvent<'a> {
     fn new(event: EventDraft<'a>, form: Form) -> Self {
         let text = as_text(event.payload, form);
         Self {
-            sequence: None,
             time: event.timestamp.map(Timestamp::as_millis),
             domain: event.domain,
             event_type: event.event_type,
@@ -64,12 +62,7 @@ impl<'a> SentEvent<'a> {
             text,
             base64: text.is_none().then(|| BASE64_STANDARD.encode(event.payload)),
             erased: event.tags.is_erased(),
-            erased_id: None,
-            continues: None,
-            position: None,
-            batch_end: None,
-            digest: None,
-            batch_end_digest: None,
+            ..Self::default()
         }
     }
 }
@@ -102,35 +95,4 @@ fn as_text(payload: &[u8], form: Form) -> Option<&str> {
 
 fn serialize_tags<S: Serializer>(tags: &Tags<'_>, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(tags.iter())
-}
-
-/// The members that a received event has in a request and in an answer.
-struct ReceivedEvent<'a> {
-    time: Option<i64>,
-    domain: Option<u8>,
-    event_type: String,
-    source: String,
-    tags: Vec<String>,
-    text: Option<String>,
-    base64: Option<Cow<'a, str>>,
-}
-
-impl ReceivedEvent<'_> {
-    fn into_draft(self) -> Result<OwnedDraft, String> {
-        let payload = match (self.text, self.base64) {
-            (Some(_), Some(_)) => return Err("it has both `text` and `base64`; send only one of them".into()),
-            (None, Some(encoded)) => BASE64_STANDARD
-                .decode(&*encoded)
-                .map_err(|error| format!("`base64` is not standard Base64 with padding: {error}"))?,
-            (text, None) => text.unwrap_or_default().into_bytes(),
-        };
-        let mut draft = OwnedDraft::new(self.event_type, self.source, payload).tagged(self.tags);
-        if let Some(domain) = self.domain {
-            draft = draft.domain(domain);
-        }
-        if let Some(time) = self.time {
-            draft = draft.at(Timestamp::from_millis(time));
-        }
-        Ok(draft)
-    }
 }

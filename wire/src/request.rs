@@ -3,17 +3,16 @@
 //! The parser takes one read, item or event at a time. So it stops at a limit before it has used much memory, and its
 //! errors can name the place.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use std::borrow::Cow;
 use std::fmt::{self, Display};
-use std::marker::PhantomData;
-use strandline_core::Seq;
 use strandline_core::storage::{CallId, Filter, OwnedDraft, Query};
 use strandline_core::store::{After, Append, InvalidRequest, Read, Request, StoreId};
+use strandline_core::{Seq, Timestamp};
 
-use super::{Form, ReceivedEvent, SentEvent};
+use super::{Form, SentEvent};
 
 #[derive(Serialize)]
 struct SentRequest<'a> {
@@ -163,23 +162,43 @@ struct ReceivedAppend<'a> {
     events: Vec<&'a RawValue>,
 }
 
+/// The members of a new event. A stored one has them too.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct NewEvent<'a> {
-    time: Option<i64>,
-    domain: Option<u8>,
+pub(crate) struct ReceivedEvent {
+    pub(crate) time: Option<i64>,
+    pub(crate) domain: Option<u8>,
     #[serde(rename = "type")]
-    event_type: String,
-    source: String,
+    pub(crate) event_type: String,
+    pub(crate) source: String,
     #[serde(default)]
-    tags: Values<String>,
-    text: Option<String>,
-    #[serde(borrow)]
-    base64: Option<Cow<'a, str>>,
+    pub(crate) tags: Values<String>,
+    pub(crate) text: Option<String>,
+    pub(crate) base64: Option<String>,
+}
+
+impl ReceivedEvent {
+    pub(crate) fn into_draft(self) -> Result<OwnedDraft, String> {
+        let payload = match (self.text, self.base64) {
+            (Some(_), Some(_)) => return Err("it has both `text` and `base64`; send only one of them".into()),
+            (None, Some(encoded)) => BASE64_STANDARD
+                .decode(encoded)
+                .map_err(|error| format!("`base64` is not standard Base64 with padding: {error}"))?,
+            (text, None) => text.unwrap_or_default().into_bytes(),
+        };
+        let mut draft = OwnedDraft::new(self.event_type, self.source, payload).tagged(self.tags.0);
+        if let Some(domain) = self.domain {
+            draft = draft.domain(domain);
+        }
+        if let Some(time) = self.time {
+            draft = draft.at(Timestamp::from_millis(time));
+        }
+        Ok(draft)
+    }
 }
 
 /// A list that fails to parse when it exceeds `MAX` elements.
-struct Bounded<T, const MAX: usize>(Vec<T>);
+pub(crate) struct Bounded<T, const MAX: usize>(pub(crate) Vec<T>);
 
 type Items<'a> = Bounded<&'a RawValue, { Request::ITEMS_MAX }>;
 type Values<T> = Bounded<T, { Request::VALUES_MAX }>;
@@ -192,28 +211,25 @@ impl<T, const MAX: usize> Default for Bounded<T, MAX> {
 
 impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for Bounded<T, MAX> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_seq(BoundedVisitor(PhantomData))
+        deserializer.deserialize_seq(Self::default())
     }
 }
 
-struct BoundedVisitor<T, const MAX: usize>(PhantomData<T>);
-
-impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for BoundedVisitor<T, MAX> {
-    type Value = Bounded<T, MAX>;
+impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for Bounded<T, MAX> {
+    type Value = Self;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a list")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Self::Value, A::Error> {
-        let mut list = Vec::new();
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut elements: A) -> Result<Self, A::Error> {
         while let Some(element) = elements.next_element()? {
-            if list.len() == MAX {
+            if self.0.len() == MAX {
                 return Err(A::Error::custom(format_args!("a list has more than {MAX} elements")));
             }
-            list.push(element);
+            self.0.push(element);
         }
-        Ok(Bounded(list))
+        Ok(self)
     }
 }
 
@@ -305,9 +321,7 @@ fn parse_append(json: &RawValue) -> Result<Append, String> {
 }
 
 fn parse_event(json: &RawValue) -> Result<OwnedDraft, String> {
-    let NewEvent { time, domain, event_type, source, tags, text, base64 } = object(json.get())?;
-    let draft =
-        ReceivedEvent { time, domain, event_type, source, tags: tags.0, text, base64 }.into_draft()?;
+    let draft = object::<ReceivedEvent>(json.get())?.into_draft()?;
     draft.check().map_err(|error| error.to_string())?;
     Ok(draft)
 }
