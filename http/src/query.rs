@@ -1,10 +1,10 @@
 //! Reads and writes a query as parameters. One item can be separate parameters, and any query can be JSON.
 
 use form_urlencoded::{Serializer, byte_serialize};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 use strandline_core::storage::{Filter, Query};
-use strandline_wire::request::check_not_emptied;
+use strandline_wire::request::{check_not_emptied, encode_query};
 
 use crate::parameters::{Parameters, write_filter};
 use crate::problem::Problem;
@@ -19,30 +19,16 @@ const ENCODED_BYTES_MAX: usize = 48 << 10;
 const EXAMPLE: &str = r#"[{"tags":["course:c1"]},{"types":["joined"],"tags":["student:s7"]}]"#;
 
 /// An item in JSON. An event needs all its tags, and one value of each other list that is not empty.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Item {
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+struct Item {
     types: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     sources: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     domains: Vec<u8>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     tags: Vec<String>,
 }
 
 impl Item {
-    pub(crate) fn all_of(query: &Query) -> Vec<Self> {
-        let items = query.items().map(|(filter, tags)| Self {
-            types: filter.event_types().map(Into::into).collect(),
-            sources: filter.sources().map(Into::into).collect(),
-            domains: filter.domains().collect(),
-            tags: tags.iter().map(ToString::to_string).collect(),
-        });
-        items.collect()
-    }
-
     /// Parses an item. Refuses values that no event has, because a condition would then check nothing.
     fn parse(json: &RawValue) -> Result<Query, String> {
         // The derived parser would take an array for the members in their order.
@@ -101,17 +87,13 @@ pub(crate) fn from_json(
     let query = items.into_iter().reduce(Query::or);
     let query = query.ok_or_else(|| bad("has no item; add one, or send [{}] for all events".into()))?;
 
-    let len: usize = byte_serialize(to_json(&query).as_bytes()).map(str::len).sum();
+    let len: usize = byte_serialize(encode_query(&query).as_bytes()).map(str::len).sum();
     if len > ENCODED_BYTES_MAX {
         return Err(bad(format!(
             "has {len} bytes when it is percent-encoded; send at most {ENCODED_BYTES_MAX}"
         )));
     }
     Ok(Some(query))
-}
-
-pub(crate) fn to_json(query: &Query) -> String {
-    serde_json::to_string(&Item::all_of(query)).unwrap_or_default()
 }
 
 /// Parses the parameters that select the events of a page.
@@ -129,6 +111,6 @@ pub(crate) fn write_for_page(parameters: &mut Serializer<'_, String>, query: &Qu
         write_filter(parameters, filter);
         parameters.extend_pairs(tags.iter().map(|tag| ("tag", tag)));
     } else {
-        parameters.append_pair("query", &to_json(query));
+        parameters.append_pair("query", &encode_query(query));
     }
 }

@@ -82,15 +82,24 @@ impl From<After> for SentAfter {
     }
 }
 
-fn sent_read(read: &Read) -> SentRead<'_> {
-    let items = read.query.items().map(|(filter, tags)| SentItem {
+fn sent_items(query: &Query) -> Vec<SentItem<'_>> {
+    let items = query.items().map(|(filter, tags)| SentItem {
         types: filter.event_types().collect(),
         sources: filter.sources().collect(),
         domains: filter.domains().collect(),
         tags: tags.iter().map(|tag| &**tag).collect(),
     });
+    items.collect()
+}
+
+/// Returns a query in JSON. The parameters of a URL have the same form.
+pub fn encode_query(query: &Query) -> String {
+    serde_json::to_string(&sent_items(query)).unwrap_or_default()
+}
+
+fn sent_read(read: &Read) -> SentRead<'_> {
     SentRead {
-        query: items.collect(),
+        query: sent_items(&read.query),
         after: read.after.into(),
         before: read.before.map(Seq::get),
         limit: read.limit,
