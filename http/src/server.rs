@@ -265,7 +265,7 @@ impl Server {
 impl Server {
     /// Shows the state of the files with the tokens and the certificate in the metrics.
     pub fn set_security_state(&self, state: observe::SecurityState) {
-        self.streams.metrics.security.set(state);
+        self.streams.metrics.set_security(state);
     }
 }
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
+use strandline_core::Seq;
 use strandline_core::store::Failure;
 use strandline_core::store::named::{self, Names, Status};
-use strandline_core::{Seq, Timestamp};
 use tokio::time::{Instant, timeout};
 
+use super::metrics::encode_gauge;
 use crate::backend::Backend;
 use crate::followers::lag_seconds;
 use crate::followers::own_store::OwnStore;
@@ -40,17 +41,8 @@ struct Reader {
 
 #[derive(Debug)]
 struct Shown {
-    followers: Vec<Follower>,
+    followers: Vec<Status>,
     read_at: Instant,
-}
-
-#[derive(Debug)]
-struct Follower {
-    name: String,
-    needs_operator: bool,
-    is_failing: bool,
-    pending: usize,
-    pending_since: Option<Timestamp>,
 }
 
 impl FollowerMetrics {
@@ -119,44 +111,41 @@ impl Reader {
 
 impl Shown {
     /// Keeps the names that need the most attention.
-    fn new(statuses: Vec<Status>) -> Self {
-        let mut followers: Vec<Follower> = statuses.into_iter().map(Follower::from).collect();
-        followers
-            .sort_by_key(|one| (!one.needs_operator, !one.is_failing, one.pending == 0, one.pending_since));
+    fn new(mut followers: Vec<Status>) -> Self {
+        followers.sort_by_key(|one| {
+            let since = one.pending.map(|pending| pending.since);
+            (one.problem.is_none(), !is_failing(one), pending_count(one) == 0, since)
+        });
         followers.truncate(NAMES_MAX);
         followers.sort_by(|a, b| a.name.cmp(&b.name));
         Self { followers, read_at: Instant::now() }
     }
 }
 
-impl From<Status> for Follower {
-    fn from(Status { name, checkpoint, pending, problem }: Status) -> Self {
-        Self {
-            name: name.to_string(),
-            needs_operator: problem.is_some(),
-            is_failing: checkpoint.is_some_and(|checkpoint| checkpoint.failed.is_some()),
-            pending: pending.map_or(0, |pending| pending.count),
-            pending_since: pending.map(|pending| pending.since),
-        }
-    }
+fn is_failing(follower: &Status) -> bool {
+    follower.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.failed.is_some())
+}
+
+fn pending_count(follower: &Status) -> usize {
+    follower.pending.map_or(0, |pending| pending.count)
 }
 
 /// Returns the value of a gauge, or `None` if it is unknown.
-type Gauge = fn(&Follower) -> Option<i64>;
+type Gauge = fn(&Status) -> Option<i64>;
 
 const GAUGES: [(&str, &str, Gauge); 4] = [
     ("follower_lag_seconds", "The age of the oldest event that a follower has not handled", |one| {
-        let lag = one.pending_since.map_or(0, |since| lag_seconds(since, strandline::timestamp()));
-        (!one.needs_operator).then_some(lag)
+        let lag = one.pending.map_or(0, |pending| lag_seconds(pending.since, strandline::timestamp()));
+        one.problem.is_none().then_some(lag)
     }),
     ("follower_lag_events", "Events that a follower has not handled, up to 1000 or about 2 MiB", |one| {
-        if one.needs_operator { None } else { i64::try_from(one.pending).ok() }
+        if one.problem.is_some() { None } else { i64::try_from(pending_count(one)).ok() }
     }),
     ("follower_handler_failing", "1 if the handler of a follower fails on an event", |one| {
-        Some(one.is_failing.into())
+        Some(is_failing(one).into())
     }),
     ("follower_needs_operator", "1 if a follower cannot continue without an operator", |one| {
-        Some(one.needs_operator.into())
+        Some(one.problem.is_some().into())
     }),
 ];
 
@@ -167,14 +156,11 @@ impl Collector for FollowerMetrics {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for follower in followers {
                 if let Some(value) = gauge(follower) {
-                    family.encode_family(&[("follower", follower.name.as_str())])?.encode_gauge(&value)?;
+                    family.encode_family(&[("follower", follower.name.to_string())])?.encode_gauge(&value)?;
                 }
             }
         }
         let help = "The age of the other metrics of followers";
-        let age = i64::try_from(read_at.elapsed().as_secs()).unwrap_or(i64::MAX);
-        encoder
-            .encode_descriptor("followers_read_age_seconds", help, None, MetricType::Gauge)?
-            .encode_gauge(&age)
+        encode_gauge(&mut encoder, "followers_read_age_seconds", help, read_at.elapsed().as_secs())
     }
 }

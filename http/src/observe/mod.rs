@@ -1,12 +1,11 @@
 //! Reports the state of the server: `/v1/journal`, `/readyz` and `/metrics`.
 
+mod bus_metrics;
 mod follower_metrics;
 mod measured_disk;
 mod metrics;
-mod node_metrics;
 mod recent_shortage;
 mod security_metrics;
-mod space_metrics;
 mod store_metrics;
 
 use axum::extract::State;

@@ -1,11 +1,12 @@
 //! The metrics of the files with the tokens and the certificate. The program that reads these files sets them.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
+
+use super::metrics::encode_gauge;
 
 /// The state of these files. A member is `None` if the server has no such file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,19 +20,9 @@ pub struct SecurityState {
     pub certificate_expiry: Option<u64>,
 }
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct SecurityMetrics(Arc<Mutex<SecurityState>>);
-
-impl SecurityMetrics {
-    pub(crate) fn set(&self, state: SecurityState) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = state;
-    }
-}
-
-impl Collector for SecurityMetrics {
+impl Collector for SecurityState {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let state = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let files = [("access", state.has_refused_access), ("certificate", state.has_refused_certificate)];
+        let files = [("access", self.has_refused_access), ("certificate", self.has_refused_certificate)];
         if files.iter().any(|(_, has_refused)| has_refused.is_some()) {
             let help =
                 "1 if the server has refused the current version of this file, and uses an earlier one";
@@ -42,10 +33,8 @@ impl Collector for SecurityMetrics {
             }
         }
 
-        let Some(expiry) = state.certificate_expiry else { return Ok(()) };
+        let Some(expiry) = self.certificate_expiry else { return Ok(()) };
         let help = "The Unix time at which the certificate in use, or an intermediate one, expires";
-        encoder
-            .encode_descriptor("certificate_expiry_timestamp_seconds", help, None, MetricType::Gauge)?
-            .encode_gauge(&i64::try_from(expiry).unwrap_or(i64::MAX))
+        encode_gauge(&mut encoder, "certificate_expiry_timestamp_seconds", help, expiry)
     }
 }

@@ -35,38 +35,28 @@ pub(crate) enum StoreOutcome {
 }
 
 impl StoreOutcome {
-    const ALL: [Self; 8] = [
-        Self::Read,
-        Self::Followed,
-        Self::Stored,
-        Self::Repeated,
-        Self::Conflict,
-        Self::Refused,
-        Self::Failed,
-        Self::Abandoned,
+    /// All outcomes with their labels, in the order of the variants.
+    const ALL: [(Self, &str); 8] = [
+        (Self::Read, "read"),
+        (Self::Followed, "followed"),
+        (Self::Stored, "stored"),
+        (Self::Repeated, "repeated"),
+        (Self::Conflict, "conflict"),
+        (Self::Refused, "refused"),
+        (Self::Failed, "failed"),
+        (Self::Abandoned, "abandoned"),
     ];
 
     pub(crate) fn of_refusal(status: StatusCode) -> Self {
         let is_failure = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
         if is_failure { Self::Failed } else { Self::Refused }
     }
-
-    const fn label(self) -> &'static str {
-        match self {
-            Self::Read => "read",
-            Self::Followed => "followed",
-            Self::Stored => "stored",
-            Self::Repeated => "repeated",
-            Self::Conflict => "conflict",
-            Self::Refused => "refused",
-            Self::Failed => "failed",
-            Self::Abandoned => "abandoned",
-        }
-    }
 }
 
 #[derive(Debug)]
 pub(crate) struct StoreMetrics {
+    counts: Family<Labels, Counter>,
+    seconds: Family<Labels, Histogram>,
     /// In the order of [`StoreOutcome::ALL`]. Looking them up in their families would take a lock for each request.
     by_outcome: [Requests; StoreOutcome::ALL.len()],
     turn_waits: Histogram,
@@ -91,23 +81,27 @@ pub(crate) struct MeasuredRequest<'a> {
     pub(crate) is_of_page: bool,
 }
 
-impl StoreMetrics {
-    pub(super) fn register(registry: &mut Registry) -> Self {
+impl Default for StoreMetrics {
+    fn default() -> Self {
         let counts = Family::<Labels, Counter>::default();
         let seconds = Family::<Labels, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
-        let by_outcome = StoreOutcome::ALL.map(|outcome| {
-            let labels = [("outcome", outcome.label())];
+        let by_outcome = StoreOutcome::ALL.map(|(_, label)| {
+            let labels = [("outcome", label)];
             let count = counts.get_or_create(&labels).clone();
             let seconds = seconds.get_or_create(&labels).clone();
             Requests { count, seconds }
         });
-        let turn_waits = Histogram::new(BUCKETS);
+        Self { counts, seconds, by_outcome, turn_waits: Histogram::new(BUCKETS) }
+    }
+}
 
-        registry.register("store_requests", "Requests of the store, by outcome", counts);
-        registry.register("store_request_seconds", "Seconds per request of the store, by outcome", seconds);
+impl StoreMetrics {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        registry.register("store_requests", "Requests of the store, by outcome", self.counts.clone());
+        let help = "Seconds per request of the store, by outcome";
+        registry.register("store_request_seconds", help, self.seconds.clone());
         let help = "Seconds for which each append of the store has waited for its turn";
-        registry.register("store_turn_wait_seconds", help, turn_waits.clone());
-        Self { by_outcome, turn_waits }
+        registry.register("store_turn_wait_seconds", help, self.turn_waits.clone());
     }
 
     pub(crate) fn begin(&self) -> MeasuredRequest<'_> {
