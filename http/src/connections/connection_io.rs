@@ -4,7 +4,6 @@
 use std::future::Future as _;
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -15,32 +14,22 @@ use crate::transport::Stream;
 
 /// A connection with a timeout for writes.
 pub(crate) struct ConnectionIo {
-    /// The connection. `None` only in `drop`.
-    connection: Option<Box<dyn Stream>>,
+    connection: Box<dyn Stream>,
     write_timeout: Duration,
     /// The deadline of a write that waits because the client reads nothing. `None` if no write waits.
     write_deadline: Option<Pin<Box<Sleep>>>,
     /// Whether the client has closed the connection, or the connection broke.
     is_closed: bool,
-    rest: Rest,
 }
 
-/// Receives the connection when [`ConnectionIo`] is dropped, after the last answer. Stays empty if the
-/// connection is closed.
-pub(crate) struct Rest(Arc<Mutex<Option<Box<dyn Stream>>>>);
-
 impl ConnectionIo {
-    /// Wraps a connection. The [`Rest`] receives the connection when the wrapper is dropped.
-    pub(crate) fn new(connection: Box<dyn Stream>, write_timeout: Duration) -> (Self, Rest) {
-        let rest = Arc::new(Mutex::new(None));
-        let io = Self {
-            connection: Some(connection),
-            write_timeout,
-            write_deadline: None,
-            is_closed: false,
-            rest: Rest(Arc::clone(&rest)),
-        };
-        (io, Rest(rest))
+    pub(crate) fn new(connection: Box<dyn Stream>, write_timeout: Duration) -> Self {
+        Self { connection, write_timeout, write_deadline: None, is_closed: false }
+    }
+
+    /// Returns the connection after the last answer, for [`linger`]. `None` if it is closed.
+    pub(crate) fn into_open(self) -> Option<Box<dyn Stream>> {
+        (!self.is_closed).then_some(self.connection)
     }
 
     /// Returns an error if a write has made no progress for `write_timeout`.
@@ -61,10 +50,6 @@ impl ConnectionIo {
     }
 }
 
-fn not_connected() -> io::Error {
-    ErrorKind::NotConnected.into()
-}
-
 impl AsyncRead for ConnectionIo {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -72,8 +57,7 @@ impl AsyncRead for ConnectionIo {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        let Some(connection) = &mut self.connection else { return Poll::Ready(Err(not_connected())) };
-        let read = ready!(Pin::new(connection).poll_read(context, buffer));
+        let read = ready!(Pin::new(&mut self.connection).poll_read(context, buffer));
         self.is_closed |= read.is_err() || buffer.filled().len() == before;
         Poll::Ready(read)
     }
@@ -85,8 +69,7 @@ impl AsyncWrite for ConnectionIo {
         context: &mut Context<'_>,
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let Some(connection) = &mut self.connection else { return Poll::Ready(Err(not_connected())) };
-        let written = Pin::new(connection).poll_write(context, data);
+        let written = Pin::new(&mut self.connection).poll_write(context, data);
         self.check_deadline(context, written)
     }
 
@@ -95,46 +78,25 @@ impl AsyncWrite for ConnectionIo {
         context: &mut Context<'_>,
         data: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Some(connection) = &mut self.connection else { return Poll::Ready(Err(not_connected())) };
-        let written = Pin::new(connection).poll_write_vectored(context, data);
+        let written = Pin::new(&mut self.connection).poll_write_vectored(context, data);
         self.check_deadline(context, written)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.connection.as_ref().is_some_and(AsyncWrite::is_write_vectored)
+        self.connection.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Some(connection) = &mut self.connection else { return Poll::Ready(Err(not_connected())) };
         // A flush can succeed while a write waits, so it must not clear the deadline of the write.
-        match Pin::new(connection).poll_flush(context) {
+        match Pin::new(&mut self.connection).poll_flush(context) {
             Poll::Pending => self.check_deadline(context, Poll::Pending),
             flushed => flushed,
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Some(connection) = &mut self.connection else { return Poll::Ready(Err(not_connected())) };
-        let shut = Pin::new(connection).poll_shutdown(context);
+        let shut = Pin::new(&mut self.connection).poll_shutdown(context);
         self.check_deadline(context, shut)
-    }
-}
-
-impl Drop for ConnectionIo {
-    fn drop(&mut self) {
-        if !self.is_closed {
-            *self.rest.0.lock().unwrap_or_else(PoisonError::into_inner) = self.connection.take();
-        }
-    }
-}
-
-impl Rest {
-    /// Closes the connection so that the client can read the answer: see [`linger`].
-    pub(crate) async fn linger(self, limits: LingerLimits) {
-        let left = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(connection) = left {
-            linger(connection, limits).await;
-        }
     }
 }
 
@@ -187,7 +149,7 @@ mod tests {
     fn a_write_fails_if_the_client_reads_nothing_for_too_long() {
         with_paused_time(async {
             let (near, mut far) = duplex(8);
-            let (mut io, rest) = ConnectionIo::new(Box::new(near), PATIENCE);
+            let mut io = ConnectionIo::new(Box::new(near), PATIENCE);
             let began = Instant::now();
             // This client is slow, but reads 8 bytes before each timeout.
             let slow = async {
@@ -202,10 +164,7 @@ mod tests {
             let error = io.write_all(b"never taken").await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::TimedOut);
             assert_eq!(began.elapsed(), PATIENCE / 4 * 9 + PATIENCE);
-            drop(io);
-            let began = Instant::now();
-            rest.linger(LIMITS).await;
-            assert_eq!(began.elapsed(), Duration::ZERO, "the connection is already closed");
+            assert!(io.into_open().is_none(), "the connection is already closed");
         });
     }
 
@@ -214,9 +173,9 @@ mod tests {
         for (sent, bytes_max, is_taken) in [(100_000, 1 << 20, true), (100_000, 10_000, false)] {
             with_paused_time(async move {
                 let (near, mut far) = duplex(1_000);
-                let (mut io, rest) = ConnectionIo::new(Box::new(near), PATIENCE);
+                let mut io = ConnectionIo::new(Box::new(near), PATIENCE);
                 io.write_all(b"answer").await.unwrap();
-                drop(io);
+                let open = io.into_open().unwrap();
                 let sends = async {
                     let taken = far.write_all(&vec![7; sent]).await;
                     assert_eq!(taken.is_ok(), is_taken, "{bytes_max}");
@@ -224,7 +183,7 @@ mod tests {
                     far.read_to_string(&mut answer).await.unwrap();
                     assert_eq!(answer, "answer");
                 };
-                tokio::join!(rest.linger(LingerLimits { bytes_max, ..LIMITS }), sends);
+                tokio::join!(linger(open, LingerLimits { bytes_max, ..LIMITS }), sends);
             });
         }
     }

@@ -10,7 +10,7 @@ mod stream_thread;
 use std::convert::Infallible;
 use std::future::Future;
 use std::io::{self, ErrorKind};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -29,7 +29,6 @@ use crate::observe::Metrics;
 use crate::platform::TOO_MANY_FILES_REMEDY;
 use crate::problem::Problem;
 use crate::server::{Routes, Server};
-use crate::stream::Streams;
 use crate::transport::Stream;
 
 pub use listener::{Listener, OwnSocket};
@@ -57,56 +56,51 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
-    pub(crate) fn new(
-        routes: Routes,
-        limits: ConnectionLimits,
-        linger: LingerLimits,
-        shutdown: Arc<Shutdown>,
-        metrics: Arc<Metrics>,
-    ) -> Self {
+    fn new(server: &Server, routes: Routes, limits: ConnectionLimits) -> Self {
+        // The server refuses a body above the limit before it has read all of it. It then discards up to
+        // twice the limit, so that the client can finish sending and read the answer.
+        let bytes_max = server.body_bytes_max.saturating_mul(2);
         let (open, closed) = mpsc::channel(1);
         Self {
             routes,
             limits,
-            linger,
+            linger: LingerLimits { bytes_max, time_max: LINGER_TIME_MAX },
             room: Arc::new(Semaphore::new(limits.connections_max.min(Semaphore::MAX_PERMITS))),
             room_to_refuse: Arc::new(Semaphore::new(REFUSED_MAX)),
-            shutdown,
+            shutdown: Arc::clone(&server.streams.shutdown),
             open,
             closed,
-            metrics,
+            metrics: Arc::clone(&server.streams.metrics),
             stream_thread: StreamThread::start(),
         }
     }
 
     pub(crate) fn serve(&self, connection: Box<dyn Stream>) {
-        let Ok(room) = Arc::clone(&self.room).try_acquire_owned() else {
-            self.refuse(connection);
-            return;
-        };
+        let Ok(room) = Arc::clone(&self.room).try_acquire_owned() else { return self.refuse(connection) };
 
         let mut builder = http1::Builder::new();
         builder
             .timer(TokioTimer::new())
             .header_read_timeout(self.limits.head_timeout)
             .max_buf_size(self.limits.head_bytes_max.max(8 << 10));
-        let (io, rest) = ConnectionIo::new(connection, self.limits.write_timeout);
+        let io = ConnectionIo::new(connection, self.limits.write_timeout);
         let routes = self.routes.for_new_connection();
         let is_streaming = Arc::clone(&routes.is_streaming);
-        let served = builder.serve_connection(TokioIo::new(io), routes);
-        let served = Box::pin(serve_until_closed(served, Arc::clone(&self.shutdown)));
+        let served = Box::pin(serve_until_closed(builder, io, routes, Arc::clone(&self.shutdown)));
         let served = self.stream_thread.share(served, is_streaming);
 
         let metrics = Arc::clone(&self.metrics);
         let open = self.open.clone();
-        let linger = self.linger;
+        let limits = self.linger;
         metrics.connections.inc();
         tokio::spawn(async move {
-            served.await;
+            let io = served.await;
             // Drop the sender first. Otherwise, a server that ends would wait until `linger` has discarded
             // the remaining input of this client.
             drop(open);
-            rest.linger(linger).await;
+            if let Some(connection) = io.and_then(ConnectionIo::into_open) {
+                linger(connection, limits).await;
+            }
             metrics.connections.dec();
             drop(room);
         });
@@ -136,21 +130,25 @@ impl Connections {
 
 /// Serves a connection until it closes. When the server ends, the connection closes after its current answer.
 async fn serve_until_closed(
-    served: http1::Connection<TokioIo<ConnectionIo>, Routes>,
+    builder: http1::Builder,
+    mut io: ConnectionIo,
+    routes: Routes,
     shutdown: Arc<Shutdown>,
-) {
-    let mut served = std::pin::pin!(served);
+) -> ConnectionIo {
+    let mut served = builder.serve_connection(TokioIo::new(&mut io), routes);
     let closed = tokio::select! {
         biased;
         result = &mut served => result,
         () = shutdown.begun() => {
-            served.as_mut().graceful_shutdown();
-            served.await
+            Pin::new(&mut served).graceful_shutdown();
+            (&mut served).await
         }
     };
     if let Err(error) = closed {
         tracing::debug!(%error, "a connection ended early");
     }
+    drop(served);
+    io
 }
 
 /// Returns the answer to a connection that exceeds the limit. The server sends it without reading a request.
@@ -250,12 +248,7 @@ impl Server {
         limits: ConnectionLimits,
         end: impl Future<Output = ()>,
     ) -> Result<(), BusStopped> {
-        let Streams { shutdown, metrics, .. } = self.streams.clone();
-        // The server refuses a body above the limit before it has read all of it. It then discards up to
-        // twice the limit, so that the client can finish sending and read the answer.
-        let bytes_max = self.body_bytes_max.saturating_mul(2);
-        let linger = LingerLimits { bytes_max, time_max: LINGER_TIME_MAX };
-        let connections = Connections::new(routes, limits, linger, shutdown, metrics);
+        let connections = Connections::new(self, routes, limits);
 
         let mut end = pin!(end);
         let mut stopped = pin!(self.stopped());

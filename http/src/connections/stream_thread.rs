@@ -8,6 +8,7 @@
 //! on its own threads.
 
 use std::future::poll_fn;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
@@ -36,27 +37,33 @@ impl StreamThread {
         Self(Detached::build(&mut builder).ok())
     }
 
-    /// Returns a future that drives a connection to its end, on this thread whenever `is_streaming` is set.
-    pub(super) fn share(
+    /// Returns a future that drives a connection to its end, on this thread whenever `is_streaming` is set. It returns
+    /// `None` if the thread has dropped the connection.
+    pub(super) fn share<T: Send + 'static>(
         &self,
-        served: BoxFuture<'static, ()>,
+        served: BoxFuture<'static, T>,
         is_streaming: Arc<AtomicBool>,
-    ) -> impl Future<Output = ()> + use<> {
+    ) -> impl Future<Output = Option<T>> + use<T> {
         let thread = self.0.as_ref().map(|runtime| runtime.handle.clone());
         async move {
-            let Some(thread) = thread else { return served.await };
+            let Some(thread) = thread else { return Some(served.await) };
             let mut connection = Connection { served, is_streaming, home: Handle::current() };
-            while let Some(streaming) = connection.poll_during(Phase::Requests).await
-                && let Ok(Some(returned)) = thread.spawn(streaming.poll_during(Phase::Stream)).await
-            {
-                connection = returned;
+            loop {
+                let streaming = match connection.poll_during(Phase::Requests).await {
+                    Continue(streaming) => streaming,
+                    Break(end) => return Some(end),
+                };
+                connection = match thread.spawn(streaming.poll_during(Phase::Stream)).await.ok()? {
+                    Continue(returned) => returned,
+                    Break(end) => return Some(end),
+                };
             }
         }
     }
 }
 
-struct Connection {
-    served: BoxFuture<'static, ()>,
+struct Connection<T> {
+    served: BoxFuture<'static, T>,
     is_streaming: Arc<AtomicBool>,
     /// The runtime of the server.
     home: Handle,
@@ -69,18 +76,18 @@ enum Phase {
     Stream,
 }
 
-impl Connection {
-    /// Polls the connection until it leaves `phase`. Returns `None` if it has ended.
-    async fn poll_during(mut self, phase: Phase) -> Option<Self> {
-        let is_open = poll_fn(|context| {
+impl<T> Connection<T> {
+    /// Polls the connection until it leaves `phase`. Breaks if it has ended.
+    async fn poll_during(mut self, phase: Phase) -> ControlFlow<T, Self> {
+        let polled = poll_fn(|context| {
             let _inside = self.home.enter();
             match self.served.as_mut().poll(context) {
-                Poll::Ready(()) => Poll::Ready(false),
+                Poll::Ready(end) => Poll::Ready(Break(end)),
                 Poll::Pending if self.phase() == phase => Poll::Pending,
-                Poll::Pending => Poll::Ready(true),
+                Poll::Pending => Poll::Ready(Continue(())),
             }
         });
-        is_open.await.then_some(self)
+        polled.await.map_continue(|()| self)
     }
 
     fn phase(&self) -> Phase {
