@@ -257,7 +257,7 @@ impl Server {
 
     /// Informs all clients that the server ends, and ends their streams.
     pub fn end(&self) {
-        self.streams.shutdown.begin();
+        _ = self.streams.shutdown.set(());
     }
 }
 

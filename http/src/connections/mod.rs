@@ -10,9 +10,8 @@ mod stream_thread;
 use std::convert::Infallible;
 use std::future::Future;
 use std::io::{self, ErrorKind};
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
@@ -22,7 +21,7 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use stream_thread::StreamThread;
 use tokio::io::AsyncWriteExt as _;
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::sync::{Semaphore, SetOnce, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::observe::Metrics;
@@ -135,19 +134,20 @@ async fn serve_until_closed(
     routes: Routes,
     shutdown: Arc<Shutdown>,
 ) -> ConnectionIo {
-    let mut served = builder.serve_connection(TokioIo::new(&mut io), routes);
-    let closed = tokio::select! {
-        biased;
-        result = &mut served => result,
-        () = shutdown.begun() => {
-            Pin::new(&mut served).graceful_shutdown();
-            (&mut served).await
+    let closed = {
+        let mut served = pin!(builder.serve_connection(TokioIo::new(&mut io), routes));
+        tokio::select! {
+            biased;
+            result = &mut served => result,
+            () = shutdown.wait() => {
+                served.as_mut().graceful_shutdown();
+                served.await
+            }
         }
     };
     if let Err(error) = closed {
         tracing::debug!(%error, "a connection ended early");
     }
-    drop(served);
     io
 }
 
@@ -335,35 +335,9 @@ fn is_of_one_connection(error: &io::Error) -> bool {
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset)
 }
 
-/// Whether the server is ending. Tasks that wait for the end wake in the order in which they began to wait.
+/// Set when the server ends. Tasks that wait for the end wake in the order in which they began to wait.
 /// This makes a run over a simulated network reproducible. A `watch` channel would wake them in any order.
-#[derive(Debug, Default)]
-pub(crate) struct Shutdown {
-    has_begun: AtomicBool,
-    begins: Notify,
-}
-
-impl Shutdown {
-    /// Wakes all tasks that wait for the end. Tasks that wait later continue at once.
-    pub(crate) fn begin(&self) {
-        self.has_begun.store(true, Ordering::SeqCst);
-        self.begins.notify_waiters();
-    }
-
-    /// Returns whether the server is ending.
-    pub(crate) fn has_begun(&self) -> bool {
-        self.has_begun.load(Ordering::SeqCst)
-    }
-
-    /// Waits until the server ends.
-    pub(crate) async fn begun(&self) {
-        // Register before the check, so that no wake is lost in between.
-        let begins = self.begins.notified();
-        if !self.has_begun() {
-            begins.await;
-        }
-    }
-}
+pub(crate) type Shutdown = SetOnce<()>;
 
 #[cfg(test)]
 mod tests {
@@ -392,10 +366,10 @@ mod tests {
     fn tasks_that_wait_before_or_after_the_end_are_woken() {
         let shutdown = Shutdown::default();
         let mut context = Context::from_waker(Waker::noop());
-        let mut before = pin!(shutdown.begun());
+        let mut before = pin!(shutdown.wait());
         assert!(before.as_mut().poll(&mut context).is_pending());
-        shutdown.begin();
+        shutdown.set(()).unwrap();
         assert!(before.as_mut().poll(&mut context).is_ready());
-        assert!(pin!(shutdown.begun()).poll(&mut context).is_ready());
+        assert!(pin!(shutdown.wait()).poll(&mut context).is_ready());
     }
 }

@@ -73,7 +73,8 @@ pub(crate) async fn journal<S: Backend>(
 
 /// Returns whether events can be published.
 pub(crate) async fn ready<S: Backend>(State(shared): SharedState<S>) -> Result<Response, Problem> {
-    let shutdown = || shared.streams.shutdown.has_begun().then(|| "the server is shutting down".to_string());
+    let shutdown =
+        || shared.streams.shutdown.initialized().then(|| "the server is shutting down".to_string());
     let shortage = shared.shortage.now(disk_space(&shared.backend)).await;
     let shortage = || shortage.map(|error| error.to_string());
     let node = || match shared.backend.health() {

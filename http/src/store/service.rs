@@ -303,7 +303,7 @@ impl<S: Backend> Call<'_, S> {
         let left_ms = until.as_millis().saturating_sub(clock.now().as_millis());
         tokio::select! {
             biased; // the simulator needs a fixed order
-            () = shutdown.begun() => self.serving.stop_waiting(),
+            () = shutdown.wait() => self.serving.stop_waiting(),
             () = self.reads.wait(wake) => {}
             () = clock.sleep(left_ms) => {}
         }

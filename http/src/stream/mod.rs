@@ -339,7 +339,7 @@ impl<S: Backend> EventStream<S> {
         let trimmed = poll_fn(|_| if is_trimmed() { Poll::Ready(()) } else { Poll::Pending });
         tokio::select! {
             biased;
-            () = self.streams.shutdown.begun() => Some(Ok(Received::Closed)),
+            () = self.streams.shutdown.wait() => Some(Ok(Received::Closed)),
             received = timeout_at(wake_at, self.subscriber.recv()) => received.ok(),
             () = trimmed => None,
         }
