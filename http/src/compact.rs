@@ -118,7 +118,7 @@ pub(crate) async fn compact<S: Backend>(
     let has_tags = shared.backend.store_reads().is_some_and(|store| store.0.has_tags());
     let action = format!("compact with {}", serde_json::to_string(&request).unwrap_or_default());
     let trim = || Box::pin(served_trim::trim(&shared.backend, limits, dry_run));
-    let (plan, followers) = caller.administers(&action, trim).await??;
+    let (plan, followers) = caller.administers(&action, trim).await?;
     let document = CompactDocument::new(dry_run, &plan, shared.backend.last(), &subscriptions);
     let warning = (has_tags && document.dropped > 0).then(|| CompactDocument::TAGS_WARNING.to_string());
     Ok(Json(CompactDocument { warning, followers, ..document }))

@@ -211,17 +211,17 @@ impl Caller {
 
     /// Performs an action that needs the role `admin`, and logs it. The line comes first, because the action can take
     /// effect after its client has gone.
-    pub(crate) async fn administers<T, E: std::fmt::Display, F: Future<Output = Result<T, E>>>(
+    pub(crate) async fn administers<T, E: Into<Problem>, F: Future<Output = Result<T, E>>>(
         &self,
         action: &str,
         perform: impl FnOnce() -> F,
-    ) -> Result<Result<T, E>, Problem> {
+    ) -> Result<T, Problem> {
         let Grant { name, .. } = self.require(Role::Admin)?;
         tracing::info!(token = %name, "admin action: {action}");
-        let result = perform().await;
-        if let Err(error) = &result {
-            tracing::info!(token = %name, "admin action has failed: {action}: {error}");
+        let result = perform().await.map_err(Into::into);
+        if let Err(Problem { detail, .. }) = &result {
+            tracing::info!(token = %name, "admin action has failed: {action}: {detail}");
         }
-        Ok(result)
+        result
     }
 }

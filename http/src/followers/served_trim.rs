@@ -1,11 +1,11 @@
 //! Trims a running bus, and renews its followers first.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use strandline::bus::{EventBusError, RetentionPlan, TrimLimits};
+use strandline::bus::{RetentionPlan, TrimLimits};
 use strandline_core::Seq;
-use strandline_core::store::{Cause, Failure};
 use tokio::time::sleep;
 
 use super::own_store::OwnStore;
@@ -17,30 +17,11 @@ use crate::problem::Problem;
 const SPACE_ATTEMPTS: usize = 20;
 const SPACE_PAUSE: Duration = Duration::from_millis(100);
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum TrimError {
-    #[error(transparent)]
-    Bus(#[from] EventBusError),
-    #[error(
-        "nothing was dropped, because the followers could not be checked and renewed: {}; correct that, and repeat the request",
-        .0.message
-    )]
-    Followers(Failure),
-}
-
-impl From<Failure> for TrimError {
-    fn from(failure: Failure) -> Self {
-        Self::Followers(failure)
-    }
-}
-
-impl From<TrimError> for Problem {
-    fn from(error: TrimError) -> Self {
-        match error {
-            TrimError::Bus(error) => error.into(),
-            TrimError::Followers(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
-        }
-    }
+fn unrenewed(cause: impl Display) -> Problem {
+    let detail = format!(
+        "nothing was dropped, because the followers could not be checked and renewed: {cause}; correct that, and repeat the request"
+    );
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
 }
 
 /// Returns the dropped events, and the effect on followers if the store has any.
@@ -48,26 +29,29 @@ pub(crate) async fn trim<S: Backend>(
     backend: &S,
     limits: TrimLimits,
     is_dry_run: bool,
-) -> Result<(RetentionPlan, Option<FollowerEffect>), TrimError> {
+) -> Result<(RetentionPlan, Option<FollowerEffect>), Problem> {
     let mut store = match OwnStore::of(backend) {
-        Some(store) if store.has_followers(None).await? => store,
+        Some(store) if store.has_followers(None).await.map_err(|failure| unrenewed(failure.message))? => {
+            store
+        }
         _ => return Ok((backend.trim(limits, is_dry_run).await?, None)),
     };
     if !is_dry_run && backend.health().is_some() {
         // Another node may have started or moved a name.
-        backend.confirm(Seq::LAST).await.map_err(|error| Failure::new(Cause::Temporary, error))?;
+        backend.confirm(Seq::LAST).await.map_err(unrenewed)?;
     }
     let planned = backend.trim(limits, true).await?;
     if planned.events == 0 {
         return Ok((planned, None));
     }
 
-    let mut followers = FollowerTrim::plan(&mut store, backend.first(), planned.to).await?;
+    let followers = FollowerTrim::plan(&mut store, backend.first(), planned.to).await;
+    let mut followers = followers.map_err(|failure| unrenewed(failure.message))?;
     if is_dry_run {
         return Ok((planned, Some(followers.preview())));
     }
     match followers.renew(&mut store).await {
-        Err(failure) if !store.is_full => return Err(failure.into()),
+        Err(failure) if !store.is_full => return Err(unrenewed(failure.message)),
         _ => {}
     }
 

@@ -94,7 +94,7 @@ impl Incoming {
         }
         // The tags come first, because their error explains what to send instead of an array.
         let tags = event.tags().map_err(|error| Problem::bad(error.to_string()))?;
-        validate::check(&event).map_err(|error| Problem::bad(error.to_string()))?;
+        validate::check(&event).map_err(Problem::bad)?;
         let draft = OwnedDraft::new(&*event.event_type, &*event.source, text).domain(domain).tagged(tags);
         Self { draft, id: Some(event.id().to_string()) }.checked()
     }
@@ -237,7 +237,7 @@ fn binary(
     let mut event = Map::new();
     for (name, value) in headers {
         let Some(name) = name.as_str().strip_prefix("ce-") else { continue };
-        validate::check_name(name).map_err(|error| Problem::bad(error.to_string()))?;
+        validate::check_name(name).map_err(Problem::bad)?;
         if matches!(name, "data" | "data_base64") {
             return Err(Problem::bad(format!("`ce-{name}` is not an attribute; send the data as the body")));
         }

@@ -7,60 +7,31 @@ use base64::prelude::BASE64_STANDARD;
 
 use crate::cloud_event::{CloudEvent, text};
 
-/// The reason why an attribute of a CloudEvent is not valid.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum BadAttribute {
-    /// A name contains half a surrogate pair.
-    #[error("the name of an attribute is not valid text")]
-    NoText,
-    /// A name contains characters that are not allowed.
-    #[error("`{name}` is not a valid attribute name; use lower-case letters and digits")]
-    Name { name: String },
-    /// An attribute is present more than once.
-    #[error("the attribute `{name}` is present twice; send it once")]
-    Twice { name: String },
-    /// A value has a type that attributes cannot have.
-    #[error("the attribute `{name}` is not a string, a boolean or a 32-bit integer")]
-    Value { name: String },
-    /// An attribute that the specification defines is empty, or not a string.
-    #[error("the attribute `{name}` has to be a non-empty string")]
-    Empty { name: String },
-    /// The time is not an RFC 3339 timestamp. `time` is the start of the value.
-    #[error("the attribute `time` is not an RFC 3339 timestamp: {time}")]
-    Time { time: String },
-    /// The event has both text data and binary data.
-    #[error("the event has both `data` and `data_base64`; send only one")]
-    DataTwice,
-    /// The binary data is not valid Base64.
-    #[error("`data_base64` is not valid Base64")]
-    Base64,
-}
-
 /// Checks that an attribute can have this name.
-pub(super) fn check_name(name: &str) -> Result<(), BadAttribute> {
+pub(super) fn check_name(name: &str) -> Result<(), String> {
     let is_name =
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
-    if is_name { Ok(()) } else { Err(BadAttribute::Name { name: name.into() }) }
+    is_name
+        .ok_or_else(|| format!("`{name}` is not a valid attribute name; use lower-case letters and digits"))
 }
 
 /// Optional attributes that the specification defines as strings.
 const STRINGS: [&str; 4] = ["datacontenttype", "dataschema", "subject", "time"];
 
-fn check_member(name: &str, value: &str) -> Result<(), BadAttribute> {
+fn check_member(name: &str, value: &str) -> Result<(), String> {
     check_name(name)?;
-    let bad = || BadAttribute::Value { name: name.into() };
+    let bad = || format!("the attribute `{name}` is not a string, a boolean or a 32-bit integer");
+    let empty = || format!("the attribute `{name}` has to be a non-empty string");
     if value.starts_with(['[', '{']) {
         return Err(bad());
     }
     match serde_json::from_str(value).map_err(|_| bad())? {
         serde_json::Value::String(text) if name == "time" && !is_rfc_3339(&text) => {
-            Err(BadAttribute::Time { time: text.chars().take(40).collect() })
+            Err(format!("the attribute `time` is not an RFC 3339 timestamp: {text:.40}"))
         }
-        serde_json::Value::String(text) if text.is_empty() && STRINGS.contains(&name) => {
-            Err(BadAttribute::Empty { name: name.into() })
-        }
+        serde_json::Value::String(text) if text.is_empty() && STRINGS.contains(&name) => Err(empty()),
         serde_json::Value::String(_) | serde_json::Value::Null => Ok(()),
-        _ if STRINGS.contains(&name) => Err(BadAttribute::Empty { name: name.into() }),
+        _ if STRINGS.contains(&name) => Err(empty()),
         serde_json::Value::Bool(_) => Ok(()),
         // The text is parsed, because `Value` takes `-0` for a fraction.
         serde_json::Value::Number(_) if value.parse::<i32>().is_ok() => Ok(()),
@@ -93,28 +64,28 @@ fn is_rfc_3339(text: &str) -> bool {
 }
 
 /// Checks that the specification allows all names and values of the attributes. Returns the first error.
-pub(super) fn check(event: &CloudEvent<'_>) -> Result<(), BadAttribute> {
+pub(super) fn check(event: &CloudEvent<'_>) -> Result<(), String> {
     /// These need no check here. Each `CloudEvent` has the first four as non-empty strings.
     const USUAL: [&str; 6] = ["specversion", "id", "source", "type", "data", "data_base64"];
     let mut usual = [None; USUAL.len()];
     let mut others = BTreeSet::new();
     for (name, value) in event.members() {
-        let name = name.ok_or(BadAttribute::NoText)?;
+        let name = name.ok_or("the name of an attribute is not valid text")?;
         match USUAL.iter().position(|usual| *usual == name) {
             Some(at) if usual[at].is_none() => usual[at] = Some(value),
             None if others.insert(name.clone()) => check_member(&name, value.get())?,
-            _ => return Err(BadAttribute::Twice { name: name.into() }),
+            _ => return Err(format!("the attribute `{name}` is present twice; send it once")),
         }
     }
 
     // Some libraries write both members, and set the unused one to null.
     let [.., data, base64] = usual.map(|value| value.filter(|value| value.get() != "null"));
     if data.is_some() && base64.is_some() {
-        return Err(BadAttribute::DataTwice);
+        return Err("the event has both `data` and `data_base64`; send only one".into());
     }
     match base64.map(text) {
         Some(base64) if base64.as_deref().is_none_or(|text| BASE64_STANDARD.decode(text).is_err()) => {
-            Err(BadAttribute::Base64)
+            Err("`data_base64` is not valid Base64".into())
         }
         _ => Ok(()),
     }

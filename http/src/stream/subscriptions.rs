@@ -152,25 +152,23 @@ pub(crate) async fn acknowledge<S: Backend>(
         return Err(EventBusError::UnknownName { name: name.into() }.into());
     };
 
-    let acknowledged = match connection {
-        Some(number) => {
-            let ack = AckRequest { connection: ConnectionId { subscription, number }, sequence };
-            if ack.names_connection() {
-                shared.backend.acknowledge(ack).await
-            } else {
-                Err(AcknowledgeError::TakenOver { subscription, connection: number, sequence }.into())
+    let acknowledged = if force {
+        let action = format!("acknowledge event {sequence} for the subscription {name:?}");
+        caller.administers(&action, || shared.backend.force_acknowledge(&name, sequence)).await
+    } else {
+        let ack = match connection {
+            Some(number) => AckRequest { connection: ConnectionId { subscription, number }, sequence },
+            None => AckRequest::without_connection(subscription, sequence),
+        };
+        let acknowledged = match connection {
+            Some(connection) if !ack.names_connection() => {
+                Err(AcknowledgeError::TakenOver { subscription, connection, sequence }.into())
             }
-        }
-        None if !force => {
-            shared.backend.acknowledge(AckRequest::without_connection(subscription, sequence)).await
-        }
-        None => {
-            let action = format!("acknowledge event {sequence} for the subscription {name:?}");
-            caller.administers(&action, || shared.backend.force_acknowledge(&name, sequence)).await?
-        }
+            _ => shared.backend.acknowledge(ack).await,
+        };
+        acknowledged.map_err(Problem::from)
     };
-    acknowledged.map_err(|error| {
-        let Problem { status, detail } = error.into();
+    acknowledged.map_err(|Problem { status, detail }| {
         // The error names the subscription by its number, which clients do not know. Replace the number with
         // the name.
         let by_number = format!("subscription {subscription}");
@@ -187,6 +185,6 @@ pub(crate) async fn remove<S: Backend>(
 ) -> Result<StatusCode, Problem> {
     let name = parse_name(name)?;
     let action = format!("remove the subscription {name:?}");
-    caller.administers(&action, || shared.backend.remove(&name)).await??;
+    caller.administers(&action, || shared.backend.remove(&name)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
