@@ -135,7 +135,8 @@ pub(super) fn purged(info: &stream::Info) -> Option<String> {
 }
 
 fn wrong(found: &stream::Config, problem: &str, flag: &str) -> NatsError {
-    NatsError::Config { stream: found.name.as_str().into(), problem: problem.into(), flag: flag.into() }
+    let why = format!("{problem}; correct it with `{}`", command("nats stream edit", &found.name, flag));
+    NatsError::Stream { name: found.name.as_str().into(), why: why.into() }
 }
 
 #[cfg(test)]

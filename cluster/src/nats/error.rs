@@ -2,9 +2,6 @@
 
 use std::io;
 
-use super::checks::command;
-use super::monitor::VERSION_MIN;
-
 /// The reason why a cluster on JetStream cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -31,23 +28,13 @@ pub enum NatsError {
     /// A name or a setting is invalid.
     #[error("{0}")]
     Invalid(&'static str),
-    /// A server does not report its settings.
-    #[error(
-        "{monitor}: the server does not report whether it syncs each record: {error}; set `http_port: 8222` in its configuration, or name the monitors of all servers as `HOST:PORT` (`--monitors`, or `NatsSettings::monitors` in a program)"
-    )]
-    Monitor {
+    /// A server could lose records, or does not report whether it could.
+    #[error("NATS server {name}: {why}")]
+    Server {
         /// The name of the server.
-        monitor: Box<str>,
+        name: Box<str>,
         /// The reason.
-        error: io::Error,
-    },
-    /// A server confirms records before they are on disk.
-    #[error(
-        "{monitor}: the server confirms records before they are on disk, so a power loss can remove them; set `jetstream {{ sync_interval: always }}` in its configuration"
-    )]
-    NotSynced {
-        /// The name of the server.
-        monitor: Box<str>,
+        why: Box<str>,
     },
     /// The servers accept only short messages.
     #[error(
@@ -57,48 +44,13 @@ pub enum NatsError {
         /// The limit of the servers.
         found: usize,
     },
-    /// A server that stores the stream accepts only short messages.
-    #[error("{server}: the server accepts only short messages; set `max_payload: 1MB` in its configuration")]
-    #[non_exhaustive]
-    ShortMessagesAt {
-        /// The name of the server.
-        server: Box<str>,
-    },
-    /// A server is too old.
-    #[error("{monitor}: the server has version {found}, but at least {}.{} is needed; update it", VERSION_MIN.0, VERSION_MIN.1)]
-    Version {
-        /// The name of the server.
-        monitor: Box<str>,
-        /// The version of the server.
-        found: Box<str>,
-    },
-    /// The stream cannot be opened, created or changed.
+    /// The stream cannot be opened, created or changed, or could lose records.
     #[error("stream {name}: {why}")]
     Stream {
         /// The name of the stream.
         name: Box<str>,
         /// The reason.
         why: Box<str>,
-    },
-    /// A setting of the stream could lose commands.
-    #[error("stream {stream}: {problem}; correct it with `{}`", command("nats stream edit", .stream, .flag))]
-    Config {
-        /// The name of the stream.
-        stream: Box<str>,
-        /// The wrong setting.
-        problem: Box<str>,
-        /// The flag that corrects it.
-        flag: Box<str>,
-    },
-    /// The stream has another message instead of an event.
-    #[error(
-        "stream {stream}: it has another message instead of event {event}, because another program publishes to it or has replaced it; copy to a new stream"
-    )]
-    OtherMessage {
-        /// The name of the stream.
-        stream: Box<str>,
-        /// The number of the event.
-        event: strandline_core::Seq,
     },
     /// An event is longer than the servers accept.
     #[error(

@@ -1,7 +1,6 @@
 //! Decides again and again whether the stream and its servers can be trusted with records.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -193,11 +192,9 @@ impl Guard {
         if servers.is_empty() || self.monitors.is_none() {
             return Ok(());
         }
-        let monitor = format!("NATS server {}", Vec::from_iter(servers.into_keys()).join(", ")).into();
-        Err(NatsError::Monitor {
-            monitor,
-            error: io::Error::other("it answers at none of the known monitors in plain HTTP"),
-        })
+        let name = Vec::from_iter(servers.into_keys()).join(", ").into();
+        let why = "the server does not report whether it syncs each record: it answers at none of the known monitors in plain HTTP; set `http_port: 8222` in its configuration, or name the monitors of all servers as `HOST:PORT` (`--monitors`, or `NatsSettings::monitors` in a program)";
+        Err(NatsError::Server { name, why: why.into() })
     }
 
     fn warnings(&self, info: &Info, known: &Observations) -> Vec<String> {

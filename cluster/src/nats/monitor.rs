@@ -14,7 +14,7 @@ use super::{MESSAGE_MAX, NatsError, address};
 
 /// The oldest version with which clusters are tested. Earlier ones also obey `sync_interval: always`, but
 /// need more syncs for each record, and 2.12.1 has lost confirmed records after corruption on one server.
-pub(super) const VERSION_MIN: (u64, u64) = (2, 15);
+const VERSION_MIN: (u64, u64) = (2, 15);
 /// The port at which a server reports its settings by default.
 const MONITOR_PORT: u16 = 8222;
 /// The time in which a server must answer.
@@ -104,18 +104,27 @@ impl ServerReport {
 
     /// Checks that the server accepts each record, and syncs it before it confirms it.
     pub(super) fn check(&self) -> Result<(), NatsError> {
-        let server = format!("NATS server {}", self.name).into();
+        let unusable =
+            |why: &str| Err(NatsError::Server { name: self.name.as_str().into(), why: why.into() });
         let mut numbers = self.version.split('.').map_while(|number| number.parse::<u64>().ok());
         let major = numbers.next().unwrap_or_default();
         let minor = numbers.next().unwrap_or_default();
         if (major, minor) < VERSION_MIN {
-            return Err(NatsError::Version { monitor: server, found: self.version.as_str().into() });
+            let (major, minor) = VERSION_MIN;
+            return unusable(&format!(
+                "the server has version {}, but at least {major}.{minor} is needed; update it",
+                self.version
+            ));
         }
         if !self.syncs {
-            return Err(NatsError::NotSynced { monitor: server });
+            return unusable(
+                "the server confirms records before they are on disk, so a power loss can remove them; set `jetstream { sync_interval: always }` in its configuration",
+            );
         }
         if self.message_bytes_max < MESSAGE_MAX as u64 {
-            return Err(NatsError::ShortMessagesAt { server });
+            return unusable(
+                "the server accepts only short messages; set `max_payload: 1MB` in its configuration",
+            );
         }
         Ok(())
     }

@@ -98,12 +98,12 @@ impl Relay {
             [subject] if !subject.contains(['*', '>']) => subject.clone(),
             _ => {
                 let why = "it needs exactly one subject, without wildcards; choose another stream";
-                return Err(NatsError::Stream { name: name.into(), why: why.into() });
+                return Err(api.failed(&why));
             }
         };
         if info.config.retention == stream::RetentionPolicy::Interest && info.state.consumer_count == 0 {
             let why = "it has the retention `interest` and no consumer, so it would drop each event at once; add a consumer";
-            return Err(NatsError::Stream { name: name.into(), why: why.into() });
+            return Err(api.failed(&why));
         }
 
         let next = Seq::new(info.state.last_sequence).next();
@@ -209,7 +209,11 @@ impl Relay {
                 Err(_) => continue,
             };
             let end = Seq::new(info.state.last_sequence).next();
-            let other = |event| NatsError::OtherMessage { stream: info.config.name.as_str().into(), event };
+            let other = |event: Seq| {
+                self.api.failed(&format!(
+                    "it has another message instead of event {event}, because another program publishes to it or has replaced it; copy to a new stream"
+                ))
+            };
             if end < self.next {
                 return Err(other(end));
             }
