@@ -54,24 +54,12 @@ impl RelayedEvent {
 
 impl Relay {
     /// Opens the stream `name`, or creates one for events from `first` on. A new stream stores each event on
-    /// `replicas` servers, and gets the events under the subject `name`.
+    /// `replicas` servers, gets the events under the subject `name`, and names `history`, which then needs no right to
+    /// update the stream.
     ///
     /// # Errors
     /// Returns a [`NatsError`] if no server answers, or the stream cannot be opened.
     pub async fn open(
-        servers: &str,
-        options: ConnectOptions,
-        (name, replicas): (&str, usize),
-        first: Seq,
-    ) -> Result<Self, NatsError> {
-        Self::open_in(servers, options, (name, replicas), first, None).await
-    }
-
-    /// Like [`open`](Self::open), but a new stream names this history. That needs no right to update it.
-    ///
-    /// # Errors
-    /// Returns the errors of [`open`](Self::open).
-    pub async fn open_in(
         servers: &str,
         options: ConnectOptions,
         (name, replicas): (&str, usize),
@@ -139,14 +127,6 @@ impl Relay {
     #[must_use]
     pub const fn next(&self) -> Seq {
         self.next
-    }
-
-    /// Returns the payload of the last event in the stream. `None` if the stream no longer has it.
-    ///
-    /// # Errors
-    /// Returns a [`NatsError`] if the event cannot be read.
-    pub async fn last(&self) -> Result<Option<Bytes>, NatsError> {
-        Ok(self.event(self.next.previous()).await?.map(|event| event.payload))
     }
 
     /// Returns an event that the stream had when it was opened. `None` if it did not have this one.

@@ -96,7 +96,7 @@ impl<'a> Copier<'a> {
         let runtime = runtime()?;
         let target = (&*flags.stream, flags.replicas);
         let login = flags.nats.login(&flags.to)?;
-        let relay = runtime.block_on(Relay::open_in(&flags.to, login, target, first, history))?;
+        let relay = runtime.block_on(Relay::open(&flags.to, login, target, first, history))?;
         let next = relay.next();
         let stream = &*flags.stream;
         let named = relay.history();

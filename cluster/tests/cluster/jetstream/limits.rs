@@ -17,7 +17,7 @@ fn event(number: u64, bytes: usize) -> RelayedEvent {
 }
 
 async fn relay(it: &Fixture, name: &str) -> Relay {
-    Relay::open(&it.servers.addresses(), connect_options(), (name, 1), Seq::new(1)).await.unwrap()
+    Relay::open(&it.servers.addresses(), connect_options(), (name, 1), Seq::new(1), None).await.unwrap()
 }
 
 #[tokio::test]
@@ -79,7 +79,8 @@ async fn a_relay_continues_after_a_removed_last_message_with_each_retention() {
             "message 2, which is already removed",
         );
         let mut restarted = relay(&it, name).await;
-        assert_eq!((restarted.next().get(), restarted.last().await.unwrap()), (3, None));
+        assert_eq!(restarted.next().get(), 3);
+        assert!(restarted.event(Seq::new(2)).await.unwrap().is_none());
         restarted.copy(&[event(3, 1)]).await.unwrap();
     }
 }
@@ -88,7 +89,8 @@ async fn a_relay_continues_after_a_removed_last_message_with_each_retention() {
 async fn a_relay_refuses_a_stream_that_would_drop_each_event() {
     let it = Fixture::start(need!(Nats), 1, &[]).await;
     it.request("STREAM.CREATE.copy", json!({ "name": "copy", "retention": "interest" })).await;
-    let opened = Relay::open(&it.servers.addresses(), connect_options(), ("copy", 1), Seq::new(1)).await;
+    let opened =
+        Relay::open(&it.servers.addresses(), connect_options(), ("copy", 1), Seq::new(1), None).await;
     assert!(opened.err().unwrap().to_string().contains("add a consumer"));
 }
 

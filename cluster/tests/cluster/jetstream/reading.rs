@@ -153,7 +153,7 @@ async fn a_relay_ends_if_its_stream_refuses_an_event_for_good_or_is_deleted() {
     let it = Fixture::start(need!(Nats), 1, &[]).await;
     it.request("STREAM.CREATE.copy", json!({ "name": "copy", "max_msg_size": 100 })).await;
     let (addresses, number) = (it.servers.addresses(), Seq::new(1));
-    let mut relay = Relay::open(&addresses, connect_options(), ("copy", 1), number).await.unwrap();
+    let mut relay = Relay::open(&addresses, connect_options(), ("copy", 1), number, None).await.unwrap();
     let events =
         [RelayedEvent { number, headers: async_nats::HeaderMap::new(), payload: vec![0; 200].into() }];
     assert_has(until(async || relay.copy(&events).await.err()).await, "it refuses event 1");
