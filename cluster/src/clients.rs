@@ -101,7 +101,6 @@ struct ClientTable {
     free: Vec<(Arc<str>, u64)>,
     /// The number of names that this node has created.
     created: u64,
-    stopped: Option<Arc<str>>,
 }
 
 struct WaitingCommand {
@@ -131,7 +130,7 @@ impl Clients {
     /// Waits until there is room for another command.
     fn wait_for_room(&self, deadline: Option<Instant>) -> Result<MutexGuard<'_, ClientTable>, SubmitError> {
         let mut state = self.lock();
-        while state.stopped.is_none() && state.waiting.len() >= self.waiting_max {
+        while self.vitals.stopped().is_none() && state.waiting.len() >= self.waiting_max {
             let rest = match deadline {
                 Some(deadline) => deadline.checked_duration_since(Instant::now()),
                 None => Some(DEADLINE),
@@ -139,8 +138,8 @@ impl Clients {
             let rest = rest.ok_or_else(|| SubmitError::NoRoom(self.vitals.cause()))?;
             (state, _) = self.answered.wait_timeout(state, rest).unwrap_or_else(PoisonError::into_inner);
         }
-        match &state.stopped {
-            Some(why) => Err(SubmitError::Stopped(Arc::clone(why))),
+        match self.vitals.stopped() {
+            Some(why) => Err(SubmitError::Stopped(why)),
             None => Ok(state),
         }
     }
@@ -172,7 +171,7 @@ impl Clients {
         room_by: Instant,
     ) -> Result<Ticket, SubmitError> {
         let (sender, receiver) = oneshot::channel();
-        if self.vitals.refusal().is_some() && self.stopped().is_none() {
+        if self.vitals.refusal().is_some() && self.vitals.stopped().is_none() {
             return Err(SubmitError::Unconfirmed(self.vitals.cause()));
         }
 
@@ -259,12 +258,10 @@ impl Clients {
 
     /// Ends all waits. Later commands are refused.
     pub(crate) fn stop(&self, why: &str) {
+        // This comes first, so a command is either refused, or added before the lock is taken here.
+        self.vitals.stop(why);
         let why: Arc<str> = why.into();
-        let waiting = {
-            let mut state = self.lock();
-            state.stopped.get_or_insert_with(|| Arc::clone(&why));
-            std::mem::take(&mut state.waiting)
-        };
+        let waiting = std::mem::take(&mut self.lock().waiting);
         self.answered.notify_all();
         self.room.notify_waiters();
         for waiting in waiting.into_values() {
@@ -272,9 +269,10 @@ impl Clients {
         }
     }
 
-    /// Returns the reason if the node stopped.
-    pub(crate) fn stopped(&self) -> Option<Arc<str>> {
-        self.lock().stopped.clone()
+    /// Works like [`stop`](Self::stop), and logs the reason if it is the first.
+    pub(crate) fn fail(&self, why: &dyn std::fmt::Display) {
+        self.vitals.fail(why);
+        self.stop(&why.to_string());
     }
 }
 

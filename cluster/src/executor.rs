@@ -1,7 +1,6 @@
 //! The thread that gives the commands of the log to the session of this node.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use strandline::session::{Answer, Session, SessionJournal, SessionStopped, SessionTicket};
@@ -12,9 +11,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::clients::{Clients, Outcome};
 use crate::error::SubmitError;
 use crate::local::{LocalSession, read_records};
-
-/// The time after which a full disk is tried again.
-const FULL_RETRY: Duration = Duration::from_secs(1);
+use crate::vitals::RecordFailure;
 
 /// Gives the commands of the log to the session.
 pub(crate) struct Executor<E: Engine> {
@@ -24,24 +21,16 @@ pub(crate) struct Executor<E: Engine> {
     pub(crate) executed: Arc<Notify>,
 }
 
-/// The reason why commands were not executed.
-enum ExecuteFailure {
-    /// The journal had no space. The commands can be executed later.
-    Refused(String),
-    /// The node cannot continue.
-    Stopped(String),
-}
-
-impl From<strandline::session::SubmitError> for ExecuteFailure {
+impl From<strandline::session::SubmitError> for RecordFailure {
     fn from(error: strandline::session::SubmitError) -> Self {
         match error {
-            strandline::session::SubmitError::Refused(why) => Self::Refused(why.to_string()),
+            strandline::session::SubmitError::Refused(why) => Self::Full(why.to_string()),
             stopped => Self::Stopped(stopped.to_string()),
         }
     }
 }
 
-impl From<SessionStopped> for ExecuteFailure {
+impl From<SessionStopped> for RecordFailure {
     fn from(stopped: SessionStopped) -> Self {
         Self::Stopped(stopped.to_string())
     }
@@ -81,33 +70,17 @@ impl<E: Engine + Send + 'static> Executor<E> {
             while let Ok(block) = blocks.try_recv() {
                 batch.push(block);
             }
-            self.execute_all(&batch);
+            if let Err(why) = self.clients.vitals.with_space(|| self.execute(&batch)) {
+                self.clients.fail(&why);
+            }
             self.executed.notify_one();
-            if self.clients.stopped().is_some() {
+            if self.clients.vitals.stopped().is_some() {
                 return;
             }
         }
     }
 
-    /// Executes blocks. If the disk is full, waits until there is space.
-    fn execute_all(&self, blocks: &[Block]) {
-        while let Err(failure) = self.execute(blocks) {
-            match failure {
-                ExecuteFailure::Refused(why) => self.clients.vitals.set_full(Some(why)),
-                ExecuteFailure::Stopped(why) => {
-                    tracing::error!("the node stopped: {why}");
-                    self.clients.stop(&why);
-                }
-            }
-            if self.clients.stopped().is_some() {
-                return;
-            }
-            std::thread::sleep(FULL_RETRY);
-        }
-        self.clients.vitals.set_full(None);
-    }
-
-    fn execute(&self, blocks: &[Block]) -> Result<(), ExecuteFailure> {
+    fn execute(&self, blocks: &[Block]) -> Result<(), RecordFailure> {
         let mut waited = Vec::new();
         let mut last = None;
         let recorded = self.session.durable_end(SessionJournal::Input);
@@ -149,33 +122,33 @@ impl<E: Engine + Send + 'static> Executor<E> {
         seq: Seq,
         command: &Bytes,
         recorded: Seq,
-    ) -> Result<Option<SessionTicket>, ExecuteFailure> {
+    ) -> Result<Option<SessionTicket>, RecordFailure> {
         if seq >= recorded {
             return Ok(Some(self.session.submit_replicated(seq, command)?));
         }
         LocalSession(&self.session)
             .compare(seq, std::slice::from_ref(command))
-            .map_err(|error| ExecuteFailure::Stopped(error.to_string()))?;
+            .map_err(|error| RecordFailure::Stopped(error.to_string()))?;
         Ok(None)
     }
 
-    fn check_digest(&self, block: &Block) -> Result<(), ExecuteFailure> {
+    fn check_digest(&self, block: &Block) -> Result<(), RecordFailure> {
         let Checked { command, digest } = block.checked;
         let own = self.session.read(|engine| engine.digest_after(command))?;
         if own.is_none_or(|own| own == digest) {
             return Ok(());
         }
-        Err(ExecuteFailure::Stopped(format!(
+        Err(RecordFailure::Stopped(format!(
             "its events up to command {command} differ from those of the leader; run the same version of the program on all nodes, and find the wrong node with `replay-check`"
         )))
     }
 
     /// Answers the clients.
-    fn answer(&self, mut answered: Vec<Waited<Answer>>) -> Result<(), ExecuteFailure> {
+    fn answer(&self, mut answered: Vec<Waited<Answer>>) -> Result<(), RecordFailure> {
         let mut commands = Vec::with_capacity(answered.len());
         for Waited { seq, command, result } in &mut answered {
             let command = NumberedCommand::decode(command)
-                .map_err(|error| ExecuteFailure::Stopped(error.to_string()))?;
+                .map_err(|error| RecordFailure::Stopped(error.to_string()))?;
             commands.push((*seq, command, result));
         }
 

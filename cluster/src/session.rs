@@ -190,23 +190,19 @@ impl<E: Engine + Send + 'static> ReplicatedSession<E> {
     /// believe for a moment that they lead. `None` just after the start, and after the node stopped.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
-        let status = self.shared.clients.vitals.status()?;
-        if self.stopped().is_some() {
-            return None;
-        }
-        Some(status)
+        self.shared.clients.vitals.status()
     }
 
     /// Returns whether this node can answer commands, or why not.
     #[must_use]
     pub fn health(&self) -> Health {
-        self.shared.clients.vitals.health(self.stopped())
+        self.shared.clients.vitals.health()
     }
 
     /// Returns the reason if the node stopped. The other nodes continue.
     #[must_use]
     pub fn stopped(&self) -> Option<Arc<str>> {
-        self.shared.clients.stopped()
+        self.shared.clients.vitals.stopped()
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use strandline_core::cluster::{Condition, Health, Status};
+use tokio::sync::SetOnce;
 
 /// The longest time for which a request waits. It is longer than an election of the log's servers.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
@@ -14,8 +15,23 @@ const USUAL_WAIT: Duration = Duration::from_secs(3);
 /// The shortest time between two messages about the same condition.
 const REPEAT_AFTER: Duration = Duration::from_secs(10);
 
-/// The newest reports of a node.
-pub(crate) struct Vitals(Mutex<Reports>);
+/// The time after which a full disk is tried again.
+const FULL_RETRY: Duration = Duration::from_secs(1);
+
+/// The newest reports of a node, and whether it has stopped.
+pub(crate) struct Vitals {
+    reports: Mutex<Reports>,
+    /// The reason why the node stopped.
+    stopped: SetOnce<Arc<str>>,
+}
+
+/// The reason why a node has not recorded a part of the log.
+pub(crate) enum RecordFailure {
+    /// There was no space. The part can be recorded later.
+    Full(String),
+    /// The node cannot continue.
+    Stopped(String),
+}
 
 struct Reports {
     status: Option<Status>,
@@ -36,26 +52,43 @@ impl Vitals {
     pub(crate) fn new() -> Arc<Self> {
         let health = Health::new(Condition::CatchingUp, "the node is starting; wait");
         let now = Instant::now();
-        Arc::new(Self(Mutex::new(Reports {
-            status: None,
-            health,
-            was_ready: now,
-            full: None,
-            logged: LoggedCondition { condition: Condition::Ready, reason: "".into(), at: now },
-        })))
+        let logged = LoggedCondition { condition: Condition::Ready, reason: "".into(), at: now };
+        let reports = Reports { status: None, health, was_ready: now, full: None, logged };
+        Arc::new(Self { reports: Mutex::new(reports), stopped: SetOnce::new() })
     }
 
     fn lock(&self) -> MutexGuard<'_, Reports> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Stops the node. The first reason stays.
+    pub(crate) fn stop(&self, why: &str) {
+        _ = self.stopped.set(why.into());
+    }
+
+    /// Stops the node, and logs the reason if it is the first.
+    pub(crate) fn fail(&self, why: &dyn std::fmt::Display) {
+        if self.stopped().is_none() {
+            tracing::error!("the node stopped: {why}");
+        }
+        self.stop(&why.to_string());
+    }
+
+    pub(crate) fn stopped(&self) -> Option<Arc<str>> {
+        self.stopped.get().cloned()
+    }
+
+    pub(crate) async fn wait_for_stop(&self) {
+        self.stopped.wait().await;
+    }
+
+    /// Returns `None` before the first report, and after the node stopped.
     pub(crate) fn status(&self) -> Option<Status> {
-        self.lock().status.clone()
+        self.lock().status.clone().filter(|_| self.stopped().is_none())
     }
 
-    /// Returns the health. `stopped` is the reason if the node stopped.
-    pub(crate) fn health(&self, stopped: Option<Arc<str>>) -> Health {
-        match stopped {
+    pub(crate) fn health(&self) -> Health {
+        match self.stopped() {
             Some(why) => Health::new(Condition::Stopped, &why),
             None => self.lock().health.clone(),
         }
@@ -81,8 +114,20 @@ impl Vitals {
         self.lock().full.clone()
     }
 
-    pub(crate) fn set_full(&self, full: Option<String>) {
-        self.lock().full = full;
+    /// Repeats a write until the disk has space for it. An error is the reason why the node stops.
+    pub(crate) fn with_space(&self, write: impl Fn() -> Result<(), RecordFailure>) -> Result<(), String> {
+        while let Err(failure) = write() {
+            match failure {
+                RecordFailure::Stopped(why) => return Err(why),
+                RecordFailure::Full(why) => self.lock().full = Some(why),
+            }
+            if let Some(why) = self.stopped() {
+                return Err(why.to_string());
+            }
+            std::thread::sleep(FULL_RETRY);
+        }
+        self.lock().full = None;
+        Ok(())
     }
 
     /// Takes the newest reports, and logs the changes.

@@ -11,7 +11,6 @@ use strandline_core::cluster::{
 };
 use tokio::sync::{mpsc, watch};
 
-use super::Stop;
 use super::identity::{BusPosition, find_position};
 use super::own::LocalBus;
 use super::recorder::{Clients, Recorder, Work};
@@ -72,14 +71,13 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
 
 /// Returns a recorder that no node listens to, and that fails instead of waiting for space.
 fn recorder_of(bus: &EventBus) -> Recorder {
-    let stop = Arc::<Stop>::default();
-    stop.set("the disk is full; free some space, and repeat this command");
+    let vitals = Vitals::new();
+    vitals.stop("the disk is full; free some space, and repeat this command");
     Recorder {
         bus: bus.clone(),
-        stop,
         recorded: watch::Sender::default(),
         applied: mpsc::unbounded_channel().0,
-        vitals: Vitals::new(),
+        vitals,
         _guard: Arc::new(bus.events().attach_node()),
     }
 }

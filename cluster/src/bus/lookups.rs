@@ -14,7 +14,7 @@ use strandline_core::cluster::Lookup;
 use strandline_http::OlderIds;
 use tokio::time::sleep;
 
-use super::Stop;
+use crate::vitals::Vitals;
 
 /// The time after which identities are searched again, if the process had no file descriptor or memory for that.
 const SHORTAGE_RETRY: Duration = Duration::from_millis(200);
@@ -23,7 +23,7 @@ const SHORTAGE_RETRY: Duration = Duration::from_millis(200);
 pub(super) struct Lookups {
     events: EventJournal,
     pub(super) older: OlderIds,
-    stop: Arc<Stop>,
+    vitals: Arc<Vitals>,
     running: FuturesUnordered<BoxFuture<'static, Finished>>,
 }
 
@@ -34,14 +34,14 @@ pub(super) struct Finished {
 }
 
 impl Lookups {
-    pub(super) fn new(events: EventJournal, older: OlderIds, stop: Arc<Stop>) -> Self {
-        Self { events, older, stop, running: FuturesUnordered::new() }
+    pub(super) fn new(events: EventJournal, older: OlderIds, vitals: Arc<Vitals>) -> Self {
+        Self { events, older, vitals, running: FuturesUnordered::new() }
     }
 
     /// Begins a search. Most need no file, and end at once.
     pub(super) fn begin(&mut self, lookup: Lookup) -> Option<Finished> {
         let mut search =
-            search(self.events.clone(), self.older.clone(), Arc::clone(&self.stop), lookup).boxed();
+            search(self.events.clone(), self.older.clone(), Arc::clone(&self.vitals), lookup).boxed();
         let finished = search.as_mut().now_or_never();
         if finished.is_none() {
             self.running.push(search);
@@ -55,19 +55,19 @@ impl Lookups {
     }
 }
 
-async fn search(events: EventJournal, older: OlderIds, stop: Arc<Stop>, mut lookup: Lookup) -> Finished {
+async fn search(events: EventJournal, older: OlderIds, vitals: Arc<Vitals>, mut lookup: Lookup) -> Finished {
     // A refusal would let the publisher's later events overtake this one. So it waits, as it would for the log.
     lookup.found = loop {
         match older.find_all(lookup.wanted.clone()).await {
             Ok(found) => break found,
             Err(ReadError::Corrupt { segment, expected, .. }) => {
-                stop.fail(&format_args!(
+                vitals.fail(&format_args!(
                     "event {expected} in segment {segment} cannot be read, so this node could store it twice; replace its directory with a copy of another node"
                 ));
                 return pending().await;
             }
             Err(ReadError::Lost { from, .. }) => {
-                stop.fail(&format_args!(
+                vitals.fail(&format_args!(
                     "event {from} is lost here, so this node could store it twice; replace its directory with a copy of another node, or run `strandline accept-loss` if no node has the event"
                 ));
                 return pending().await;

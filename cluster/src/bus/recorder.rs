@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use strandline::bus::{EventBus, EventBusError};
 use strandline::tools::NodeGuard;
@@ -12,14 +11,10 @@ use strandline_core::cluster::{
 };
 use tokio::sync::{mpsc, watch};
 
-use super::Stop;
 use super::own::LocalBus;
 use super::requests::{Change, ChangeRequest, Confirmation};
 use crate::error::ClusterOpenError;
-use crate::vitals::Vitals;
-
-/// The time after which a full disk is tried again.
-const FULL_RETRY: Duration = Duration::from_secs(1);
+use crate::vitals::{RecordFailure, Vitals};
 
 /// A group of records, with the clients of this node that wait for it.
 pub(super) struct Work {
@@ -38,7 +33,6 @@ pub(super) struct Clients {
 /// Applies the records of the log to the bus of this node.
 pub(super) struct Recorder {
     pub(super) bus: EventBus,
-    pub(super) stop: Arc<Stop>,
     /// The end of the recorded events.
     pub(super) recorded: watch::Sender<Seq>,
     /// Signals each applied group.
@@ -48,21 +42,13 @@ pub(super) struct Recorder {
     pub(super) _guard: Arc<NodeGuard<EventFraming>>,
 }
 
-/// The reason why events were not recorded.
-enum RecordFailure {
-    /// There was no space. The events can be recorded later.
-    Full(AppendError),
-    /// The node cannot continue.
-    Stopped(String),
-}
-
 impl From<AppendError> for RecordFailure {
     fn from(error: AppendError) -> Self {
         match error {
             AppendError::NoSpace
             | AppendError::TooManyFiles
             | AppendError::Full { .. }
-            | AppendError::NotNext { .. } => Self::Full(error),
+            | AppendError::NotNext { .. } => Self::Full(error.to_string()),
             AppendError::Draft(
                 DraftError::PayloadTooLong { len, max } | DraftError::BatchTooLong { len, max },
             ) => Self::Stopped(format!(
@@ -76,7 +62,7 @@ impl From<AppendError> for RecordFailure {
 impl Drop for Recorder {
     /// Stops the node if this thread ends, even by a panic.
     fn drop(&mut self) {
-        self.stop.set("the thread that records its events has ended");
+        self.vitals.stop("the thread that records its events has ended");
         self.bus.with_core(|core, _| core.detach());
     }
 }
@@ -86,9 +72,9 @@ impl Recorder {
     pub(super) fn run(self, mut work: mpsc::UnboundedReceiver<Work>) {
         while let Some(work) = work.blocking_recv() {
             if let Err(why) = self.apply(work) {
-                self.stop.fail(&why);
+                self.vitals.fail(&why);
             }
-            if self.stop.get().is_some() {
+            if self.vitals.stopped().is_some() {
                 return;
             }
             self.recorded.send_replace(self.bus.events().durable_end());
@@ -100,7 +86,7 @@ impl Recorder {
     pub(super) fn apply(&self, Work { steps, mut clients }: Work) -> Result<(), String> {
         steps.iter().try_for_each(|step| match step {
             GroupStep::Changes(records) => self.apply_changes(records, &mut clients),
-            GroupStep::Events(block) => self.with_space(|| self.record(block)),
+            GroupStep::Events(block) => self.vitals.with_space(|| self.record(block)),
         })
     }
 
@@ -122,9 +108,9 @@ impl Recorder {
         }
 
         if must_record {
-            self.with_space(|| {
+            self.vitals.with_space(|| {
                 self.bus.record_changes().map_err(|error| match error {
-                    EventBusError::NoSpace => RecordFailure::Full(AppendError::NoSpace),
+                    EventBusError::NoSpace => AppendError::NoSpace.into(),
                     error => RecordFailure::Stopped(error.to_string()),
                 })
             })?;
@@ -142,22 +128,6 @@ impl Recorder {
             // The client may be gone. Then its connection ends at once.
             let _ = answer.send(outcome);
         }
-        Ok(())
-    }
-
-    /// Repeats a write until the disk has space for it.
-    fn with_space(&self, write: impl Fn() -> Result<(), RecordFailure>) -> Result<(), String> {
-        while let Err(failure) = write() {
-            match failure {
-                RecordFailure::Stopped(why) => return Err(why),
-                RecordFailure::Full(why) => self.vitals.set_full(Some(why.to_string())),
-            }
-            if let Some(why) = self.stop.get() {
-                return Err(why.to_string());
-            }
-            std::thread::sleep(FULL_RETRY);
-        }
-        self.vitals.set_full(None);
         Ok(())
     }
 
