@@ -61,6 +61,7 @@ mod seat;
 mod session;
 mod source;
 mod takeover;
+mod threads;
 mod vitals;
 
 use std::sync::{Arc, Mutex};

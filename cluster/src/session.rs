@@ -1,8 +1,6 @@
 //! A session that runs on several machines.
 
-use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Mutex};
-use std::thread::{self, JoinHandle};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
@@ -15,16 +13,16 @@ use strandline_core::cluster::{
 };
 use tokio::sync::{Notify, mpsc};
 
-use crate::clients::Clients;
-use crate::clients::Ticket;
+use crate::Cluster;
+use crate::clients::{Clients, Ticket};
 use crate::driver::Driver;
 use crate::error::{ClusterOpenError, SubmitError};
 use crate::executor::Executor;
 use crate::link::{Attempt, Link};
 use crate::local::{Begun, LocalSession, begin, rejoin};
 use crate::network::Network;
+use crate::threads::NodeThreads;
 use crate::vitals::DEADLINE;
-use crate::{Background, Cluster, RUNTIME_THREAD};
 
 /// The maximum length of a command in bytes. A log such as JetStream accepts messages of 1 MiB by default.
 pub const COMMAND_BYTES_MAX: usize = 900 << 10;
@@ -44,11 +42,7 @@ struct RunningSession<E: Engine> {
 
     /// Wakes the task of the node.
     wake: Arc<Notify>,
-    thread: Option<JoinHandle<()>>,
-    /// Disconnected when the task of the node has ended.
-    task: Mutex<Receiver<()>>,
-    /// Keeps the threads of the cluster.
-    _runtime: Arc<Background>,
+    threads: NodeThreads,
     _guard: NodeGuard<RecordFraming>,
 }
 
@@ -57,21 +51,8 @@ impl<E: Engine> Drop for RunningSession<E> {
     fn drop(&mut self) {
         self.clients.stop("it was closed");
         self.wake.notify_one();
-        if let Some(thread) = self.thread.take()
-            && can_wait(&thread)
-        {
-            if let Ok(task) = self.task.get_mut() {
-                let _ = task.recv();
-            }
-            let _ = thread.join();
-        }
+        self.threads.join();
     }
-}
-
-/// Whether the current thread can wait for the node. It cannot if the node itself runs on it, because an
-/// answer woke a task that dropped the last handle.
-pub(crate) fn can_wait(node: &JoinHandle<()>) -> bool {
-    node.thread().id() != thread::current().id() && thread::current().name() != Some(RUNTIME_THREAD)
 }
 
 impl<E: Engine> Clone for ReplicatedSession<E> {
@@ -338,9 +319,6 @@ fn start_node<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     let (blocks, received) = mpsc::channel(BLOCKS_MAX);
     let executor =
         Executor { session: session.clone(), clients: Arc::clone(&clients), executed: Arc::clone(&executed) };
-    let thread = thread::Builder::new().name("strandline-node".into());
-    let thread = thread.spawn(move || executor.run(received)).map_err(ClusterOpenError::Thread)?;
-    let (running, task) = std::sync::mpsc::channel();
     let (submitted, receiver) = mpsc::unbounded_channel();
 
     let driver = Driver {
@@ -352,21 +330,8 @@ fn start_node<E: Engine + Send + 'static, L: SharedLog, N: Network>(
         blocks,
         submitted: receiver,
     };
-    cluster.runtime.spawn(async move {
-        driver.run(link, end, is_first).await;
-        drop(running);
-    });
-
-    let runtime = Arc::clone(&cluster.runtime);
-    let shared = RunningSession {
-        session,
-        _guard: guard,
-        clients,
-        submitted,
-        wake: executed,
-        thread: Some(thread),
-        task: task.into(),
-        _runtime: runtime,
-    };
+    let threads =
+        NodeThreads::start(&cluster.runtime, || executor.run(received), driver.run(link, end, is_first))?;
+    let shared = RunningSession { session, clients, submitted, wake: executed, threads, _guard: guard };
     Ok(ReplicatedSession { shared: Arc::new(shared) })
 }
