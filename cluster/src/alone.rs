@@ -80,9 +80,8 @@ pub struct LocalReader {
 impl LogReader for LocalReader {
     async fn next(&mut self) -> Result<(Seq, Bytes), LogUnavailable> {
         loop {
+            // This future receives every signal from its creation on.
             let appended = self.log.appended.notified();
-            tokio::pin!(appended);
-            appended.as_mut().enable();
             let found = self.log.lock().get(self.next);
             if let Some((position, record)) = found {
                 self.next = position.next();

@@ -10,9 +10,9 @@ use strandline_core::cluster::{
 };
 use strandline_core::directory::{Accepts, INPUT};
 
-use crate::ClusterOpenError;
+use crate::error::{ClusterOpenError, unusable};
 use crate::local::{about_commands, read_records};
-use crate::takeover::{read_log, store, unusable};
+use crate::takeover::{read_log, store};
 
 /// The journal `input` of a stopped session.
 struct Input(RecordJournal);

@@ -58,16 +58,12 @@ impl Ticket {
         let waker = Waker::from(Arc::new(Unpark(thread::current())));
         let mut began = None;
         loop {
-            match Pin::new(&mut self).poll(&mut Context::from_waker(&waker)) {
-                Poll::Ready(outcome) => return Ok(outcome),
-                Poll::Pending => {
-                    let waited = began.get_or_insert_with(Instant::now).elapsed();
-                    match timeout.checked_sub(waited) {
-                        Some(rest) => thread::park_timeout(rest),
-                        None => return Err(self),
-                    }
-                }
+            if let Poll::Ready(outcome) = Pin::new(&mut self).poll(&mut Context::from_waker(&waker)) {
+                return Ok(outcome);
             }
+            let waited = began.get_or_insert_with(Instant::now).elapsed();
+            let Some(rest) = timeout.checked_sub(waited) else { return Err(self) };
+            thread::park_timeout(rest);
         }
     }
 }

@@ -87,6 +87,10 @@ pub enum ClusterOpenError {
     },
 }
 
+pub(crate) fn unusable(error: impl Error + Send + Sync + 'static) -> ClusterOpenError {
+    ClusterOpenError::Session(Box::new(error))
+}
+
 pub(crate) fn refused(why: String) -> ClusterOpenError {
     ClusterOpenError::Membership(why.into())
 }

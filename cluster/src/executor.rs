@@ -67,9 +67,7 @@ impl<E: Engine + Send + 'static> Executor<E> {
     pub(crate) fn run(self, mut blocks: mpsc::Receiver<Block>) {
         while let Some(block) = blocks.blocking_recv() {
             let mut batch = vec![block];
-            while let Ok(block) = blocks.try_recv() {
-                batch.push(block);
-            }
+            batch.extend(std::iter::from_fn(|| blocks.try_recv().ok()));
             if let Err(why) = self.clients.vitals.with_space(|| self.execute(&batch)) {
                 self.clients.fail(&why);
             }
@@ -153,17 +151,12 @@ impl<E: Engine + Send + 'static> Executor<E> {
         }
 
         let sources = self.session.read(|engine| {
-            let mut sources = Vec::with_capacity(commands.len());
-            for (seq, command, result) in &commands {
-                let is_new = result.is_some() && engine.was_applied(*seq) == Some(true);
-                let source = if is_new {
-                    AnswerSource::Own
-                } else {
-                    engine.last_of(command.client).map_or(AnswerSource::Forgotten, AnswerSource::Last)
-                };
-                sources.push(source);
-            }
-            sources
+            Vec::from_iter(commands.iter().map(|(seq, command, result)| {
+                if result.is_some() && engine.was_applied(*seq) == Some(true) {
+                    return AnswerSource::Own;
+                }
+                engine.last_of(command.client).map_or(AnswerSource::Forgotten, AnswerSource::Last)
+            }))
         })?;
 
         let mut outcomes = Vec::with_capacity(commands.len());

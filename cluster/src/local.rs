@@ -10,7 +10,7 @@ use strandline_core::cluster::{
     Status, StoredSeat, begin_session_log, compare_commands, join_session, recall_commands,
 };
 
-use crate::error::ClusterOpenError;
+use crate::error::{ClusterOpenError, unusable};
 use crate::link::{Attempt, Entry, Link};
 use crate::network::Network;
 
@@ -56,9 +56,7 @@ impl<E: Engine + Send + 'static> LocalSession<'_, E> {
 
     /// Returns the first record of the journal `input`. It is empty if it was trimmed.
     pub(crate) fn setup(&self) -> Result<Bytes, ClusterOpenError> {
-        let mut first =
-            self.read(Seq::ZERO, 1).map_err(|error| ClusterOpenError::Session(Box::new(error)))?;
-        Ok(first.pop().unwrap_or_default())
+        Ok(self.read(Seq::ZERO, 1).map_err(unusable)?.pop().unwrap_or_default())
     }
 }
 

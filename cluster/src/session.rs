@@ -16,7 +16,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::Cluster;
 use crate::clients::{Clients, Ticket};
 use crate::driver::Driver;
-use crate::error::{ClusterOpenError, SubmitError};
+use crate::error::{ClusterOpenError, SubmitError, unusable};
 use crate::executor::Executor;
 use crate::link::{Attempt, Link};
 use crate::local::{Begun, LocalSession, begin, rejoin};
@@ -213,7 +213,7 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
         Err(SessionOpenError::OtherSetup { recorded }) => {
             return Err(ClusterOpenError::OtherSetup { recorded });
         }
-        Err(error) => return Err(ClusterOpenError::Session(Box::new(error))),
+        Err(error) => return Err(unusable(error)),
     };
     let next_command =
         existing.as_ref().map_or(Seq::new(1), |session| session.durable_end(SessionJournal::Input));
@@ -282,8 +282,7 @@ fn create<E: Engine + Send + 'static>(
     if setup != passed {
         return Err(ClusterOpenError::OtherSetup { recorded: setup.to_vec().into() });
     }
-    Session::create_new(directory, setup, settings)
-        .map_err(|error| ClusterOpenError::Session(Box::new(error)))
+    Session::create_new(directory, setup, settings).map_err(unusable)
 }
 
 fn describe_setup(setup: &[u8]) -> Box<str> {

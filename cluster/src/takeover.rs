@@ -1,6 +1,5 @@
 //! Lets one stopped directory take over its cluster. [`Takeover`] decides whether it may.
 
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +16,7 @@ use strandline_core::directory::{EVENT_JOURNAL, INPUT};
 use strandline_core::{Framing, JournalName};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::error::refused;
+use crate::error::{refused, unusable};
 use crate::network::Receiver as _;
 use crate::patient::{Patient, RETRY};
 use crate::vitals::DEADLINE;
@@ -192,10 +191,6 @@ fn end_of_journal<F: Framing>(disk: &Arc<dyn Disk>, journal: JournalName) -> Res
         inspect_on::<F>(Arc::clone(disk), Target::Journal(journal), options).map_err(unusable)?;
     // After a kill, the last acknowledged records are not yet proven durable, but a recovery keeps them.
     Ok(inspection.report.end)
-}
-
-pub(crate) fn unusable(error: impl Error + Send + Sync + 'static) -> ClusterOpenError {
-    ClusterOpenError::Session(Box::new(error))
 }
 
 /// Returns the reports of the running nodes.

@@ -14,9 +14,9 @@ use tokio::sync::{mpsc, watch};
 use super::identity::{BusPosition, find_position};
 use super::own::LocalBus;
 use super::recorder::{Clients, Recorder, Work};
-use crate::error::refused;
+use crate::error::{refused, unusable};
 use crate::patient::Patient;
-use crate::takeover::{read_log, store, unusable};
+use crate::takeover::{read_log, store};
 use crate::vitals::Vitals;
 use crate::{Cluster, ClusterOpenError, Network};
 

@@ -97,7 +97,8 @@ impl Guard {
         }
         // A server that restarts during an election is refused before it confirms a record.
         let checked = match &known.info {
-            Some(info) => self.check_stream_and_servers(info, &known),
+            Some(info) => checks::check_stream(&info.config, &self.expected)
+                .and_then(|()| self.check_servers(info, &known)),
             None => Ok(()),
         };
         known.refusal = checked.err().map(|refusal| refusal.to_string());
@@ -162,11 +163,6 @@ impl Guard {
         let Some(monitors) = &self.monitors else { return };
         let reports = monitors.ask(&self.api.client()).await;
         self.known().reports.extend(reports.into_iter().map(|report| (report.name.clone(), report)));
-    }
-
-    fn check_stream_and_servers(&self, info: &Info, known: &Observations) -> Result<(), NatsError> {
-        checks::check_stream(&info.config, &self.expected)?;
-        self.check_servers(info, known)
     }
 
     fn check_servers(&self, info: &Info, known: &Observations) -> Result<(), NatsError> {

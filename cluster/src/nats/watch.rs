@@ -119,7 +119,8 @@ async fn last_recorded(api: &StreamApi, view: &ClusterView) -> Result<u64, ApiEr
     let mut beyond = read_by_all + 1;
     while found + 1 < beyond {
         let middle = found.midpoint(beyond);
-        let end = end_at(api, middle).await?;
+        let (_, record) = api.record(Seq::new(middle)).await?;
+        let end = end_after(&record);
         let has_record = |node: &Status| match node.role {
             Role::Leader | Role::Follower => end.is_some_and(|end| end <= node.journal_end),
             // The changes of subscriptions after the last event may not be recorded yet.
@@ -135,11 +136,6 @@ async fn last_recorded(api: &StreamApi, view: &ClusterView) -> Result<u64, ApiEr
 }
 
 /// Returns the number of the command or event after a record. `None` for a record of another program.
-async fn end_at(api: &StreamApi, position: u64) -> Result<Option<Seq>, ApiError> {
-    let (_, record) = api.record(Seq::new(position)).await?;
-    Ok(end_after(&record))
-}
-
 fn end_after(record: &Bytes) -> Option<Seq> {
     LogRecord::decode(record).ok().map(|record| record.next_number())
 }
