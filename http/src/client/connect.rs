@@ -29,23 +29,13 @@ pub trait Connect: Debug + Send + Sync + 'static {
     fn connect(&self) -> Connecting<'_>;
 }
 
-/// The address of a server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Address {
-    /// A host and a port.
-    Tcp(String, u16),
-    /// The path of a Unix socket.
-    Unix(PathBuf),
-}
+/// The path of a Unix socket.
+#[derive(Debug)]
+pub(super) struct SocketPath(pub(super) PathBuf);
 
-impl Connect for Address {
+impl Connect for SocketPath {
     fn connect(&self) -> Connecting<'_> {
-        Box::pin(async move {
-            match self {
-                Self::Tcp(host, port) => connect_to_name(host, *port, &AtomicUsize::new(0)).await,
-                Self::Unix(path) => Ok(Box::new(platform::connect(path).await?) as Box<dyn Stream>),
-            }
-        })
+        Box::pin(async move { Ok(Box::new(platform::connect(&self.0).await?) as Box<dyn Stream>) })
     }
 }
 
@@ -61,16 +51,14 @@ pub(super) struct Host {
 
 impl Connect for Host {
     fn connect(&self) -> Connecting<'_> {
-        Box::pin(connect_to_name(&self.name, self.port, &self.rotation))
+        Box::pin(async move {
+            // Resolve the name for each connection, because it can move.
+            let found = lookup_host((&*self.name, self.port)).await?.collect();
+            let stream = connect_to_any(found, &self.rotation).await?;
+            stream.set_nodelay(true)?;
+            Ok(Box::new(stream) as Box<dyn Stream>)
+        })
     }
-}
-
-/// Resolves the name for each connection, because it can move.
-async fn connect_to_name(name: &str, port: u16, rotation: &AtomicUsize) -> io::Result<Box<dyn Stream>> {
-    let found = lookup_host((name, port)).await?.collect();
-    let stream = connect_to_any(found, rotation).await?;
-    stream.set_nodelay(true)?;
-    Ok(Box::new(stream))
 }
 
 /// Rotates the winner to the front, so that the next rotation leaves this very address.

@@ -11,7 +11,7 @@ use strandline::tools::Timer as _;
 use strandline_core::base::Monotonic;
 use strandline_core::remote::{Endpoint, Routing, ServerAddress, hide_secrets};
 
-use super::connect::{Address, Connect, Host};
+use super::connect::{Connect, Host, SocketPath};
 use super::error::ClientError;
 use super::pool::Pool;
 use crate::store::service::RuntimeClock;
@@ -127,16 +127,15 @@ impl Nodes {
 }
 
 impl Node {
-    pub(super) fn new(connect: impl Connect, host: &str) -> Self {
-        let name = hide_secrets(host);
+    pub(super) fn new(connect: Box<dyn Connect>, host: &str) -> Self {
         Self {
-            connect: Box::new(connect),
+            connect,
             pool: Pool::default(),
             rotation: Arc::default(),
             login: None,
             host: host.to_string(),
             base: String::new(),
-            name,
+            name: hide_secrets(host),
             address: None,
         }
     }
@@ -145,23 +144,14 @@ impl Node {
         let ServerAddress { name, endpoint, authority, base, login } = address.clone();
         let rotation = Arc::default();
         let connect: Box<dyn Connect> = match endpoint {
-            Endpoint::Unix(path) => Box::new(Address::Unix(path.into())),
+            Endpoint::Unix(path) => Box::new(SocketPath(path.into())),
             Endpoint::Tcp { host, port, has_tls } => {
                 let host = Host { name: host, port, rotation: Arc::clone(&rotation) };
                 if has_tls { secured(host, &name, ca_file)? } else { Box::new(host) }
             }
         };
         let login = login.map(|login| format!("Basic {}", BASE64_STANDARD.encode(login)));
-        Ok(Self {
-            connect,
-            pool: Pool::default(),
-            rotation,
-            login,
-            host: authority,
-            base,
-            name,
-            address: Some(address),
-        })
+        Ok(Self { rotation, login, base, name, address: Some(address), ..Self::new(connect, &authority) })
     }
 
     /// Runs a [`BackgroundTask::Reconnect`](strandline_core::remote::BackgroundTask::Reconnect).

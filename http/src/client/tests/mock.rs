@@ -46,7 +46,7 @@ pub(super) struct Mock {
 pub(super) fn nodes<const N: usize>(scripts: [&[Reply]; N]) -> (Client, [Arc<Mock>; N]) {
     let mock = |script: &[Reply]| Mock { script: Mutex::new(script.to_vec().into()), ..Mock::default() };
     let mocks = scripts.map(mock).map(Arc::new);
-    let list = mocks.iter().map(|mock| Node::new(Arc::clone(mock), "mock")).collect();
+    let list = mocks.iter().map(|mock| Node::new(Box::new(Arc::clone(mock)), "mock")).collect();
     (Client::of(Nodes::new(list)).with_seed(1), mocks)
 }
 
