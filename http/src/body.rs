@@ -188,16 +188,6 @@ impl Bodies {
     }
 }
 
-/// Works like [`text`] for a body without events, which is parsed without a turn.
-pub(crate) fn short_text(body: &[u8]) -> Result<&str, Problem> {
-    if body.len() > SHORT_BYTES_MAX {
-        let detail =
-            format!("the body is longer than {SHORT_BYTES_MAX} bytes; send only the members of this request");
-        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
-    }
-    text(body)
-}
-
 /// Returns the text of a JSON body, without a byte order mark.
 pub(crate) fn text(body: &[u8]) -> Result<&str, Problem> {
     utf8_text(body).map_err(|form| Problem::bad(format!("the body is {form}")))
@@ -208,7 +198,13 @@ pub(crate) fn short_object<T: DeserializeOwned>(
     body: &[u8],
     bad: impl Fn(&str) -> Problem,
 ) -> Result<T, Problem> {
-    let body = short_text(body)?;
+    // Such a body is parsed without a turn.
+    if body.len() > SHORT_BYTES_MAX {
+        let detail =
+            format!("the body is longer than {SHORT_BYTES_MAX} bytes; send only the members of this request");
+        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
+    }
+    let body = text(body)?;
     // Without this check, an array of the values would be accepted too. `[null, 0]` would then drop all events.
     if !body.trim_ascii_start().starts_with('{') {
         return Err(bad("it is not an object"));

@@ -5,8 +5,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
-use strandline::bus::{RetentionPlan, SubscriptionStatus, TrimLimits};
-use strandline_core::Seq;
+use strandline::bus::TrimLimits;
 
 use crate::access::Caller;
 use crate::backend::Backend;
@@ -84,24 +83,6 @@ impl CompactRequest {
 impl CompactDocument {
     /// The cost of dropping events from a journal with tags.
     pub const TAGS_WARNING: &str = "the journal has tags: queries and decisions that cover the dropped events will fail, even for a new entity; to archive safely, first make a backup, save every state and decide with `start_from`, as in docs/recipes.md#archive-old-events";
-
-    fn new(dry_run: bool, plan: &RetentionPlan, last: Seq, subscriptions: &[SubscriptionStatus]) -> Self {
-        let losses = plan.losses.iter().filter_map(|loss| {
-            let status = subscriptions.iter().find(|status| status.id == loss.subscription)?;
-            Some(LossDescription { name: status.name.as_deref()?.to_string(), events: loss.events })
-        });
-        let dropped = plan.events;
-        let retained = plan.to.until(last.next());
-        Self {
-            dry_run,
-            first: plan.to.get(),
-            dropped,
-            retained,
-            losses: losses.collect(),
-            warning: None,
-            followers: None,
-        }
-    }
 }
 
 pub(crate) async fn compact<S: Backend>(
@@ -119,9 +100,19 @@ pub(crate) async fn compact<S: Backend>(
     let action = format!("compact with {}", serde_json::to_string(&request).unwrap_or_default());
     let trim = || Box::pin(served_trim::trim(&shared.backend, limits, dry_run));
     let (plan, followers) = caller.administers(&action, trim).await?;
-    let document = CompactDocument::new(dry_run, &plan, shared.backend.last(), &subscriptions);
-    let warning = (has_tags && document.dropped > 0).then(|| CompactDocument::TAGS_WARNING.to_string());
-    Ok(Json(CompactDocument { warning, followers, ..document }))
+    let losses = plan.losses.iter().filter_map(|loss| {
+        let status = subscriptions.iter().find(|status| status.id == loss.subscription)?;
+        Some(LossDescription { name: status.name.as_deref()?.to_string(), events: loss.events })
+    });
+    Ok(Json(CompactDocument {
+        dry_run,
+        first: plan.to.get(),
+        dropped: plan.events,
+        retained: plan.to.until(shared.backend.last().next()),
+        losses: losses.collect(),
+        warning: (has_tags && plan.events > 0).then(|| CompactDocument::TAGS_WARNING.to_string()),
+        followers,
+    }))
 }
 
 #[cfg(test)]

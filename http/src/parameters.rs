@@ -115,10 +115,7 @@ fn check_text(query: &[u8]) -> Result<(), Problem> {
         bytes.push(escaped.unwrap_or(*byte));
         at += if escaped.is_some() { 3 } else { 1 };
     }
-    match std::str::from_utf8(&bytes) {
-        Ok(_) => Ok(()),
-        Err(_) => Err(Problem::bad("the query is not percent-encoded UTF-8")),
-    }
+    str::from_utf8(&bytes).is_ok().ok_or_else(|| Problem::bad("the query is not percent-encoded UTF-8"))
 }
 
 /// Decodes a percent-encoded value. `None` if the result is not valid UTF-8.

@@ -142,7 +142,6 @@ impl Service<Request<Incoming>> for Routes {
 }
 
 /// The state that all requests share.
-#[derive(Debug)]
 pub(crate) struct ServerState<S> {
     pub(crate) backend: S,
     pub(crate) published: Arc<Published>,

@@ -68,7 +68,6 @@ enum LineFault {
 
 /// A valid line.
 struct Entry<'a> {
-    number: usize,
     grant: Grant,
     token: &'a str,
 }
@@ -157,8 +156,8 @@ fn entries(text: &str) -> Result<Vec<Entry<'_>>, AccessError> {
     let mut line_of_token = BTreeMap::new();
     for (number, line) in (1..).zip(text.lines()) {
         let refuse = |fault| AccessError(Fault::Line(number, fault));
-        let Some(entry) = parse_line(number, line).map_err(refuse)? else { continue };
-        if let Some(earlier) = line_of_token.insert(entry.token, entry.number) {
+        let Some(entry) = parse_line(line).map_err(refuse)? else { continue };
+        if let Some(earlier) = line_of_token.insert(entry.token, number) {
             return Err(refuse(LineFault::Repeated(earlier)));
         }
         entries.push(entry);
@@ -167,7 +166,7 @@ fn entries(text: &str) -> Result<Vec<Entry<'_>>, AccessError> {
 }
 
 /// Returns `None` for an empty line or a comment.
-fn parse_line(number: usize, line: &str) -> Result<Option<Entry<'_>>, LineFault> {
+fn parse_line(line: &str) -> Result<Option<Entry<'_>>, LineFault> {
     // An editor can show two lines here, and a comment would then hide a token.
     if line.trim_end().contains('\r') {
         return Err(LineFault::CarriageReturn);
@@ -192,7 +191,7 @@ fn parse_line(number: usize, line: &str) -> Result<Option<Entry<'_>>, LineFault>
     if Access::is_placeholder(token) {
         return Err(LineFault::Placeholder);
     }
-    Ok(Some(Entry { number, grant: Grant { name: name.into(), role }, token }))
+    Ok(Some(Entry { grant: Grant { name: name.into(), role }, token }))
 }
 
 #[cfg(test)]

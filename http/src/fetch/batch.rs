@@ -116,10 +116,7 @@ impl Batch {
             self.json.push(',');
         }
         self.json += &item.json;
-        let first = match self.covers {
-            Some((first, _)) => first,
-            None => *item.covers.start(),
-        };
+        let first = self.covers.map_or(*item.covers.start(), |(first, _)| first);
         self.covers = Some((first, *item.covers.end()));
     }
 

@@ -132,13 +132,11 @@ impl PageRequest {
 
 /// Returns the URL of the first page with the events `from..=to` that match the filter.
 pub(crate) fn page_url(from: u64, to: u64, filter: &Filter) -> String {
-    let path = "/v1/events?".to_string();
-    let start = path.len();
-    let mut query = Serializer::for_suffix(path, start);
+    let mut query = Serializer::new(String::new());
     query.append_pair("after", &from.saturating_sub(1).to_string());
     query.append_pair("before", &to.saturating_add(1).to_string());
     write_filter(&mut query, filter);
-    query.finish()
+    format!("/v1/events?{}", query.finish())
 }
 
 fn parse_limit(name: &str, value: &str) -> Result<usize, Problem> {

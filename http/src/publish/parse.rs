@@ -18,8 +18,7 @@ use strandline_core::store::check_unforged;
 
 use super::atomic::Atomic;
 use super::validate;
-use crate::body::check_encoding;
-use crate::body::text;
+use crate::body::{check_encoding, text};
 use crate::cloud_event::{CloudEvent, Members, refuse_long_string};
 use crate::parameters::{Parameters, header, unescaped};
 use crate::problem::Problem;
@@ -56,11 +55,6 @@ pub(crate) struct Publication {
     /// Whether the body is an array.
     pub(super) is_batch: bool,
     pub(crate) atomic: Option<Atomic>,
-}
-
-enum ParsedBody {
-    One(Incoming),
-    Batch(Vec<Incoming>),
 }
 
 impl Incoming {
@@ -103,12 +97,9 @@ impl Incoming {
 /// Parses a request.
 pub(crate) fn parse(headers: &HeaderMap, query: Option<&str>, body: &[u8]) -> Result<Publication, Problem> {
     let parameters = Parameters::parse(query, KNOWN)?;
-    let (events, is_batch) = match parse_body(headers, &parameters, body)? {
-        ParsedBody::One(event) => (vec![event], false),
-        ParsedBody::Batch(events) => (events, true),
-    };
-    check_tags(headers, &parameters, &events)?;
-    Ok(Publication { atomic: Atomic::parse(&parameters, &events)?, events, is_batch })
+    let publication = parse_body(headers, &parameters, body)?;
+    check_tags(headers, &parameters, &publication.events)?;
+    Ok(Publication { atomic: Atomic::parse(&parameters, &publication.events)?, ..publication })
 }
 
 /// Refuses tags in a place from which the format of the request does not take them.
@@ -135,18 +126,18 @@ fn check_tags(headers: &HeaderMap, parameters: &Parameters, events: &[Incoming])
     Ok(())
 }
 
-fn parse_body(headers: &HeaderMap, parameters: &Parameters, body: &[u8]) -> Result<ParsedBody, Problem> {
+fn parse_body(headers: &HeaderMap, parameters: &Parameters, body: &[u8]) -> Result<Publication, Problem> {
+    let one = |event| Publication { events: vec![event], is_batch: false, atomic: None };
+    let several = |events| Publication { events, is_batch: true, atomic: None };
     let domain = parameters.domain()?;
     let content_type = header(headers, "Content-Type")?.filter(|value| !value.is_empty());
     check_encoding(headers)?;
     let media_type = content_type.unwrap_or_default().split(';').next().unwrap_or_default();
     match media_type.trim().to_ascii_lowercase().as_str() {
-        "application/cloudevents+json" => Ok(ParsedBody::One(Incoming::structured(text(body)?, domain)?)),
-        "application/cloudevents-batch+json" => batch(text(body)?, domain).map(ParsedBody::Batch),
-        _ if headers.contains_key("ce-specversion") => {
-            binary(headers, content_type, body, domain).map(ParsedBody::One)
-        }
-        "application/json" | "text/json" => plain(parameters, text(body)?, domain).map(ParsedBody::One),
+        "application/cloudevents+json" => Incoming::structured(text(body)?, domain).map(one),
+        "application/cloudevents-batch+json" => batch(text(body)?, domain).map(several),
+        _ if headers.contains_key("ce-specversion") => binary(headers, content_type, body, domain).map(one),
+        "application/json" | "text/json" => plain(parameters, text(body)?, domain).map(one),
         "" => Err(Problem::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             format!("the request has no content type; {SUPPORTED_TYPES}"),

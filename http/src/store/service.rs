@@ -1,6 +1,5 @@
 //! Performs the steps of a request that [`Serving`] chooses, on a bus or on a node of a cluster.
 
-use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -157,6 +156,10 @@ impl<S: Backend> StoreService<S> {
         }
     }
 
+    async fn confirm(&self, sequence: Seq) -> Result<(), Failure> {
+        Box::pin(self.backend.confirm(sequence)).await.map_err(|error| Failure::new(Cause::Temporary, error))
+    }
+
     /// Returns the store if it is the one that the client expects, and otherwise the refusal.
     #[expect(clippy::result_large_err, reason = "the refusal is the reply to the request")]
     async fn admit(
@@ -175,8 +178,7 @@ impl<S: Backend> StoreService<S> {
         // A node may still lack the client's last event, or the start of a new log.
         if self.place == Place::Node {
             self.check_contact()?;
-            let confirmed = Box::pin(self.backend.confirm(Seq::LAST)).await;
-            confirmed.map_err(|error| Failure::new(Cause::Temporary, error))?;
+            self.confirm(Seq::LAST).await?;
         }
         let served = reads.served_store();
         let identity = match served.identity {
@@ -250,15 +252,10 @@ impl<S: Backend> Call<'_, S> {
         };
         if !is_proven() {
             let began = service.stamp();
-            self.confirm(Seq::LAST).await?;
+            service.confirm(Seq::LAST).await?;
             service.proofs().note_proven(began);
         }
         Ok(())
-    }
-
-    async fn confirm(&self, sequence: Seq) -> Result<(), Failure> {
-        let confirmed = Box::pin(self.service.backend.confirm(sequence)).await;
-        confirmed.map_err(|error| Failure::new(Cause::Temporary, error))
     }
 
     /// Offers the events. After a conflict, the next lookup finds the other event, which may be an earlier attempt.
@@ -282,7 +279,7 @@ impl<S: Backend> Call<'_, S> {
             }
             // On a node, the other event may be from this very attempt.
             Err(BatchError::Append(AppendError::Conflict { seq })) => {
-                self.confirm(seq).await.map_err(|failure| Failure::uncertain(failure.message))
+                self.service.confirm(seq).await.map_err(|failure| Failure::uncertain(failure.message))
             }
             // The node has trimmed events meanwhile, and its own attempt may be among them.
             Err(BatchError::Append(error @ AppendError::Undecidable(_)))
@@ -307,11 +304,5 @@ impl<S: Backend> Call<'_, S> {
             () = self.reads.wait(wake) => {}
             () = clock.sleep(left_ms) => {}
         }
-    }
-}
-
-impl<S> fmt::Debug for StoreService<S> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StoreService").field("place", &self.place).finish_non_exhaustive()
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use strandline_core::Seq;
 use strandline_core::storage::Event;
 use strandline_core::store::EventIds;
@@ -259,13 +259,7 @@ impl CacheContents {
 fn joined(parts: Vec<Bytes>) -> Bytes {
     match <[Bytes; 1]>::try_from(parts) {
         Ok([one]) => one,
-        Err(parts) => {
-            let mut all = BytesMut::with_capacity(parts.iter().map(Bytes::len).sum());
-            for part in &parts {
-                all.extend_from_slice(part);
-            }
-            all.freeze()
-        }
+        Err(parts) => parts.concat().into(),
     }
 }
 
