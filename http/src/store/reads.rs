@@ -35,37 +35,25 @@ pub trait StoreReads: Send + Sync {
     ) -> BoxFuture<'a, Result<LookedUp, Failure>>;
 
     /// Searches the sealed segments for a condition, and returns one that spares its append this search, if there is one.
-    fn search_sealed<'a>(&'a self, _condition: &'a Condition) -> BoxFuture<'a, Option<Condition>> {
-        Box::pin(async { None })
-    }
+    fn search_sealed<'a>(&'a self, condition: &'a Condition) -> BoxFuture<'a, Option<Condition>>;
 
     /// Waits for a new durable event, or until a lookup would fail.
     fn wait(&self, wake: Wake) -> BoxFuture<'_, ()>;
 
     /// Whether the journal has stored tags. A program then probably decides on its events.
-    fn has_tags(&self) -> bool {
-        false
-    }
+    fn has_tags(&self) -> bool;
 
-    /// Returns what tells this store from others. The default is that of a new store.
-    fn served_store(&self) -> ServedStore {
-        ServedStore::default()
-    }
+    /// Returns what tells this store from others.
+    fn served_store(&self) -> ServedStore;
 
     /// Returns the size at which the bus begins to drop events, or `None` if it keeps them all.
-    fn drops_above(&self) -> Option<u64> {
-        None
-    }
+    fn drops_above(&self) -> Option<u64>;
 
     /// Returns a retained event that is known to be corrupt or lost.
-    fn corrupt_event(&self) -> Option<Seq> {
-        None
-    }
+    fn corrupt_event(&self) -> Option<Seq>;
 
     /// Measures the file system of the journal. Returns `None` if that is not possible.
-    fn disk_space(&self) -> BoxFuture<'static, Option<DiskSpace>> {
-        Box::pin(async { None })
-    }
+    fn disk_space(&self) -> BoxFuture<'static, Option<DiskSpace>>;
 
     /// Wraps these reads for a backend.
     fn into_handle(self: Arc<Self>) -> StoreHandle

@@ -3,9 +3,11 @@
 use std::future::pending;
 use std::sync::Arc;
 
+use strandline::disk::DiskSpace;
 use strandline::tools::Boxed;
 use strandline_core::Seq;
 use strandline_core::remote::{ServedStore, Wake};
+use strandline_core::storage::Condition;
 use strandline_core::store::{After, Cause, Failure, LookedUp, Place, Read, Request, Stop, look_up};
 use strandline_http::tools::StoreReads;
 
@@ -59,5 +61,25 @@ impl StoreReads for Inner {
 
     fn served_store(&self) -> ServedStore {
         ServedStore { identity: self.lock().identity, ..ServedStore::default() }
+    }
+
+    fn search_sealed<'a>(&'a self, _: &'a Condition) -> Boxed<'a, Option<Condition>> {
+        Box::pin(async { None })
+    }
+
+    fn has_tags(&self) -> bool {
+        false
+    }
+
+    fn drops_above(&self) -> Option<u64> {
+        None
+    }
+
+    fn corrupt_event(&self) -> Option<Seq> {
+        None
+    }
+
+    fn disk_space(&self) -> Boxed<'static, Option<DiskSpace>> {
+        Box::pin(async { None })
     }
 }
