@@ -69,7 +69,11 @@ impl<E: Engine + Send + 'static> Executor<E> {
             let mut batch = vec![block];
             batch.extend(std::iter::from_fn(|| blocks.try_recv().ok()));
             if let Err(why) = self.clients.vitals.with_space(|| self.execute(&batch)) {
-                self.clients.fail(&why);
+                // A failed write or a wrong digest matters even if the node has already stopped for another reason.
+                if self.clients.vitals.stopped().as_deref() != Some(&why) {
+                    tracing::error!("the node stopped: {why}");
+                }
+                self.clients.stop(&why);
             }
             self.executed.notify_one();
             if self.clients.vitals.stopped().is_some() {
