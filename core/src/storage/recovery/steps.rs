@@ -118,7 +118,7 @@ impl<F: Framing> Plan<F> {
     }
 
     pub(super) fn rewritten(self, mut rewrite: Rewrite, answer: Answer<'_>) -> StepResult<F> {
-        let segment = self.report.last_id();
+        let segment = rewrite.segment;
         let effect = match (rewrite.step, answer) {
             (RewriteStep::Reading, Answer::Bytes(bytes)) => {
                 let put_back = rewrite.rewrite_frames::<F>(bytes);
