@@ -74,7 +74,8 @@ fn a_file_is_judged_by_more_than_its_first_commit() {
 
 #[test]
 fn a_reversed_pipe_stores_nothing_however_it_ends() {
-    let long = lines((0..66).rev(), 1 << 20);
+    // The first two lines are short, so that the pipe cannot pause between them.
+    let long = lines([67, 66], 0) + &lines((0..66).rev(), 1 << 20);
     let broken = lines([3, 2, 1], 0) + "{\n";
     for input in [lines([2, 1], 0), long, broken] {
         let place = Place::new();
