@@ -151,7 +151,6 @@ impl Salvage {
         let manifest = manifest.filter(fits);
         Self {
             rebuilds_from: first_rebuildable(session),
-
             reads_trimmed: manifest.as_ref().is_some_and(|manifest| manifest.keeps_old),
             file_first: manifest.as_ref().map_or(Seq::ZERO, |manifest| manifest.end),
             manifest,

@@ -357,7 +357,6 @@ pub(super) enum Phase {
     RollbackSyncing(Unwritten),
     /// The write of the closing mark.
     ClosingMark(Mark),
-
     /// The journal is closed.
     Closed,
 }
