@@ -77,21 +77,18 @@ impl Column {
 
     /// Whether a filter in memory shows that no event has a text.
     #[inline]
-    pub(super) fn rules_out(&self, text: &[u8]) -> bool {
-        matches!(self, Self::Packed(column) if column.rules_out(hash(column.seed, text), None))
+    pub(super) fn rules_out<'t>(&self, text: &'t [u8], last: &mut LastHash<'t>) -> bool {
+        matches!(self, Self::Packed(column) if column.rules_out(last.hash(column.seed, text), None))
     }
 
     /// Touches the bucket and the entries that [`find`](Self::find) would search in each column. Each step has its
     /// own short loop, because the processor overlaps only loads that are a few instructions apart.
     pub(super) fn prefetch<'a>(columns: impl Iterator<Item = &'a Self>, text: &[u8]) {
         let mut hashed: Vec<(&PackedColumn, u64)> = Vec::with_capacity(PREFETCHED_COLUMNS);
+        let mut last = LastHash::default();
         for column in columns {
             let Self::Packed(column) = column else { continue };
-            let hash = match hashed.last() {
-                Some((previous, hash)) if previous.seed == column.seed => *hash,
-                _ => hash(column.seed, text),
-            };
-            hashed.push((column, hash));
+            hashed.push((column, last.hash(column.seed, text)));
         }
 
         let mut touched = 0;
@@ -324,6 +321,25 @@ pub(super) fn hash(seed: u64, text: &[u8]) -> u64 {
     hasher.finish()
 }
 
+/// Saves hashing the same text again for each segment. The segments of one opening share their seed.
+#[derive(Default)]
+pub(super) struct LastHash<'t> {
+    seed: u64,
+    text: Option<&'t [u8]>,
+    hash: u64,
+}
+
+impl<'t> LastHash<'t> {
+    #[inline]
+    fn hash(&mut self, seed: u64, text: &'t [u8]) -> u64 {
+        let is_known = self.seed == seed && self.text.is_some_and(|known| core::ptr::eq(known, text));
+        if !is_known {
+            *self = Self { seed, text: Some(text), hash: hash(seed, text) };
+        }
+        self.hash
+    }
+}
+
 /// The last eight bytes of a text. The texts of a program usually differ in these.
 fn ending(text: &[u8]) -> u64 {
     match text.last_chunk() {
@@ -337,6 +353,15 @@ mod tests {
     use alloc::vec;
 
     use super::*;
+
+    #[test]
+    fn a_remembered_hash_serves_only_its_own_seed_and_text() {
+        let text: &[u8] = b"account:12";
+        let mut last = LastHash::default();
+        for (seed, text) in [(0, text), (0, text), (1, text), (1, &text[..9]), (1, b"account:3"), (1, text)] {
+            assert_eq!(last.hash(seed, text), hash(seed, text));
+        }
+    }
 
     fn positions(column: &Column, text: &[u8]) -> Vec<usize> {
         column.find(text, None).map(|list| list.iter().collect()).unwrap_or_default()

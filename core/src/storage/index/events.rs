@@ -8,7 +8,7 @@ mod tests;
 use alloc::boxed::Box;
 use core::ops::Range;
 
-use super::column::Column;
+use super::column::{Column, LastHash};
 use super::numbers::Numbers;
 use super::positions::{List, PositionsInRange, Set, Stored, count_while};
 use super::search::IndexPiece;
@@ -228,11 +228,11 @@ impl EventIndex {
     /// Whether the filters in memory show that nothing matches. For most segments of a load, this is much faster than a
     /// [search](Self::search).
     #[inline]
-    pub(super) fn rules_out(&self, wanted: Wanted<'_>) -> bool {
+    pub(super) fn rules_out<'t>(&self, wanted: Wanted<'t>, last: &mut LastHash<'t>) -> bool {
         wanted.items().all(|(filter, tags)| match tags.first() {
-            Some(tag) => self.tags.rules_out(tag.as_bytes()),
+            Some(tag) => self.tags.rules_out(tag.as_bytes(), last),
             None if filter.sources().len() == 0 => false,
-            None => filter.sources().all(|source| self.sources.rules_out(source.as_bytes())),
+            None => filter.sources().all(|source| self.sources.rules_out(source.as_bytes(), last)),
         })
     }
 

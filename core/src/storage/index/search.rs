@@ -11,6 +11,7 @@ use core::ops::{ControlFlow, Range};
 use bytes::Bytes;
 
 use super::blocks::CONTENT_LEN;
+use super::column::LastHash;
 use super::file::{IndexFile, IndexFileId};
 use super::sections::{Excerpt, Fetched, Miss};
 use super::summary::{Narrowed, Probes};
@@ -107,6 +108,8 @@ impl Search {
     ) {
         assert!(self.need().is_none(), "a need is served before the search continues");
         let last_step = self.steps.saturating_add(STEPS_OF_A_RUN);
+        let steps_of_a_piece = STEPS_OF_A_TEXT * wanted.width();
+        let mut last_hash = LastHash::default();
         while left.start < left.end {
             let searched = match self.probes.narrow(view, wanted, left.clone(), end) {
                 Narrowed::Waits => return,
@@ -123,9 +126,12 @@ impl Search {
                 Narrowed::Possible(events) => {
                     let mut pieces = view.pieces(events.start, events.end);
                     while let Some(piece) = end.next_of(&mut pieces) {
-                        if self.steps > last_step
-                            || self.run_in(&piece, wanted, left, end, &mut take).is_break()
-                        {
+                        if self.steps > last_step {
+                            return;
+                        }
+                        self.steps = self.steps.saturating_add(steps_of_a_piece);
+                        let may_match = !piece.index.rules_out(wanted, &mut last_hash);
+                        if may_match && self.run_in(&piece, wanted, left, end, &mut take).is_break() {
                             return;
                         }
                         end.pass(left, piece.events);
@@ -177,12 +183,6 @@ impl Search {
         end: SelectionEnd,
         take: &mut impl FnMut(Hit<'a>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        let width = wanted.width();
-        self.steps = self.steps.saturating_add(STEPS_OF_A_TEXT * width);
-        if piece.index.rules_out(wanted) {
-            return ControlFlow::Continue(());
-        }
-
         let file = piece.file.map(IndexFile::id);
         if self.file != file {
             self.file = file;
@@ -205,7 +205,7 @@ impl Search {
                     && checkpoints.get_or_insert_with(find).has(at + 1, end)
             });
             if let Some(miss) = fetched.miss() {
-                break SearchObstacle::Unread(read_around(miss, self.excerpts.len(), width));
+                break SearchObstacle::Unread(read_around(miss, self.excerpts.len(), wanted.width()));
             }
             let Some(at) = at else {
                 self.steps = self.steps.saturating_add(steps_max);
