@@ -184,3 +184,41 @@ def test_a_named_follower_resumes_inside_a_batch():
         assert mailed(journal) == [1]
         catch_up(mailer_of(journal), send)
         assert mailed(journal) == [1, 2, 3]
+
+
+@pytest.fixture
+def delayed(tmp_path, monkeypatch):
+    """Returns a copy of the store that `write/delayed.py` has written, and that program."""
+    monkeypatch.syspath_prepend(PINNED / "write")
+    with strandline.open(shutil.copytree(PINNED / "data/a0acdf4d/delayed", tmp_path / "data")) as journal:
+        yield journal, importlib.import_module("delayed")
+
+
+def test_a_stored_request_answers_its_retry_and_refuses_other_content(delayed):
+    journal, writer = delayed
+    count = writer.COUNT.of(INVOICES)
+    assert [event.seq for event in journal.decide_once(writer.REQUEST, writer.CONTENT, count, pytest.fail)] == [1]
+    with pytest.raises(strandline.ReusedRequestId):
+        journal.decide_once(writer.REQUEST, writer.CONTENT.replace("spring", "summer"), count, pytest.fail)
+
+
+def test_a_follower_with_a_delay_resumes_only_with_that_delay(delayed):
+    journal, writer = delayed
+    journal.append(INVOICE)
+    with pytest.raises(strandline.Refused, match="delay"):
+        journal.named_follower("deadline", INVOICES).run(send)
+    catch_up(journal.named_follower("deadline", INVOICES, delay=writer.DELAY), send)
+    assert mailed(journal) == invoices(journal)
+
+
+def test_a_stored_count_of_attempts_continues(delayed):
+    journal, writer = delayed
+    calls = []
+
+    def refuse(_):
+        calls.append("handler")
+        raise ValueError("this handler is meant to fail")
+
+    options = {"attempts": writer.ATTEMPTS, "set_aside": lambda *_: calls.append("set aside")}
+    catch_up(journal.named_follower("failing", INVOICES, **options), refuse)
+    assert calls == ["handler", "set aside"]

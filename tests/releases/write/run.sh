@@ -10,8 +10,9 @@
 #                                                   from d448f9c3 on, also handovers and a takeover
 #   tests/releases/write/run.sh COMMIT --erased     only erased directories
 #   tests/releases/write/run.sh COMMIT --dropped    only a trimmed bus with its ids, its positions and a pending gap
+#   tests/releases/write/run.sh COMMIT --delayed    only a store with a request id, a delay and a count of attempts
 #
-# With the last four, BUILT can name a folder that has the release's programs in bin/, and its module in python/.
+# With the last five, BUILT can name a folder that has the release's programs in bin/, and its module in python/.
 set -euo pipefail
 release=$1
 program=${2:-}
@@ -348,6 +349,7 @@ cd "$work/data"
 case $program in
   --erased) erased >/dev/null ;;
   --dropped) dropped >/dev/null ;;
+  --delayed) write_with delayed ;;
   --*) with_commands >/dev/null ;;
   *) write-release ;;
 esac

@@ -36,6 +36,8 @@ pub(crate) const WRITER_OF_HANDOVERS: &str = "0bab9b5c";
 pub(crate) const WRITER_OF_ROSTERS: &str = "d448f9c3";
 /// The commit that wrote only a trimmed bus, with generated ids, positions of version 2 and a pending gap after 0.
 pub(crate) const WRITER_OF_IDS: &str = "04373632";
+/// The commit that wrote only a request id, a checkpoint of version 3 and a count of attempts.
+const WRITER_OF_DELAYS: &str = "a0acdf4d";
 /// All releases.
 pub(crate) const RELEASES: [&str; 8] = [
     "249e39d",
@@ -114,6 +116,7 @@ fn no_byte_that_a_release_wrote_has_changed() {
         WRITER_OF_HANDOVERS,
         WRITER_OF_ROSTERS,
         WRITER_OF_IDS,
+        WRITER_OF_DELAYS,
     ];
     for release in WRITERS.into_iter().chain(others) {
         let data = source("data").join(release);
@@ -140,6 +143,7 @@ fn every_directory_has_the_contents_that_its_release_read() {
         (WRITER_OF_HANDOVERS, 2),
         (WRITER_OF_ROSTERS, 31),
         (WRITER_OF_IDS, 1),
+        (WRITER_OF_DELAYS, 1),
     ];
     for (release, count) in WRITERS.into_iter().zip([7, 11, 12, 17, 20]).chain(others) {
         let (place, directories) = (Place::with_data(release), directories(release));
