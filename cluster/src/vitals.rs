@@ -84,7 +84,10 @@ impl Vitals {
 
     /// Returns `None` before the first report, and after the node stopped.
     pub(crate) fn status(&self) -> Option<Status> {
-        self.lock().status.clone().filter(|_| self.stopped().is_none())
+        if self.stopped().is_some() {
+            return None;
+        }
+        self.lock().status.clone()
     }
 
     pub(crate) fn health(&self) -> Health {

@@ -492,7 +492,10 @@ impl SelectionCursor {
             }
             if start >= stop {
                 self.unplanned = if is_back { from..events.start } else { events.end..to };
-                return error.map_or(Ok(()), Err);
+                return match error {
+                    Some(error) => Err(error),
+                    None => Ok(()),
+                };
             }
         }
 

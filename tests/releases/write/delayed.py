@@ -14,7 +14,9 @@ ATTEMPTS = 3
 
 
 def fail_all_but_the_last_attempt(journal: strandline.Journal) -> None:
-    follower = journal.named_follower("failing", INVOICES, patience=0.5, attempts=ATTEMPTS, set_aside=lambda *_: None)
+    follower = journal.named_follower(
+        "failing", INVOICES, patience=0.5, attempts=ATTEMPTS, set_aside=lambda *_: None
+    )
     failed: list[int] = []
 
     def refuse(invoice: strandline.StoredEvent) -> None:
@@ -30,5 +32,8 @@ def fail_all_but_the_last_attempt(journal: strandline.Journal) -> None:
 def write() -> None:
     with strandline.open("delayed") as journal:
         journal.decide_once(REQUEST, CONTENT, COUNT.of(INVOICES), lambda _: [ISSUED])
-        catch_up(journal.named_follower("deadline", INVOICES, patience=0.5, delay=DELAY), send)
+        catch_up(
+            journal.named_follower("deadline", INVOICES, patience=0.5, delay=DELAY),
+            send,
+        )
         fail_all_but_the_last_attempt(journal)
