@@ -272,9 +272,7 @@ impl SelectionCursor {
         if self.search.need().is_none()
             && let Some((end, mut range, sealed)) = self.deferred.take()
         {
-            if end == SelectionEnd::Oldest && self.plan_events.is_none() {
-                sealed.prefetch((&self.query).into(), range.start, range.end);
-            }
+            self.search.sifts = end == SelectionEnd::Oldest && self.plan_events.is_none();
             self.search(end, &mut range, &sealed);
             if self.search.need().is_some() {
                 self.deferred = Some((end, range, sealed));

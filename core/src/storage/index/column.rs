@@ -17,8 +17,6 @@ use super::sections::FromFile;
 const RECENT_MAX: usize = 4096;
 /// The number of tables in `Growing::by_hash`.
 const TABLES: usize = 16;
-/// The number of columns for which a prefetch allocates room at once.
-const PREFETCHED_COLUMNS: usize = 64;
 
 /// The texts of one field. An event can have any number of them.
 #[derive(Clone, Debug)]
@@ -75,31 +73,32 @@ impl Column {
         }
     }
 
-    /// Whether a filter in memory shows that no event has a text.
-    #[inline]
-    pub(super) fn rules_out<'t>(&self, text: &'t [u8], last: &mut LastHash<'t>) -> bool {
-        matches!(self, Self::Packed(column) if column.rules_out(last.hash(column.seed, text), None))
-    }
-
-    /// Touches the bucket and the entries that [`find`](Self::find) would search in each column. Each step has its
-    /// own short loop, because the processor overlaps only loads that are a few instructions apart.
-    pub(super) fn prefetch<'a>(columns: impl Iterator<Item = &'a Self>, text: &[u8]) {
-        let mut hashed: Vec<(&PackedColumn, u64)> = Vec::with_capacity(PREFETCHED_COLUMNS);
-        let mut last = LastHash::default();
-        for column in columns {
-            let Self::Packed(column) = column else { continue };
-            hashed.push((column, last.hash(column.seed, text)));
+    /// Sets the flag of each column unless a filter in memory shows that it lacks a text. Also touches the entries that
+    /// [`find`](Self::find) will search. Each step has its own short loop, because the processor overlaps only loads
+    /// that are a few instructions apart.
+    pub(super) fn sift<'a>(columns: impl Iterator<Item = &'a Self>, text: &[u8], may_have: &mut [bool]) {
+        let mut hashed = Vec::with_capacity(may_have.len());
+        // The segments of one opening share their seed.
+        let mut last: Option<(u64, u64)> = None;
+        for (column, may_have) in columns.zip(may_have) {
+            let Self::Packed(column) = column else {
+                *may_have = true;
+                continue;
+            };
+            last.take_if(|(seed, _)| *seed != column.seed);
+            let (_, hash) = *last.get_or_insert_with(|| (column.seed, hash(column.seed, text)));
+            hashed.push((&**column, hash, may_have));
         }
 
         let mut touched = 0;
-        for (column, hash) in &hashed {
+        for (column, hash, _) in &hashed {
             touched ^= column.first_byte_of_bucket(*hash);
         }
 
-        hashed.retain(|(column, _)| column.has_entries_in_memory());
-        let entries: Vec<&[u8]> =
-            hashed.iter().filter_map(|(column, hash)| column.candidates(*hash, None)).collect();
-        for entries in entries {
+        hashed.retain(|(column, hash, _)| !column.rules_out(*hash, None));
+        for (column, hash, may_have) in hashed {
+            *may_have = true;
+            let entries = column.candidates(hash, None).unwrap_or_default();
             touched ^= entries.first().unwrap_or(&0) ^ entries.last().unwrap_or(&0);
         }
         core::hint::black_box(touched);
@@ -321,25 +320,6 @@ pub(super) fn hash(seed: u64, text: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// Saves hashing the same text again for each segment. The segments of one opening share their seed.
-#[derive(Default)]
-pub(super) struct LastHash<'t> {
-    seed: u64,
-    text: Option<&'t [u8]>,
-    hash: u64,
-}
-
-impl<'t> LastHash<'t> {
-    #[inline]
-    fn hash(&mut self, seed: u64, text: &'t [u8]) -> u64 {
-        let is_known = self.seed == seed && self.text.is_some_and(|known| core::ptr::eq(known, text));
-        if !is_known {
-            *self = Self { seed, text: Some(text), hash: hash(seed, text) };
-        }
-        self.hash
-    }
-}
-
 /// The last eight bytes of a text. The texts of a program usually differ in these.
 fn ending(text: &[u8]) -> u64 {
     match text.last_chunk() {
@@ -355,12 +335,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_remembered_hash_serves_only_its_own_seed_and_text() {
-        let text: &[u8] = b"account:12";
-        let mut last = LastHash::default();
-        for (seed, text) in [(0, text), (0, text), (1, text), (1, &text[..9]), (1, b"account:3"), (1, text)] {
-            assert_eq!(last.hash(seed, text), hash(seed, text));
-        }
+    fn sifting_keeps_each_column_that_has_the_text_whatever_its_seed() {
+        let column = |seed, text: &[u8]| {
+            let mut column = Column::new(seed);
+            column.push(text, 0);
+            Column::Packed(column.packed(1))
+        };
+        let columns = [column(0, b"a"), column(1, b"a"), column(1, b"b"), Column::new(1), column(0, b"a")];
+        let mut may_have = [false; 5];
+        Column::sift(columns.iter(), b"a", &mut may_have);
+        assert_eq!(may_have, [true, true, false, true, true]);
+
+        Column::sift(columns.iter(), b"b", &mut may_have);
+        assert_eq!(may_have, [true; 5], "a second text clears no flag");
     }
 
     fn positions(column: &Column, text: &[u8]) -> Vec<usize> {

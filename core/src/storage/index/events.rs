@@ -8,7 +8,7 @@ mod tests;
 use alloc::boxed::Box;
 use core::ops::Range;
 
-use super::column::{Column, LastHash};
+use super::column::Column;
 use super::numbers::Numbers;
 use super::positions::{List, PositionsInRange, Set, Stored, count_while};
 use super::search::IndexPiece;
@@ -21,9 +21,6 @@ use crate::{EventFraming, Framing as _, SegmentId, Seq, Timestamp};
 
 /// Minimum difference in milliseconds between the timestamps of two entries of `EventIndex::ages`.
 const AGE_STRIDE_MS: i64 = 100;
-
-/// The bytes for more items of a query would leave the processor's cache before the search needs them.
-const PREFETCHED_ITEMS: usize = 16;
 
 /// A bit in the offset of an event that could not be read. The other bits are the end of the last valid frame.
 const UNREADABLE: u64 = 1 << 63;
@@ -42,10 +39,10 @@ pub(crate) struct EventIndex {
     first: Seq,
     /// The offset of each event in the file.
     offsets: Numbers,
-    sources: Column,
+    pub(super) sources: Column,
     event_types: Column,
     domains: Column,
-    tags: Column,
+    pub(super) tags: Column,
     /// The timestamps of some events, ascending. An event is added if its timestamp is at least
     /// [`AGE_STRIDE_MS`] later than the last one here.
     age_times: Numbers,
@@ -223,17 +220,6 @@ impl EventIndex {
     /// Returns a limit for the number of steps that [`matches`](Self::matches) takes.
     pub(super) fn steps_max(&self, wanted: Wanted<'_>, from: Seq, to: Seq) -> usize {
         self.search(wanted, from, to, None).set.len_max()
-    }
-
-    /// Whether the filters in memory show that nothing matches. For most segments of a load, this is much faster than a
-    /// [search](Self::search).
-    #[inline]
-    pub(super) fn rules_out<'t>(&self, wanted: Wanted<'t>, last: &mut LastHash<'t>) -> bool {
-        wanted.items().all(|(filter, tags)| match tags.first() {
-            Some(tag) => self.tags.rules_out(tag.as_bytes(), last),
-            None if filter.sources().len() == 0 => false,
-            None => filter.sources().all(|source| self.sources.rules_out(source.as_bytes(), last)),
-        })
     }
 
     /// Returns the positions of the events in `from..to` that match.
@@ -507,20 +493,6 @@ impl View<EventFraming> {
             let end = piece.events.end.min(to);
             (first < end).then_some(first..end)
         })
-    }
-
-    /// Brings the bytes that a search in `from..to` needs first into the processor's cache. Here, many cache
-    /// misses overlap. The search itself would wait for them one after the other.
-    pub(crate) fn prefetch(&self, wanted: Wanted<'_>, from: Seq, to: Seq) {
-        let from = from.max(self.summaries.wide_end());
-        for (filter, tags) in wanted.items().take(PREFETCHED_ITEMS) {
-            let Some(text) = tags.first().map(|tag| &**tag).or_else(|| filter.sources().next()) else {
-                continue;
-            };
-            let indexes = self.pieces(from, to).map(|piece| piece.index);
-            let columns = indexes.map(|index| if tags.is_empty() { &index.sources } else { &index.tags });
-            Column::prefetch(columns, text.as_bytes());
-        }
     }
 
     /// The segments that have events of `from..to`.

@@ -51,13 +51,14 @@ pub struct TierLoad {
 }
 
 impl TierLoad {
-    /// A journal considers one more tier each time its searches have made this many reads.
+    /// A journal considers one more tier each time its searches have made this many reads of index files, or an
+    /// equivalent number of reads of summaries.
     pub const AFTER_READS: u64 = 512;
     /// Loading this much of a tier takes about as long as one read of a search.
     const BYTES_PER_READ: u64 = 1024;
 
-    /// Whether the reads since the last load have taken as long as this one will. So a short program loads little, and
-    /// a long one soon fills the memory that it may use.
+    /// Whether the reads since the last load are worth as much time as this one will take. So a short program loads
+    /// little, and a long one soon fills the memory that it may use.
     #[must_use]
     pub fn is_due_after(&self, reads: u64) -> bool {
         reads.saturating_mul(Self::BYTES_PER_READ) >= self.range.len() as u64

@@ -93,10 +93,6 @@ impl PackedColumn {
         self.buckets.get(self.bucket_at(hash), 1, None).and_then(<[u8]>::first).copied().unwrap_or(0)
     }
 
-    pub(super) const fn has_entries_in_memory(&self) -> bool {
-        matches!(self.entries, Section::Memory(_))
-    }
-
     /// Whether the filter of its bucket is at hand, and lacks a hash.
     #[inline]
     pub(super) fn rules_out(&self, hash: u64, fetched: FromFile<'_>) -> bool {

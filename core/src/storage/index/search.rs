@@ -5,17 +5,18 @@
 //!
 //! Batch boundaries and lost events always stay in memory, because trims and readers need them under the lock.
 
+use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
 use super::blocks::CONTENT_LEN;
-use super::column::LastHash;
+use super::column::Column;
 use super::file::{IndexFile, IndexFileId};
 use super::sections::{Excerpt, Fetched, Miss};
 use super::summary::{Narrowed, Probes};
-use super::{EventIndex, SegmentView, SummaryId, SummaryRead, View};
+use super::{EventIndex, SegmentView, SummaryBuilder, SummaryId, SummaryRead, View};
 use crate::storage::SelectionEnd;
 use crate::storage::bookkeeping::CHECKPOINT_TYPE;
 use crate::storage::query::Wanted;
@@ -27,6 +28,8 @@ const READS_OF_ONE_LEN: usize = 16;
 const STEPS_OF_A_TEXT: usize = 4;
 /// After this many steps, a search returns at the end of the segment, so that its caller can give up.
 const STEPS_OF_A_RUN: usize = 1 << 15;
+/// The bytes for more texts of a query would leave the processor's cache before the search needs them.
+const SIFTED_TEXTS_MAX: usize = 16;
 
 /// The work without which a search cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,12 +59,21 @@ pub(crate) struct Hit<'a> {
 }
 
 /// The index of some adjacent events of a segment.
+#[derive(Clone)]
 pub(crate) struct IndexPiece<'a> {
     pub(super) segment: &'a SegmentView,
     pub(super) events: Range<Seq>,
     pub(crate) index: &'a EventIndex,
     /// `None` if the index is completely in memory.
     pub(super) file: Option<&'a IndexFile>,
+}
+
+/// The indexes that may have a match, of the events from some number on.
+struct Sifted<'a> {
+    from: Seq,
+    pieces: Vec<IndexPiece<'a>>,
+    /// The number of the other indexes.
+    left_out: usize,
 }
 
 /// The reason why a search has stopped in a file.
@@ -82,6 +94,8 @@ pub(crate) struct Search {
     probes: Probes,
     /// A rough measure of the processor time so far.
     pub(crate) steps: usize,
+    /// Whether the next run [sifts](View::sift) all its indexes at once. That pays only if it will visit most of them.
+    pub(crate) sifts: bool,
 }
 
 impl Search {
@@ -107,9 +121,10 @@ impl Search {
         mut take: impl FnMut(Hit<'a>) -> ControlFlow<()>,
     ) {
         assert!(self.need().is_none(), "a need is served before the search continues");
+        let sifted = if core::mem::take(&mut self.sifts) { view.sift(wanted, left) } else { None };
+        // Sifting an index out takes about one step.
+        self.steps = self.steps.saturating_add(sifted.as_ref().map_or(0, |sifted| sifted.left_out));
         let last_step = self.steps.saturating_add(STEPS_OF_A_RUN);
-        let steps_of_a_piece = STEPS_OF_A_TEXT * wanted.width();
-        let mut last_hash = LastHash::default();
         while left.start < left.end {
             let searched = match self.probes.narrow(view, wanted, left.clone(), end) {
                 Narrowed::Waits => return,
@@ -124,17 +139,18 @@ impl Search {
                     events
                 }
                 Narrowed::Possible(events) => {
-                    let mut pieces = view.pieces(events.start, events.end);
-                    while let Some(piece) = end.next_of(&mut pieces) {
-                        if self.steps > last_step {
-                            return;
-                        }
-                        self.steps = self.steps.saturating_add(steps_of_a_piece);
-                        let may_match = !piece.index.rules_out(wanted, &mut last_hash);
-                        if may_match && self.run_in(&piece, wanted, left, end, &mut take).is_break() {
-                            return;
-                        }
-                        end.pass(left, piece.events);
+                    let flow = if let Some(sifted) = sifted.as_ref().filter(|it| it.from <= events.start) {
+                        let overlaps = |piece: &&IndexPiece<'_>| {
+                            piece.events.start < events.end && events.start < piece.events.end
+                        };
+                        let pieces = sifted.pieces.iter().filter(overlaps).cloned();
+                        self.run_through(pieces, wanted, left, end, last_step, &mut take)
+                    } else {
+                        let pieces = view.pieces(events.start, events.end);
+                        self.run_through(pieces, wanted, left, end, last_step, &mut take)
+                    };
+                    if flow.is_break() {
+                        return;
                     }
                     events
                 }
@@ -173,6 +189,32 @@ impl Search {
             }
         }
         Ok(found)
+    }
+
+    /// Searches one index after the other. Breaks at the first one that begins after `last_step`.
+    fn run_through<'a>(
+        &mut self,
+        mut pieces: impl DoubleEndedIterator<Item = IndexPiece<'a>>,
+        wanted: Wanted<'_>,
+        left: &mut Range<Seq>,
+        end: SelectionEnd,
+        last_step: usize,
+        take: &mut impl FnMut(Hit<'a>) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let steps_of_a_piece = STEPS_OF_A_TEXT * wanted.width();
+        while let Some(piece) = end.next_of(&mut pieces) {
+            // If this run stops here, the next one does not return to the indexes that were sifted out.
+            if end == SelectionEnd::Oldest {
+                left.start = left.start.max(piece.events.start);
+            }
+            if self.steps > last_step {
+                return ControlFlow::Break(());
+            }
+            self.steps = self.steps.saturating_add(steps_of_a_piece);
+            self.run_in(&piece, wanted, left, end, take)?;
+            end.pass(left, piece.events);
+        }
+        ControlFlow::Continue(())
     }
 
     fn run_in<'a>(
@@ -276,6 +318,40 @@ impl View<EventFraming> {
         let from = from.max(self.first);
         let mut later = self.segments.iter().rev().take_while(|segment| segment.end > from);
         later.any(|segment| segment.file_in_use().is_some() && segment.unindexed().end > from)
+    }
+
+    /// Leaves out the indexes whose filters show that they have no match. Here, many cache misses overlap, for which
+    /// a search would wait one after the other. `None` if the query has an item without a tag or a source, or too many.
+    fn sift(&self, wanted: Wanted<'_>, events: &Range<Seq>) -> Option<Sifted<'_>> {
+        let mut texts = 0;
+        for (filter, tags) in wanted.items() {
+            let own = if tags.is_empty() { filter.sources().len() } else { 1 };
+            texts += own;
+            if own == 0 || texts > SIFTED_TEXTS_MAX {
+                return None;
+            }
+        }
+
+        // Summaries of summaries rule out most of their segments with one read.
+        let from = events.start.max(self.summaries.wide_end());
+        let mut pieces = Vec::with_capacity(self.segments.len().min(SummaryBuilder::PARTS.pow(2)));
+        self.pieces(from, events.end).for_each(|piece| pieces.push(piece));
+        let mut may_match = vec![false; pieces.len()];
+        for (filter, tags) in wanted.items() {
+            if let Some(tag) = tags.first() {
+                Column::sift(pieces.iter().map(|piece| &piece.index.tags), tag.as_bytes(), &mut may_match);
+                continue;
+            }
+            for source in filter.sources() {
+                let columns = pieces.iter().map(|piece| &piece.index.sources);
+                Column::sift(columns, source.as_bytes(), &mut may_match);
+            }
+        }
+
+        let count = pieces.len();
+        let mut may_match = may_match.into_iter();
+        pieces.retain(|_| may_match.next() == Some(true));
+        Some(Sifted { from, left_out: count - pieces.len(), pieces })
     }
 
     /// Iterates over the indexes that have events of `from..to`.

@@ -80,6 +80,32 @@ fn filters_in_memory_replace_the_lowest_level() {
 }
 
 #[test]
+fn a_sifted_search_finds_each_match_once_on_both_sides_of_a_summary() {
+    let mut large = Large::new(Memory, 8, 2);
+    assert_eq!(large.summarise(3), [(1, 1), (1, 7)]);
+    for seq in 0..=18 {
+        large.check(&request(seq));
+        large.check(&request(seq).or(Query::tagged("account:3")));
+        large.check(&request(seq).or(Filter::all().source("/1").source("/3")));
+    }
+}
+
+#[test]
+fn a_search_that_stops_for_a_read_does_not_return_to_the_indexes_that_it_has_sifted_out() {
+    let mut large = Large::new(Files, 4, 1);
+    // The cache takes the filters first.
+    for _ in 0..4 {
+        let mut load = large.store.journal.plan_index_memory(usize::MAX).unwrap();
+        load.handle_read(&large.read(Index, load.request())).unwrap();
+        large.store.journal.add_tier(load);
+    }
+    assert_eq!(large.select(&request(1), Oldest), [1]);
+    let reads = large.needs.len();
+    assert_eq!(large.select(&request(3), Oldest), [3]);
+    assert_eq!((large.needs.len(), large.visited()), (reads, vec![3]));
+}
+
+#[test]
 fn entries_in_later_blocks_and_in_long_files_are_found() {
     let tags = |seq| (0..100).map(move |n| format!("{seq}.{n}"));
     let mut large = Large::with(Memory, 4, 40, |seq| OwnedDraft::new("t", "/", "").tagged(tags(seq)));
