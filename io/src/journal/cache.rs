@@ -14,6 +14,9 @@ use crate::journal::side_files::{ask, load_tier};
 
 /// The default of [`EventJournal::set_index_cache_bytes`].
 const CACHE_BYTES: usize = 24 << 20;
+/// One read of a summary stands for this many reads of the indexes that it covers. If it counted as one, a large cache
+/// would be full only after about a hundred thousand loads.
+const READS_OF_A_SUMMARY: u64 = 16;
 
 /// The budget, and the cached events. The cached parts of the index are in the journal's view.
 #[derive(Default)]
@@ -48,10 +51,10 @@ impl IndexMemory {
 struct ReadCounter(AtomicU64);
 
 impl ReadCounter {
-    /// Counts a read, and returns whether it is time to plan the memory again.
-    fn count(&self) -> bool {
-        let reads = self.0.fetch_add(1, Ordering::Relaxed) + 1;
-        reads.is_multiple_of(TierLoad::AFTER_READS)
+    /// Counts some reads, and returns whether it is time to plan the memory again.
+    fn count(&self, reads: u64) -> bool {
+        let earlier = self.0.fetch_add(reads, Ordering::Relaxed);
+        earlier % TierLoad::AFTER_READS + reads >= TierLoad::AFTER_READS
     }
 }
 
@@ -77,7 +80,7 @@ impl Shared<EventFraming> {
     pub(super) fn read_index_blocks(&self, request: ReadRequest) -> Bytes {
         let bytes = self.performer.read_index_blocks(request);
         if let Some(memory) = &self.index_memory {
-            self.count_index_read(memory);
+            self.count_index_reads(memory, 1);
         }
         bytes
     }
@@ -88,13 +91,13 @@ impl Shared<EventFraming> {
         if let Some(memory) = &self.index_memory
             && memory.has_room_for_index()
         {
-            self.count_index_read(memory);
+            self.count_index_reads(memory, READS_OF_A_SUMMARY);
         }
         bytes
     }
 
-    fn count_index_read(&self, memory: &IndexMemory) {
-        if !memory.index_reads.count() {
+    fn count_index_reads(&self, memory: &IndexMemory, reads: u64) {
+        if !memory.index_reads.count(reads) {
             return;
         }
         self.limit_cached_events(memory);
@@ -126,7 +129,7 @@ impl Shared<EventFraming> {
     /// Offers the cache the events that a selection has just read from a file.
     pub(super) fn offer_read(&self, selection: &mut SelectionCursor, end: SelectionEnd) {
         let Some(memory) = self.memory_for(selection) else { return };
-        if memory.event_reads.count() {
+        if memory.event_reads.count(1) {
             self.limit_cached_events(memory);
         }
         if let Some(events) = memory.events()

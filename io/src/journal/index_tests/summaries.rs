@@ -53,7 +53,11 @@ fn an_index_that_fits_into_the_cache_replaces_the_reads_of_summaries() {
         bank.take_bytes_read()
     });
     assert!(bytes_of_searches.next() > Some(0));
-    assert!(bytes_of_searches.take(100_000).any(|bytes| bytes == 0));
+    assert!(bytes_of_searches.take(5_000).any(|bytes| bytes == 0));
+
+    for seq in 1..=LAST {
+        assert_eq!(load(&store, Query::tagged(&format!("request:{seq}"))), [seq]);
+    }
 }
 
 #[test]
