@@ -6,6 +6,10 @@
 //! A thread or task is *eager* if it came back to the journal within half the time of a commit. The next commit waits
 //! until as many writers have arrived as the last one had eager ones, but no longer than that commit took. Any writer
 //! counts as an arrival, so a single writer never waits.
+//!
+//! Writers that do real work between their appends, such as a load, are faster if that work overlaps with a commit. So
+//! commits wait only while most eager writers are *prompt*, which means back within an eighth of a commit. One writer's
+//! time is no proof of work, because its thread may only have waited for a core.
 
 use std::cell::Cell;
 use std::task::Waker;
@@ -23,6 +27,8 @@ const COMMIT_MIN: Duration = Duration::from_micros(40);
 const WAIT_MAX: Duration = Duration::from_millis(10);
 /// After repeated waits in vain, this many commits start at once.
 const SKIPS_MAX: u32 = 64;
+/// After a change of the workload, at most this many arrivals outvote the earlier ones.
+const VOTES_MAX: i32 = 64;
 
 crate::sync::thread_local! {
     /// The writer whose wait has ended last on this thread, and when.
@@ -74,6 +80,8 @@ pub(crate) struct Gathering {
     /// The number of commits that the last wait in vain has let start at once.
     penalty: u32,
     skips: u32,
+    /// The recent eager writers that were prompt, less those that were not.
+    promptness: i32,
     #[cfg(test)]
     pub(crate) waits: u64,
 }
@@ -87,9 +95,15 @@ impl Gathering {
     /// Notes that a writer begins to wait for a commit.
     pub(crate) fn arrive(&mut self, writer: Writer, commit: &SharedOutcome) {
         self.away = self.away.saturating_sub(1);
-        if writer.time_away().is_some_and(|time| time < self.took / 2) {
+        if let Some(time) = writer.time_away().filter(|time| *time < self.took / 2) {
             commit.add_eager();
+            self.vote(time);
         }
+    }
+
+    fn vote(&mut self, time_away: Duration) {
+        let vote = if time_away < self.took / 8 { 1 } else { -1 };
+        self.promptness = (self.promptness + vote).clamp(-VOTES_MAX, VOTES_MAX);
     }
 
     /// Returns how much longer the next commit waits.
@@ -121,7 +135,8 @@ impl Gathering {
     pub(crate) fn commit_ended(&mut self, began: Instant, now: Instant, eager: usize) {
         self.took = now.saturating_duration_since(began).min(WAIT_MAX);
         self.due = now.checked_add(self.took);
-        self.away = if self.skips == 0 && self.is_active() { eager } else { 0 };
+        let waits = self.skips == 0 && self.promptness >= 0 && self.is_active();
+        self.away = if waits { eager } else { 0 };
         self.skips = self.skips.saturating_sub(1);
     }
 }
@@ -187,6 +202,22 @@ mod tests {
             gathering.time_left(end);
         }
         assert!((10..25).contains(&gathering.waits), "{}", gathering.waits);
+    }
+
+    #[test]
+    fn a_commit_waits_only_while_most_eager_writers_are_prompt() {
+        let mut gathering = Gathering::default();
+        commit(&mut gathering, 8 * MS, 0);
+        let mut waits_after = |times_away: &[Duration]| {
+            for time in times_away {
+                gathering.vote(*time);
+            }
+            commit(&mut gathering, 8 * MS, 3);
+            gathering.away > 0
+        };
+        assert!(waits_after(&[MS / 2, 3 * MS, MS / 2]));
+        assert!(!waits_after(&[MS; 1_000]));
+        assert!(waits_after(&[MS / 2; 64]));
     }
 
     #[test]
