@@ -8,8 +8,8 @@
 //! counts as an arrival, so a single writer never waits.
 //!
 //! Writers that do real work between their appends, such as a load, are faster if that work overlaps with a commit. So
-//! commits wait only while most eager writers are *prompt*, which means back within an eighth of a commit. One writer's
-//! time is no proof of work, because its thread may only have waited for a core.
+//! commits wait only while most eager writers are *prompt*, which means back within an eighth of a commit. A majority
+//! decides, because one late writer may only have waited for a core.
 
 use std::cell::Cell;
 use std::task::Waker;
@@ -27,7 +27,7 @@ const COMMIT_MIN: Duration = Duration::from_micros(40);
 const WAIT_MAX: Duration = Duration::from_millis(10);
 /// After repeated waits in vain, this many commits start at once.
 const SKIPS_MAX: u32 = 64;
-/// After a change of the workload, at most this many arrivals outvote the earlier ones.
+/// After a change of the workload, about this many eager writers outvote the earlier ones.
 const VOTES_MAX: i32 = 64;
 
 crate::sync::thread_local! {

@@ -191,7 +191,7 @@ impl Search {
         Ok(found)
     }
 
-    /// Searches one index after the other. Breaks at the first one that begins after `last_step`.
+    /// Searches one index after the other. Breaks if `take` does, at a need, or after `last_step`.
     fn run_through<'a>(
         &mut self,
         mut pieces: impl DoubleEndedIterator<Item = IndexPiece<'a>>,
@@ -203,7 +203,7 @@ impl Search {
     ) -> ControlFlow<()> {
         let steps_of_a_piece = STEPS_OF_A_TEXT * wanted.width();
         while let Some(piece) = end.next_of(&mut pieces) {
-            // If this run stops here, the next one does not return to the indexes that were sifted out.
+            // If this run stops here, the next one does not return to earlier indexes that were sifted out.
             if end == SelectionEnd::Oldest {
                 left.start = left.start.max(piece.events.start);
             }
