@@ -55,18 +55,20 @@ build_manual() {
   PATH=$tools/mdbook/bin:$PATH python3 -B packaging/manual/build.py "$1"
 }
 
-# Puts that Rust on the PATH.
+# Puts that Rust on the PATH. It needs a flag for the parts of the standard library that became stable later.
 use_cross_rust() {
   from_conda "rust-$cross" {rust,rust-src,rust-std-{aarch64-apple-darwin,x86_64-pc-windows-msvc}}"=$cross"
   PATH=$tools/rust-$cross/bin:$PATH
   rustc --version | grep -qF "rustc $cross."
+  export RUSTC_BOOTSTRAP=1
+  later_features='-Zcrate-attr=feature(bool_to_result,drop_guard,result_option_map_or_default) -A unused_features'
 }
 
 # with_cross COMMAND ARGUMENT...: runs a command of cargo with that Rust. A warning is a failure, unless it is
 # about a lint that only a newer Rust has.
 with_cross() (
   use_cross_rust
-  RUSTFLAGS='-D warnings -A unknown_lints -A unfulfilled_lint_expectations' \
+  RUSTFLAGS="-D warnings -A unknown_lints -A unfulfilled_lint_expectations $later_features" \
     cargo "$1" -q --locked --ignore-rust-version --target-dir "$target/cross" "${@:2}"
 )
 
