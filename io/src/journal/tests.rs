@@ -403,7 +403,7 @@ fn a_segment_removed_during_a_read_is_reported_as_trimmed() {
     }
     let mut reader = journal.reader(Seq::ZERO, ReadUpTo::Durable);
     let (oldest, trims) = (disk.path().join("a-00000000000000000000.seg"), journal.clone());
-    disk.before_next("open", move || {
+    disk.before_next("open a-00000000000000000000.seg", move || {
         trims.trim_to(Seq::new(60)).unwrap();
         // The journal may have removed the file already.
         let _ = std::fs::remove_file(oldest);

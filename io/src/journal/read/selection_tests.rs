@@ -149,7 +149,7 @@ fn the_first_selection_builds_the_index_while_a_writer_appends() {
         let mut selection = journal.select(source("a"));
         // This would never return if the build had the journal's lock. It also fills the segment that is read.
         let writer = journal.clone();
-        disk.before_next("open", move || _ = writer.append_all(drafts(4_000, 100)).unwrap());
+        disk.before_next("open a-0", move || _ = writer.append_all(drafts(4_000, 100)).unwrap());
         assert_eq!(selection.by_ref().map(Result::unwrap).count(), 100);
         assert_eq!((selection.last_seen(), journal.durable_end()), (Seq::new(10_000), Seq::new(14_001)));
         journal.append_all(drafts(4_000, 100)).unwrap();
