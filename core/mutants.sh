@@ -26,7 +26,7 @@ sed -i 's|^members = .*|members = ["core", "core/tests"]|; /^default-members/d; 
 printf '[profile.dev]\ndebug = false\nopt-level = 1\nincremental = false\n' >>Cargo.toml
 edits=(
     # A `const fn` cannot choose a mutant at run time. Only those stay that constants need.
-    -e '/const fn new\((event_type|stored: Stored)|const fn stall_ms|^const fn join\(/!s/\bconst fn /fn /'
+    -e '/const fn new\((event_type|stored: Stored|seq: Seq)|const fn stall_ms|^const fn join\(/!s/\bconst fn /fn /'
     # The tool hangs if a module exports a function of its own name.
     -e 's/use (judge|correct|look_up)::\{.*\b\1\};/use \1::*;/'
     # Correct code cannot show that an assertion is missing.
