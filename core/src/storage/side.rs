@@ -5,7 +5,8 @@ pub use super::index::identities::{
 };
 pub use super::index::{
     EventCache, Fingerprint, IndexComparison, IndexFile, IndexFileId, IndexHome, IndexNeed, IndexedPrefix,
-    ScannedSegment, SideFile, StoredIndex, SummaryBuilder, SummaryId, SummaryRead, TierLoad, large,
+    ScannedSegment, SideFile, StoredIndex, SummaryBuilder, SummaryFileId, SummaryId, SummaryRead, TierLoad,
+    large,
 };
 pub use super::published::repeat::repeats_cloud_event;
 pub use super::published::{RecentIds, Repetition};

@@ -291,7 +291,7 @@ fn adopt_of_sealed<F: Framing>(
     }
     let has_room = core.reserve_side_file(segment, kind, len);
     if !has_room {
-        core.discard_summary(id);
+        core.forget_summary(id);
     }
     has_room
 }

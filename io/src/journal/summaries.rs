@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use strandline_core::Framing;
-use strandline_core::storage::side::{SummaryBuilder, SummaryId, SummaryRead};
+use strandline_core::storage::side::{SummaryBuilder, SummaryFileId, SummaryRead};
 
 use super::side_files::{RunningJournal, ask, store, whole_index};
 
@@ -18,7 +18,7 @@ pub fn store_summary<F: Framing>(journal: &dyn RunningJournal<F>, parts: usize) 
     let Some(builder) = ask(journal, |core| core.summary_builder(parts)) else { return false };
     let Some(builder) = builder.with_indexes(|segment| whole_index(journal, segment)) else { return false };
     let id = builder.id();
-    ask(journal, |core| core.outgrow_summary(id));
+    ask(journal, |core| core.forget_summary(id));
     // Without room, the summary stays due.
     let Some(len) = write(journal, &builder) else { return false };
     let head = journal.performer().read_summary_head(id);
@@ -55,9 +55,9 @@ fn write<F: Framing>(journal: &dyn RunningJournal<F>, builder: &SummaryBuilder) 
 }
 
 /// Makes a bad summary due again.
-pub(super) fn discard_summary<F: Framing>(journal: &dyn RunningJournal<F>, bad: SummaryId) {
+pub(super) fn discard_summary<F: Framing>(journal: &dyn RunningJournal<F>, bad: SummaryFileId) {
     if ask(journal, |core| core.discard_summary(bad)) {
-        let name = bad.kind().name(journal.performer().journal(), bad.segment);
+        let name = bad.id.kind().name(journal.performer().journal(), bad.id.segment);
         tracing::warn!("{name}: this cache is missing or invalid, so it is built again from the indexes");
     }
 }

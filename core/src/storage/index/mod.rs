@@ -49,7 +49,7 @@ pub(crate) use search::{Hit, Search};
 use stored::SideBytes;
 pub use stored::{Fingerprint, SideFile, StoredIndex};
 pub(crate) use summary::Summaries;
-pub use summary::{SummaryBuilder, SummaryId, SummaryRead};
+pub use summary::{SummaryBuilder, SummaryFileId, SummaryId, SummaryRead};
 pub(crate) use tail::{Tail, TailCommit};
 
 /// The segments of a journal, and the ends of its written and durable records. The writer updates its view,

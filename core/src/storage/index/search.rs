@@ -16,7 +16,7 @@ use super::column::Column;
 use super::file::{IndexFile, IndexFileId};
 use super::sections::{Excerpt, Fetched, Miss};
 use super::summary::{Narrowed, Probes};
-use super::{EventIndex, SegmentView, SummaryBuilder, SummaryId, SummaryRead, View};
+use super::{EventIndex, SegmentView, SummaryBuilder, SummaryFileId, SummaryRead, View};
 use crate::storage::SelectionEnd;
 use crate::storage::bookkeeping::CHECKPOINT_TYPE;
 use crate::storage::query::Wanted;
@@ -41,7 +41,7 @@ pub enum IndexNeed {
     /// The caller must read these bytes of a summary.
     ReadSummary(SummaryRead),
     /// The caller should [discard](View::discard_summary) this summary, and then passes no bytes.
-    DiscardSummary(SummaryId),
+    DiscardSummary(SummaryFileId),
     /// The search has taken this many more steps. The caller passes no bytes, unless its thread has no more time.
     Time(usize),
 }

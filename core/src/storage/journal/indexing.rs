@@ -2,7 +2,7 @@
 
 use super::Journal;
 use crate::storage::IndexBuilder;
-use crate::storage::side::{IndexFileId, SummaryBuilder, SummaryId, TierLoad};
+use crate::storage::side::{IndexFileId, SummaryBuilder, SummaryFileId, SummaryId, TierLoad};
 use crate::{EventFraming, Framing, View};
 
 impl Journal<EventFraming> {
@@ -43,9 +43,9 @@ impl<F: Framing> Journal<F> {
         self.view.summary_builder(parts, self.config.salt_seed)
     }
 
-    /// Stops using the earlier file with the name of a summary. Call this before you write the summary.
-    pub fn outgrow_summary(&mut self, id: SummaryId) {
-        self.view.outgrow_summary(id);
+    /// Stops using the summary with this name. Call this before you replace or remove its file.
+    pub fn forget_summary(&mut self, id: SummaryId) {
+        self.view.forget_summary(id);
     }
 
     /// Works like [`View::add_summary`].
@@ -54,8 +54,8 @@ impl<F: Framing> Journal<F> {
     }
 
     /// Works like [`View::discard_summary`].
-    pub fn discard_summary(&mut self, id: SummaryId) -> bool {
-        self.view.discard_summary(id)
+    pub fn discard_summary(&mut self, bad: SummaryFileId) -> bool {
+        self.view.discard_summary(bad)
     }
 
     /// Works like [`View::plan_index_memory`].

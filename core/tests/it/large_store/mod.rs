@@ -86,7 +86,7 @@ impl Large {
         let mut written = Vec::new();
         while let Some(builder) = self.store.journal.summary_builder(parts) {
             let builder = builder.with_indexes(|segment| self.index_of(segment.id())).unwrap();
-            self.store.journal.outgrow_summary(builder.id());
+            self.store.journal.forget_summary(builder.id());
             let read = |read: SummaryRead| self.read(read.kind, read.request);
             let (len, blocks) = builder.encode(&read);
             let file = Vec::from_iter(blocks).concat();

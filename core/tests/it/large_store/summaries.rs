@@ -135,11 +135,28 @@ fn a_bad_summary_changes_no_answer_and_is_due_again() {
     }
 }
 
+fn discard(large: &mut Large, id: SummaryId) {
+    let file = large.store.view().summary_file(id).unwrap();
+    assert!(large.store.journal.discard_summary(file));
+}
+
+#[test]
+fn a_search_of_a_summary_that_has_grown_since_does_not_discard_the_longer_one() {
+    let mut large = Large::new(Files, 2, 1);
+    assert_eq!(large.summarise(3), [(1, 1)]);
+    let short = large.store.view().summary_file(id(1, 1)).unwrap();
+    large.store.write("a");
+    assert_eq!(large.summarise(3), [(1, 1)]);
+
+    assert!(!large.store.journal.discard_summary(short));
+    assert_eq!(large.summarise(3), []);
+}
+
 #[test]
 fn a_summary_is_not_merged_from_a_bad_one() {
     let mut large = pairs(4);
-    assert!(!large.store.journal.discard_summary(id(2, 2)));
-    assert!(large.store.journal.discard_summary(id(2, 1)));
+    assert_eq!(large.store.view().summary_file(id(2, 2)), None);
+    discard(&mut large, id(2, 1));
     large.file(3, Summary(1))[517] ^= 1;
     assert_eq!(large.summarise(2), [(1, 3), (2, 1)]);
     large.check(&request(4));
@@ -149,7 +166,7 @@ fn a_summary_is_not_merged_from_a_bad_one() {
 fn a_summary_that_keeps_failing_is_given_up() {
     let mut large = pairs(2);
     for round in 1..=7 {
-        assert!(large.store.journal.discard_summary(id(1, 1)));
+        discard(&mut large, id(1, 1));
         assert_eq!(large.summarise(2).is_empty(), round == 7);
     }
 

@@ -167,19 +167,22 @@ impl Writer {
 
     /// Does what the search of an index file needs.
     pub(super) fn serve(&mut self, need: IndexNeed) -> Bytes {
+        let mut used_summary = None;
         match need {
             IndexNeed::Read(_) | IndexNeed::ReadSummary(_) => self.reads += 1,
             IndexNeed::Rebuild(file) if self.opened.core.rebuilder(file).is_some() => {
                 assert!(self.corrupter.is_active, "F8: a sound index file is rebuilt");
                 self.rebuilds += 1;
             }
-            IndexNeed::DiscardSummary(bad) if self.view().segment(bad.segment).is_some() => {
-                assert!(self.corrupter.is_active, "F8: a sound summary is discarded");
-                self.rebuilds += 1;
-            }
-            IndexNeed::Rebuild(_) | IndexNeed::DiscardSummary(_) | IndexNeed::Time(_) => {}
+            IndexNeed::DiscardSummary(bad) => used_summary = self.view().summary_file(bad.id),
+            IndexNeed::Rebuild(_) | IndexNeed::Time(_) => {}
         }
-        serve_index(&self.unshared(), need).unwrap_or_else(|error| panic!("F6: {error}"))
+        let answer = serve_index(&self.unshared(), need).unwrap_or_else(|error| panic!("F6: {error}"));
+        if used_summary.is_some_and(|used| self.view().summary_file(used.id).is_none()) {
+            assert!(self.corrupter.is_active, "F8: a sound summary is discarded");
+            self.rebuilds += 1;
+        }
+        answer
     }
 
     pub(super) fn read(&self, request: ReadRequest) -> Result<Bytes, IoFailure> {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::format::{Location, PartSet, SummaryEntry, SummaryHead};
 use super::postings::{PLACES_MAX, Posting, SegmentPostings};
-use super::{LEVELS, Summary, SummaryId, SummaryRead, digest_of_all};
+use super::{LEVELS, Summary, SummaryFileId, SummaryId, SummaryRead, digest_of_all};
 use crate::storage::index::blocks::BLOCK_LEN;
 use crate::storage::index::memory::REBUILDS_MAX;
 use crate::storage::index::{EventIndex, SegmentView, SideFile, StoredIndex, View};
@@ -30,7 +30,7 @@ pub struct SummaryBuilder {
     /// The segments that are still to become parts, newest first.
     unread: Vec<SegmentView>,
     parts: Vec<PartHashes>,
-    bad_part: Cell<Option<SummaryId>>,
+    bad_part: Cell<Option<SummaryFileId>>,
 }
 
 /// The ascending hashes of a part.
@@ -175,7 +175,7 @@ impl SummaryBuilder {
 
     /// Returns the lower summary whose invalid bytes have ended the blocks.
     #[must_use]
-    pub fn bad_part(&self) -> Option<SummaryId> {
+    pub fn bad_part(&self) -> Option<SummaryFileId> {
         self.bad_part.get()
     }
 
@@ -244,7 +244,7 @@ impl SummaryBuilder {
         let mut hashes = Vec::new();
         for number in numbers {
             let Some(block) = blocks.next().and_then(|block| summary.head.decode_block(number, block)) else {
-                self.bad_part.set(Some(summary.id()));
+                self.bad_part.set(Some(summary.file()));
                 return None;
             };
             hashes.extend(block.entries().map(|entry| Posting::unlisted(entry.hash)));

@@ -66,6 +66,14 @@ impl SummaryId {
     }
 }
 
+/// Identifies the contents of a summary. The newest one keeps its name when it grows, even during a search.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SummaryFileId {
+    /// Its name.
+    pub id: SummaryId,
+    digest: u64,
+}
+
 /// A read from the file of a summary. If it fails, the caller passes no bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SummaryRead {
@@ -87,6 +95,10 @@ struct Summary {
 impl Summary {
     const fn id(&self) -> SummaryId {
         SummaryId { segment: SegmentId(self.events.start), level: self.head.level }
+    }
+
+    const fn file(&self) -> SummaryFileId {
+        SummaryFileId { id: self.id(), digest: self.head.digest }
     }
 }
 
@@ -215,18 +227,25 @@ impl<F: Framing> View<F> {
         Some(first.first..successor.first)
     }
 
-    /// Forgets the summary whose file a longer one is about to replace, if there is one.
-    pub(crate) fn outgrow_summary(&mut self, id: SummaryId) {
+    /// Returns the summary that this view uses under a name.
+    #[must_use]
+    pub fn summary_file(&self, id: SummaryId) -> Option<SummaryFileId> {
+        let summary = self.summaries.find(id.level, id.segment.0).ok()?;
+        (summary.id() == id).then(|| summary.file())
+    }
+
+    /// Stops using the summary with this name, if there is one.
+    pub(crate) fn forget_summary(&mut self, id: SummaryId) {
         self.summaries.retain(|summary| summary.id() != id);
         self.sealed = None;
     }
 
     /// Forgets a summary whose file is missing or invalid, so that it is due again. Returns whether the view had it.
-    pub fn discard_summary(&mut self, id: SummaryId) -> bool {
-        let is_known = self.summaries.find(id.level, id.segment.0).is_ok_and(|summary| summary.id() == id);
-        if is_known && let Some(segment) = self.segment_mut(id.segment) {
+    pub fn discard_summary(&mut self, bad: SummaryFileId) -> bool {
+        let is_known = self.summary_file(bad.id) == Some(bad);
+        if is_known && let Some(segment) = self.segment_mut(bad.id.segment) {
             segment.side.bad_summaries = segment.side.bad_summaries.saturating_add(1);
-            self.summaries.retain(|summary| summary.id() != id);
+            self.forget_summary(bad.id);
         }
         is_known
     }

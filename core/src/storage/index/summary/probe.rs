@@ -165,7 +165,7 @@ impl Probes {
             ProbeStage::Reading { block, .. } => {
                 Some(IndexNeed::ReadSummary(summary.id().read(summary.head.blocks_from(block))))
             }
-            ProbeStage::Bad => Some(IndexNeed::DiscardSummary(summary.id())),
+            ProbeStage::Bad => Some(IndexNeed::DiscardSummary(summary.file())),
             ProbeStage::Done => None,
         }
     }
