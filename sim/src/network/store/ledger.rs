@@ -160,7 +160,7 @@ pub(super) struct Ledger {
     pub(super) is_serving: bool,
     /// The last time at which the server did not run.
     pub(super) down_at: u64,
-    /// The last time at which the space of the server's disk was limited.
+    /// The last time at which the server could refuse an event for lack of space.
     pub(super) full_at: Option<u64>,
     /// The last time at which a node had no space.
     pub(super) node_full_at: Option<u64>,

@@ -31,6 +31,8 @@ pub(super) struct World<'a> {
     /// The pairs of a client and a way that are cut.
     cuts: BTreeSet<(usize, usize)>,
     is_space_limited: bool,
+    /// Whether a write can still fail for lack of space. Its rollback takes along the events that wait behind it.
+    may_roll_back: bool,
     wants_copy: bool,
     /// The newest copy of the server's files.
     copy: Option<DiskState>,
@@ -59,6 +61,7 @@ impl<'a> World<'a> {
             risks,
             cuts: BTreeSet::new(),
             is_space_limited: false,
+            may_roll_back: false,
             wants_copy: false,
             copy: None,
         }
@@ -148,10 +151,18 @@ impl<'a> World<'a> {
         }
     }
 
+    fn has_unwritten_events(&self) -> bool {
+        lock(&self.hosts.bus()).as_ref().is_some_and(|bus| {
+            let journal = &bus.inner.lock().machine.events.journal;
+            journal.next_seq() > journal.view().written_end()
+        })
+    }
+
     /// Tells the ledger which ways have a fault now.
     fn note_trouble(&mut self, now: u64) {
+        self.may_roll_back = self.is_space_limited || (self.may_roll_back && self.has_unwritten_events());
         let mut ledger = self.ledger.lock();
-        if self.is_space_limited {
+        if self.may_roll_back {
             ledger.full_at = Some(now);
         }
         if ledger.outages.contains(&Some(Outage::Full)) {
