@@ -229,6 +229,37 @@ mod tests {
     }
 
     #[test]
+    fn events_may_fill_a_group_exactly_and_a_refusal_still_joins_it() {
+        let mut group = Group::new(true);
+        group.join(proposal(0, 1)).unwrap();
+        group.join(Proposal { bytes: BYTES_MAX - 100, ..proposal(1, 1) }).unwrap();
+        assert!(group.is_open() && !group.has_room(1));
+        group.join(proposal(2, 0)).unwrap();
+    }
+
+    #[test]
+    fn a_group_is_open_until_it_is_closed_or_has_the_most_members() {
+        let mut closed = Group::new(true);
+        closed.close();
+        assert!(!closed.is_open());
+
+        let mut full = Group::new(true);
+        for basis in 0..Group::MEMBERS_MAX {
+            assert!(full.is_open());
+            full.join(proposal(basis, 1)).unwrap();
+        }
+        assert!(!full.is_open());
+    }
+
+    #[test]
+    fn the_size_of_events_with_the_longest_tags_is_estimated_slightly_too_high() {
+        let plain = OwnedDraft::new("t".repeat(100), "s".repeat(200), [0; 400]);
+        let events = [plain.clone(), plain.tagged(["a", "b", "c"].map(|tag| tag.repeat(255)))];
+        let stored: usize = events.iter().map(|event| event.check().unwrap()).sum();
+        assert!((stored..stored + 100).contains(&Group::bytes_of(&events)));
+    }
+
+    #[test]
     fn each_end_has_one_outcome_for_a_member_with_events_and_one_for_a_refusal() {
         use MemberOutcome::{Again, Alone, Confirmed, Failed, Stored};
         let mut group = Group::new(true);

@@ -299,7 +299,7 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use super::{History, Seq};
+    use super::{History, HistoryId, Seq};
 
     #[test]
     fn only_a_separated_copy_is_another_store_with_a_common_past() {
@@ -319,5 +319,17 @@ mod tests {
         assert!(!separated.is_separate_from(&unrelated));
         assert!(!restored.is_separate_from(&original));
         assert!(!shortened.is_separate_from(&restored));
+    }
+
+    #[test]
+    fn a_history_without_long_ids_keeps_its_branches_and_its_other_ids() {
+        let mut history = History::default();
+        history.branch(HistoryId::of_new_store(1).0, Seq::ZERO);
+        history.branch(2, Seq::new(5));
+
+        let history = history.without_long_ids();
+        assert!(history.first().is_some_and(|id| !id.has_long_ids()));
+        assert_eq!(history.current(), Some(HistoryId(2)));
+        assert!(history.branch_points().eq([Seq::new(5)]));
     }
 }

@@ -1,7 +1,8 @@
 //! Group commit, and the acknowledgement of appended records.
 
 use strandline_core::base::{CommitId, Monotonic, SyncPolicy};
-use strandline_core::storage::{AppendError, DraftError, EventDraft};
+use strandline_core::directory::Admits;
+use strandline_core::storage::{AppendError, DraftError, EventDraft, OwnedDraft};
 use strandline_core::{Completion, Config, Effect, EventFraming, Output, RecordFraming, Seq};
 
 use crate::disk::{Disk, at, drain, effects_of, open, small};
@@ -134,6 +135,22 @@ fn invalid_events_are_refused_with_a_reason() {
         assert_eq!(journal.append(at(1), draft), Err(AppendError::Draft(error)));
     }
     assert_eq!(journal.append(at(1), good).unwrap().seq, Seq::new(1));
+}
+
+#[test]
+fn a_default_limit_refuses_tagged_events_and_a_backup_refuses_all() {
+    let plain = OwnedDraft::new("t", "s", "");
+    let drafts = [plain.clone(), plain.tag("x")];
+    for (admits, refusals) in [
+        (Admits::Everything, [None, None]),
+        (Admits::Plain, [None, Some(DraftError::DefaultLimit)]),
+        (Admits::Nothing, [Some(DraftError::Backup); 2]),
+    ] {
+        let (mut journal, _) = open::<EventFraming>(&mut Disk::default(), small(2)).unwrap();
+        journal.restrict(admits);
+        let found = drafts.each_ref().map(|draft| journal.append(at(1), draft.as_draft()).err());
+        assert_eq!(found, refusals.map(|refusal| refusal.map(AppendError::Draft)), "{admits:?}");
+    }
 }
 
 #[test]

@@ -5,7 +5,8 @@ use std::time::Duration;
 use strandline_core::base::{Monotonic, SyncPolicy};
 use strandline_core::storage::decide::{Caller, Confirmation, Seen, Turns};
 use strandline_core::storage::{DraftError, EventDraft, OwnedDraft, Position, SelectionEnd};
-use strandline_core::{Config, ReadError, Seq};
+use strandline_core::store::named::CHECKPOINT_TYPE;
+use strandline_core::{Config, EventFraming, Framing as _, ReadError, Seq};
 
 use crate::disk::{answer, at, small, take_one};
 use crate::store::{Store, indexed, lost, numbers, open_after_loss, source, uncached};
@@ -59,6 +60,31 @@ fn a_state_gets_each_written_outstanding_and_queued_match_once() {
     answer(&mut store.journal, &mut store.disk, write);
     store.run();
     assert_eq!(extend(&store, seen).0, [7]);
+}
+
+#[test]
+fn a_match_ends_its_batch_if_only_a_hidden_checkpoint_follows() {
+    let [own, other] = ["a", "b"].map(|source| EventDraft::new("t", source, b""));
+    let checkpoint = EventDraft::new(CHECKPOINT_TYPE, "/strandline/follower/f", b"{}");
+    let (showing, hiding) = (source("a"), source("a").hiding_bookkeeping());
+    for (batch, query, continues) in [
+        (&[own, checkpoint][..], &hiding, false),
+        (&[own, checkpoint], &showing, true),
+        (&[own, checkpoint, other], &hiding, true),
+        (&[own, other], &hiding, true),
+    ] {
+        for is_written in [false, true] {
+            let mut store = Store::new("");
+            store.journal.append_atomic(at(1), batch.iter().copied()).unwrap();
+            if is_written {
+                store.run();
+            }
+            let start = check(&store, Seen::after(Position::START)).unwrap().unwrap();
+            let (frames, _) = store.journal.unseen(query, start).unwrap().unwrap();
+            assert_eq!(numbers(&frames), [1]);
+            assert_eq!(EventFraming::continues(&frames[0]), continues, "{batch:?} {is_written}");
+        }
+    }
 }
 
 #[test]

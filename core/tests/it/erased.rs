@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use strandline_core::directory::copy::Copied as _;
 use strandline_core::storage::manifest::Manifest;
-use strandline_core::storage::{AppendError, DraftError, Frame, Links, OwnedDraft};
+use strandline_core::storage::{AppendError, DraftError, Event, EventDraft, Frame, Links, OwnedDraft};
 use strandline_core::store::erase::{Choice, OldSegment, Plan, Planner, Rewriter, Stamp};
 use strandline_core::{Config, Cursor, CursorStep, EventFraming, Framing as _, ReadUpTo, Seq};
 
@@ -37,6 +37,30 @@ fn an_erased_event_keeps_its_tags_and_its_identity_but_no_payload() {
     let plain = frame(6, &event());
     assert!(!EventFraming::decode(&plain).unwrap().tags.is_erased());
     assert_eq!(EventFraming::decode(&plain).unwrap().tags.identity(b"", |_| Some([9; 16])), Some([9; 16]));
+}
+
+#[test]
+fn the_payload_of_a_frame_follows_its_tags_and_is_empty_after_an_erasure() {
+    let tagged = event().tag("person:1");
+    assert_eq!(EventFraming::payload_of(&frame(2, &event())), b"secret");
+    assert_eq!(EventFraming::payload_of(&frame(6, &tagged)), b"secret");
+    assert_eq!(EventFraming::payload_of(&frame(6, &tagged.erased(Some([7; 16])))), b"");
+}
+
+#[test]
+fn an_owned_copy_of_an_erased_event_is_refused_unless_it_is_verbatim_or_declared_erased() {
+    let erased = frame(6, &event().erased(None));
+    let stored = EventFraming::decode(&erased).unwrap();
+    let copy = |event: Event<'_>| OwnedDraft::from(EventDraft::from(event));
+    assert_eq!(copy(stored).check(), Err(DraftError::CopyOfErased));
+    assert_eq!(copy(stored.verbatim()).check(), Ok(erased.len()));
+    assert_eq!(copy(stored).erased(None).check(), Ok(erased.len()));
+}
+
+#[test]
+fn the_placeholder_of_a_lost_event_cannot_keep_an_identity() {
+    let placeholder = OwnedDraft::from(EventDraft::lost()).erased(Some([7; 16]));
+    assert_eq!(placeholder.check(), Err(DraftError::TypeReserved));
 }
 
 #[test]

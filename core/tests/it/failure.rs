@@ -188,6 +188,24 @@ fn a_sync_without_a_free_file_descriptor_poisons_the_journal() {
 }
 
 #[test]
+fn a_seal_poisons_the_journal_if_its_sync_fails_or_cannot_reach_unsynced_records() {
+    let failed_sync = IoFailure::new(IoOperation::Sync, IoCause::Other);
+    for (sync, failure) in [(SyncPolicy::Always, failed_sync), (SyncPolicy::Never, NO_FILE)] {
+        let mut disk = Disk::default();
+        let config = Config { sync, segment_bytes: 200, ..small(2) };
+        let (mut journal, _) = open::<RecordFraming>(&mut disk, config).unwrap();
+        journal.append(at(1), &[1; 60]).unwrap();
+        drain(&mut journal, &mut disk);
+        disk.fault = Some(Box::new(move |effect| matches!(effect, Effect::Sync { .. }).then_some(failure)));
+        let before = disk.log.len();
+        journal.append(at(1), &[2; 60]).unwrap();
+        let poison = Poison { segment: strandline_core::SegmentId(Seq::ZERO), failure };
+        assert_eq!(drain(&mut journal, &mut disk), [Output::Poisoned(poison)], "{sync:?}");
+        assert_eq!(effects_of(&disk, before), ["sync"]);
+    }
+}
+
+#[test]
 fn a_failed_directory_sync_during_rotation_poisons_the_journal() {
     let mut disk = Disk::default();
     let (mut journal, _) =

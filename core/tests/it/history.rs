@@ -1,6 +1,7 @@
 //! Histories, and the positions in them.
 
 use strandline_core::storage::{History, HistoryId, Position};
+use strandline_core::store::EventIds;
 use strandline_core::{ReadError, RecordFraming, Seq};
 
 fn history(branches: &[(u64, u64)]) -> History {
@@ -100,4 +101,11 @@ fn a_full_history_stays_separated_when_its_first_writer_starts() {
     assert_eq!(separated.first(), Some(id(0x51d0_0200_0000_0000 + 2_000)));
     assert_eq!(separated.shared_end(id(2)), None);
     assert_eq!(separated.shared_end(id(3)), Some(Seq::new(4)));
+}
+
+#[test]
+fn only_the_events_of_a_new_store_have_its_id_as_their_prefix() {
+    let (new, earlier) = (id(0x51d0_0212_3456_789a), id(0x51d0_0312_3456_789a));
+    let prefixes = [Some(new), Some(earlier), None].map(|store| EventIds::of_store(store).prefix);
+    assert_eq!(prefixes, [Some(new), None, None]);
 }

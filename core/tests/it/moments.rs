@@ -13,6 +13,17 @@ fn a_cut_stays_before_the_first_event_of_its_time() {
 }
 
 #[test]
+fn a_cut_is_exact_unless_an_older_event_follows_its_end() {
+    for (times, is_exact) in [([4, 5, 6], true), ([4, 6, 5], true), ([4, 4, 4], true), ([4, 5, 4], false)] {
+        let mut cut = Cut::new(at(5), Seq::new(1));
+        for (seq, time) in (1..).zip(times) {
+            cut.add(Seq::new(seq), at(time));
+        }
+        assert_eq!(cut.check_exact().is_ok(), is_exact, "{times:?}");
+    }
+}
+
+#[test]
 fn the_second_reading_may_begin_with_the_next_millisecond() {
     let clocks = |us| Clocks { wall: us, monotonic: us };
     let moment = Moment::new(clocks(0), clocks(5_500));

@@ -1,7 +1,8 @@
 //! When a client may use the states that it has cached.
 
+use bytes::Bytes;
 use strandline_core::Seq;
-use strandline_core::remote::DecisionProgress;
+use strandline_core::remote::{DecisionProgress, GroupEnd};
 use strandline_core::storage::Position;
 use strandline_core::storage::decide::{ConflictCount, Seen};
 use strandline_core::store::{After, Cause, Page, Read, StoreAnswer};
@@ -94,4 +95,29 @@ fn each_new_start_counts_as_a_defeat() {
         progress.discards_states(Cause::StalePosition, false);
     }
     assert!(progress.is_defeated());
+}
+
+#[test]
+fn a_decision_joins_no_group_after_eight_defeats() {
+    let mut progress = DecisionProgress::new(0);
+    for _ in 0..8 {
+        assert!(progress.may_share());
+        progress.note_conflict(true);
+    }
+    assert!(!progress.may_share());
+}
+
+#[test]
+fn a_group_is_outdated_by_a_conflict_or_by_any_page_that_has_or_announces_events() {
+    let with = |page| answer(vec![empty_page(), page]);
+    let with_event = with(Page { frames: vec![Bytes::from_static(b"event")], ..empty_page() });
+    for (answer, end) in [
+        (with(empty_page()), GroupEnd::Current),
+        (with(Page { has_more: true, ..empty_page() }), GroupEnd::Outdated),
+        (with_event.clone(), GroupEnd::Outdated),
+        (StoreAnswer { conflict: Some(Seq::new(1)), ..with(empty_page()) }, GroupEnd::Outdated),
+        (StoreAnswer { stored: Some(Seq::new(2)), ..with_event }, GroupEnd::Stored(Seq::new(2))),
+    ] {
+        assert_eq!(GroupEnd::of_answer(&answer), end, "{answer:?}");
+    }
 }

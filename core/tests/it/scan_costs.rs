@@ -78,7 +78,11 @@ fn a_scan_reads_only_the_ends_of_an_unneeded_segment() {
     let disk = write_and_kill(&Config { segment_bytes: 100_000, ..small(2) }, &[1_000; 100]);
     let first = *disk.files.keys().next().unwrap();
     let mut meter = Meter::new(&disk);
-    let report = meter.scan::<RecordFraming>(ScanOptions::default(), |scan| scan.skip(first));
+    let report = meter.scan::<RecordFraming>(ScanOptions::default(), |scan| {
+        assert!(!scan.is_unneeded(first));
+        scan.skip(first);
+        assert!(scan.is_unneeded(first));
+    });
     assert_eq!((report.verdict, report.end), (Verdict::Sound, Seq::new(100)));
     assert!(meter.bytes < 20_000, "{} bytes", meter.bytes);
 }

@@ -4,7 +4,8 @@
 
 use bytes::Bytes;
 use strandline_core::base::{RecoveryPolicy, Verify};
-use strandline_core::storage::{Mark, Proof, Refusal, ScanOptions, ScanStep, StartPoint, Verdict};
+use strandline_core::storage::side::{IndexedPrefix, StoredIndex};
+use strandline_core::storage::{Ahead, Mark, Proof, Refusal, ScanOptions, ScanStep, StartPoint, Verdict};
 use strandline_core::verdict::Diagnosis;
 use strandline_core::{
     Config, Cursor, CursorStep, EventFraming, Framing, ReadError, ReadRequest, ReadUpTo, RecordFraming, Scan,
@@ -12,6 +13,7 @@ use strandline_core::{
 };
 
 use crate::disk::{Disk, at, drain, open, read_from, scan, scan_all, small};
+use crate::store::{Store, indexed};
 
 pub(crate) fn write_and_kill(config: &Config, lens: &[usize]) -> Disk {
     let mut disk = Disk::default();
@@ -397,4 +399,36 @@ fn long_batches_and_long_records_are_read_once() {
         assert!(read <= limit + ReadRequest::LEN_MAX, "{count} of {len}: {read} bytes with checks");
         assert!(returned.is_empty(), "the checks have verified all records");
     }
+}
+
+#[test]
+fn a_scan_returns_the_events_before_an_empty_segment_of_version_1() {
+    let mut store = Store::with(Config { version: 1, ..indexed() }, "a b");
+    store.disk.files.insert(SegmentId(Seq::new(3)), Vec::new());
+    let mut step = Scan::<EventFraming>::start(store.disk.listing(), ScanOptions::default());
+    let mut returned = Vec::new();
+    while let ScanStep::Read(request, scan) = step {
+        let (next, batch) = scan.resume_with_records(Ok(store.read(request)));
+        returned.extend(batch.iter().flat_map(|batch| batch.records().map(|event| event.seq.get())));
+        step = next;
+    }
+    assert!(matches!(step, ScanStep::Done(_, report) if report.verdict == Verdict::Sound));
+    assert_eq!(returned, [1, 2]);
+}
+
+#[test]
+fn other_valid_events_contradict_an_index_but_corrupt_ones_do_not() {
+    let original = Store::new("a b a");
+    let index = IndexedPrefix::from(StoredIndex::of(original.view().segments().next().unwrap()).unwrap());
+    let mut corrupt = Store::new("a b a");
+    corrupt.disk.last_file()[EventFraming::MARK_LEN + 35] ^= 1;
+
+    let contradicts = [original, Store::new("b b a"), corrupt].map(|store| {
+        let mut check = Ahead::<EventFraming>::of_index(&index);
+        while let Some(request) = check.next_read() {
+            check.handle_read(&store.read(request));
+        }
+        check.contradicts(&index)
+    });
+    assert_eq!(contradicts, [false, true, false]);
 }

@@ -52,12 +52,30 @@ fn the_gap_is_repeated_until_it_is_acknowledged_even_after_a_crash() {
 }
 
 #[test]
+fn the_gap_is_repeated_even_if_no_event_is_retained() {
+    let mut harness = trimmed(0);
+    assert_eq!(harness.first_seen(durable().after(0)), dropped());
+    assert_eq!(harness.first_seen(durable()), dropped());
+}
+
+#[test]
 fn a_subscriber_that_has_received_the_gap_does_not_get_it_again() {
     let mut harness = trimmed(2);
     assert_eq!(harness.first_seen(durable().after(0)), dropped());
     let reconnected = SubscribeRequest { received: Some(Seq::new(3)), ..durable() };
     assert_eq!(harness.first_seen(reconnected), Seen::Event(4));
     assert_eq!(harness.first_seen(durable().after(4)), Seen::Event(5));
+}
+
+#[test]
+fn receiving_the_end_of_the_gap_skips_it_only_for_one_connection() {
+    for (received, first) in [(2, dropped()), (3, Seen::Event(4)), (4, Seen::Event(5))] {
+        let mut harness = trimmed(2);
+        assert_eq!(harness.first_seen(durable().after(0)), dropped());
+        let reconnected = SubscribeRequest { received: Some(Seq::new(received)), ..durable() };
+        assert_eq!(harness.first_seen(reconnected), first, "{received}");
+        assert_eq!(harness.first_seen(durable()), dropped(), "{received}");
+    }
 }
 
 #[test]

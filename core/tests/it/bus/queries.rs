@@ -2,10 +2,11 @@
 
 use strandline_core::bus::{Delivery, EventQuery, GapReason, QueryCursor, QueryStep, SubscribeRequest};
 use strandline_core::storage::{EventDraft, Filter, OwnedDraft, Query};
-use strandline_core::{Config, Seq, Timestamp};
+use strandline_core::{Config, ReadUpTo, Seq, Timestamp};
 
 use super::harness::{Harness, Seen, events, gap, settings, wall};
 use super::replay::corrupt;
+use crate::disk::read_from;
 
 /// Returns the result of a query, and the number of bytes that it read from files.
 fn read(harness: &Harness, query: EventQuery) -> (Vec<Seen>, usize) {
@@ -44,6 +45,20 @@ fn a_query_returns_the_events_of_its_range_and_filter() {
         read(&harness, EventQuery { filter: Filter::all().source("other"), ..EventQuery::default() });
     assert_eq!(others, events(21..=25));
     assert!(bytes <= 4 * 2_048, "{bytes} bytes were read, although the index has the position");
+}
+
+#[test]
+fn an_event_matches_a_query_only_with_its_filter_and_its_times() {
+    let mut harness = Harness::new(settings());
+    for source in ["a", "b", "a", "a"] {
+        harness.publish_as(source, "type", 1);
+        harness.wait(1);
+    }
+    let (filter, times) = (Filter::all().source("a"), Some(wall(1)..wall(3)));
+    let query = EventQuery { filter, times, ..EventQuery::default() };
+    let (disk, view) = (&harness.events_disk, harness.events.view());
+    let matches = read_from(disk, view, view.first(), ReadUpTo::Durable, |event| query.matches(&event));
+    assert_eq!(matches, [false, false, true, false]);
 }
 
 #[test]

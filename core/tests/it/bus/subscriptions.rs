@@ -80,7 +80,7 @@ fn a_new_filter_is_refused_if_waiting_events_match_only_the_old_one() {
 
 #[test]
 fn only_a_position_after_the_waiting_events_lets_a_filter_leave_them_out() {
-    for (after, is_accepted) in [(0, false), (2, false), (3, true), (99, false)] {
+    for (after, is_accepted) in [(0, false), (2, false), (3, true), (7, true), (8, false), (99, false)] {
         let mut harness = waiting_for("b");
         let request = SubscribeRequest::durable("a").filter(sources("c")).after(after);
         assert_eq!(

@@ -3,12 +3,13 @@
 use strandline_core::base::{RecoveryPolicy, Verify};
 use strandline_core::bus::{BusConfig, Retention, SizeRules};
 use strandline_core::directory::{Accepts, Budget, BusRefusal, LimitsFrom, check_bus, keeps_all};
-use strandline_core::storage::EventDraft;
 use strandline_core::storage::manifest::{BusLimits, Manifest};
+use strandline_core::storage::{EventDraft, OwnedDraft};
 use strandline_core::{Config, EventFraming, Journal, RecordFraming, Seq};
 
 use super::notation::{Words, surveys};
 use crate::disk::{Disk, at, drain, open, scan_all, small};
+use crate::store::Store;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -147,6 +148,32 @@ fn a_server_keeps_and_replays_everything_unless_a_limit_is_given_or_stored() {
 fn permission_to_drop_does_not_make_the_default_limit_a_chosen_one() {
     let (_, intent) = LimitsFrom::Settings.resolve(&BusConfig::default(), true, &[]);
     assert_eq!(intent.limits, BusLimits::default());
+}
+
+#[test]
+fn permission_to_drop_does_not_replace_the_stored_absence_of_a_limit() {
+    let mut unlimited = config([u64::MAX; 4]);
+    unlimited.retention.age_ms_max = None;
+    let chosen = BusLimits::chosen(&BusConfig::default(), BusLimits::of(&unlimited), true);
+    assert_eq!(chosen, BusLimits::default());
+}
+
+#[test]
+fn a_compaction_drops_events_of_a_journal_with_tags_only_under_a_chosen_size() {
+    let (plain, mut tagged) = (Store::new("a a"), Store::new("a"));
+    tagged.journal.append(at(1), OwnedDraft::new("t", "a", "").tag("x").as_draft()).unwrap();
+    tagged.run();
+    let (none, chosen) = (BusLimits::default(), BusLimits::of(&BusConfig::default()));
+    for (store, limits, to, is_allowed) in [
+        (&tagged, none, 2, false),
+        (&tagged, none.or_unlimited(), 2, false),
+        (&tagged, chosen, 2, true),
+        (&tagged, none, 1, true),
+        (&plain, none, 2, true),
+    ] {
+        let checked = limits.check_compaction(store.view(), Seq::new(to));
+        assert_eq!(checked.is_ok(), is_allowed, "{limits:?} {to}");
+    }
 }
 
 #[test]

@@ -286,6 +286,7 @@ fn the_default_limit_restricts_each_opener_of_a_bus_unless_the_limits_are_lost()
         event-journal +bus => Plain false
         event-journal has_subscriptions => Plain false
         event-journal; subscriptions => Plain false
+        event-journal; subscriptions new => Everything false
         event-journal manifest=corrupt +operator; subscriptions => Plain false
         event-journal manifest=corrupt +operator; subscriptions manifest=corrupt => Everything true
         subscriptions +bus; event-journal => Everything false";

@@ -1,6 +1,7 @@
 //! Whether a server executes a request, and what it states otherwise.
 
 use strandline_core::remote::{Expectation, ServedStore, Statement, StoreHost, StoreIdentity};
+use strandline_core::storage::DraftError;
 use strandline_core::store::{Cause, Failure, Place, Stop, StoreId};
 
 use super::{Server, blank};
@@ -28,6 +29,16 @@ fn a_server_with_an_identity_meets_only_the_expectations_that_name_it() {
         assert_eq!(served.meets(&expectation), is_met, "{expectation}");
         assert!(ServedStore::default().meets(&expectation));
     }
+}
+
+#[test]
+fn a_handle_that_has_used_another_server_does_not_move_to_a_backup() {
+    let other = identity(StoreHost::Single);
+    let used = Expectation::Exactly { identity: other, cursors: Vec::new() };
+    let backup = ServedStore { is_backup: true, ..ServedStore::default() };
+    assert_eq!(backup.check_move(&used), Err(Failure::new(Cause::Refused, DraftError::Backup)));
+    assert_eq!(backup.check_move(&Expectation::Store(other.store)), Ok(()));
+    assert_eq!(ServedStore::default().check_move(&used), Ok(()));
 }
 
 #[test]
