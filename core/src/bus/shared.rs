@@ -469,3 +469,26 @@ fn stated_position(request: &SubscribeRequest) -> Option<Seq> {
 fn can_advance(own: &Subscription, after: Seq, at: Applying<'_>) -> bool {
     (own.acknowledged..at.place.first).contains(&after)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Applying, ChangeStep, LogPlace};
+    use crate::base::Monotonic;
+    use crate::bus::lifecycle::SubscriptionState;
+    use crate::bus::{BusConfig, Restore};
+    use crate::storage::Filter;
+    use crate::{Seq, Timestamp, View};
+
+    #[test]
+    fn a_connection_to_another_node_creates_a_suspended_subscription_at_its_position() {
+        let (last, wall) = (Seq::new(5), Timestamp::from_millis(1));
+        let events = View::empty(last.next());
+        let mut bus = Restore::new().start(BusConfig::default(), Monotonic::default(), wall, &events);
+        let place = LogPlace { first: last.next(), ..LogPlace::default() };
+        let at = Applying { place, is_own: false, wall, events: &events };
+        bus.apply_step("a", ChangeStep::Connect(Filter::all(), last), at).unwrap();
+
+        let created = bus.named("a").unwrap();
+        assert_eq!((created.state, created.acknowledged), (SubscriptionState::Suspended, last));
+    }
+}

@@ -267,6 +267,13 @@ fn a_turn_lasts_four_times_as_long_as_an_expected_step() {
 }
 
 #[test]
+fn only_callers_of_the_same_entity_have_the_same_hash() {
+    assert_eq!(caller("a").entities().len(), 1);
+    assert_eq!(caller("a").entities(), caller("a").entities());
+    assert_ne!(caller("a").entities(), caller("b").entities());
+}
+
+#[test]
 fn a_caller_has_asked_until_it_leaves() {
     let (mut turns, mut caller, now) = (Turns::default(), caller("a"), Monotonic::default());
     turns.take(&mut caller, now).unwrap();

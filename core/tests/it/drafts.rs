@@ -69,3 +69,13 @@ fn tags_need_version_4_and_count_towards_the_limit_of_the_payload() {
         Err(DraftError::PayloadTooLong { len: 5, max: 4 })
     );
 }
+
+#[test]
+fn the_content_of_an_event_is_the_data_of_a_cloud_event_or_else_its_payload() {
+    let cloud_event = r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","data":{"a":1}}"#;
+    for (payload, content) in [(cloud_event, r#"{"a":1}"#), ("text", "text")] {
+        let (draft, mut frame) = (EventDraft::new("t", "/s", payload.as_bytes()), BytesMut::new());
+        EventFraming::encode(EventFraming::layout(2), Seq::new(1), at(1), draft, &mut frame);
+        assert_eq!(EventFraming::decode(&frame).unwrap().content(), content.as_bytes());
+    }
+}

@@ -73,6 +73,13 @@ fn a_turn_that_the_server_keeps_outlasts_a_read_and_ends_once() {
 }
 
 #[test]
+fn a_decision_ends_the_turn_that_it_has_taken_over_from_its_group() {
+    let mut progress = DecisionProgress::new(0);
+    progress.keep_turn();
+    assert!(progress.end_turn());
+}
+
+#[test]
 fn a_refusal_discards_the_states_if_they_may_have_caused_it() {
     for (cause, first_time, second_time) in [
         (Cause::StalePosition, true, true),

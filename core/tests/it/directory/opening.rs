@@ -1,7 +1,7 @@
 //! Whether a journal opens, and how its manifest changes. In a description, the words `+bus`, `+session`,
 //! `+maintenance` and `+operator` name the caller. `+keeps_old` and `+v1` are its settings.
 
-use strandline_core::directory::{Accepts, Admits, Fault, Intent, Opening};
+use strandline_core::directory::{Accepts, Admits, DirectoryUse, Fault, Intent, Opening};
 use strandline_core::storage::manifest::Manifest;
 use strandline_core::{Answer, Config, Effect, EventFraming, Framing, RecordFraming, RecoveryStep, Seq};
 
@@ -255,6 +255,19 @@ fn each_possible_first_writer_but_the_operator_checks_the_whole_backup() {
     check(table, |journal| {
         Opening::checks_parts(&Words(journal).survey(), intent(Words(journal))).to_string()
     });
+}
+
+#[test]
+fn a_directory_stays_a_backup_until_a_writer_continues_one_of_its_journals() {
+    for (journals, expected) in [
+        (&[][..], DirectoryUse::Unknown),
+        (&["a copied_from=0", "b copied_from=0"], DirectoryUse::Backup),
+        (&["a copied_from=0", "b"], DirectoryUse::Original),
+        (&["a", "b copied_from=0"], DirectoryUse::Original),
+    ] {
+        let manifests = journals.iter().map(|journal| Words(journal).manifest());
+        assert_eq!(DirectoryUse::after_backup(manifests), expected, "{journals:?}");
+    }
 }
 
 #[test]
