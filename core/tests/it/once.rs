@@ -58,6 +58,11 @@ fn the_copied_digest_of_another_request_does_not_hide_a_retry() {
 }
 
 #[test]
+fn a_digest_of_no_events_does_not_make_a_used_id_look_new() {
+    assert_eq!(answer("x", &[event(&tags("x", &[]), Some("x"))]), Err(true));
+}
+
+#[test]
 fn one_erased_event_prevents_the_comparison() {
     let tags = tags("x", &["x", "y"]);
     assert_eq!(answer("x", &[event(&tags, Some("x")), event(&tags, None)]), Err(true));

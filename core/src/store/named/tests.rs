@@ -1,4 +1,4 @@
-//! Tests of the formats, and of the cost of a list. `core/tests` and the simulator test the decisions.
+//! Tests of the formats, of stray times, and of the cost of a list. `core/tests` and the simulator test the decisions.
 
 use alloc::format;
 use alloc::string::String;
@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::pin::pin;
 use core::task::{Context, Poll, Waker};
 
+use super::delay::Schedule;
 use super::{
     CHECKPOINT_TYPE, Checkpoint, Delay, Landmark, Malformed, Matches, Name, NameList, Names, Search,
     Sighting, State, Store,
@@ -66,6 +67,20 @@ fn the_example_with_a_delay_is_what_a_follower_writes() {
     assert_eq!(parsed.delay, Some(Delay { ms: 900_000.try_into().unwrap(), seen }));
     assert_eq!((parsed.is_inside_batch, parsed.failed, parsed.attempts), (true, Some(Seq::new(9)), 2));
     assert_eq!(parsed.encode(), text);
+}
+
+#[test]
+fn a_time_more_than_a_minute_ahead_needs_a_credible_sighting_of_its_event() {
+    let due_at = |seq, time, seen_at| {
+        let seen = Some(Sighting { through: Seq::new(5), time: Timestamp::from_millis(seen_at) });
+        let delay = Delay { ms: 10.try_into().unwrap(), seen };
+        let schedule = Schedule { delay, now: Timestamp::from_millis(1_000) };
+        schedule.due_at(Seq::new(seq), Timestamp::from_millis(time)).map(Timestamp::as_millis)
+    };
+    assert_eq!(due_at(5, 61_000, 700), Some(61_010));
+    assert_eq!(due_at(5, 61_001, 700), Some(710));
+    assert_eq!(due_at(6, 61_001, 700), None, "the event came after the sighting");
+    assert_eq!(due_at(5, 61_001, 61_001), None, "the sighting is stray too");
 }
 
 #[test]

@@ -46,6 +46,18 @@ fn each_event_is_read_and_handled_when_it_is_due() {
 }
 
 #[test]
+fn an_event_that_becomes_due_during_a_call_starts_at_the_next_look() {
+    for (stall_ms, started_at) in [(0, 500), (600, 700)] {
+        let mut world = delayed(&[0, 500]);
+        world.limit = Some(2);
+        world.durations.insert(1, 900);
+        world.before("finish", move |world| world.now_ms += stall_ms);
+        world.run().unwrap();
+        assert_eq!(world.handled_at, [DELAY_MS, DELAY_MS + started_at]);
+    }
+}
+
+#[test]
 fn a_close_does_not_wait_and_a_restart_does_not_begin_the_delay_again() {
     let mut world = delayed(&[0]);
     close_at_first_wait(&mut world);

@@ -37,6 +37,15 @@ fn a_checkpoint_may_reach_each_limit_but_not_exceed_it() {
 }
 
 #[test]
+fn a_checkpoint_states_attempts_only_if_it_has_counted_some_for_a_failed_event() {
+    for (failed, attempts, is_stated) in [(Some(2), 1, true), (Some(2), 0, false), (None, 1, false)] {
+        let failed = failed.map(Seq::new);
+        let text = Checkpoint { failed, attempts, ..checkpoint(State::Held, 1) }.encode();
+        assert_eq!(text.contains("\"attempts\""), is_stated, "{text}");
+    }
+}
+
+#[test]
 fn settings_may_reach_each_limit_but_not_exceed_it() {
     let with_patience = |ms| Settings::new("mailer", source("a"), After::START, ms);
     assert_eq!(

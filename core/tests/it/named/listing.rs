@@ -3,7 +3,7 @@
 use strandline_core::Seq;
 use strandline_core::storage::{Filter, OwnedDraft};
 use strandline_core::store::named::{
-    CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, NameList, Names, Pending, State, Status, list,
+    CHECKPOINT_TYPE, Checkpoint, NAMES_TYPE, NameList, Names, Pending, State, Status, TrimPlan, list,
 };
 use strandline_core::store::{Cause, Failure};
 
@@ -191,7 +191,7 @@ fn counting_large_events_ends_early_and_says_so() {
 }
 
 #[test]
-fn counting_also_ends_among_the_events_of_followers() {
+fn counting_also_ends_among_the_events_of_followers_but_the_plan_of_a_trim_does_not() {
     let mut world = World::new("");
     let other = "/strandline/follower/audit";
     let query = Some(Filter::all().event_type(CHECKPOINT_TYPE).source(other).into());
@@ -205,4 +205,7 @@ fn counting_also_ends_among_the_events_of_followers() {
     let listed = finish(list(&mut world, &mut Names::default(), first, at(1))).unwrap().remove(0);
     let pending = listed.pending.unwrap();
     assert_eq!((pending.oldest.get(), pending.count, pending.may_be_more), (11, 0, true));
+
+    let plan = finish(TrimPlan::new(&mut world, first, Seq::new(14))).unwrap();
+    assert_eq!(plan.stranded(), []);
 }

@@ -23,6 +23,16 @@ fn erase(world: &mut World, seq: u64) {
     world.append(vec![OwnedDraft::new(NOTICE_TYPE, "strandline", format!(r#"{{"events":[{seq}]}}"#))]);
 }
 
+/// Returns four events that finish together. The results of the first two have 64 KiB.
+fn with_large_results() -> World {
+    let mut world = parallel(4, 4);
+    world.is_replying = true;
+    let event = |payload_len: usize| OwnedDraft::new("t", "large", vec![0; payload_len]);
+    let large = event(32 * 1_024 - event(0).check().unwrap());
+    world.results.extend([1, 2].map(|seq| (seq, Last::Returned(vec![large.clone()]))));
+    world
+}
+
 #[test]
 fn calls_run_in_waves_of_the_limit() {
     let mut world = parallel(100, 32);
@@ -39,6 +49,32 @@ fn results_are_stored_in_the_order_of_their_causes() {
     world.results.extend([(1, reply("one")), (2, reply("two")), (3, reply("three"))]);
     world.run().unwrap();
     assert_eq!(world.written(), "name+held 0, one+two+three+held 5, released 5");
+}
+
+#[test]
+fn a_checkpoint_does_not_pass_the_newest_event_while_it_runs() {
+    let mut world = parallel(1, 2);
+    world.is_replying = true;
+    world.before("finish", |world| world.write("a"));
+    world.run().unwrap();
+    assert_eq!(world.written(), "name+held 0, r+held 1, r+held 6, released 6");
+}
+
+#[test]
+fn a_checkpoint_takes_no_further_result_at_the_size_limit() {
+    let mut world = with_large_results();
+    world.run().unwrap();
+    assert_eq!(world.written(), "name+held 0, large+large+held 2, r+r+held 9, released 9");
+}
+
+#[test]
+fn only_the_results_that_the_store_has_refused_together_are_stored_one_by_one() {
+    let mut world = with_large_results();
+    world.fail("append large+large+held", failure(Cause::TooLong));
+    world.run().unwrap();
+    assert_eq!(world.handled, [1, 2, 3, 4]);
+    assert_eq!(world.written(), "name+held 0, large+held 1, large+held 2, r+r+held 10, released 10");
+    assert_eq!(world.log, []);
 }
 
 #[test]
@@ -85,6 +121,37 @@ fn new_events_start_while_an_event_runs_or_pauses() {
 }
 
 #[test]
+fn a_retry_waits_for_a_free_place() {
+    let mut world = parallel(2, 1);
+    world.results.insert(1, Last::Failed("no mail".into()));
+    world.durations.insert(2, 900);
+    world.run().unwrap();
+    assert_eq!((&world.handled[..], &world.handled_at[..]), (&[1, 2, 1][..], &[0, 200, 1_100][..]));
+}
+
+#[test]
+fn a_holder_without_events_waits_for_one() {
+    let mut world = parallel(0, 2);
+    world.run().unwrap();
+    assert_eq!(world.calls_of("wait").len(), 1);
+}
+
+#[test]
+fn a_holder_at_its_limit_or_with_a_full_window_only_reads_its_checkpoint_once_a_tick() {
+    for (events, limit) in [(1, 1), (2, 2)] {
+        let calls_during = |duration_ms| {
+            let mut world = parallel(events, limit);
+            world.settings = world.settings.clone().checkpoint_every(2).unwrap();
+            world.durations.extend([(1, duration_ms), (2, 0)]);
+            world.run().unwrap();
+            (world.calls_of("find").len(), world.calls_of("find notice").len())
+        };
+        let (searches, _) = calls_during(100);
+        assert_eq!(calls_during(900), (searches + 8, 0), "limit {limit}");
+    }
+}
+
+#[test]
 fn a_close_completes_the_events_before_the_last_started_one_and_no_others() {
     let mut world = parallel(4, 2);
     world.keys.insert(2, Some(1));
@@ -117,6 +184,16 @@ fn an_erasure_takes_back_the_result_of_a_finished_or_running_call() {
     assert_eq!(world.handled, [1, 2, 3, 2, 3]);
     assert!(world.returned().is_empty());
     assert_eq!(world.calls_of("find any 1..3").len(), 1);
+}
+
+#[test]
+fn an_erasure_repeats_no_call_that_has_returned_nothing() {
+    let mut world = parallel(3, 3);
+    world.durations.extend([(1, 900), (2, 10), (3, 500)]);
+    world.before("finish", |_| {});
+    world.before("find checkpoint", |world| [2, 3].into_iter().for_each(|seq| erase(world, seq)));
+    world.run().unwrap();
+    assert_eq!(world.handled, [1, 2, 3]);
 }
 
 #[test]

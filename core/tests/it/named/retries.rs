@@ -117,3 +117,13 @@ fn an_erasure_takes_back_only_the_returned_events_of_its_own_events_and_only_onc
     assert_eq!(world.handled, [1, 2, 3, 1, 3, 3]);
     assert!(world.written().contains(", r+r+r+held "));
 }
+
+#[test]
+fn a_search_that_cannot_rule_an_erasure_out_takes_back_all_returned_events() {
+    let mut world = failing("aaa", 3);
+    world.results.insert(2, Last::Returned(vec![OwnedDraft::new("t", "personal", "")]));
+    world.fail("find notice", failure(Cause::MissingEvents));
+    world.run().unwrap();
+    assert_eq!(world.handled, [1, 2, 3, 2, 3]);
+    assert!(world.returned().is_empty());
+}

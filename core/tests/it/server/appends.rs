@@ -40,6 +40,28 @@ fn a_repeated_append_finds_its_first_event_instead_of_a_conflict() {
 }
 
 #[test]
+fn an_append_with_the_id_of_other_events_is_a_conflict_and_no_repetition() {
+    let append_of = |payloads: &[&'static str]| {
+        let events = payloads.iter().map(|payload| OwnedDraft::new("t", "a", *payload));
+        Append::new(CallId(7), events.collect()).unwrap()
+    };
+    let mut server = Server::new(Place::Server, "b");
+    server.write(append_of(&["1", "2"]).events());
+    let first = Some(Seq::new(2));
+    for (payloads, conflict) in [
+        (&["1", "2"][..], None),
+        (&["0", "2"], first),
+        (&["1", "0"], first),
+        (&["1"], first),
+        (&["1", "2", "3"], first),
+    ] {
+        let request = Request { append: Some(append_of(payloads)), ..Request::reading(Vec::new()) };
+        let Ok(LookedUp::Answer(answer)) = server.find(&request) else { panic!("the id is not found") };
+        assert_eq!((answer.stored, answer.conflict), (first, conflict), "{payloads:?}");
+    }
+}
+
+#[test]
 fn a_stored_append_is_reported_although_its_reads_fail() {
     let mut server = Server::new(Place::Server, "a a");
     server.write(append().events());

@@ -1,13 +1,13 @@
 //! Which positions a server gives out, and which ones it accepts.
 
-use strandline_core::Seq;
 use strandline_core::directory::Opening;
 use strandline_core::storage::{CallId, OwnedDraft, Position};
-use strandline_core::store::{Append, Place, Read};
+use strandline_core::store::{Append, Place, Read, Source as _};
+use strandline_core::{Config, Seq};
 
 use super::{Server, after, blank, resuming, stale, trimmed};
 use crate::disk::at;
-use crate::store::{numbers, open_with};
+use crate::store::{Store, numbers, open_with, uncached};
 
 #[test]
 fn each_place_names_an_event_by_its_history_or_by_the_digest_of_the_format() {
@@ -65,6 +65,38 @@ fn both_the_history_and_the_digest_of_a_position_must_fit() {
 }
 
 #[test]
+fn a_server_that_knows_the_digest_of_its_newest_event_refuses_another_one() {
+    let saved = saved_second("a a");
+    for place in [Place::Directory, Place::Server, Place::Node] {
+        let mut copy = Server::new(place, "a b");
+        copy.page(after(0)).unwrap();
+        assert_eq!(copy.page(resuming(saved)), Err(stale(saved)));
+    }
+}
+
+#[test]
+fn a_journal_without_an_index_adds_and_checks_digests() {
+    let unindexed = |events| {
+        Server::of(Place::Directory, Store::with(Config { index_events: false, ..uncached() }, events))
+    };
+    let (saved, last) = (saved_second("a a a"), Seq::new(3));
+    let plain = saved.with_digest(None);
+    assert_eq!(unindexed("a a a").add_digest(plain), Ok(saved));
+    assert_eq!(unindexed("a a a").check_digest(saved, last), Ok(plain));
+    assert_eq!(unindexed("a b a").check_digest(saved, last), Err(stale(saved)));
+}
+
+#[test]
+fn an_event_that_is_trimmed_or_not_durable_gives_no_digest() {
+    let mut server = Server::new(Place::Directory, "a a");
+    server.trim_to(2);
+    server.store.accept("a");
+    for position in [1, 3].map(|seq| server.store.position(seq)) {
+        assert_eq!(server.add_digest(position), Ok(position));
+    }
+}
+
+#[test]
 fn the_history_is_enough_if_the_event_of_a_position_is_trimmed_lost_or_erased() {
     let saved = saved_second("a a a");
     let mut trimmed = Server::new(Place::Server, "a a a");
@@ -72,6 +104,21 @@ fn the_history_is_enough_if_the_event_of_a_position_is_trimmed_lost_or_erased() 
     let mut erased = Server::new(Place::Server, "a");
     erased.write(&[OwnedDraft::new("t", "a", "").erased(None), OwnedDraft::new("t", "a", "")]);
     for mut server in [trimmed, erased, Server::new(Place::Server, "a ? a")] {
+        assert_eq!(numbers(&server.page(resuming(saved)).unwrap().frames), [3]);
+    }
+}
+
+#[test]
+fn the_history_is_enough_if_the_file_has_a_lost_or_corrupt_event_at_a_position() {
+    let saved = saved_second("a a a");
+    let lost = Server::of(Place::Server, Store::with(uncached(), "a ? a"));
+    let mut corrupt = Server::of(Place::Server, Store::with(uncached(), "a"));
+    corrupt.write(&[OwnedDraft::new("t", "a", "payload")]);
+    corrupt.store.write("a");
+    let file = corrupt.store.disk.last_file();
+    let offset = file.windows(7).position(|bytes| bytes == b"payload").unwrap();
+    file[offset] ^= 1;
+    for mut server in [lost, corrupt] {
         assert_eq!(numbers(&server.page(resuming(saved)).unwrap().frames), [3]);
     }
 }

@@ -111,7 +111,9 @@ fn each_event_has_its_position_and_that_of_the_end_of_its_batch() {
         for (event, frame) in page.positions.iter().zip(&page.frames) {
             // A directory leaves the digest of each event to its caller.
             let own = if place == Place::Directory { event.own.with_event(frame) } else { event.own };
-            found.push([own, if event.batch_end == event.own { own } else { event.batch_end }]);
+            let ends_batch = event.batch_end.seq() == own.seq();
+            assert_eq!(event.batch_end == event.own, ends_batch);
+            found.push([own, if ends_batch { own } else { event.batch_end }]);
         }
         let expected = [[1, 3], [2, 3], [4, 4], [5, 6], [6, 6], [7, 8], [8, 8]];
         let mut position = |seq| server.page(Read { limit: Some(0), ..after(seq) }).unwrap().position;
