@@ -71,7 +71,15 @@ fn only_a_closed_holder_reports_an_outage() {
 
 #[test]
 fn a_lasting_failure_ends_an_instance_with_the_words_of_the_store() {
-    for call in ["find checkpoint", "find any 0..1", "find any 0..2", "append", "find work", "wait"] {
+    for call in [
+        "find checkpoint",
+        "find any 0..1",
+        "find any 0..2",
+        "append",
+        "find work",
+        "wait",
+        "append released",
+    ] {
         let mut world = World::new("a");
         world.fail(call, failure(Cause::Corrupt));
         assert_eq!(world.run(), Err(Failure::new(Cause::Corrupt, "follower mailer: injected")), "{call}");

@@ -153,7 +153,7 @@ fn a_holder_at_its_limit_or_with_a_full_window_only_reads_its_checkpoint_once_a_
 
 #[test]
 fn a_close_completes_the_events_before_the_last_started_one_and_no_others() {
-    let mut world = parallel(4, 2);
+    let mut world = parallel(5, 2);
     world.keys.insert(2, Some(1));
     world.before("finish", |world| world.is_closing = true);
     world.run().unwrap();

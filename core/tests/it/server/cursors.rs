@@ -2,7 +2,9 @@
 
 use strandline_core::directory::Opening;
 use strandline_core::storage::{CallId, OwnedDraft, Position};
-use strandline_core::store::{Append, Place, Read, Source as _};
+use strandline_core::store::{
+    Append, Place, Read, Source as _, position_beside, position_from_words, position_to_words,
+};
 use strandline_core::{Config, Seq};
 
 use super::{Server, after, blank, resuming, stale, trimmed};
@@ -25,6 +27,21 @@ fn each_place_names_an_event_by_its_history_or_by_the_digest_of_the_format() {
         assert_eq!(page.position.to_string(), position);
         assert_eq!(page.cursor.to_string(), cursor);
     }
+}
+
+#[test]
+fn a_position_is_three_words_unless_no_event_can_have_its_number() {
+    for (text, words) in [
+        ("7@0000000000000002", [7, 2, 0]),
+        ("7@v2.0000000000000002.c0de557a989d897a", [7, 2, 0xc0de_557a_989d_897a]),
+    ] {
+        let position: Position = text.parse().unwrap();
+        assert_eq!(position_to_words(position), words);
+        assert_eq!(position_from_words(words), Some(position));
+        assert_eq!(position_beside(position, Seq::new(5)).to_string(), "5@0000000000000002");
+    }
+    let last = Seq::LAST.get();
+    assert_eq!([last, last + 1].map(|seq| position_from_words([seq, 2, 0]).is_some()), [true, false]);
 }
 
 #[test]
@@ -94,6 +111,12 @@ fn an_event_that_is_trimmed_or_not_durable_gives_no_digest() {
     for position in [1, 3].map(|seq| server.store.position(seq)) {
         assert_eq!(server.add_digest(position), Ok(position));
     }
+}
+
+#[test]
+fn a_position_of_another_history_gets_no_digest() {
+    let foreign = "1@0000000000000002".parse().unwrap();
+    assert_eq!(Server::new(Place::Directory, "a").add_digest(foreign), Ok(foreign));
 }
 
 #[test]
