@@ -80,6 +80,15 @@ fn a_bounded_read_excludes_an_append_and_a_wait() {
 }
 
 #[test]
+fn a_request_hides_bookkeeping_if_any_read_does_and_can_let_all_do_so() {
+    let hiding = Read { query: source("a").hiding_bookkeeping(), ..read() };
+    assert!(!Request::reading(vec![read()]).hides_bookkeeping());
+    let mixed = appending(vec![read(), hiding.clone()]);
+    assert!(mixed.hides_bookkeeping());
+    assert_eq!(mixed.hiding_bookkeeping(), appending(vec![hiding; 2]));
+}
+
+#[test]
 fn the_first_event_with_room_gets_the_tag_of_the_call() {
     let id = CallId(7);
     let append = Append::new(id, [TAGS_MAX, TAGS_MAX - 1, 0].map(with_tags).into()).unwrap();

@@ -104,11 +104,11 @@ fn a_journal_without_an_index_adds_and_checks_digests() {
 }
 
 #[test]
-fn an_event_that_is_trimmed_or_not_durable_gives_no_digest() {
-    let mut server = Server::new(Place::Directory, "a a");
+fn an_event_that_is_trimmed_lost_or_not_durable_gives_no_digest() {
+    let mut server = Server::new(Place::Directory, "a ?");
     server.trim_to(2);
     server.store.accept("a");
-    for position in [1, 3].map(|seq| server.store.position(seq)) {
+    for position in [1, 2, 3].map(|seq| server.store.position(seq)) {
         assert_eq!(server.add_digest(position), Ok(position));
     }
 }

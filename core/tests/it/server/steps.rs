@@ -3,7 +3,7 @@
 use strandline_core::Seq;
 use strandline_core::base::Monotonic;
 use strandline_core::remote::{Proofs, Serving, Step, Wake};
-use strandline_core::storage::{Condition, Query};
+use strandline_core::storage::{Condition, OwnedDraft, Query};
 use strandline_core::store::{Cause, Failure, LookedUp, Place, Read, Request, StoreAnswer};
 
 use super::{Server, after};
@@ -54,6 +54,19 @@ fn the_condition_of_an_append_covers_its_own_tag_and_all_reads() {
         let offer = step(&mut Serving::new(Place::Node, START), &appending(reads), "a b", 0);
         assert_eq!(offer, Step::Append(Condition::unmatched(query, Seq::new(2))));
     }
+}
+
+#[test]
+fn an_append_with_the_id_of_other_events_is_refused_in_a_way_that_a_server_recognises() {
+    let mut server = Server::new(Place::Server, "a");
+    server.write(&[OwnedDraft::new("other", "s", "").tag(&append().id().tag())]);
+    let request = appending(Vec::new());
+    let step =
+        Serving::new(Place::Server, START).next_step(&request, Ok(server.find(&request).unwrap()), START);
+    let Step::Refuse(failure) = step else { panic!("{step:?} is no refusal") };
+    assert_eq!(failure.cause, Cause::Invalid);
+    assert!(failure.is_id_in_use() && failure.message.contains("see event 2"), "{failure:?}");
+    assert!(!Failure::new(Cause::Invalid, "the batch is empty").is_id_in_use());
 }
 
 #[test]
