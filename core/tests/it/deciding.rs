@@ -286,10 +286,12 @@ fn a_caller_has_asked_until_it_leaves() {
 fn a_writer_holds_only_the_entities_of_its_query_that_its_events_change() {
     let change = [OwnedDraft::new("t", "a", "")];
     for (drafts, wanted, expected) in [(&change[..], "a", true), (&change, "b", false), (&[], "a", false)] {
-        let mut writer = Caller::default();
-        writer.add_changed(&source("a").or(source("b")), drafts);
-        writer.will_append(drafts);
-        assert_eq!(waits(writer, caller(wanted), 0), expected);
+        for query in [source("a").or(source("b")), source("b").or(source("a"))] {
+            let mut writer = Caller::default();
+            writer.add_changed(&query, drafts);
+            writer.will_append(drafts);
+            assert_eq!(waits(writer, caller(wanted), 0), expected, "{query:?}");
+        }
     }
 }
 

@@ -393,6 +393,28 @@ fn limits_also_apply_to_a_selection_that_has_begun() {
 }
 
 #[test]
+fn the_position_of_a_selection_is_its_end_only_if_it_has_read_backwards_or_has_ended() {
+    use SelectionEnd::{Newest, Oldest};
+    let (world, mut history) = (indexed(3), History::default());
+    history.branch(1, Seq::ZERO);
+    for (ends, taken) in [
+        (&[][..], 0),
+        (&[Oldest], 1),
+        (&[Oldest, Oldest], 2),
+        (&[Newest, Newest], 3),
+        (&[Newest, Oldest], 1),
+        (&[Oldest, Newest], 1),
+        (&[Oldest, Newest, Newest, Newest], 3),
+    ] {
+        let mut cursor = world.source("a");
+        for end in ends {
+            world.next(&mut cursor, *end).unwrap();
+        }
+        assert_eq!(cursor.taken_position(&history).seq().get(), taken, "{ends:?}");
+    }
+}
+
+#[test]
 fn the_position_of_a_failed_selection_is_refused() {
     let world = indexed(3);
     let (mut cursor, mut history, last) = (world.source("a"), History::default(), Seq::new(3));

@@ -1,7 +1,10 @@
 //! A journal of many segments, with index files and summaries.
 
+mod blocks;
+mod bookkeeping;
 mod pinned;
 mod places;
+mod seeks;
 mod summaries;
 mod wide;
 
@@ -24,6 +27,8 @@ struct Large {
     files: BTreeMap<(SegmentId, SideFile), Vec<u8>>,
     /// The needs of the last search.
     needs: Vec<IndexNeed>,
+    /// Its reads of segments.
+    event_reads: Vec<ReadRequest>,
 }
 
 fn event(seq: u64) -> OwnedDraft {
@@ -37,6 +42,24 @@ fn request(seq: u64) -> Query {
 
 const fn segment(first: u64) -> SegmentId {
     SegmentId(Seq::new(first))
+}
+
+/// Returns the hash of a tag in a summary.
+fn hash_of(file: &[u8], tag: &str) -> [u8; 5] {
+    let key = u64::from_le_bytes(file[24..32].try_into().unwrap());
+    let hash = siphasher::sip::SipHasher13::new_with_keys(key, 0).hash(tag.as_bytes());
+    *(hash >> 24).to_le_bytes().first_chunk().unwrap()
+}
+
+/// Changes each block of a summary after the first, and corrects its checksum as `FORMAT.md` defines it.
+fn forge_blocks(file: &mut [u8], mut change: impl FnMut(&mut [u8])) {
+    let stamp = crc32c::crc32c(&file[..48]);
+    for (number, block) in (0u64..).zip(file.as_chunks_mut::<512>().0).skip(1) {
+        let (content, checksum) = block.split_last_chunk_mut().unwrap();
+        change(content);
+        let place = crc32c::crc32c_append(stamp, &number.to_le_bytes());
+        *checksum = crc32c::crc32c_append(place, content).to_le_bytes();
+    }
 }
 
 impl Large {
@@ -53,7 +76,8 @@ impl Large {
             store.journal.append_atomic(at(1_000 * second), batch.iter().map(OwnedDraft::as_draft)).unwrap();
             store.run();
         }
-        let mut large = Self { store, events, files: BTreeMap::new(), needs: Vec::new() };
+        let mut large =
+            Self { store, events, files: BTreeMap::new(), needs: Vec::new(), event_reads: Vec::new() };
         large.store_indexes();
         large
     }
@@ -119,6 +143,15 @@ impl Large {
         Bytes::copy_from_slice(bytes.unwrap_or_default())
     }
 
+    /// Loads this many of the most useful tiers.
+    fn load_tiers(&mut self, count: usize) {
+        for _ in 0..count {
+            let mut load = self.store.journal.plan_index_memory(usize::MAX).unwrap();
+            load.handle_read(&self.read(SideFile::Index, load.request())).unwrap();
+            self.store.journal.add_tier(load);
+        }
+    }
+
     fn serve(&mut self, need: IndexNeed) -> Bytes {
         self.needs.push(need);
         assert!(self.needs.len() < 1_000, "the search does not end");
@@ -144,7 +177,12 @@ impl Large {
     }
 
     fn try_select(&mut self, query: &Query, end: SelectionEnd) -> Result<Vec<u64>, ReadError> {
+        self.frames(query, end).map(|frames| numbers(&frames))
+    }
+
+    fn frames(&mut self, query: &Query, end: SelectionEnd) -> Result<Vec<Bytes>, ReadError> {
         self.needs.clear();
+        self.event_reads.clear();
         let mut cursor = SelectionCursor::new(query, self.store.view());
         cursor.skip_trimmed();
         let mut frames = Vec::new();
@@ -153,9 +191,12 @@ impl Large {
                 SelectionStep::Event(frame) if end == Newest => frames.insert(0, frame),
                 SelectionStep::Event(frame) => frames.push(frame),
                 SelectionStep::Plan => cursor.plan(end, self.store.journal.view_to_search())?,
-                SelectionStep::Read(read) => cursor.handle_read(end, Ok(self.store.read(read))),
+                SelectionStep::Read(read) => {
+                    self.event_reads.push(read);
+                    cursor.handle_read(end, Ok(self.store.read(read)));
+                }
                 SelectionStep::Index(need) => cursor.handle_index(&self.serve(need)),
-                SelectionStep::End => return Ok(numbers(&frames)),
+                SelectionStep::End => return Ok(frames),
             }
         }
         panic!("the selection does not end");

@@ -30,11 +30,8 @@ fn everything_except_tags_is_answered_without_a_file_or_a_cache() {
     large.check(&Query::tagged("account:3"));
     assert_eq!(large.visited(), [1, 81]);
 
-    for _filters_and_lists in 0..4 {
-        let mut load = large.store.journal.plan_index_memory(usize::MAX).unwrap();
-        load.handle_read(&large.read(SideFile::Index, load.request())).unwrap();
-        large.store.journal.add_tier(load);
-    }
+    // These are the filters and the lists.
+    large.load_tiers(4);
     large.check(&Query::tagged("account:3"));
     assert_eq!(large.needs, []);
 }

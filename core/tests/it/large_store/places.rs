@@ -1,5 +1,6 @@
 //! A summary lists the events of a rare text, and a selection reads them without an index.
 
+use strandline_core::storage::Condition;
 use strandline_core::storage::side::IndexHome::Files;
 use strandline_core::storage::side::SideFile::Summary;
 
@@ -15,28 +16,18 @@ fn with_tag(tagged: &[u64]) -> Large {
     large
 }
 
-/// Changes the entries of a tag, and corrects the checksums as `FORMAT.md` defines them.
+/// Changes the entries of a tag.
 fn forge(large: &mut Large, tag: &str, change: impl Fn(&mut [u8])) {
     let file = large.file(1, Summary(1));
     let hash = hash_of(file, tag);
-    let stamp = crc32c::crc32c(&file[..48]);
     let mut changed = 0;
-    for (number, block) in (0u64..).zip(file.as_chunks_mut::<512>().0).skip(1) {
-        let (content, checksum) = block.split_last_chunk_mut().unwrap();
+    forge_blocks(file, |content| {
         for entry in content[4..].as_chunks_mut::<ENTRY_LEN>().0.iter_mut().filter(|it| it[..5] == hash) {
             change(entry);
             changed += 1;
         }
-        let place = crc32c::crc32c_append(stamp, &number.to_le_bytes());
-        *checksum = crc32c::crc32c_append(place, content).to_le_bytes();
-    }
+    });
     assert!(changed > 0);
-}
-
-fn hash_of(file: &[u8], tag: &str) -> [u8; 5] {
-    let key = u64::from_le_bytes(file[24..32].try_into().unwrap());
-    let hash = siphasher::sip::SipHasher13::new_with_keys(key, 0).hash(tag.as_bytes());
-    *(hash >> 24).to_le_bytes().first_chunk().unwrap()
 }
 
 fn entry_of(large: &mut Large, tag: &str) -> Vec<u8> {
@@ -66,6 +57,53 @@ fn each_combination_of_rare_and_frequent_texts_gives_the_answer_of_a_scan() {
             large.check(&of_type.tag(first).or(Query::tagged(second).tag("x")));
         }
     }
+}
+
+#[test]
+fn a_place_leads_to_the_same_read_as_an_index() {
+    let (mut listed, mut indexed) = (with_tag(&[]), Large::new(Files, 4, 10));
+    for seq in [1, 7, 10, 11, 40] {
+        for large in [&mut listed, &mut indexed] {
+            assert_eq!(large.select(&request(seq), Oldest), [seq]);
+        }
+        assert_eq!(listed.event_reads, indexed.event_reads);
+    }
+}
+
+#[test]
+fn a_listed_event_is_read_only_if_its_segment_has_the_frequent_tag_too() {
+    let mut large = with_tag(&Vec::from_iter(11..=30));
+    for seq in 1..=40 {
+        let expected = Vec::from_iter((11..=30).contains(&seq).then_some(seq));
+        for query in [request(seq).tag("x"), Query::tagged("x").tag(&format!("request:{seq}"))] {
+            assert_eq!(large.select(&query, Oldest), expected);
+            assert_eq!((large.event_reads.len(), large.visited()), (expected.len(), vec![]), "{query:?}");
+        }
+    }
+}
+
+#[test]
+fn filters_in_memory_replace_a_summary_for_a_condition_but_not_for_a_selection() {
+    let mut large = with_tag(&[7]);
+    // These are the offsets and the filters of each segment.
+    large.load_tiers(8);
+    assert_eq!(large.select(&Query::tagged("x"), Oldest), [7]);
+    assert_eq!((large.summary_reads(), large.visited()), (1, vec![]));
+
+    large.needs.clear();
+    let sealed = large.store.journal.view_to_search().shared_sealed().unwrap().clone();
+    let condition = Condition::unmatched(request(0), Seq::ZERO);
+    let searched = condition.searched_in(&sealed, |need| Some(large.serve(need))).unwrap().unwrap();
+    assert_eq!(searched.check(large.store.view()), Ok(()));
+    assert_eq!(large.needs, []);
+}
+
+#[test]
+fn a_place_after_the_last_of_sixteen_parts_is_ignored() {
+    let mut large = Large::new(Files, 16, 1);
+    large.summarise(16);
+    forge(&mut large, "request:3", |entry| entry[5] = 16);
+    assert_eq!(large.select(&request(3).or(request(17)), Oldest), [17]);
 }
 
 #[test]

@@ -94,11 +94,7 @@ fn a_sifted_search_finds_each_match_once_on_both_sides_of_a_summary() {
 fn a_search_that_stops_for_a_read_does_not_return_to_the_indexes_that_it_has_sifted_out() {
     let mut large = Large::new(Files, 4, 1);
     // The cache takes the filters first.
-    for _ in 0..4 {
-        let mut load = large.store.journal.plan_index_memory(usize::MAX).unwrap();
-        load.handle_read(&large.read(Index, load.request())).unwrap();
-        large.store.journal.add_tier(load);
-    }
+    large.load_tiers(4);
     assert_eq!(large.select(&request(1), Oldest), [1]);
     let reads = large.needs.len();
     assert_eq!(large.select(&request(3), Oldest), [3]);
@@ -223,6 +219,30 @@ fn all_summaries_of_a_view_have_one_key_and_a_possible_shape() {
 }
 
 #[test]
+fn a_summary_of_segments_in_version_1_rules_out_parts_until_their_filters_are_in_memory() {
+    let mut file = pairs(2).file(1, Summary(1)).clone();
+    file = with_number(&file, 0, u64::from_le_bytes(*b"SLSU\x01\0\0\0"));
+    forge_blocks(&mut file, |content| {
+        // Each segment has one event, so the number in a place is that of its part.
+        let places = Vec::from_iter(content[4..].as_chunks::<16>().0.iter().take(content[0].into()).copied());
+        content.fill(0);
+        for (at, places) in places.chunk_by(|a, b| a[..5] == b[..5]).enumerate() {
+            content[0] += 1;
+            content[4 + 7 * at..][..5].copy_from_slice(&places[0][..5]);
+            content[9 + 7 * at] = places.iter().fold(0, |parts, place| parts | 1 << place[5]);
+        }
+    });
+
+    let mut large = Large::new(Files, 2, 1);
+    assert!(large.offer(id(1, 1), &file));
+    for (tiers, summary_reads) in [(0, 1), (4, 0)] {
+        large.load_tiers(tiers);
+        assert_eq!(large.select(&request(2), Oldest), [2]);
+        assert_eq!((large.summary_reads(), large.visited()), (summary_reads, vec![2]));
+    }
+}
+
+#[test]
 fn the_bytes_of_version_1_stay_the_same() {
     assert_eq!(crc32fast::hash(pairs(4).file(1, Summary(2))), 322_957_626);
 }
@@ -266,6 +286,32 @@ fn the_first_summary_of_a_trimmed_journal_outlasts_some_further_trims() {
     let mut large = Large::new(Files, 10, 1);
     large.store.journal.trim_to(Seq::new(2));
     assert_eq!(large.summarise(6), [(1, 5)]);
+}
+
+#[test]
+fn a_trimmed_journal_with_few_segments_gets_no_first_summary() {
+    for (first, written) in [(1, vec![(1, 1)]), (2, vec![])] {
+        let mut large = Large::new(Files, 5, 1);
+        large.store.journal.trim_to(Seq::new(first));
+        large.store.run();
+        assert_eq!(large.summarise(16), written);
+    }
+}
+
+#[test]
+fn a_tier_is_due_after_one_read_for_each_of_its_kibibytes() {
+    let mut large = Large::new(Files, 1, 1_000);
+    let mut lens = Vec::new();
+    for _ in 0..3 {
+        let load = large.store.journal.plan_index_memory(usize::MAX).unwrap();
+        // The request has whole blocks, and their checksums.
+        let kibibytes = load.request().len.div_ceil(1_024) as u64;
+        assert!(load.is_due_after(kibibytes) && load.is_due_after(u64::MAX));
+        assert!(!load.is_due_after(kibibytes.saturating_sub(3)));
+        lens.push(kibibytes);
+        large.load_tiers(1);
+    }
+    assert!(lens.iter().any(|kibibytes| *kibibytes > 10), "{lens:?}");
 }
 
 #[test]

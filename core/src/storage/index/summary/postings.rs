@@ -99,3 +99,39 @@ impl SegmentPostings {
         Place::new(self.distance.checked_add(at as u64)?, bytes, precedes_checkpoint)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Timestamp;
+    use crate::storage::{Event, Tags};
+
+    #[test]
+    fn a_segment_with_too_many_events_of_rare_texts_lists_none() {
+        let first = Seq::new(1);
+        let mut index = EventIndex::new(7);
+        for seq in 1..=PLACES_MAX as u64 {
+            let event = Event {
+                seq: Seq::new(seq),
+                timestamp: Timestamp::from_millis(0),
+                domain: 1,
+                event_type: "t",
+                source: "/",
+                tags: Tags::NONE,
+                payload: b"",
+            };
+            index.note(&event, &[], seq * 100);
+        }
+        // The source and the type are rare too.
+        for tag in 2..LISTED_MAX / PLACES_MAX {
+            (0..PLACES_MAX).for_each(|at| index.tags.push(&tag.to_le_bytes(), at));
+        }
+        let lists_events = |index: &EventIndex| {
+            let postings = SegmentPostings::new(index, first, 10_000, 7, first);
+            postings.place(postings.chunk(0).unwrap()[0]).is_some()
+        };
+        assert!(lists_events(&index));
+        index.tags.push(b"one more", 0);
+        assert!(!lists_events(&index));
+    }
+}
