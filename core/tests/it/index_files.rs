@@ -312,7 +312,9 @@ fn copies_that_need_no_index_in_memory_do_not_keep_it_there() {
     let mut store = sealed(Config { verify: Verify::Quick, ..uncached() }, "a b a");
     let view = store.journal.view_to_search();
     let _with_all_events = view.shared_sealed().unwrap().clone();
-    assert!(view.detached().shared_sealed().is_none());
+    let detached = view.detached();
+    assert!(detached.shared_sealed().is_none());
+    assert_eq!(Vec::from_iter(detached.matching(&source("a"), Seq::ZERO, Seq::LAST)), [1, 3].map(Seq::new));
     store.journal.note_index_file(open_file(&first_index(&store).encode()));
     assert!(first_segment(store.view()).index_file().is_some());
 }

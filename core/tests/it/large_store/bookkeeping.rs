@@ -40,6 +40,26 @@ fn a_query_that_hides_bookkeeping_has_all_other_events_and_the_types_that_it_nam
 }
 
 #[test]
+fn a_union_hides_bookkeeping_unless_a_side_that_shows_it_could_match_it_without_its_type() {
+    let hiding = Query::tagged("x").hiding_bookkeeping();
+    let of_follower = Filter::all().source("/1").source("/strandline/follower/a");
+    for (other, hides) in [
+        (Query::of(Filter::all()), false),
+        (Filter::all().domain(1).into(), false),
+        (request(1).or(of_follower), false),
+        (Query::of(Filter::all()).hiding_bookkeeping(), true),
+        (request(1), true),
+        (Filter::all().source("/1").into(), true),
+        (Filter::all().event_type(CHECKPOINT_TYPE).into(), true),
+    ] {
+        for union in [hiding.clone().or(&other), other.clone().or(&hiding)] {
+            assert_eq!(union.hides_bookkeeping(), hides, "{other:?}");
+        }
+    }
+    assert!(!request(1).or(request(2)).hides_bookkeeping());
+}
+
+#[test]
 fn an_event_ends_its_batch_only_if_a_hidden_checkpoint_is_all_that_follows() {
     let tagged = Query::tagged("x");
     let with_checkpoints = tagged.clone().or(Filter::all().event_type(CHECKPOINT_TYPE));
@@ -50,7 +70,7 @@ fn an_event_ends_its_batch_only_if_a_hidden_checkpoint_is_all_that_follows() {
             (with_checkpoints.clone().hiding_bookkeeping(), vec![2, 3, 5, 7, 8, 11], vec![3]),
         ] {
             for end in [Oldest, Newest] {
-                let mut frames = large.frames(&query, end).unwrap();
+                let mut frames = large.frames(large.cursor(&query), end).unwrap();
                 assert_eq!(numbers(&frames), matches);
                 assert!(large.summary_reads() == 0 || large.visited().is_empty(), "the summary lists them");
                 frames.retain(|frame| !EventFraming::continues(frame));

@@ -177,14 +177,18 @@ impl Large {
     }
 
     fn try_select(&mut self, query: &Query, end: SelectionEnd) -> Result<Vec<u64>, ReadError> {
-        self.frames(query, end).map(|frames| numbers(&frames))
+        self.frames(self.cursor(query), end).map(|frames| numbers(&frames))
     }
 
-    fn frames(&mut self, query: &Query, end: SelectionEnd) -> Result<Vec<Bytes>, ReadError> {
-        self.needs.clear();
-        self.event_reads.clear();
+    fn cursor(&self, query: &Query) -> SelectionCursor {
         let mut cursor = SelectionCursor::new(query, self.store.view());
         cursor.skip_trimmed();
+        cursor
+    }
+
+    fn frames(&mut self, mut cursor: SelectionCursor, end: SelectionEnd) -> Result<Vec<Bytes>, ReadError> {
+        self.needs.clear();
+        self.event_reads.clear();
         let mut frames = Vec::new();
         for _ in 0..10_000 {
             match cursor.poll(end) {

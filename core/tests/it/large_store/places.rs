@@ -60,6 +60,16 @@ fn each_combination_of_rare_and_frequent_texts_gives_the_answer_of_a_scan() {
 }
 
 #[test]
+fn a_selection_with_limits_needs_no_index_either() {
+    let mut large = with_tag(&[7, 18, 25, 33]);
+    let mut cursor = large.cursor(&Query::tagged("x"));
+    cursor.after(Seq::new(7));
+    cursor.before(Seq::new(33));
+    assert_eq!(numbers(&large.frames(cursor, Oldest).unwrap()), [18, 25]);
+    assert_eq!(large.visited(), [0; 0]);
+}
+
+#[test]
 fn a_place_leads_to_the_same_read_as_an_index() {
     let (mut listed, mut indexed) = (with_tag(&[]), Large::new(Files, 4, 10));
     for seq in [1, 7, 10, 11, 40] {

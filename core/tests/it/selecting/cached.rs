@@ -113,3 +113,11 @@ fn the_table_of_an_emptied_cache_still_counts_towards_the_limit() {
         assert_eq!(load(&world, &mut cache, 41), fits, "{long_bytes} bytes after {short_events} events");
     }
 }
+
+#[test]
+fn a_selection_uses_the_cache_until_its_caller_bypasses_it() {
+    let mut cursor = indexed(1).source("a");
+    assert!(cursor.uses_cache());
+    cursor.bypass_cache();
+    assert!(!cursor.uses_cache());
+}
