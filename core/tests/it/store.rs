@@ -119,7 +119,14 @@ pub(crate) fn open_configured(
     let operator = Intent::new(Accepts::Everything);
     let mut opening = Opening::plan::<EventFraming>(&survey, &[], &config, operator).unwrap();
     change(&mut opening, &view);
-    let mut step = opening.recover(config, *view, *report);
+    run_recovery(disk, opening.recover(config, *view, *report))
+}
+
+/// Performs the effects of a recovery until its journal is open.
+pub(crate) fn run_recovery(
+    disk: &mut Disk,
+    mut step: RecoveryStep<EventFraming>,
+) -> Box<Journal<EventFraming>> {
     for _ in 0..100 {
         let (effect, recovery) = match step {
             RecoveryStep::Done(journal, _) => return journal,

@@ -4,11 +4,10 @@ use strandline_core::base::Verify;
 use strandline_core::directory::{Accepts, Intent, Opening, Survey};
 use strandline_core::storage::side::IndexHome::{Files, Memory};
 use strandline_core::storage::{ScanOptions, ScanStep};
-use strandline_core::{
-    Answer, Cursor, CursorStep, Effect, EventFraming, JournalName, ReadUpTo, RecoveryStep, Scan,
-};
+use strandline_core::{Cursor, CursorStep, EventFraming, JournalName, ReadUpTo, Scan};
 
 use super::*;
+use crate::store::run_recovery;
 
 /// Returns a sealed segment of 300 events and about 300 KiB, and a last one.
 fn long_segments(home: IndexHome) -> Large {
@@ -36,19 +35,7 @@ impl Large {
         let mut survey = Survey::new(JournalName::parse("a").unwrap(), disk.listing(), None);
         survey.add_scan(&mut view, &mut report, config.verify);
         let opening = Opening::plan::<EventFraming>(&survey, &[], &config, Intent::new(Accepts::Everything));
-        let mut step = opening.unwrap().recover(config, *view, *report);
-        self.store.journal = loop {
-            let (effect, recovery) = match step {
-                RecoveryStep::Done(journal, _) => break journal,
-                RecoveryStep::Perform(effect, recovery) => (effect, recovery),
-            };
-            disk.perform(&effect).unwrap();
-            let answer = match effect {
-                Effect::Read(read) => Answer::Bytes(disk.slice(read.segment, read.offset, read.len)),
-                _ => Answer::Done,
-            };
-            step = recovery.resume(answer).unwrap();
-        };
+        self.store.journal = run_recovery(disk, opening.unwrap().recover(config, *view, *report));
     }
 
     /// Returns the offset at which a reader of this event begins.
