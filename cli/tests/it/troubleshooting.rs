@@ -55,12 +55,51 @@ const FAULTS: &[(&str, &[&str])] = &[
     ),
     ("If a check reports a torn write", &["printf 'half a record' >> $oldest", ":"]),
     ("If the disk is full", &["grow && ulimit -S -f 4000", "ulimit -S -f hard"]),
-    ("If `compact` drops nothing", &["grow && ulimit -S -f 2"]),
-    ("If a bus is above its size limit", &["grow", ":"]),
     ("If the directory is locked", &["serve", ":"]),
-    ("If a backup is refused", &["rm -r orders && strandline restore backup --to orders --until 50", ":"]),
     ("If a copy was interrupted", &["! (ulimit -f 1; strandline restore backup --to orders.new)", ":"]),
 ];
+
+/// The faults whose message states the remedy, so that the page only lists them in its table. Each has the
+/// quotation in the table, the code blocks of the fault, and the script that runs before each block.
+const LISTED_FAULTS: &[(&str, &str, &[&str])] = &[
+    ("nothing was dropped", NOTHING_DROPPED, &["grow && ulimit -S -f 2"]),
+    ("would be dropped", ABOVE_LIMIT, &["grow", ":"]),
+    (
+        "a different history",
+        REFUSED_BACKUP,
+        &["rm -r orders && strandline restore backup --to orders --until 50", ":"],
+    ),
+];
+
+const NOTHING_DROPPED: &str = r"
+```console
+$ strandline compact orders --through 1000
+strandline: write failed: no space left (...); nothing was dropped: ...
+```
+";
+
+const ABOVE_LIMIT: &str = r"
+```console
+$ strandline serve orders --max-size 2MiB --listen 127.0.0.1:7878
+strandline: --max-size: journal `event-journal`: it has ... bytes, but the limit of the bus leaves
+room for 2097152, so events 1 to ... would be dropped; ...
+```
+```console
+$ strandline serve orders --max-size none --listen 127.0.0.1:7878 &
+listening on http://127.0.0.1:7878
+```
+";
+
+const REFUSED_BACKUP: &str = r#"
+```console
+$ strandline backup orders --to backup
+strandline: backup contains a different history of the journal event-journal: ...
+```
+```console
+$ strandline backup orders --to backup2
+{"journal":"event-journal",...}
+```
+"#;
 
 /// Joins lines with single spaces between their words, because the page wraps long messages.
 fn unwrapped(lines: &[impl AsRef<str>]) -> String {
@@ -105,5 +144,16 @@ fn each_fault_prints_the_quoted_message_and_its_repair_works() {
         for quote in row.split('|').nth(1).unwrap().split('`').skip(1).step_by(2) {
             assert!(output.contains(quote), "the table quotes `{quote}`, but the output is\n{output}");
         }
+    }
+}
+
+#[test]
+fn each_fault_without_an_entry_prints_the_quoted_message_and_its_repair_works() {
+    let page = page("docs/troubleshooting.md");
+    let (overview, _) = page.split_once("\n## ").unwrap();
+    for (quote, blocks, scripts) in LISTED_FAULTS {
+        assert!(overview.contains(&format!("`{quote}`")), "the table does not quote `{quote}`");
+        let output = check_entry(blocks, scripts);
+        assert!(output.contains(quote), "the table quotes `{quote}`, but the output is\n{output}");
     }
 }
