@@ -56,7 +56,6 @@ const FAULTS: &[(&str, &[&str])] = &[
     ("If a check reports a torn write", &["printf 'half a record' >> $oldest", ":"]),
     ("If the disk is full", &["grow && ulimit -S -f 4000", "ulimit -S -f hard"]),
     ("If the directory is locked", &["serve", ":"]),
-    ("If a copy was interrupted", &["! (ulimit -f 1; strandline restore backup --to orders.new)", ":"]),
 ];
 
 /// The faults whose message states the remedy, so that the page only lists them in its table. Each has the
@@ -68,6 +67,11 @@ const LISTED_FAULTS: &[(&str, &str, &[&str])] = &[
         "a different history",
         REFUSED_BACKUP,
         &["rm -r orders && strandline restore backup --to orders --until 50", ":"],
+    ),
+    (
+        "the copy in this directory is incomplete",
+        INTERRUPTED_COPY,
+        &["! (ulimit -f 1; strandline restore backup --to orders.new)", ":"],
     ),
 ];
 
@@ -98,6 +102,17 @@ strandline: backup contains a different history of the journal event-journal: ..
 ```console
 $ strandline backup orders --to backup2
 {"journal":"event-journal",...}
+```
+"#;
+
+const INTERRUPTED_COPY: &str = r#"
+```console
+$ strandline verify orders.new
+strandline: orders.new: the copy in this directory is incomplete; ...
+```
+```console
+$ strandline restore backup --to orders.new
+{"journal":"event-journal","last":100,...}
 ```
 "#;
 
