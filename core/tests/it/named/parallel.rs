@@ -104,6 +104,7 @@ fn a_slow_event_holds_up_the_others_only_when_the_window_is_full() {
     world.durations.insert(1, 9_000);
     world.run().unwrap();
     assert_eq!(world.handled_at[19..], [18 * 200, 9_000]);
+    assert_eq!(world.calls_of("find work").iter().find(|call| call.ends_with("limit 0")), None);
 }
 
 #[test]
@@ -205,6 +206,30 @@ fn a_lost_answer_or_a_trimmed_checkpoint_repeats_no_call() {
     world.before("append r+r+r+held", |world| world.loses_answer = true);
     world.run().unwrap();
     assert_eq!((&world.handled[..], world.returned().len()), (&[1, 2, 3][..], 3));
+}
+
+/// Returns a world whose first event is in the window when the search for the second one fails.
+fn with_failing_search(cause: Cause) -> World {
+    let mut world = parallel(2, 2);
+    world.is_replying = true;
+    world.page_max = 1;
+    world.fail("find work 1..", failure(cause));
+    world
+}
+
+#[test]
+fn the_window_before_missing_events_is_stored() {
+    let mut world = with_failing_search(Cause::MissingEvents);
+    world.run().unwrap();
+    assert_eq!(world.written(), "name+held 0, r+held 1, r+held 6, released 6");
+}
+
+#[test]
+fn any_other_failure_of_a_search_starts_no_call() {
+    let mut world = with_failing_search(Cause::Corrupt);
+    assert_eq!(world.run().unwrap_err().message, "follower mailer: injected");
+    assert!(world.handled.is_empty());
+    assert_eq!(world.written(), "name+held 0");
 }
 
 #[test]
