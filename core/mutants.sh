@@ -10,7 +10,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . .ci/lib.sh
 
-from_debian jq
+from_debian jq pgrep:procps
 cargo install -q cargo-gamma@0.4.0 --locked --debug --root "$tools/gamma" --config profile.dev.debug=false
 only=()
 for file in "$@"; do only+=(--re "^$file:"); done
@@ -34,23 +34,29 @@ edits=(
 )
 find core/src -name '*.rs' ! -name seq.rs ! -name time.rs ! -path core/src/base/failure.rs -exec sed -i -E "${edits[@]}" {} +
 
+# A test program needs under ten seconds of processor time. The tool would spend over a minute on each one that
+# hangs. `ulimit` cannot set this limit, because it would also apply to the tool and the compiler.
+while kill -0 $$ && sleep 2; do
+    pgrep -f "^$out/cache/target/" | xargs -I {} prlimit --cpu=20 --pid {} || true
+done &>/dev/null &
+
 ulimit -c 0 -d 4000000
 RUST_BACKTRACE=0 PROPTEST_CASES=32 PROPTEST_MAX_SHRINK_ITERS=0 "$tools/gamma/bin/cargo-gamma" gamma run \
     --config core/mutants.toml --cache-dir "$out/cache" --artifact-dir "$out/report" --jobs "$(nproc)" "${only[@]}"
 
 # The report has a hang as a survivor with a reason.
 jq -r '.files | to_entries[] | .key as $file | .value.mutants[]
-    | (if .statusReason // "" | test("^(timed out|out of memory)") then "Hung" else .status end) as $status
+    | (if .statusReason // "" | test("^(timed out|out of memory)") then "Killed" else .status end) as $status
     | "\($status) \(.id) \($file):\(.location.start.line) \(.description)"' "$out/report/gamma-report.json" |
     awk -v is_whole=$(($# == 0)) '
     NR == FNR { if (/^[0-9a-f]/) explained[$1] = $0; next }
     $1 ~ /^(CompileError|Ignored)$/ { next }
     { all++ }
-    $1 ~ /^(Killed|Hung)$/ { count[$1]++; next }
+    $1 == "Killed" { killed++; next }
     $1 ~ /^(Survived|NoCoverage)$/ && $2 in explained { delete explained[$2]; reasons++; next }
     { print "needs a test, or a reason in core/mutants.survivors: " $0; fails = 1 }
     END {
         if (is_whole) for (id in explained) { print "no survivor, so remove its reason: " explained[id]; fails = 1 }
-        printf "%d mutants: %d fail a test, %d hang one, and %d have a reason\n", all, count["Killed"], count["Hung"], reasons
+        printf "%d mutants: %d make a test fail or hang, and %d have a reason\n", all, killed, reasons
         exit fails || !all
     }' core/mutants.survivors -
