@@ -188,6 +188,18 @@ fn an_erasure_takes_back_the_result_of_a_finished_or_running_call() {
 }
 
 #[test]
+fn the_notices_of_erasures_are_found_on_all_pages() {
+    let mut world = parallel(3, 3);
+    world.is_replying = true;
+    world.page_max = 1;
+    world.durations.extend([(1, 900), (2, 10), (3, 500)]);
+    world.before("finish", |_| {});
+    world.before("find checkpoint", |world| [2, 3].into_iter().for_each(|seq| erase(world, seq)));
+    world.run().unwrap();
+    assert_eq!(world.handled, [1, 2, 3, 2, 3]);
+}
+
+#[test]
 fn an_erasure_repeats_no_call_that_has_returned_nothing() {
     let mut world = parallel(3, 3);
     world.durations.extend([(1, 900), (2, 10), (3, 500)]);
