@@ -185,3 +185,18 @@ fn an_interval_sets_no_deadline_while_all_records_are_durable() {
     let config = Config { sync: SyncPolicy::Interval { ms: 10 }, ..small(2) };
     assert_eq!(open::<RecordFraming>(&mut Disk::default(), config).unwrap().0.next_deadline(), None);
 }
+
+#[test]
+fn a_default_limit_a_backup_and_a_node_refuse_decisions() {
+    let (mut journal, _) = open::<EventFraming>(&mut Disk::default(), small(2)).unwrap();
+    for (admits, expected) in [
+        (Admits::Plain, Err(DraftError::DefaultLimit)),
+        (Admits::Nothing, Err(DraftError::Backup)),
+        (Admits::Everything, Ok(())),
+    ] {
+        journal.restrict(admits);
+        assert_eq!(journal.check_decision(), expected);
+    }
+    journal.attach_node();
+    assert_eq!(journal.check_decision(), Err(DraftError::LocalWrite));
+}

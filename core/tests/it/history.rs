@@ -1,8 +1,10 @@
 //! Histories, and the positions in them.
 
-use strandline_core::storage::{History, HistoryId, Position};
+use strandline_core::storage::{Event, History, HistoryId, Position, Tags};
 use strandline_core::store::EventIds;
 use strandline_core::{ReadError, RecordFraming, Seq};
+
+use crate::disk::at;
 
 fn history(branches: &[(u64, u64)]) -> History {
     let mut history = History::default();
@@ -108,4 +110,19 @@ fn only_the_events_of_a_new_store_have_its_id_as_their_prefix() {
     let (new, earlier) = (id(0x51d0_0212_3456_789a), id(0x51d0_0312_3456_789a));
     let prefixes = [Some(new), Some(earlier), None].map(|store| EventIds::of_store(store).prefix);
     assert_eq!(prefixes, [Some(new), None, None]);
+}
+
+#[test]
+fn the_id_of_an_event_has_the_prefix_and_the_time_or_only_the_number() {
+    let event = Event {
+        seq: Seq::new(7),
+        timestamp: at(1_500),
+        domain: 0,
+        event_type: "t",
+        source: "s",
+        tags: Tags::default(),
+        payload: b"",
+    };
+    let ids = [Some(id(0x51d0_0212_3456_789a)), None].map(|prefix| EventIds { prefix }.id(&event));
+    assert_eq!(ids, ["51d002123456789a:7:1500", "7"]);
 }
