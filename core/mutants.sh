@@ -34,10 +34,10 @@ edits=(
 )
 find core/src -name '*.rs' ! -name seq.rs ! -name time.rs ! -path core/src/base/failure.rs -exec sed -i -E "${edits[@]}" {} +
 
-# A test program needs under ten seconds of processor time. The tool would spend over a minute on each one that
-# hangs. `ulimit` cannot set this limit, because it would also apply to the tool and the compiler.
+# A test program needs about six seconds of processor time. The tool gives one that hangs 15 seconds, and then
+# repeats it for over a minute. `ulimit` cannot set this limit, because it would also apply to the compiler.
 while kill -0 $$ && sleep 2; do
-    pgrep -f "^$out/cache/target/" | xargs -I {} prlimit --cpu=20 --pid {} || true
+    pgrep -f "^$out/cache/target/" | xargs -I {} prlimit --cpu=12 --pid {} || true
 done &>/dev/null &
 
 ulimit -c 0 -d 4000000
