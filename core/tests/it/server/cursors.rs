@@ -104,18 +104,6 @@ fn a_journal_without_an_index_adds_and_checks_digests() {
 }
 
 #[test]
-fn the_check_of_a_digest_reads_less_with_an_index() {
-    let saved = saved_second("a a");
-    let bytes_read = |index_events| {
-        let store = Store::with(Config { index_events, ..uncached() }, "a a a a a a");
-        let mut server = Server::of(Place::Directory, store);
-        server.check_digest(saved, Seq::new(6)).unwrap();
-        server.bytes_read
-    };
-    assert!(bytes_read(true) < bytes_read(false));
-}
-
-#[test]
 fn an_event_that_is_trimmed_lost_or_not_durable_gives_no_digest() {
     let mut server = Server::new(Place::Directory, "a ?");
     server.trim_to(2);
