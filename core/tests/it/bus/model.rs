@@ -68,6 +68,10 @@ struct Subscriber {
     durable: u64,
     /// The end of a gap that was reported but not acknowledged yet.
     gap: Option<u64>,
+    /// The last dropped event when the subscriber started over. Later connections may repeat the gap of these events.
+    dropped: Option<u64>,
+    /// Whether this connection has started over, and must get that gap before anything else.
+    awaits_dropped: bool,
 }
 
 struct Model {
@@ -229,6 +233,7 @@ impl Model {
         };
         let known = self.harness.bus.find(NAMES[who]).and_then(|id| self.harness.status(id).gap);
         let were_too_many = known.is_some_and(|gap| gap.reason == GapReason::TooMany);
+        let dropped = self.harness.events.view().first().get() - 1;
         let connection = self.harness.subscribe(request.filter(filter(who)));
         let subscriber = self.subscribers.entry(who).or_default();
         if !subscriber.exists {
@@ -240,6 +245,10 @@ impl Model {
         let acknowledged = self.harness.status(connection.subscription).acknowledged.get();
         // Position 0 means every retained event.
         let first = self.harness.events.view().first().get();
+        subscriber.awaits_dropped = last == Some(0) && dropped > 0;
+        if subscriber.awaits_dropped {
+            subscriber.dropped = Some(dropped);
+        }
         let last = last.map(|last| if last == 0 { first - 1 } else { last });
         // The end of a gap counts as received only after the gap is acknowledged.
         let received = received.map_or(0, |received| received.min(subscriber.received));
@@ -264,8 +273,17 @@ impl Model {
             let position = self.subscribers[&who].position;
             let next = self.matching(who, position + 1, end).next();
             let gap_is_due = self.subscribers[&who].gap.is_some();
+            let Subscriber { dropped, awaits_dropped, .. } = self.subscribers[&who];
             match one {
+                Seen::Gap(gap) if awaits_dropped || dropped == Some(gap.to.get()) && gap.to.get() < end => {
+                    assert_eq!((gap.from.get(), Some(gap.to.get())), (1, dropped));
+                    assert_eq!((gap.reason, gap.resume_after), (GapReason::Expired, gap.to));
+                    let subscriber = self.subscribers.get_mut(&who).unwrap();
+                    subscriber.awaits_dropped = false;
+                    subscriber.received = subscriber.received.max(gap.to.get());
+                }
                 Seen::Event(seq) => {
+                    assert!(!awaits_dropped, "an event was delivered before the gap of the dropped events");
                     assert!(!gap_is_due, "an event was delivered while a gap is due");
                     assert_eq!(Some(seq), next, "the next matching event after {position}");
                     let subscriber = self.subscribers.get_mut(&who).unwrap();
@@ -377,6 +395,22 @@ fn the_position_of_a_subscriber_that_starts_over_can_be_acknowledged_again() {
         model.apply(&op);
     }
     assert_eq!(model.subscribers[&0].acknowledged, 10);
+}
+
+#[test]
+fn a_subscriber_that_starts_over_gets_the_gap_of_the_dropped_events_first() {
+    let mut model = Model::new();
+    for op in [
+        Op::Publish { source: 0, events: 37 },
+        Op::Subscribe { who: 0, last: None, reports: false },
+        Op::Publish { source: 0, events: 4 },
+        Op::Subscribe { who: 0, last: Some(0), reports: false },
+        Op::Receive { who: 0 },
+    ] {
+        model.apply(&op);
+    }
+    let subscriber = &model.subscribers[&0];
+    assert_eq!((subscriber.dropped, subscriber.awaits_dropped), (Some(10), false));
 }
 
 proptest! {
