@@ -78,6 +78,7 @@ impl Vitals {
         self.stopped.get().cloned()
     }
 
+    #[cfg(feature = "http")]
     pub(crate) async fn wait_for_stop(&self) {
         self.stopped.wait().await;
     }
