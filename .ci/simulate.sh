@@ -31,6 +31,8 @@ simulate() {
   sim --cluster --commit "$commit"
   # With this seed, a report of an earlier process arrives while its node restores a deleted log.
   sim --cluster --seeds 1100..1101
+  # With this seed, all nodes meet the backup of an earlier log, which has an event that none of them has stored.
+  sim --cluster --seeds 1749275926495751146..1749275926495751147
   sim_range 3 60 --network
   sim --network --commit "$commit"
   sim_range 4 24 --store --smoke

@@ -31,21 +31,20 @@ impl<E: Engine + Send + 'static> LocalSession<'_, E> {
         stored_seat: StoredSeat,
     ) -> Result<Entry<LogEnd>, ClusterOpenError> {
         let label = network.label().await.map_err(PositionError::from)?;
-        let mut candidate = Candidate {
-            stored_seat: &stored_seat,
-            label: label.as_ref(),
-            position: Seq::ZERO,
-            is_from_other_log: false,
-        };
         let found = async {
             let end = join_session(log, &self).await?;
-            candidate.position = end.position;
+            let candidate = Candidate {
+                stored_seat: &stored_seat,
+                label: label.as_ref(),
+                position: end.position,
+                is_from_other_log: false,
+            };
             let admitted = candidate.admit_session(log, &self).await?;
             Ok(Entry { found: end, admitted })
         };
         match found.await {
             Ok(entry) => Ok(entry),
-            Err(error) => Err(about_commands(candidate.explain(log, error).await)),
+            Err(error) => Err(about_commands(stored_seat.explain(log, label.as_ref(), error).await)),
         }
     }
 

@@ -32,8 +32,9 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             EventBus::open_limited(directory, settings, LimitsFrom::Maintenance).map_err(unusable)?;
 
         let log = Patient(self.log.clone());
+        let stored_seat = &prepared.membership().stored_seat;
         let BusPosition { joining, identity, .. } =
-            find_position(&log, &self.network, &bus, Err(LogUnavailable::empty())).await?;
+            find_position(&log, &self.network, &bus, stored_seat, Err(LogUnavailable::empty())).await?;
         prepared.admit_bus(&log, &LocalBus(&bus)).await?;
         prepared.membership().lineage.identity = identity;
         store(directory, prepared.membership())?;

@@ -4,7 +4,7 @@ use strandline::bus::EventBus;
 use strandline::tools::{history_of, read_any_membership};
 use strandline_core::cluster::{
     Applicant, Beginning, Candidate, JoinError, Joining, Label, LogUnavailable, PositionError, SharedLog,
-    join_bus,
+    StoredSeat, join_bus,
 };
 use strandline_core::remote::StoreIdentity;
 
@@ -31,7 +31,7 @@ pub(super) async fn find_entry(
     Attempt { first, stored_seat }: Attempt,
 ) -> Result<Entry<BusPosition>, ClusterOpenError> {
     let earlier = applicant_of(bus)?.lineage.identity;
-    let found = find_position(log, network, bus, first).await?;
+    let found = find_position(log, network, bus, &stored_seat, first).await?;
     let candidate = Candidate {
         stored_seat: &stored_seat,
         label: found.label.as_ref(),
@@ -48,6 +48,7 @@ pub(super) async fn find_position(
     log: &impl SharedLog,
     network: &impl Network,
     bus: &EventBus,
+    stored_seat: &StoredSeat,
     first: Result<Beginning, LogUnavailable>,
 ) -> Result<BusPosition, ClusterOpenError> {
     let joining = match join_bus(log, &LocalBus(bus), first).await {
@@ -58,7 +59,10 @@ pub(super) async fn find_position(
     };
     let label = network.label().await.map_err(PositionError::from)?;
     let applicant = applicant_of(bus)?;
-    let joining = joining.map_err(|error| applicant.explain(label.as_ref(), error))?;
+    let joining = match joining.map_err(|error| applicant.explain(label.as_ref(), error)) {
+        Ok(joining) => joining,
+        Err(error) => return Err(stored_seat.explain(log, label.as_ref(), error).await.into()),
+    };
     let identity =
         label.as_ref().map(|label| applicant.admit(&joining, label)).transpose().map_err(refused)?;
     let doubt = identity.and_then(|identity| applicant.doubt(&joining, identity));

@@ -305,7 +305,10 @@ fn lose_beginner(site: &mut Site) {
 
 #[test]
 fn of_a_restored_stream() {
-    walk(Site::new(need!(Nats)), &[restore_stream_and_lose_directory, restore_older_stream]);
+    walk(
+        Site::new(need!(Nats)),
+        &[restore_stream_and_lose_directory, restore_older_stream, restore_older_stream_with_other_event],
+    );
 }
 
 fn restore_stream_and_lose_directory(site: &mut Site) {

@@ -118,6 +118,26 @@ fn register_in_start(record: &Bytes) -> Option<Register> {
     Some(register)
 }
 
+impl StoredSeat {
+    /// Returns a better error if the directory does not fit because the log is the wrong one: it belongs to another
+    /// cluster, or the directory has left it for a newer one. Such a log proves nothing about the directory's events,
+    /// so no difference may be noted, and the advice to copy another node would lose them.
+    pub async fn explain<L: SharedLog>(&self, log: &L, label: Option<&Label>, error: JoinError) -> JoinError {
+        if !matches!(error, JoinError::Differs(_) | JoinError::Position(PositionError::Trimmed { .. })) {
+            return error;
+        }
+        let own = &self.register.chain;
+        match Survey::of(log, label, self, Seq::ZERO).await {
+            Ok(survey) if own.is_foreign_to(&survey.register.chain) => {
+                JoinError::Refused(OTHER_CLUSTER.into())
+            }
+            Ok(survey) => survey.check_not_older(own).map_or_else(JoinError::Refused, |()| error),
+            Err(PositionError::Unavailable(reason)) => PositionError::from(reason).into(),
+            Err(_) => error,
+        }
+    }
+}
+
 /// A directory that has found its position in a log.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
@@ -216,20 +236,6 @@ impl Candidate<'_> {
             admitted.hand_back(log, closer, own.end(), |range| recall_block(own, range)).await?;
         }
         Ok(admitted)
-    }
-
-    /// Returns a better error if the directory does not fit because the log belongs to another cluster. The advice for
-    /// other events would mix the two.
-    pub async fn explain<L: SharedLog>(&self, log: &L, error: JoinError) -> JoinError {
-        let is_misfit =
-            matches!(error, JoinError::Differs(_) | JoinError::Position(PositionError::Trimmed { .. }));
-        if is_misfit
-            && let Ok(survey) = Survey::of(log, self.label, self.stored_seat, self.position).await
-            && self.stored_seat.register.chain.is_foreign_to(&survey.register.chain)
-        {
-            return JoinError::Refused(OTHER_CLUSTER.into());
-        }
-        error
     }
 
     async fn survey<L: SharedLog>(&self, log: &L) -> Result<Survey, JoinError> {

@@ -236,6 +236,9 @@ impl World<'_> {
         let found = self.find_entry(node, process, first);
         log.fail_after_append(false);
         log.set_down(false);
+        let label = self.sites[process.site].label();
+        let stored_seat = process.registrar.stored_seat();
+        let found = found.map_err(|error| run(stored_seat.explain(&log, label.as_ref(), error)));
         if log.end() != end {
             let what = if end == Seq::ZERO { "begins a log" } else { "hands back events" };
             self.note(node, format_args!("{what} at site {}", process.site));
