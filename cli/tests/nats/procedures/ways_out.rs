@@ -344,9 +344,41 @@ fn restore_older_stream(site: &mut Site) {
     site.assert_continues(&site.join_all(["a", "b"])[1], "123");
 }
 
+/// The backup has an event that the cluster has given up, and whose number another event has now.
+fn restore_older_stream_with_other_event(site: &mut Site) {
+    site.stop_with_a_behind();
+    let backup = site.back_up_stream();
+    site.delete_stream(&site.cluster);
+    site.take_over("a --force").unwrap();
+    let a = site.join("a");
+    site.publish(&a, "3");
+    site.move_aside("b");
+    site.copy("a", "b");
+    let b = site.join("b");
+    site.wait_for_roster("a, b");
+    drop((a, b));
+    site.restore_stream(&backup);
+
+    let refusals = ["a", "b"].map(|node| site.refusal_of(node));
+    for refusal in &refusals {
+        assert_advises(refusal, "has followed a newer stream");
+    }
+    site.follow_deletion(&refusals[0]);
+    site.assert_continues(&site.join_all(["a", "b"])[1], "13");
+}
+
 #[test]
 fn of_a_lost_directory() {
-    walk(Site::new(need!(Nats)), &[lose_closer, remove_node, begin_with_empty_directory, take_over_twice]);
+    walk(
+        Site::new(need!(Nats)),
+        &[
+            lose_closer,
+            remove_node,
+            begin_with_empty_directory,
+            begin_with_mistyped_directory,
+            take_over_twice,
+        ],
+    );
 }
 
 fn lose_closer(site: &mut Site) {
@@ -383,6 +415,17 @@ fn begin_with_empty_directory(site: &mut Site) {
     site.move_aside("empty");
     site.follow_deletion(&refusal);
     site.assert_continues(&site.join_all(["a", "b"])[0], "12");
+}
+
+/// The first node starts with a mistyped directory, and then with the one that has the events.
+fn begin_with_mistyped_directory(site: &mut Site) {
+    site.record("a", "1").unwrap();
+    drop(site.join("typo"));
+    let (a, wait) = site.wait_of("a", "may have acknowledged events");
+    assert_advises(&wait, "If a node with an empty directory has begun the stream by mistake");
+    drop(a);
+    site.follow_deletion(&wait);
+    site.assert_continues(&site.join("a"), "1");
 }
 
 /// Two directories take over a lost stream, and store different events.
