@@ -72,6 +72,8 @@ struct Subscriber {
     dropped: Option<u64>,
     /// Whether this connection has started over, and must get that gap before anything else.
     awaits_dropped: bool,
+    /// Whether this connection may repeat that gap, because it states no position, and has received nothing yet.
+    may_repeat_dropped: bool,
 }
 
 struct Model {
@@ -246,6 +248,7 @@ impl Model {
         // Position 0 means every retained event.
         let first = self.harness.events.view().first().get();
         subscriber.awaits_dropped = last == Some(0) && dropped > 0;
+        subscriber.may_repeat_dropped = last.is_none();
         if subscriber.awaits_dropped {
             subscriber.dropped = Some(dropped);
         }
@@ -273,9 +276,13 @@ impl Model {
             let position = self.subscribers[&who].position;
             let next = self.matching(who, position + 1, end).next();
             let gap_is_due = self.subscribers[&who].gap.is_some();
-            let Subscriber { dropped, awaits_dropped, .. } = self.subscribers[&who];
+            let Subscriber { dropped, awaits_dropped, may_repeat_dropped, .. } = self.subscribers[&who];
+            let is_repeated = |to| may_repeat_dropped && dropped == Some(to) && to < end;
+            if matches!(one, Seen::Event(_) | Seen::Gap(_)) {
+                self.subscribers.get_mut(&who).unwrap().may_repeat_dropped = false;
+            }
             match one {
-                Seen::Gap(gap) if awaits_dropped || dropped == Some(gap.to.get()) && gap.to.get() < end => {
+                Seen::Gap(gap) if awaits_dropped || is_repeated(gap.to.get()) => {
                     assert_eq!((gap.from.get(), Some(gap.to.get())), (1, dropped));
                     assert_eq!((gap.reason, gap.resume_after), (GapReason::Expired, gap.to));
                     let subscriber = self.subscribers.get_mut(&who).unwrap();
