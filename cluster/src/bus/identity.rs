@@ -38,7 +38,10 @@ pub(super) async fn find_entry(
         position: found.joining.position(),
         is_from_other_log: earlier.zip(found.identity).is_some_and(|(earlier, stated)| earlier != stated),
     };
-    let mut admitted = candidate.admit_bus(log, &LocalBus(bus)).await?;
+    let mut admitted = match candidate.admit_bus(log, &LocalBus(bus)).await {
+        Ok(admitted) => admitted,
+        Err(error) => return Err(stored_seat.explain(log, candidate.label, error).await.into()),
+    };
     admitted.identity = found.identity;
     Ok(Entry { found, admitted })
 }
