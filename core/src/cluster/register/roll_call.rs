@@ -163,17 +163,22 @@ impl RollCall<'_> {
         })
     }
 
+    /// Whether an empty directory has begun the log, and this one, which has followed no log, has the most events.
+    fn brings_first_events(&self) -> bool {
+        let began_empty = self.logged.is_some_and(|logged| logged.chain.floor() == Seq::new(1));
+        let is_new = self.own.chain().log().is_none();
+        began_empty && is_new && self.own.end() > Seq::new(1) && self.further().is_none()
+    }
+
     fn wait_for_missing(&self) -> Option<String> {
         let missing = Some(self.missing()).filter(|missing| !missing.is_empty())?;
         let furthest = self.further().unwrap_or(self.own);
         let nodes = if missing.len() == 1 { "node" } else { "nodes" };
         let stopped = if self.logged.is_some() { "all nodes" } else { "the furthest node" };
-        let brings_events = self.own.chain().log().is_none() && self.own.end() > Seq::new(1);
-        let if_mistaken = match self.logged {
-            Some(_) if brings_events => {
-                " If a node with an empty directory has begun the stream by mistake, and has stored no event, stop all nodes, delete the stream with `nats stream rm`, and start this node first."
-            }
-            _ => "",
+        let if_mistaken = if self.brings_first_events() {
+            " If a node with an empty directory has begun the stream by mistake, and has stored no event, stop all nodes, delete the stream with `nats stream rm`, and start this node first."
+        } else {
+            ""
         };
         Some(format!(
             "the missing {nodes} {} may have acknowledged events that no other node has; start all nodes with their own directories, and check them with `strandline cluster status`.{if_mistaken} If a directory has already taken over, start that one instead, or stop this node if the cluster has gone back to one machine. So far, node `{}` is furthest, at number {}. Only if all surviving nodes run, and a directory is lost for good, stop {stopped}, and run `strandline cluster takeover DIR --force` on the furthest directory",
