@@ -375,6 +375,7 @@ fn of_a_lost_directory() {
             lose_closer,
             remove_node,
             begin_with_empty_directory,
+            begin_with_older_copy,
             begin_with_mistyped_directory,
             take_over_twice,
         ],
@@ -415,6 +416,28 @@ fn begin_with_empty_directory(site: &mut Site) {
     site.move_aside("empty");
     site.follow_deletion(&refusal);
     site.assert_continues(&site.join_all(["a", "b"])[0], "12");
+}
+
+/// A copy from before the cluster has the same store, but begins another cluster.
+fn begin_with_older_copy(site: &mut Site) {
+    site.record("a", "1").unwrap();
+    site.must_run("cp -r a old");
+    let a = site.join("a");
+    site.publish(&a, "2");
+    site.copy("a", "b");
+    let b = site.join("b");
+    site.wait_for_roster("a, b");
+    drop((a, b));
+    site.delete_stream(&site.cluster);
+
+    let old = site.join("old");
+    let refusals = ["a", "b"].map(|node| site.refusal_of(node));
+    for refusal in &refusals {
+        assert_advises(refusal, "belongs to another cluster");
+    }
+    drop(old);
+    site.follow_deletion(&refusals[0]);
+    site.assert_continues(&site.join_all(["a", "b"])[1], "12");
 }
 
 /// The first node starts with a mistyped directory, and then with the one that has the events.
