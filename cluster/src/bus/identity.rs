@@ -19,8 +19,6 @@ pub(super) struct BusPosition {
     label: Option<Label>,
     /// `None` if the log has no label.
     pub(super) identity: Option<StoreIdentity>,
-    /// The warning for a node that joins.
-    pub(super) doubt: Option<String>,
 }
 
 /// Begins the log if it is empty and the attempt allows that, and checks that the bus has its past.
@@ -68,8 +66,7 @@ pub(super) async fn find_position(
     };
     let identity =
         label.as_ref().map(|label| applicant.admit(&joining, label)).transpose().map_err(refused)?;
-    let doubt = identity.and_then(|identity| applicant.doubt(&joining, identity));
-    Ok(BusPosition { joining, label, identity, doubt })
+    Ok(BusPosition { joining, label, identity })
 }
 
 fn applicant_of(bus: &EventBus) -> Result<Applicant<'_>, ClusterOpenError> {

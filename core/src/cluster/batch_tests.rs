@@ -171,6 +171,7 @@ fn a_node_that_has_joined_appends_its_first_batch_or_tag_at_once() {
             has_begun: true,
             log_end: FIRST,
             log_start: FIRST,
+            began_empty: false,
             is_unproven: false,
         };
         node.member.join(node.now, joining, &mut bus, FIRST);

@@ -12,7 +12,7 @@ use super::lineage::Lineage;
 use super::log::{LogUnavailable, SharedLog};
 use super::position::{LogEnd, PositionError, begin_log, confirm_end, end_of, find_bus_position};
 use super::record::{Block, LogRecord, checksum};
-use super::register::Beginning;
+use super::register::{Beginning, register_in_start};
 use super::tail::BLOCK_BYTES;
 use crate::base::sbe::SbeError;
 use crate::bus::record::LogPlace;
@@ -110,6 +110,8 @@ pub struct Joining {
     pub(super) log_start: Seq,
     /// The lineage in the first record, unless it was trimmed.
     pub(super) lineage: Lineage,
+    /// Whether that record says that a directory without events has begun the log.
+    pub(super) began_empty: bool,
     /// Whether the bus has events, and the log has nothing left to show that they are the same as its own.
     pub(super) is_unproven: bool,
 }
@@ -157,10 +159,21 @@ pub async fn join_bus<L: SharedLog>(
     check_appendable(own, log_end)?;
 
     let log_start = if is_trimmed { Seq::ZERO } else { log_first };
+    let began_empty = register_in_start(&oldest).is_some_and(|register| register.began_empty());
+    let joining = |after, resumes_at, is_unproven| Joining {
+        after,
+        resumes_at,
+        has_begun,
+        log_end,
+        log_start,
+        lineage,
+        began_empty,
+        is_unproven,
+    };
     if let Some(end) = find_place(log, last, place.unwrap_or_default()).await? {
         let after = if end.next_command <= journal_end { end } else { by_events };
         let is_unproven = false;
-        return Ok(Joining { after, resumes_at: None, has_begun, log_end, log_start, lineage, is_unproven });
+        return Ok(joining(after, None, is_unproven));
     }
 
     // In a copy of a running bus, the subscriptions are older than the events.
@@ -177,7 +190,7 @@ pub async fn join_bus<L: SharedLog>(
     let after = find(resumes_at).await?;
     let has_common_event = log_first.max(own.retained().start) < common_end;
     let is_unproven = is_trimmed && !has_common_event && journal_end > Seq::new(1);
-    Ok(Joining { after, resumes_at: Some(resumes_at), has_begun, log_end, log_start, lineage, is_unproven })
+    Ok(joining(after, Some(resumes_at), is_unproven))
 }
 
 pub(super) fn compare_record(own: &impl OwnBus, record: &LogRecord<'_>) -> Result<(), JoinError> {

@@ -118,7 +118,8 @@ impl Applicant<'_> {
         let stated =
             joining.lineage.identity.or(label.identity.filter(|stated| !is_outdated(stated))).or(own);
         let identity = stated.unwrap_or_else(|| derive_identity(label));
-        self.check_store(identity.store)?;
+        let is_newcomer = joining.began_empty && joining.log_end == Seq::new(1);
+        self.check_store(identity.store, is_newcomer)?;
         self.check_restores(joining, identity)?;
         if joining.is_unproven && self.lineage.identity != Some(identity) {
             return Err(format!(
@@ -129,28 +130,18 @@ impl Applicant<'_> {
         Ok(identity)
     }
 
-    /// Returns a warning if a directory with events takes the id of a different directory.
-    #[must_use]
-    pub fn doubt(&self, joining: &Joining, identity: StoreIdentity) -> Option<String> {
-        let own = self.lineage.store(self.history)?;
-        let changes_id = own != identity.store && self.end > joining.log_end;
-        changes_id.then(|| {
-            format!(
-                "another directory has begun the cluster, so the id of this store changes from {own} to {}; its clients must open it again",
-                identity.store
-            )
-        })
-    }
-
     /// Returns a better error for a bus that does not fit its log. The advice to copy another node would mix two stores,
     /// or undo a restore.
     #[must_use]
     pub fn explain(&self, label: Option<&Label>, error: JoinError) -> JoinError {
         let logged = label.and_then(|label| label.identity);
+        let began_empty = label.is_some_and(|label| label.register.began_empty());
+        let other_store = |is_newcomer| self.check_store(logged?.store, is_newcomer).err();
         let refusal = match error {
-            JoinError::Differs(_) | JoinError::Position(PositionError::OtherErasure { .. }) => {
-                logged.and_then(|logged| self.check_store(logged.store).err())
+            JoinError::Differs(number) | JoinError::CannotAppend(number, _) => {
+                other_store(began_empty && number == Seq::new(1))
             }
+            JoinError::Position(PositionError::OtherErasure { .. }) => other_store(began_empty),
             JoinError::Position(PositionError::Trimmed { .. }) => {
                 self.lineage.restored_end.map(undoes_restore)
             }
@@ -159,9 +150,10 @@ impl Applicant<'_> {
         refusal.map_or(error, JoinError::Refused)
     }
 
-    fn check_store(&self, logged: HistoryId) -> Result<(), String> {
+    /// `is_newcomer` says that an empty directory has begun the log, and that this one shares no event with it.
+    fn check_store(&self, logged: HistoryId, is_newcomer: bool) -> Result<(), String> {
         // Nodes of earlier releases that began empty all have different first histories.
-        let is_known = self.lineage.identity.is_some() || self.history.is_separated();
+        let is_known = is_newcomer || self.lineage.identity.is_some() || self.history.is_separated();
         let has_events = self.end > Seq::new(1);
         match self.lineage.store(self.history) {
             Some(own) if own != logged && is_known && has_events => Err(format!(

@@ -371,14 +371,7 @@ fn restore_older_stream_with_other_event(site: &mut Site) {
 fn of_a_lost_directory() {
     walk(
         Site::new(need!(Nats)),
-        &[
-            lose_closer,
-            remove_node,
-            begin_with_empty_directory,
-            begin_with_older_copy,
-            begin_with_mistyped_directory,
-            take_over_twice,
-        ],
+        &[lose_closer, remove_node, begin_with_empty_directory, begin_with_older_copy, take_over_twice],
     );
 }
 
@@ -410,7 +403,7 @@ fn begin_with_empty_directory(site: &mut Site) {
     site.delete_stream(&site.cluster);
     let empty = site.join("empty");
     let refusal = site.refusal_of("a");
-    assert_advises(&refusal, "stop that node, move its directory aside");
+    assert_advises(&refusal, "move aside the directories that have joined that stream");
     drop(empty);
     assert_advises(&site.take_over("a --force").unwrap_err(), "belongs to another cluster");
     site.move_aside("empty");
@@ -440,17 +433,6 @@ fn begin_with_older_copy(site: &mut Site) {
     site.assert_continues(&site.join_all(["a", "b"])[1], "12");
 }
 
-/// The first node starts with a mistyped directory, and then with the one that has the events.
-fn begin_with_mistyped_directory(site: &mut Site) {
-    site.record("a", "1").unwrap();
-    drop(site.join("typo"));
-    let (a, wait) = site.wait_of("a", "may have acknowledged events");
-    assert_advises(&wait, "If a node with an empty directory has begun the stream by mistake");
-    drop(a);
-    site.follow_deletion(&wait);
-    site.assert_continues(&site.join("a"), "1");
-}
-
 /// Two directories take over a lost stream, and store different events.
 fn take_over_twice(site: &mut Site) {
     let [a, b] = site.join_all(["a", "b"]);
@@ -467,6 +449,87 @@ fn take_over_twice(site: &mut Site) {
     assert_advises(&wait, "keep the node stopped whose events you give up, and restart the others");
     drop((a, b));
     site.assert_continues(&site.join("b"), "12");
+}
+
+#[test]
+fn of_a_cluster_that_has_begun_without_its_store() {
+    walk(
+        Site::new(need!(Nats)),
+        &[
+            begin_with_mistyped_directory,
+            begin_with_new_node,
+            begin_with_new_node_and_use_it,
+            begin_with_new_node_before_trimmed_store,
+            return_without_membership,
+        ],
+    );
+}
+
+/// The first node starts with a mistyped directory, and then with the one that has the events.
+fn begin_with_mistyped_directory(site: &mut Site) {
+    site.record("a", "1").unwrap();
+    drop(site.join("typo"));
+    assert_store_keeps_its_id(site, None);
+}
+
+/// An empty node is ready before the one that has the events starts.
+fn begin_with_new_node(site: &mut Site) {
+    site.record("a", "1").unwrap();
+    let new = site.join("new");
+    assert_store_keeps_its_id(site, Some(new));
+}
+
+/// Such a node has even stored an event, so that the two directories differ.
+fn begin_with_new_node_and_use_it(site: &mut Site) {
+    site.record("a", "1").unwrap();
+    let new = site.join("new");
+    site.publish(&new, "x");
+    wait_for_label(site);
+    assert_store_keeps_its_id(site, Some(new));
+}
+
+/// The store has dropped its first event, so it could not even append it.
+fn begin_with_new_node_before_trimmed_store(site: &mut Site) {
+    for id in ["1", "2"] {
+        site.record("a", id).unwrap();
+    }
+    EventBus::open(site.path("a")).unwrap().trim_to(Seq::new(2)).unwrap();
+    let _new = site.join("new");
+    wait_for_label(site);
+    assert_advises(
+        &site.refusal_of("a"),
+        "If a node with an empty directory has begun the stream by mistake",
+    );
+}
+
+/// Each directory that begins empty has its own first history. Its events still show that it belongs to the cluster.
+fn return_without_membership(site: &mut Site) {
+    let [a, b] = ["a", "b"].map(|node| site.join(node));
+    site.publish(&b, "1");
+    wait_for_label(site);
+    drop(b);
+    fs::remove_file(site.path("b").join("cluster-membership")).unwrap();
+    site.record("b", "x").unwrap();
+    site.publish(&a, "2");
+    let refusal = site.refusal_of("b");
+    assert_advises(&refusal, "event 2 in the journal differs");
+}
+
+fn wait_for_label(site: &Site) {
+    wait_until("the metadata of the stream states the store", || {
+        site.stream_info()["config"]["metadata"]["strandline.store"].is_string()
+    });
+}
+
+fn assert_store_keeps_its_id(site: &Site, empty_node: Option<Serving>) {
+    let id = site.store_id("a");
+    let refusal = site.refusal_of("a");
+    assert_advises(&refusal, &format!("the directory has the store {id}"));
+    assert_advises(&refusal, "If a node with an empty directory has begun the stream by mistake");
+    drop(empty_node);
+    site.follow_deletion(&refusal);
+    site.assert_continues(&site.join("a"), "1");
+    assert_eq!(site.store_id("a"), id);
 }
 
 #[test]

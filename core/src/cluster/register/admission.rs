@@ -87,7 +87,7 @@ impl Survey {
 }
 
 /// The refusal of a log that shares no past with the directory.
-pub(in crate::cluster) const OTHER_CLUSTER: &str = "the stream belongs to another cluster than the directory; check `--cluster`, `--servers` and the login. If a node with an empty directory has begun the stream by mistake, stop that node, move its directory aside, delete the stream with `nats stream rm`, and start the other nodes. If this directory is the wrong one, move it aside, and give the node a copy of a running one (`strandline backup`)";
+pub(in crate::cluster) const OTHER_CLUSTER: &str = "the stream belongs to another cluster than the directory; check `--cluster`, `--servers` and the login. If a node with an empty directory has begun the stream by mistake, stop all nodes, move aside the directories that have joined that stream, and rescue any events that they have stored. Then delete the stream with `nats stream rm`, and start the nodes that have the store. If this directory is the wrong one, move it aside, and give the node a copy of a running one (`strandline backup`)";
 
 /// Returns the register of a log. The first record is the authority, and the label has the later seats.
 fn register_of(oldest: &Bytes, label: Option<&Label>, own: &StoredSeat) -> Register {
@@ -111,7 +111,7 @@ fn register_of(oldest: &Bytes, label: Option<&Label>, own: &StoredSeat) -> Regis
     register
 }
 
-fn register_in_start(record: &Bytes) -> Option<Register> {
+pub(in crate::cluster) fn register_in_start(record: &Bytes) -> Option<Register> {
     let start @ LogRecord::Start { .. } = LogRecord::decode(record).ok()? else { return None };
     let (_, rest) = Lineage::decode(record.get(start.encode().len()..)?).ok()?;
     let (register, _) = Register::decode(rest).ok()?;

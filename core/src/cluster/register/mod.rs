@@ -35,7 +35,7 @@ pub use roster::Seat;
 pub use stored_seat::StoredSeat;
 pub use takeover::{Claim, GivenUp, PreparedTakeover, Takeover};
 
-pub(super) use admission::OTHER_CLUSTER;
+pub(super) use admission::{OTHER_CLUSTER, register_in_start};
 pub(super) use closing::split_closing;
 #[cfg(test)]
 pub(super) use messages::{ANSWER, CLOSED, MARK, REGISTER, SERVED, STORED_SEAT};

@@ -165,7 +165,7 @@ impl RollCall<'_> {
 
     /// Whether an empty directory has begun the log, and this one, which has followed no log, has the most events.
     fn brings_first_events(&self) -> bool {
-        let began_empty = self.logged.is_some_and(|logged| logged.chain.floor() == Seq::new(1));
+        let began_empty = self.logged.is_some_and(Register::began_empty);
         let is_new = self.own.chain().log().is_none();
         began_empty && is_new && self.own.end() > Seq::new(1) && self.further().is_none()
     }
