@@ -404,6 +404,7 @@ fn begin_with_empty_directory(site: &mut Site) {
     let empty = site.join("empty");
     let refusal = site.refusal_of("a");
     assert_advises(&refusal, "move aside the directories that have joined that stream");
+    assert_advises(&refusal, "docs/cluster-reference.md#save-the-events-of-a-refused-node");
     drop(empty);
     assert_advises(&site.take_over("a --force").unwrap_err(), "belongs to another cluster");
     site.move_aside("empty");

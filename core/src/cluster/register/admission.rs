@@ -87,7 +87,7 @@ impl Survey {
 }
 
 /// The refusal of a log that shares no past with the directory.
-pub(in crate::cluster) const OTHER_CLUSTER: &str = "the stream belongs to another cluster than the directory; check `--cluster`, `--servers` and the login. If a node with an empty directory has begun the stream by mistake, stop all nodes, move aside the directories that have joined that stream, and rescue any events that they have stored. Then delete the stream with `nats stream rm`, and start the nodes that have the store. If this directory is the wrong one, move it aside, and give the node a copy of a running one (`strandline backup`)";
+pub(in crate::cluster) const OTHER_CLUSTER: &str = "the stream belongs to another cluster than the directory; check `--cluster`, `--servers` and the login. If a node with an empty directory has begun the stream by mistake, stop all nodes, and move aside the directories that have joined that stream. Then delete the stream with `nats stream rm`, start the nodes that have the store, and restart any program that was refused. If the moved directories have events, save them as in docs/cluster-reference.md#save-the-events-of-a-refused-node. If this directory is the wrong one, move it aside, and give the node a copy of a running one (`strandline backup`)";
 
 /// Returns the register of a log. The first record is the authority, and the label has the later seats.
 fn register_of(oldest: &Bytes, label: Option<&Label>, own: &StoredSeat) -> Register {
