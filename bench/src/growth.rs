@@ -182,6 +182,7 @@ fn history(root: &Path, times: u32) -> Result<Figures> {
 
 fn idle(root: &Path, times: u32) -> Result<Figures> {
     let (root, mut journals, mut blocks) = (root.join("idle"), Vec::new(), 0);
+    fs::create_dir(&root)?;
     for number in 0..300 * times {
         let journal = EventJournal::open(root.join(number.to_string()))?;
         journal.append(EventDraft::new("t", "s", b"1"))?;
